@@ -1,6 +1,6 @@
 //! Turns the outcomes of commands into replies.
 
-use crate::desk::answer::has_keys;
+use crate::desk::answer::{has_keys, lost};
 use crate::desk::query::row;
 use crate::desk::request::RETRY_AFTER_MS;
 use crate::desk::{Desk, Effects};
@@ -19,6 +19,7 @@ use crate::value::Value;
 
 impl Desk {
     /// Answers a write with its outcome.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need nothing but a reply")]
     pub(super) fn complete(
         &mut self,
         id: RequestId,
@@ -41,25 +42,18 @@ impl Desk {
                 let reply = Reply::Unlocked(Unlocked { released, duplicate });
                 self.on_unlocked(id, reply, way, effects);
             }
-            Outcome::Put { .. }
-            | Outcome::Deleted { .. }
-            | Outcome::Counted { .. }
-            | Outcome::Txn { .. }
-            | Outcome::Compacted { .. }
-            | Outcome::Leased { .. }
-            | Outcome::Revoked { .. } => {
-                self.succeed(id, told(outcome, duplicate), way, effects);
-            }
-            Outcome::Originated { .. } | Outcome::Ticked => {
-                unreachable!("no client asks for such a command")
-            }
+            other => match told(other, duplicate) {
+                Some(reply) => self.succeed(id, reply, way, effects),
+                // No correct leader answers a client's write like this.
+                None => self.fail(id, lost(), way, effects),
+            },
         }
     }
 }
 
-/// The reply for the outcome of a command.
-fn told(outcome: Outcome, duplicate: bool) -> Reply {
-    match outcome {
+/// The reply for the outcome of a command, if the outcome alone decides it.
+fn told(outcome: Outcome, duplicate: bool) -> Option<Reply> {
+    Some(match outcome {
         Outcome::Put { revision, previous, lease } => {
             Reply::Put(Written { duplicate, lease, ..written(revision, previous) })
         }
@@ -95,8 +89,8 @@ fn told(outcome: Outcome, duplicate: bool) -> Reply {
         | Outcome::Originated { .. }
         | Outcome::Claimed { .. }
         | Outcome::Unlocked { .. }
-        | Outcome::Ticked => unreachable!("these are answered in other ways"),
-    }
+        | Outcome::Ticked => return None,
+    })
 }
 
 fn written(revision: u64, previous: Option<Value>) -> Written {

@@ -1,6 +1,8 @@
 //! Requests of clients, at leaders, at followers, and when the leader is lost: §8.
 
 use super::*;
+use crate::desk::message::Answered;
+use crate::kv::outcome::Outcome;
 use crate::ops::failure::{Applied, ErrorCode};
 
 fn revision_put(cluster: &Cluster, id: RequestId) -> (u64, bool) {
@@ -43,6 +45,18 @@ fn a_proposal_that_was_cut_is_proposed_again() {
     assert_eq!(revision_put(&cluster, lost), (2, false));
     cluster.beat(2);
     assert_eq!(cluster.node(3).state().revision, 2);
+}
+
+/// A peer's bytes never stop a node.
+#[test]
+fn an_answer_that_fits_no_write_leaves_the_outcome_unknown() {
+    let mut cluster = Cluster::led(3);
+    let put = cluster.put(2, "v", None);
+    let Some(Message::Ask { ask, .. }) = cluster.take(2, 1).pop() else { panic!("not forwarded") };
+    let outcome = Answered::Applied { outcome: Outcome::Ticked, duplicate: false, revision: 1 };
+    cluster.receive(1, 2, Message::Answer { ask, outcome });
+    let Some(Answer::Reply(_, Err(failure))) = cluster.answer(put) else { panic!("no failure") };
+    assert_eq!(failure.applied, Some(Applied::Unknown));
 }
 
 /// A message that the network duplicates is not a second request (R26).
