@@ -4,7 +4,6 @@ use std::num::NonZeroU64;
 use std::ops::Bound;
 
 use crate::desk::Desk;
-use crate::desk::query::row;
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::lease;
@@ -28,13 +27,13 @@ impl Desk {
             Request::Get(Get { key, at: Some(at), .. }) => {
                 let revision = self.revision_at(*at)?;
                 let held = state.history.at(&state.store, key, revision);
-                let item = held.map(|item| Item::from(row(key, item)));
+                let item = held.map(|item| Item::from(item.row(key)));
                 Reply::Get(Box::new(reply::Get::of(item)))
             }
             Request::List(range @ Range { at: Some(at), .. }) => {
                 let revision = self.revision_at(*at)?;
                 let rows = rows_at(state, range, revision);
-                Reply::List(page(range, rows.map(|(key, item)| row(key, item))))
+                Reply::List(page(range, rows.map(|(key, item)| item.row(key))))
             }
             Request::History(History { key, from, limit, .. }) => {
                 Reply::History(self.history_of(key, *from, *limit)?)

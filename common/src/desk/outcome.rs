@@ -1,21 +1,14 @@
-//! Turns the outcomes of commands into replies.
+//! Answers writes by the outcomes of their commands.
 
 use crate::desk::answer::{has_keys, lost};
-use crate::desk::query::row;
 use crate::desk::request::RETRY_AFTER_MS;
 use crate::desk::{Desk, Effects};
-use crate::key::Key;
-use crate::kv::outcome::{OpOutcome, Outcome, Refused};
+use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
-use crate::kv::store;
-use crate::ops::bytes;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{
-    self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Unlocked, Written,
-};
+use crate::ops::reply::{Reply, Unlocked};
 use crate::protocol::RequestId;
 use crate::raft::Way;
-use crate::value::Value;
 
 impl Desk {
     /// Answers a write with its outcome.
@@ -42,79 +35,11 @@ impl Desk {
                 let reply = Reply::Unlocked(Unlocked { released, duplicate });
                 self.on_unlocked(id, reply, way, effects);
             }
-            other => match told(other, duplicate) {
+            other => match other.into_reply(duplicate) {
                 Some(reply) => self.succeed(id, reply, way, effects),
                 // No correct leader answers a client's write like this.
                 None => self.fail(id, lost(), way, effects),
             },
-        }
-    }
-}
-
-/// The reply for the outcome of a command, if the outcome alone decides it.
-fn told(outcome: Outcome, duplicate: bool) -> Option<Reply> {
-    Some(match outcome {
-        Outcome::Put { revision, previous, lease } => {
-            Reply::Put(Written { duplicate, lease, ..written(revision, previous) })
-        }
-        Outcome::Deleted { deleted, revision, previous } => {
-            let written = Written { duplicate, ..written(revision, previous) };
-            Reply::Delete(reply::Delete { deleted, written })
-        }
-        Outcome::Counted { value, revision } => Reply::Count(reply::Count {
-            value,
-            written: Written { duplicate, ..Written::at(revision) },
-        }),
-        Outcome::Txn { succeeded, results, revision } => {
-            let results = results.into_iter().map(|result| done(result, revision)).collect();
-            Reply::Txn(TxnDone { succeeded, results, revision, duplicate })
-        }
-        Outcome::Compacted { floor } => Reply::Compacted(Compacted { floor }),
-        Outcome::Leased { lease, ttl_ms, keys } => Reply::Lease(Lease {
-            lease,
-            ttl_ms,
-            remaining_ms: ttl_ms,
-            keys_count: keys,
-            keys: None,
-            more: false,
-            next: None,
-            duplicate,
-        }),
-        Outcome::Revoked { deleted, revision } => {
-            Reply::Revoked(Revoked { deleted, revision, duplicate })
-        }
-        Outcome::ModeSet
-        | Outcome::ModeAwaited { .. }
-        | Outcome::Refused(_)
-        | Outcome::Originated { .. }
-        | Outcome::Claimed { .. }
-        | Outcome::Unlocked { .. }
-        | Outcome::Ticked => return None,
-    })
-}
-
-fn written(revision: u64, previous: Option<Value>) -> Written {
-    let (text, base64) = previous.map_or((None, None), bytes::split);
-    Written { previous: text, previous_b64: base64, ..Written::at(revision) }
-}
-
-fn done(outcome: OpOutcome, revision: u64) -> OpDone {
-    let item = |key: &Key, item: &store::Item| reply::Item::from(row(key, item));
-    match outcome {
-        OpOutcome::Put { previous } => OpDone::Put(written(revision, previous)),
-        OpOutcome::Delete { deleted, previous } => {
-            OpDone::Delete(reply::Delete { deleted, written: written(revision, previous) })
-        }
-        OpOutcome::Get { key, item: held } => {
-            OpDone::Get(Box::new(reply::Get::of(held.map(|held| item(&key, &held)))))
-        }
-        OpOutcome::List { items, next } => {
-            let items: Vec<_> = items.iter().map(|(key, held)| item(key, held)).collect();
-            let (count, more) = (items.len() as u64, next.is_some());
-            OpDone::List(reply::List { items, count, more, next, context: None })
-        }
-        OpOutcome::Incr { value } => {
-            OpDone::Incr(reply::Count { value, written: Written::at(revision) })
         }
     }
 }

@@ -6,9 +6,7 @@ use crate::desk::outcome::refused;
 use crate::desk::request::Pending;
 use crate::desk::work::Work;
 use crate::desk::{Desk, Effects};
-use crate::key::Key;
-use crate::kv::page::{Row, page};
-use crate::kv::store;
+use crate::kv::page::page;
 use crate::modes::ModeRow;
 use crate::ops::admin::ModeSet;
 use crate::ops::cluster::Modes;
@@ -104,7 +102,7 @@ impl Desk {
         match request {
             Request::Get(Get { key, at: None, .. }) => {
                 self.state.check_raft(key.as_str()).map_err(refused)?;
-                let found = store.get(key).map(|item| row(key, item));
+                let found = store.get(key).map(|item| item.row(key));
                 Ok(Reply::Get(Box::new(reply::Get::of(found.map(Item::from)))))
             }
             Request::List(range @ Range { at: None, .. }) => {
@@ -112,7 +110,7 @@ impl Desk {
                     self.state.check_raft(&range.prefix).map_err(refused)?;
                 }
                 let found = store.range(&range.prefix, range.start.as_deref());
-                Ok(Reply::List(page(range, found.map(|(key, item)| row(key, item)))))
+                Ok(Reply::List(page(range, found.map(|(key, item)| item.row(key)))))
             }
             Request::ModeSet(ModeSet { prefix, rule, .. }) => {
                 self.state.check_mode(prefix, *rule).map_err(refused)?;
@@ -128,16 +126,5 @@ impl Desk {
     /// The mode table.
     pub fn mode_rows(&self) -> Arc<[ModeRow]> {
         self.state.modes.to_rows()
-    }
-}
-
-pub(super) fn row<'a>(key: &'a Key, item: &'a store::Item) -> Row<'a> {
-    Row {
-        key,
-        value: item.value(),
-        create_revision: item.create_revision,
-        mod_revision: item.mod_revision,
-        version: item.version,
-        lease: item.lease,
     }
 }

@@ -1,4 +1,6 @@
 //! The outcomes of commands, as clients get them and sessions remember them.
+//!
+//! Outcomes and their replies are in one long file, since they change together.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +11,7 @@ use crate::kv::page::ITEM_LINE_BYTES;
 use crate::kv::store::Item;
 use crate::modes::Mode;
 use crate::ops::bytes;
+use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
 use crate::sizes::{ANSWER_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
@@ -129,6 +132,49 @@ pub enum OpOutcome {
 }
 
 impl Outcome {
+    /// The reply to the client, if the outcome alone decides it.
+    pub(crate) fn into_reply(self, duplicate: bool) -> Option<Reply> {
+        Some(match self {
+            Self::Put { revision, previous, lease } => {
+                Reply::Put(Written { duplicate, lease, ..written(revision, previous) })
+            }
+            Self::Deleted { deleted, revision, previous } => {
+                let written = Written { duplicate, ..written(revision, previous) };
+                Reply::Delete(reply::Delete { deleted, written })
+            }
+            Self::Counted { value, revision } => Reply::Count(reply::Count {
+                value,
+                written: Written { duplicate, ..Written::at(revision) },
+            }),
+            Self::Txn { succeeded, results, revision } => {
+                let results =
+                    results.into_iter().map(|result| result.into_reply(revision)).collect();
+                Reply::Txn(TxnDone { succeeded, results, revision, duplicate })
+            }
+            Self::Compacted { floor } => Reply::Compacted(Compacted { floor }),
+            Self::Leased { lease, ttl_ms, keys } => Reply::Lease(Lease {
+                lease,
+                ttl_ms,
+                remaining_ms: ttl_ms,
+                keys_count: keys,
+                keys: None,
+                more: false,
+                next: None,
+                duplicate,
+            }),
+            Self::Revoked { deleted, revision } => {
+                Reply::Revoked(Revoked { deleted, revision, duplicate })
+            }
+            Self::ModeSet
+            | Self::ModeAwaited { .. }
+            | Self::Refused(_)
+            | Self::Originated { .. }
+            | Self::Claimed { .. }
+            | Self::Unlocked { .. }
+            | Self::Ticked => return None,
+        })
+    }
+
     /// Whether only the fact of its execution is still known.
     pub fn is_untold(&self) -> bool {
         matches!(self, Self::Refused(Refused::Untold | Refused::UntoldUnchanged))
@@ -201,6 +247,32 @@ impl OpOutcome {
             Self::Incr { .. } => 0,
         }
     }
+
+    fn into_reply(self, revision: u64) -> OpDone {
+        let item = |key: &Key, item: &Item| reply::Item::from(item.row(key));
+        match self {
+            Self::Put { previous } => OpDone::Put(written(revision, previous)),
+            Self::Delete { deleted, previous } => {
+                OpDone::Delete(reply::Delete { deleted, written: written(revision, previous) })
+            }
+            Self::Get { key, item: held } => {
+                OpDone::Get(Box::new(reply::Get::of(held.map(|held| item(&key, &held)))))
+            }
+            Self::List { items, next } => {
+                let items: Vec<_> = items.iter().map(|(key, held)| item(key, held)).collect();
+                let (count, more) = (items.len() as u64, next.is_some());
+                OpDone::List(reply::List { items, count, more, next, context: None })
+            }
+            Self::Incr { value } => {
+                OpDone::Incr(reply::Count { value, written: Written::at(revision) })
+            }
+        }
+    }
+}
+
+fn written(revision: u64, previous: Option<Value>) -> Written {
+    let (text, base64) = previous.map_or((None, None), bytes::split);
+    Written { previous: text, previous_b64: base64, ..Written::at(revision) }
 }
 
 /// Why a command was refused.

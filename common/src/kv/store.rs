@@ -11,6 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::bytes_shared;
+use crate::kv::page::Row;
 use crate::value::Value;
 
 /// The value of a key, with its revisions.
@@ -137,6 +138,18 @@ impl Store {
 }
 
 impl Item {
+    /// Its row on a page.
+    pub(crate) fn row<'a>(&self, key: &'a Key) -> Row<'a> {
+        Row {
+            key,
+            value: self.value(),
+            create_revision: self.create_revision,
+            mod_revision: self.mod_revision,
+            version: self.version,
+            lease: self.lease,
+        }
+    }
+
     /// The value, which shares the bytes.
     pub fn value(&self) -> Value {
         let bytes = Bytes::from_owner(Arc::clone(&self.value));
