@@ -217,7 +217,7 @@ impl Causal {
                 context: Some(self.context_after(wait.answer.seen)),
                 ..Failure::new(ErrorCode::Timeout, message)
             };
-            effects.answer(request, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(request, failure, effects);
         }
     }
 
@@ -233,7 +233,7 @@ impl Causal {
                     "the node is about to end; the write is durable here, and goes on to the others",
                 )
             };
-            effects.answer(request, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(request, failure, effects);
         }
     }
 }

@@ -353,7 +353,7 @@ impl Causal {
         self.note_traced();
         if let Some(by_hand) = pull.by_hand {
             let failure = Failure::new(ErrorCode::NotReady, why);
-            effects.answer(by_hand.request, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(by_hand.request, failure, effects);
         }
     }
 

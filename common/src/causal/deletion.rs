@@ -12,7 +12,7 @@ use crate::key::Key;
 use crate::kv::command::Tag;
 use crate::ops::acks::Acks;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::protocol::{Answer, RequestId};
+use crate::protocol::RequestId;
 use crate::storage::UPKEEP_BYTES;
 use crate::time::Time;
 
@@ -109,7 +109,7 @@ impl Causal {
     fn end_deletion(&self, deletion: &Deletion, failure: Failure, effects: &mut Effects) {
         let applied = if deletion.deleted > 0 { Applied::Unknown } else { Applied::No };
         let failure = Failure { applied: Some(applied), ..failure };
-        effects.answer(deletion.request, Answer::Reply(self.header(None), Err(failure)));
+        self.fail(deletion.request, failure, effects);
     }
 
     /// Deletes the next keys for the oldest request: as many as the commit has room for, and a full

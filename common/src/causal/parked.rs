@@ -10,8 +10,8 @@ use crate::clock::context::Context;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Read;
 use crate::ops::request::{Call, Request};
+use crate::protocol::RequestId;
 use crate::protocol::waiting::Waiting;
-use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
 /// The most waiting requests. Further ones are refused.
@@ -119,13 +119,13 @@ impl Causal {
             let message = "the session has seen writes that this node lacks, and it is the only one: \
                            an older copy has taken its place, or a member was removed too early";
             let failure = Failure::bad_request(message).with_hint("begin a new session");
-            effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(id, failure, effects);
         } else if !is_held_up && (self.steps.have_room() || !call.request.is_write()) {
             self.carry_out(now, id, call, deadline, effects);
         } else if !self.parked.all.has_place(id, PARKED_MAX) {
             let failure = Failure::new(ErrorCode::Overloaded, "too many requests wait here");
             let failure = failure.retry_after_ms(100);
-            effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(id, failure, effects);
         } else {
             self.parked.add(id, Wait { call, deadline, lacks });
             self.parked.due.extend((!is_held_up).then_some(id));
@@ -188,7 +188,7 @@ impl Causal {
         while let Some(id) = self.parked.all.next_late(now) {
             let Wait { call, .. } = self.parked.take(id).expect("it is in both");
             let failure = self.behind(call.request.context());
-            effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(id, failure, effects);
         }
     }
 
@@ -233,7 +233,7 @@ impl Causal {
     pub(super) fn end_all_parked(&mut self, effects: &mut Effects) {
         for (id, _) in std::mem::take(&mut self.parked).all.take_all() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is about to end");
-            effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(id, failure, effects);
         }
     }
 }

@@ -15,9 +15,11 @@ use crate::observe::CausalDetail;
 use crate::ops::admin::Sync;
 use crate::ops::bytes::line_bytes;
 use crate::ops::conflict::{ConflictingKey, Conflicts, Sibling};
+use crate::ops::failure::Failure;
 use crate::ops::keys::{self, Range, Read, at_most};
 use crate::ops::reply::{Get, Header, Item, List, Reply, Served};
 use crate::ops::request::Request;
+use crate::ops::rules::unknown;
 use crate::protocol::{Answer, RequestId};
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::time::Time;
@@ -83,7 +85,7 @@ impl Causal {
                 self.begin_repair(now, id, prefix, dry_run, effects);
                 return;
             }
-            _ => unreachable!("the node answers these itself, or another protocol does"),
+            other => return self.fail(id, unknown(other.name()), effects),
         };
         effects.answer(id, Answer::Reply(self.header(Some(served)), Ok(reply)));
     }
@@ -185,6 +187,10 @@ impl Causal {
     /// What this node has seen, as a context for clients.
     pub(super) fn context(&self) -> String {
         self.clock.to_string()
+    }
+
+    pub(super) fn fail(&self, id: RequestId, failure: Failure, effects: &mut Effects) {
+        effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
     }
 
     /// The header of an answer about keys in this mode.

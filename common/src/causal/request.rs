@@ -21,7 +21,8 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{self, Selection};
 use crate::ops::reply::{Count, Delete, Reply, Written};
 use crate::ops::request::{Call, Request};
-use crate::protocol::{Answer, RequestId};
+use crate::ops::rules::unknown;
+use crate::protocol::RequestId;
 use crate::sizes::VALUE_BYTES_MAX;
 use crate::time::Time;
 use crate::value::Value;
@@ -97,7 +98,7 @@ impl Causal {
     ) {
         let deadline = now + call.timeout.unwrap_or(TIMEOUT);
         if let Err(failure) = self.check_ready() {
-            effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
+            self.fail(id, failure, effects);
         } else {
             self.carry_out_or_park(now, id, call, deadline, effects);
         }
@@ -133,9 +134,7 @@ impl Causal {
                 self.answer_when_acknowledged(id, (acks, deadline), done, seen, effects);
             }
             Ok(None) => {}
-            Err(failure) => {
-                effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
-            }
+            Err(failure) => self.fail(id, failure, effects),
         }
     }
 
@@ -173,7 +172,7 @@ impl Causal {
                 self.begin_deletion(job.id, prefix, (job.acks, job.deadline), job.tag, context);
                 return Ok(None);
             }
-            _ => unreachable!("these are the writes"),
+            other => return Err(unknown(other.name())),
         };
         let (dot, revision) = self.write(now, change, &job.cause(0), effects);
         Ok(Some((Reply::Put(Written::at(revision)), Some(dot))))
