@@ -9,7 +9,7 @@ mod raft;
 mod readiness;
 
 pub use broadcast::BroadcastEvent;
-pub use causal::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone, Way};
+pub use causal::{Arrival, Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
 pub use line::{Line, Observed};
 pub use raft::{Held, RaftEvent};
 pub use readiness::Readiness;

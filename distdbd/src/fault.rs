@@ -40,7 +40,7 @@ enum Effect {
 
 /// The direction of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Heading {
     In,
     Out,
 }
@@ -94,10 +94,12 @@ impl Faults {
     }
 
     /// Decides at random what happens to a frame.
-    pub(crate) fn fate(&self, peer: &NodeName, way: Way) -> Fate {
+    pub(crate) fn fate(&self, peer: &NodeName, heading: Heading) -> Fate {
         let throw = |active: &mut Active| {
             let mut fate = Fate::FAIR;
-            for rule in active.rules.iter().filter(|rule| rule.concerns(peer) && rule.works(way)) {
+            for rule in
+                active.rules.iter().filter(|rule| rule.concerns(peer) && rule.works(heading))
+            {
                 match rule.effect {
                     Effect::Partition => fate.copies = 0,
                     Effect::Drop(p) if rand::random_bool(p) => fate.copies = 0,
@@ -205,11 +207,11 @@ impl Rule {
         self.peer.as_ref().is_none_or(|one| one == peer)
     }
 
-    fn works(&self, way: Way) -> bool {
+    fn works(&self, heading: Heading) -> bool {
         match self.direction {
             Direction::Both => true,
-            Direction::In => way == Way::In,
-            Direction::Out => way == Way::Out,
+            Direction::In => heading == Heading::In,
+            Direction::Out => heading == Heading::Out,
         }
     }
 

@@ -9,7 +9,7 @@ use crate::causal::write::{LAMPORT_PEER_MAX, Write};
 use crate::causal::{Causal, Effects};
 use crate::clock::{Dot, NODES_MAX, VectorClock};
 use crate::identity::NodeId;
-use crate::observe::{CausalDetail, CausalEvent, Way};
+use crate::observe::{Arrival, CausalDetail, CausalEvent};
 use crate::ops::watching::EventKind;
 use crate::protocol::Change;
 use crate::time::Time;
@@ -140,7 +140,7 @@ impl Causal {
         if self.is_puller_full(false) {
             return;
         }
-        self.apply(now, write, Way::From(from), effects);
+        self.apply(now, write, Arrival::From(from), effects);
         self.deliver_waiting(now, effects);
     }
 
@@ -155,7 +155,7 @@ impl Causal {
                 self.is_rest_due = true;
                 break;
             }
-            self.apply(now, write, Way::Waited, effects);
+            self.apply(now, write, Arrival::Waited, effects);
         }
     }
 
@@ -166,7 +166,13 @@ impl Causal {
     }
 
     /// Applies a write that is due. Spec: Apply.
-    pub(super) fn apply(&mut self, now: Time, write: Arc<Write>, way: Way, effects: &mut Effects) {
+    pub(super) fn apply(
+        &mut self,
+        now: Time,
+        write: Arc<Write>,
+        way: Arrival,
+        effects: &mut Effects,
+    ) {
         assert!(is_due(&self.clock, &write), "a write is applied once, behind its past");
         self.clock.advance(write.dot);
         self.see_lamport(write.lamport);

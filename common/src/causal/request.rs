@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::kv::command::Tag;
 use crate::kv::outcome::Outcome;
 use crate::modes::Resolver;
-use crate::observe::{Basis, Way};
+use crate::observe::{Arrival, Basis};
 use crate::ops::acks::Acks;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{self, Selection};
@@ -308,7 +308,7 @@ impl Causal {
         let write =
             Write { dot, past, lamport, time, key, replaces, value, created, writes, request };
         self.observe_write(&write, basis, cause.seen, effects);
-        self.apply(now, Arc::new(write), Way::Own, effects);
+        self.apply(now, Arc::new(write), Arrival::Own, effects);
         (dot, lamport)
     }
 

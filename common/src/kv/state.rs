@@ -70,7 +70,7 @@ pub struct Applied {
 }
 
 /// The entry that is being applied.
-struct Step<'a> {
+struct Execution<'a> {
     index: u64,
     author: Author,
     turns: &'a mut Vec<Turn>,
@@ -180,7 +180,7 @@ impl State {
     ) -> (Outcome, bool) {
         let Proposal { origin, command, bytes } = proposal;
         let author = Author { uid: origin.uid, ..author };
-        let mut step = Step { index, author, turns, outcome_max: OUTCOME_BYTES_MAX };
+        let mut step = Execution { index, author, turns, outcome_max: OUTCOME_BYTES_MAX };
         match &origin.once {
             None => (self.run(command, &mut step), false),
             Some(id) => self.run_once(id, bytes, command, &mut step),
@@ -195,7 +195,7 @@ impl State {
         id: &OnceId,
         bytes: &[u8],
         command: &Command,
-        step: &mut Step<'_>,
+        step: &mut Execution<'_>,
     ) -> (Outcome, bool) {
         let hash = xxh3_64(bytes);
         match self.once.look_up(id, hash) {
@@ -217,7 +217,7 @@ impl State {
         (outcome, false)
     }
 
-    fn run(&mut self, command: &Command, step: &mut Step<'_>) -> Outcome {
+    fn run(&mut self, command: &Command, step: &mut Execution<'_>) -> Outcome {
         let outcome = match command {
             Command::Asked(request) => self.do_asked(request, step),
             Command::Tick => {
@@ -243,7 +243,11 @@ impl State {
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "no others go through the log")]
-    fn do_asked(&mut self, request: &Request, step: &mut Step<'_>) -> Result<Outcome, Refused> {
+    fn do_asked(
+        &mut self,
+        request: &Request,
+        step: &mut Execution<'_>,
+    ) -> Result<Outcome, Refused> {
         match request {
             Request::Put(put) => self.put(put, step),
             Request::Delete(delete) => self.delete(delete, step),
@@ -291,7 +295,12 @@ impl State {
         }
     }
 
-    fn set_mode(&mut self, prefix: &str, rule: Rule, step: &Step<'_>) -> Result<Outcome, Refused> {
+    fn set_mode(
+        &mut self,
+        prefix: &str,
+        rule: Rule,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
         self.check_mode(prefix, rule)?;
         if !self.modes.needs_consent(prefix, rule) {
             self.modes.set(prefix.to_owned(), rule);

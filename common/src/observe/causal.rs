@@ -3,7 +3,7 @@
 
 mod detail;
 
-pub use detail::{Basis, CausalDetail, KeyDots, Made, Redone, Way};
+pub use detail::{Arrival, Basis, CausalDetail, KeyDots, Made, Redone};
 
 use serde::Serialize;
 
@@ -32,7 +32,7 @@ pub enum CausalEvent {
         key: Key,
         /// Whether it adds no version.
         deleted: bool,
-        way: Way,
+        way: Arrival,
     },
     /// A write waits for the writes it depends on.
     Hold { dot: Dot, from: NodeId },

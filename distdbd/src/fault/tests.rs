@@ -13,9 +13,9 @@ fn a_fault_works_on_its_peer_and_its_way_until_healed() {
     let faults = Faults::new(true);
     let cut = fault(FaultKind::Partition, &["b"], Direction::In);
     faults.apply(Some(&cut), |_| true).expect("enabled");
-    assert_eq!(faults.fate(&name("b"), Way::In).copies, 0);
-    assert_eq!(faults.fate(&name("b"), Way::Out), Fate::FAIR);
-    assert_eq!(faults.fate(&name("c"), Way::In), Fate::FAIR);
+    assert_eq!(faults.fate(&name("b"), Heading::In).copies, 0);
+    assert_eq!(faults.fate(&name("b"), Heading::Out), Fate::FAIR);
+    assert_eq!(faults.fate(&name("c"), Heading::In), Fate::FAIR);
     assert!(faults.is_cut_off(&name("b")) && !faults.is_cut_off(&name("c")));
     let heal = fault(FaultKind::Heal, &[], Direction::Both);
     assert_eq!(faults.apply(Some(&heal), |_| true).expect("enabled").faults, []);
@@ -31,7 +31,7 @@ fn the_later_of_a_kind_replaces_the_earlier() {
     }
     let active = faults.apply(None, |_| true).expect("enabled").faults;
     assert_eq!(active.len(), 1);
-    assert_eq!(faults.fate(&name("b"), Way::Out).copies, 0);
+    assert_eq!(faults.fate(&name("b"), Heading::Out).copies, 0);
 }
 
 #[test]

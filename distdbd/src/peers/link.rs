@@ -21,7 +21,7 @@ use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::fault::{Faults, Way};
+use crate::fault::{Faults, Heading};
 use crate::peers::{PIECE_BYTES_MAX, PeerInput, Shared, Stamped};
 
 /// Below this many bytes, a congested link has room again.
@@ -215,7 +215,7 @@ impl Reader {
         let mut left = Vec::new();
         let mut delay = Duration::ZERO;
         for message in messages {
-            let fate = self.faults.fate(&self.name, Way::In);
+            let fate = self.faults.fate(&self.name, Heading::In);
             delay = delay.max(fate.delay);
             left.extend((0..fate.copies).map(|_| message.clone()));
         }

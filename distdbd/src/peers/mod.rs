@@ -34,7 +34,7 @@ use common::sizes::LONG_FRAMES_MAX;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::fault::{Faults, Way};
+use crate::fault::{Faults, Heading};
 use crate::peers::dial::DialEvent;
 use crate::peers::link::Link;
 use crate::upkeep::Files;
@@ -304,7 +304,7 @@ impl Peers {
     fn send_piece(&self, to: &Recipients, piece: Bytes) {
         for peer in to.as_slice() {
             let Some(link) = self.links.get(peer) else { continue };
-            let fate = self.shared.faults.fate(&link.name, Way::Out);
+            let fate = self.shared.faults.fate(&link.name, Heading::Out);
             for _ in 0..fate.copies {
                 link.send(piece.clone(), fate.delay);
             }

@@ -4,7 +4,7 @@ use crate::identity::LeaseId;
 use crate::kv::lease::{LEASES_MAX, Lease};
 use crate::kv::lock::Turn;
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{State, Step};
+use crate::kv::state::{Execution, State};
 use crate::kv::store::Author;
 use crate::ops::watching::EventKind;
 
@@ -65,7 +65,7 @@ impl State {
     pub(super) fn revoke(
         &mut self,
         lease: LeaseId,
-        step: &mut Step<'_>,
+        step: &mut Execution<'_>,
     ) -> Result<Outcome, Refused> {
         let ended = self.leases.remove(lease).ok_or(Refused::NoLease)?;
         let deleted = self.end_keys(&ended, EventKind::Delete, step.author);

@@ -5,13 +5,17 @@ use crate::key::Key;
 use crate::kv::lease::Lease;
 use crate::kv::lock::{Claim, Turn};
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{State, Step};
+use crate::kv::state::{Execution, State};
 use crate::ops::locks::{Claimant, Lock};
 
 impl State {
     /// A lease can claim a lock only once: a repeated claim gets the same answer. T5: without a
     /// valid lease the claim is refused, and it ends with its lease.
-    pub(super) fn lock(&mut self, lock: &Lock, step: &mut Step<'_>) -> Result<Outcome, Refused> {
+    pub(super) fn lock(
+        &mut self,
+        lock: &Lock,
+        step: &mut Execution<'_>,
+    ) -> Result<Outcome, Refused> {
         let Lock { name, lease, sharing, value, no_wait } = lock;
         let claim = Claim { lease: *lease, sharing: *sharing, value: value.clone() };
         self.check_raft(name.as_str())?;
@@ -34,7 +38,7 @@ impl State {
     }
 
     /// T9: a late request never releases the claim of another client.
-    pub(super) fn unlock(&mut self, name: &Key, by: Claimant, step: &mut Step<'_>) -> Outcome {
+    pub(super) fn unlock(&mut self, name: &Key, by: Claimant, step: &mut Execution<'_>) -> Outcome {
         let token = match by {
             Claimant::Token(token) => Some(token),
             Claimant::Lease(lease) => self.leases.token_of(lease, name),
@@ -47,7 +51,7 @@ impl State {
     }
 
     /// Withdraws a claim at its deadline, unless it was granted.
-    pub(super) fn withdraw(&mut self, name: &Key, token: u64, step: &mut Step<'_>) -> Outcome {
+    pub(super) fn withdraw(&mut self, name: &Key, token: u64, step: &mut Execution<'_>) -> Outcome {
         match self.locks.is_held(name, token) {
             Some(true) => Outcome::Claimed { token, is_granted: true },
             Some(false) | None => self.unlock(name, Claimant::Token(token), step),

@@ -2,7 +2,7 @@
 
 use crate::key::Key;
 use crate::kv::outcome::{OpOutcome, Outcome, Refused};
-use crate::kv::state::{State, Step};
+use crate::kv::state::{Execution, State};
 use crate::kv::store::{Author, Item};
 use crate::ops::compare::{Compare, Target};
 use crate::ops::keys::{Delete, Get, Incr, Put, Range, Selection, at_most};
@@ -18,7 +18,7 @@ const DELETED_MAX: u64 = 10_000;
 const LIST_MAX: usize = 1_000;
 
 impl State {
-    pub(super) fn txn(&mut self, txn: &Txn, step: &Step<'_>) -> Result<Outcome, Refused> {
+    pub(super) fn txn(&mut self, txn: &Txn, step: &Execution<'_>) -> Result<Outcome, Refused> {
         if txn.check().is_err() {
             return Err(Refused::Unreadable);
         }
@@ -46,7 +46,7 @@ impl State {
         &mut self,
         ops: &[Request],
         revision: u64,
-        step: &Step<'_>,
+        step: &Execution<'_>,
     ) -> Result<(Vec<OpOutcome>, bool), Refused> {
         let (mut results, mut has_written, mut bytes) = (Vec::new(), false, 0);
         let mut deletable = DELETED_MAX;

@@ -3,14 +3,14 @@
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::outcome::{Outcome, Refused};
-use crate::kv::state::{State, Step};
+use crate::kv::state::{Execution, State};
 use crate::kv::store::{Author, Item, Writing};
 use crate::ops::compare::Conditions;
 use crate::ops::keys::{Delete, Put, Selection};
 use crate::ops::watching::EventKind;
 
 impl State {
-    pub(super) fn put(&mut self, put: &Put, step: &Step<'_>) -> Result<Outcome, Refused> {
+    pub(super) fn put(&mut self, put: &Put, step: &Execution<'_>) -> Result<Outcome, Refused> {
         let Put { key, value, conditions, previous, .. } = put;
         self.check_raft(key.as_str())?;
         self.check(key, conditions)?;
@@ -28,7 +28,11 @@ impl State {
     }
 
     /// Removes all these keys that exist, at one revision.
-    pub(super) fn delete(&mut self, delete: &Delete, step: &Step<'_>) -> Result<Outcome, Refused> {
+    pub(super) fn delete(
+        &mut self,
+        delete: &Delete,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
         let Delete { selection, conditions, previous, .. } = delete;
         let keys = match selection {
             Selection::Key(key) => {
@@ -56,7 +60,12 @@ impl State {
     }
 
     /// Checks that the old value is short enough for the answer.
-    fn check_previous(&self, key: &Key, is_asked: bool, step: &Step<'_>) -> Result<(), Refused> {
+    fn check_previous(
+        &self,
+        key: &Key,
+        is_asked: bool,
+        step: &Execution<'_>,
+    ) -> Result<(), Refused> {
         let held = self.store.get(key).filter(|_| is_asked);
         let bytes = held.map_or(0, |item| item.bytes().len() as u64);
         if bytes <= step.outcome_max { Ok(()) } else { Err(Refused::TooLarge) }
@@ -66,7 +75,7 @@ impl State {
         &mut self,
         key: &Key,
         delta: i64,
-        step: &Step<'_>,
+        step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
         let revision = self.revision + 1;
         let value = self.add_at(key, delta, revision, step.author)?;

@@ -134,7 +134,7 @@ pub enum Basis {
 /// Where a write came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Way {
+pub enum Arrival {
     /// A client of this node.
     Own,
     /// A peer.
