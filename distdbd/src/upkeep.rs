@@ -147,7 +147,7 @@ mod tests {
     use common::kv::state::State;
     use common::modes::Mode;
     use common::raft::configuration::Configuration;
-    use common::raft::log::{EntryId, Index, Term};
+    use common::term::{EntryId, Index, Term};
     use common::{causal, desk};
 
     use super::*;

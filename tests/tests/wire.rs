@@ -1,6 +1,6 @@
 //! The bytes of peers. Postcard is positional: a field that moves, or a variant that is not added
 //! at the end, changes what an older node reads. These bytes may change only together with
-//! `peer::hello::PROTOCOL`.
+//! `hello::PROTOCOL`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

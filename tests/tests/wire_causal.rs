@@ -1,5 +1,5 @@
 //! The bytes of causal mode: between peers, and in the log on the disk. Postcard is positional: they
-//! may change only together with `peer::hello::PROTOCOL` and the formats of files.
+//! may change only together with `hello::PROTOCOL` and the formats of files.
 
 use std::sync::Arc;
 

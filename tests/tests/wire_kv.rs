@@ -1,5 +1,5 @@
 //! The bytes of the data model in the log and between peers. Postcard is positional: they may change
-//! only together with `peer::hello::PROTOCOL` and the formats of files.
+//! only together with `hello::PROTOCOL` and the formats of files.
 
 use bytes::Bytes;
 
@@ -7,7 +7,6 @@ use common::identity::{LeaseId, NodeId};
 use common::key::Key;
 use common::kv::command::{Command, Origin, Proposal, Tag};
 use common::kv::outcome::{OpOutcome, Outcome, Refused};
-use common::kv::state::Stamp;
 use common::modes::{Resolver, Rule};
 use common::ops::admin::ModeSet;
 use common::ops::compare::{Compare, Conditions, Relation, Target};
@@ -15,7 +14,8 @@ use common::ops::keys::{Compact, Incr, Put, Selection};
 use common::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
 use common::ops::request::{OnceId, Request};
 use common::ops::txn::Txn;
-use common::raft::log::{Entry, Payload, Term};
+use common::raft::log::{Entry, Payload};
+use common::term::{Stamp, Term};
 use common::value::Value;
 
 fn hex<T: serde::Serialize>(value: &T) -> String {

@@ -1,22 +1,22 @@
 //! The bytes of raft: between peers, and in the log on the disk. Postcard is
-//! positional: they may change only together with `peer::hello::PROTOCOL` and the formats of files.
+//! positional: they may change only together with `hello::PROTOCOL` and the formats of files.
 
 use bytes::Bytes;
 
 use common::desk::message::{Answered, Ask, Message as DeskMessage};
 use common::identity::{NodeId, NodeName};
 use common::kv::outcome::{Outcome, Refused};
-use common::kv::state::Stamp;
 use common::modes::Mode;
 use common::node::Message as NodeMessage;
 use common::ops::admin::{OfMember, TransferLeader};
 use common::ops::failure::{Applied, ErrorCode};
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
-use common::raft::log::{Entry, EntryId, Index, Payload, Term};
-use common::raft::message::{Append, Appended, Ballot, Match, Message, Newcomer};
+use common::raft::log::{Entry, Payload};
+use common::raft::message::{Append, Appended, Message, Newcomer};
 use common::raft::record::{Record, Tail};
 use common::storage::Room;
+use common::term::{Ballot, EntryId, Index, Match, Stamp, Term};
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
     let bytes = postcard::to_stdvec(value).expect("no unsized part");

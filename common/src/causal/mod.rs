@@ -387,5 +387,3 @@ impl Causal {
         std::mem::take(&mut self.taken_over)
     }
 }
-pub use crate::clock;
-pub use crate::clock::context;

@@ -14,8 +14,9 @@ use crate::kv::state::Applied;
 use crate::observe::Event;
 use crate::ops::cluster::MemberChanged;
 use crate::protocol::RequestId;
-use crate::raft::log::{EntryId, Index, Payload, Term};
+use crate::raft::log::Payload;
 use crate::raft::{Machine, Way};
+use crate::term::{EntryId, Index, Term};
 
 /// Who asked the leader for something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use crate::desk::Desk;
-use crate::raft::log::Index;
-use crate::term::Stamp;
+use crate::term::{Index, Stamp};
 use crate::time::Time;
 
 /// The clocks of a node.

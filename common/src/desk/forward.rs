@@ -12,7 +12,7 @@ use crate::ops::failure::{Applied, Failure};
 use crate::ops::reply::Reply;
 use crate::protocol::{Recipients, RequestId};
 use crate::raft::Way;
-use crate::raft::log::Term;
+use crate::term::Term;
 use crate::time::Time;
 
 impl Desk {

@@ -9,8 +9,8 @@ use crate::ops::cluster::MemberChanged;
 use crate::ops::failure::{Applied, ErrorCode};
 use crate::ops::request::Request;
 use crate::raft;
-use crate::raft::log::{Index, Term};
 use crate::raft::message::NUMBER_MAX;
+use crate::term::{Index, Term};
 
 /// A message. Add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

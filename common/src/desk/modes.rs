@@ -13,7 +13,7 @@ use crate::modes::change::{ModeChange, Stage};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::protocol::RequestId;
 use crate::raft::Way;
-use crate::raft::log::Term;
+use crate::term::Term;
 
 /// When a node repeats its report: a lost leader may have lost it, too.
 const TELL_AGAIN: Duration = Duration::from_millis(300);

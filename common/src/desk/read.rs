@@ -17,8 +17,8 @@ use crate::desk::message::{Answered, Message};
 use crate::desk::{Desk, Effects};
 use crate::observe::Event;
 use crate::ops::keys::Read;
-use crate::raft::log::Index;
 use crate::raft::{Round, Way};
+use crate::term::Index;
 
 /// The reads that wait at a leader.
 #[derive(Debug, Default)]

@@ -32,7 +32,7 @@ use crate::ops::request::{Call, Request};
 use crate::protocol::waiting::Waiting;
 use crate::protocol::{Answer, RequestId};
 use crate::raft::Way;
-use crate::raft::log::{Index, Term};
+use crate::term::{Index, Term};
 use crate::time::Time;
 
 /// The most requests that wait for an answer. Further ones are refused.

@@ -7,9 +7,10 @@ use crate::desk::request::RETRY_AFTER_MS;
 use crate::desk::upkeep::grows;
 use crate::desk::work::check_size;
 use crate::ops::failure::{ErrorCode, Failure, disk_full};
-use crate::raft::log::{Entry, Index};
+use crate::raft::log::Entry;
 use crate::sizes::UNCOMMITTED_BYTES_MAX;
 use crate::storage::UPKEEP_BYTES;
+use crate::term::Index;
 use crate::time::Time;
 
 impl Desk {

@@ -11,9 +11,9 @@ use crate::observe::Event;
 use crate::protocol::Task;
 use crate::raft::Way;
 use crate::raft::configuration::Configuration;
-use crate::raft::log::EntryId;
 use crate::raft::message::NUMBER_MAX;
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
+use crate::term::EntryId;
 use crate::time::Time;
 
 /// The state after an entry (Raft §7). A clone takes no time.
@@ -95,7 +95,7 @@ mod tests {
     use crate::kv::state::part::Part;
     use crate::kv::store::{Author, Writing};
     use crate::modes::Mode;
-    use crate::raft::log::Index;
+    use crate::term::Index;
 
     /// R25: there must be room for entries after the last index.
     #[test]

@@ -17,7 +17,7 @@ use crate::kv::command::{self, Command, Proposal};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Compact;
 use crate::ops::request::Request;
-use crate::raft::log::Index;
+use crate::term::Index;
 use crate::time::Time;
 
 /// How often the time is written while there are leases. They may end this much too late.

@@ -13,4 +13,3 @@ pub mod session;
 pub mod state;
 pub mod store;
 pub mod watch;
-pub use crate::{key, value};

@@ -17,8 +17,6 @@ mod write;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use crate::term::Stamp;
-
 use crate::kv::command::{Command, Proposal};
 use crate::kv::history::History;
 use crate::kv::lease::Leases;
@@ -32,6 +30,7 @@ use crate::ops::admin::ModeSet;
 use crate::ops::keys::Compact;
 use crate::ops::locks::{NamedLease, Unlock};
 use crate::ops::request::{OnceId, Request};
+use crate::term::Stamp;
 
 /// The most clients, and values in answers, that a command made for this removes, so that no commit
 /// is delayed.

@@ -12,7 +12,7 @@ use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot};
 use crate::protocol::Change;
 use crate::protocol::{Effects, Input, Protocol};
-use crate::raft::log::Term;
+use crate::term::Term;
 use crate::time::Time;
 
 impl Node {

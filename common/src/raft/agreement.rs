@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::raft::log::{Entry, EntryId, Index};
+use crate::raft::log::Entry;
 use crate::raft::message::Message;
 use crate::raft::{Effects, Raft, Role, Standing, Way};
+use crate::term::{EntryId, Index};
 use crate::time::Time;
 
 /// The hash of the state is kept after each multiple of this index.

@@ -2,10 +2,11 @@
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::raft::log::{EntryId, Index, Payload, Term};
-use crate::raft::message::{Append, Appended, Match, Message};
+use crate::raft::log::Payload;
+use crate::raft::message::{Append, Appended, Message};
 use crate::raft::room::cost;
 use crate::raft::{Effects, Raft, Way};
+use crate::term::{EntryId, Index, Match, Term};
 use crate::time::Time;
 
 /// The answer to a leader's entries.

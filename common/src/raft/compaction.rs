@@ -8,10 +8,11 @@ use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Task;
 use crate::raft::configuration::{Configuration, Configurations};
-use crate::raft::log::{Entry, EntryId, Index, Payload};
+use crate::raft::log::{Entry, Payload};
 use crate::raft::progress::Pace;
 use crate::raft::{Effects, Raft, Role};
 use crate::storage::snapshot::{Kind, is_due, is_passed};
+use crate::term::{EntryId, Index};
 use crate::time::Time;
 
 /// A snapshot that did not arrive is sent again after this many heartbeats. The pause doubles with
@@ -233,9 +234,9 @@ impl Raft {
 mod tests {
     use super::*;
     use crate::protocol::{Effects, Input, Protocol};
-    use crate::raft::log::Term;
     use crate::raft::message::Message;
     use crate::raft::tests::{append, recover, voters_up_to};
+    use crate::term::Term;
 
     /// D4: a disk without room for a snapshot may stay full for long, and refuses it only at its
     /// end.

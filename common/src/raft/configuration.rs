@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::members::REMOVED_MAX;
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName};
-use crate::raft::log::Index;
+use crate::term::Index;
 
 /// The most members of a cluster, voters and learners: more than anybody needs.
 pub const MEMBERS_MAX: usize = 64;

@@ -8,11 +8,12 @@ use rand_chacha::rand_core::Rng;
 use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Recipients;
-use crate::raft::log::{Entry, EntryId, Index, Payload, Term};
-use crate::raft::message::{Ballot, Message};
+use crate::raft::log::{Entry, Payload};
+use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::read::Rounds;
 use crate::raft::{Effects, Leader, Raft, Role, Standing, Timer};
+use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::Time;
 
 impl Raft {

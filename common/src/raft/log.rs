@@ -6,9 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::configuration::Configuration;
-use crate::term::Stamp;
-
-pub use crate::term::{EntryId, Index, Term};
+use crate::term::{EntryId, Index, Stamp, Term};
 
 /// An entry. Its index is its position in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,12 +6,13 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::protocol::Task;
 use crate::raft::configuration::{Change, Configuration};
-use crate::raft::log::{Entry, EntryId, Index, Payload};
+use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::room::cost;
 use crate::raft::{Effects, Raft, Role, Standing, Timer, Way};
 use crate::storage::Room;
+use crate::term::{EntryId, Index};
 use crate::time::Time;
 
 /// Why the members can't be changed now.

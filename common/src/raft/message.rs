@@ -3,11 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{NodeId, NodeName};
-use crate::raft::log::{Entry, EntryId, Index, Term};
+use crate::raft::log::Entry;
 use crate::sizes::ENTRY_BYTES_MAX;
 use crate::storage::Room;
-
-pub use crate::term::{Ballot, Match};
+use crate::term::{Ballot, EntryId, Index, Match, Term};
 
 /// Higher numbers come only from faulty peers: no cluster gets this far (R25).
 pub const NUMBER_MAX: u64 = 1 << 53;

@@ -104,7 +104,7 @@ use crate::raft::append::Acknowledgement;
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::Configurations;
 use crate::raft::joining::Verifying;
-use crate::raft::log::{Index, Log, Term};
+use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::read::Rounds;
@@ -113,6 +113,7 @@ use crate::raft::saving::Unsaved;
 use crate::raft::transfer::Transfer;
 use crate::storage::Room;
 use crate::storage::snapshot::Kind;
+use crate::term::{Index, Term};
 use crate::time::{Time, Timers};
 
 type Effects = crate::protocol::Effects<Raft>;

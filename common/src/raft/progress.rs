@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::raft::log::Index;
 use crate::storage::Room;
+use crate::term::Index;
 use crate::time::Time;
 
 /// The most bytes of entries under way to one member: enough to keep a link busy until the answers

@@ -7,8 +7,8 @@
 //!    So no other leader had committed anything after the noted index by then.
 //! 4. The reads are answered from a state that includes that index.
 
-use crate::raft::log::Index;
 use crate::raft::{Raft, Role};
+use crate::term::Index;
 
 /// A leader's rounds of messages to all members.
 #[derive(Debug, Default)]

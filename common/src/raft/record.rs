@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeId;
-use crate::raft::log::{Entry, EntryId, Index, Log, Term};
+use crate::raft::log::{Entry, Log};
+use crate::term::{EntryId, Index, Term};
 
 /// The persistent state that a commit changes (Raft Figure 2). Term, vote and commit index are
 /// always included, so the newest frame is enough to restore them.

@@ -9,11 +9,12 @@ use crate::config::Config;
 use crate::raft::agreement::{Checkpoints, Machine};
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::{Configuration, Configurations};
-use crate::raft::log::{Entry, EntryId, Index, Log, Payload, Term};
+use crate::raft::log::{Entry, Log, Payload};
 use crate::raft::record::Record;
 use crate::raft::saving::Unsaved;
 use crate::raft::{Raft, Role, Standing};
 use crate::storage::Room;
+use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, Timers};
 
 /// Why a node can't restart from its disk.

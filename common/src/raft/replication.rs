@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::protocol::Recipients;
-use crate::raft::log::{Entry, EntryId, Index, Payload};
-use crate::raft::message::{Append, Appended, Match, Message};
+use crate::raft::log::{Entry, Payload};
+use crate::raft::message::{Append, Appended, Message};
 use crate::raft::progress::{Pace, Progress};
 use crate::raft::room::{cost, entries_for};
 use crate::raft::{Effects, Raft, Role, Timer, Way, trace};
-use crate::term::Stamp;
+use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
 
 /// How long the commit index may be held back: under load it is sent with the next entries, which

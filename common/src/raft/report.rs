@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
-use crate::raft::log::{Index, Log};
+use crate::raft::log::Log;
 use crate::raft::progress::Progress;
 use crate::raft::{Raft, Role, Standing};
 use crate::storage::Room;
+use crate::term::Index;
 use crate::time::Time;
 
 impl Raft {

@@ -17,11 +17,12 @@ use std::time::Duration;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::failure::SNAPSHOT_TIME;
-use crate::raft::log::{Entry, Index, Log};
+use crate::raft::log::{Entry, Log};
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role};
 use crate::sizes::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::Room;
+use crate::term::Index;
 use crate::time::Time;
 
 /// The most bytes of entries in a message. A longer entry is sent alone, and fits into a frame.

@@ -1,10 +1,10 @@
 //! The changes that the next commit makes durable.
 
 use crate::observe::RaftEvent;
-use crate::raft::log::Index;
 use crate::raft::record::{Record, Tail};
 use crate::raft::{Effects, Raft};
 use crate::sizes::RAFT_RECORD_BYTES_MAX;
+use crate::term::Index;
 
 /// Changes since the last frame.
 #[derive(Debug, Default)]

@@ -2,9 +2,10 @@
 
 use crate::identity::NodeId;
 use crate::observe::{Held, RaftEvent};
-use crate::raft::log::{Entry, Index};
-use crate::raft::message::{Append, Appended, Match};
+use crate::raft::log::Entry;
+use crate::raft::message::{Append, Appended};
 use crate::raft::{Effects, Raft, Role};
+use crate::term::{Index, Match};
 
 impl Raft {
     /// Records an event if the node is traced. If not, `event` is never called.

@@ -3,11 +3,11 @@
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::raft::log::{Index, Term};
-use crate::raft::message::{Ballot, Message};
+use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role, Way};
 use crate::storage::Room;
+use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
 
 /// A transfer that is under way.

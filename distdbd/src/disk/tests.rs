@@ -10,10 +10,11 @@ use common::modes::Mode;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Record};
 use common::raft::configuration::Configuration;
-use common::raft::log::{Entry, EntryId, Index, Payload, Term};
+use common::raft::log::{Entry, Payload};
 use common::raft::record::{self, Tail};
 use common::storage::snapshot::SnapshotError;
 use common::storage::{Owner, Save, TEMPORARY, is_full};
+use common::term::{EntryId, Index, Term};
 
 use super::*;
 use crate::disk::snapshot::Incoming;

@@ -252,7 +252,7 @@ mod tests {
     use common::kv::store::{Author, Writing};
     use common::modes::Mode;
     use common::raft::configuration::Configuration;
-    use common::raft::log::{EntryId, Index, Term};
+    use common::term::{EntryId, Index, Term};
 
     use super::*;
 

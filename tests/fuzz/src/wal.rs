@@ -17,13 +17,13 @@ use common::clock::Dot;
 use common::config::{Config, Keeping};
 use common::identity::{ClusterId, NodeId, NodeName};
 use common::key::Key;
-use common::kv::state::Stamp;
 use common::modes::Mode;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Node, Record};
-use common::raft::log::{Entry, EntryId, Index, Payload, Term};
+use common::raft::log::{Entry, Payload};
 use common::raft::record::Tail;
 use common::storage::{Disk, Save, StorageError};
+use common::term::{EntryId, Index, Stamp, Term};
 use common::value::Value;
 use common::{broadcast, causal, raft};
 

@@ -2,8 +2,9 @@
 
 use common::desk::message::{self as desk, Answered, Ask};
 use common::observe::Event;
-use common::raft::log::{Entry, EntryId, Payload};
-use common::raft::message::{Append, Appended, Ballot, Match, Message};
+use common::raft::log::{Entry, Payload};
+use common::raft::message::{Append, Appended, Message};
+use common::term::{Ballot, EntryId, Match};
 
 use super::Names;
 

@@ -17,12 +17,13 @@ use common::kv::lock::Claim;
 use common::kv::lock::Turn;
 use common::kv::once::ONCE_MS;
 use common::kv::outcome::{Outcome, Refused};
-use common::kv::state::{Applied, Stamp};
+use common::kv::state::Applied;
 use common::kv::store::{Author, Item, Store, Writing};
 use common::modes::{Mode, ModeTable};
 use common::ops::locks::Sharing;
 use common::ops::request::OnceId;
 use common::ops::watching::EventKind;
+use common::term::Stamp;
 
 /// What there is at a revision.
 type Keys = BTreeMap<Key, Item>;

@@ -12,8 +12,8 @@ use common::key::Key;
 use common::kv::command::{Command, Origin, Tag};
 use common::kv::history::Event;
 use common::kv::lock::Claim;
+use common::kv::state::State;
 use common::kv::state::part::Assembly;
-use common::kv::state::{Stamp, State};
 use common::modes::{Mode, Rule};
 use common::ops::admin::ModeSet;
 use common::ops::compare::{Compare, Conditions, Relation, Target};
@@ -21,6 +21,7 @@ use common::ops::keys::{Compact, Delete, Incr, Put, Range, Selection};
 use common::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
 use common::ops::request::{OnceId, Request};
 use common::ops::txn::Txn;
+use common::term::Stamp;
 use common::value::Value;
 
 const NOW: Stamp = Stamp { log_ms: 1_000, unix_ms: 1_700_000_000_000 };

@@ -21,9 +21,10 @@ use common::kv::command::{Command, Origin};
 use common::node::Message;
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
-use common::raft::log::{Entry as LogEntry, EntryId, Index, Payload, Term};
-use common::raft::message::{Append, Appended, Ballot, Match, Message as Raft, Newcomer};
+use common::raft::log::{Entry as LogEntry, Payload};
+use common::raft::message::{Append, Appended, Message as Raft, Newcomer};
 use common::storage::Room;
+use common::term::{Ballot, EntryId, Index, Match, Term};
 use common::value::Value;
 
 /// Above all that a young cluster has reached.

@@ -71,7 +71,7 @@ fn a_retry_is_told_of_its_own_write() {
     cluster.put(1, "later", "v");
     let retry = cluster.ask_tagged(1, request, 1);
     assert_eq!(cluster.acks_of(retry), ["n1", "n2"], "who has the write, not the later one");
-    let dot = |counter| clock::Dot { node: NodeId(1), counter };
+    let dot = |counter| crate::clock::Dot { node: NodeId(1), counter };
     let context = cluster.context_of(retry);
     assert!(context.contains(dot(1)) && !context.contains(dot(2)));
 }

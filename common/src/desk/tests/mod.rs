@@ -28,12 +28,13 @@ use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request, RequestTag};
 use crate::protocol::{Answer, Outbox, RequestId, Task};
 use crate::raft::configuration::Change;
-use crate::raft::log::{Entry, EntryId, Index, Payload, Term};
-use crate::raft::message::{Append, Appended, Match, Message as Consensus};
+use crate::raft::log::{Entry, Payload};
+use crate::raft::message::{Append, Appended, Message as Consensus};
 use crate::raft::tests::{
     ELECTION, HEARTBEAT, Member, Members, Saved, append, appended, name, voters_up_to,
 };
 use crate::storage::Room;
+use crate::term::{EntryId, Index, Match, Term};
 use crate::value::Value;
 
 type Cluster = Members<Desk>;

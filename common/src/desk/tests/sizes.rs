@@ -119,7 +119,7 @@ fn what_a_txn_reads_fits_into_an_answer() {
 /// The room for an entry is calculated from the size that it reports.
 #[test]
 fn an_entry_takes_no_more_than_it_says() {
-    let stamp = crate::kv::state::Stamp { log_ms: u64::MAX, unix_ms: u64::MAX };
+    let stamp = crate::term::Stamp { log_ms: u64::MAX, unix_ms: u64::MAX };
     let command = |bytes: usize| Payload::Written { stamp, command: vec![7; bytes].into() };
     let ids = (0..60).map(|n| (u64::MAX - n, format!("{n:063}").parse().expect("a name")));
     let grown = ids.fold(voters_up_to(3), |before, (id, name)| {

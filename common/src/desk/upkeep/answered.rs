@@ -12,7 +12,7 @@ use crate::kv::command::{Command, Origin, Proposal};
 use crate::kv::once;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::{ONCE_BYTES_MAX, Request};
-use crate::raft::log::Index;
+use crate::term::Index;
 
 /// The size of an operation's result without a value.
 const RESULT_BYTES: u64 = 16;

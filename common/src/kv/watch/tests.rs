@@ -4,12 +4,13 @@ mod turns;
 use super::*;
 use crate::key::Key;
 use crate::kv::command::{Command, Origin};
-use crate::kv::state::{Stamp, State};
+use crate::kv::state::State;
 use crate::ops::keys::Compact;
 use crate::ops::request::Request;
 use crate::ops::txn::Txn;
 use crate::ops::watching::Joined;
 use crate::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX};
+use crate::term::Stamp;
 use crate::value::Value;
 
 const START: Time = Time(Duration::ZERO);

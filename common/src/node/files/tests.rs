@@ -11,11 +11,12 @@ use crate::kv::store::{Author, Writing};
 use crate::modes::Mode;
 use crate::node::{Found, Record};
 use crate::raft::configuration::Configuration;
-use crate::raft::log::{Entry, EntryId, Index, Payload, Term};
+use crate::raft::log::{Entry, Payload};
 use crate::raft::record::{self as raft_record, Tail};
 use crate::storage::memory::MemoryDisk;
 use crate::storage::snapshot::Content;
 use crate::storage::{Save, StorageError};
+use crate::term::{EntryId, Index, Term};
 
 const SEGMENT_BYTES: u64 = 4_096;
 

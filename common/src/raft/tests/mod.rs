@@ -23,11 +23,11 @@ use crate::peer::frame;
 use crate::protocol::allowance::Allowance;
 use crate::protocol::{Answer, Outbox, RequestId, Task};
 use crate::raft::configuration::{Change, Configuration};
-use crate::raft::log::{Entry, EntryId, Payload};
-use crate::raft::message::{Append, Appended, Ballot, Match};
+use crate::raft::log::{Entry, Payload};
+use crate::raft::message::{Append, Appended};
 use crate::raft::record::Tail;
 use crate::storage::Save;
-use crate::term::Stamp;
+use crate::term::{Ballot, EntryId, Match, Stamp};
 
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const ELECTION: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@
 
 use common::observe::{Event, Observed};
 use common::raft::Raft;
-use common::raft::log::Index;
+use common::term::Index;
 
 use super::ledger::Ledger;
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use common::identity::NodeId;
 use common::observe::{Event, Observed};
-use common::raft::message::Ballot;
+use common::term::Ballot;
 
 /// Who led, and who voted for whom.
 #[derive(Debug, Default)]

@@ -29,7 +29,8 @@ use common::observe::{Event, Observed};
 use common::ops::keys::Put;
 use common::ops::request::Request;
 use common::raft::Raft;
-use common::raft::log::{Entry, Index, Payload, Term};
+use common::raft::log::{Entry, Payload};
+use common::term::{Index, Term};
 use common::value::Value;
 
 use crate::model::Model;

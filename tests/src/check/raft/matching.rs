@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use common::identity::NodeId;
 use common::raft::Raft;
-use common::raft::log::{EntryId, Index, Term};
+use common::term::{EntryId, Index, Term};
 
 use super::ledger::hash;
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use common::identity::NodeId;
 use common::node::Record;
 use common::raft::Raft;
-use common::raft::log::EntryId;
+use common::term::EntryId;
 
 /// What each node had after its last commit.
 #[derive(Debug, Default)]
