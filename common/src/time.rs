@@ -33,6 +33,16 @@ impl Add<Duration> for Time {
     }
 }
 
+/// A duration in whole milliseconds, or the most that 64 bits hold.
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A duration in whole microseconds, or the most that 64 bits hold.
+pub fn micros(duration: Duration) -> u64 {
+    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
+}
+
 /// Named timers, at most one of each name. Finding the next one is fast, however many there are.
 ///
 /// Invariant: `order` and `due` hold the same timers.

@@ -21,7 +21,7 @@ use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
-use common::time::Time;
+use common::time::{Time, millis};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -175,7 +175,7 @@ impl Driver {
     /// uses the monotonic clock.
     fn tell_wall(&mut self, effects: &mut Effects<Node>) {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
+        let unix_ms = millis(since_epoch);
         let unix_ms = unix_ms.saturating_add_signed(self.faults.clock_offset_ms());
         self.node.step(self.now(), Input::Wall(unix_ms), effects);
     }

@@ -12,6 +12,7 @@ use common::observe::{Line, Observed};
 use common::ops::admin::Recent;
 use common::ops::trace::Trace;
 use common::sizes::CONTENTS_BYTES_MAX;
+use common::time::micros;
 
 /// The most events of each kind. With the keys in them, they take a few MiB at most.
 const EVENTS_MAX: usize = 4_096;
@@ -76,19 +77,15 @@ impl Recorder {
         }
         newest_first.reverse();
         let kept = (self.news.len() + self.routine.len()) as u64;
-        Trace { events: newest_first, now_us: microseconds(now), forgotten: self.seq - kept }
+        Trace { events: newest_first, now_us: micros(now), forgotten: self.seq - kept }
     }
 }
 
 impl Recorded {
     fn line(&self, node: (&NodeName, NodeId)) -> serde_json::Value {
-        let line = Line::new(node, self.seq, microseconds(self.at), &self.observed);
+        let line = Line::new(node, self.seq, micros(self.at), &self.observed);
         serde_json::to_value(line).expect("events are numbers and strings")
     }
-}
-
-fn microseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

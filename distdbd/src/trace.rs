@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use common::identity::{NodeId, NodeName};
 use common::observe::{Line, Observed};
+use common::time::micros;
 use serde::Deserialize;
 
 /// The beginning of every line.
@@ -62,7 +63,7 @@ impl Trace {
         at: Duration,
         events: &[Observed],
     ) -> io::Result<()> {
-        let at_us = u64::try_from(at.as_micros()).unwrap_or(u64::MAX);
+        let at_us = micros(at);
         for observed in events {
             self.seq += 1;
             serde_json::to_writer(&mut self.file, &Line::new(node, self.seq, at_us, observed))?;

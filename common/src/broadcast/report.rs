@@ -6,7 +6,7 @@ use crate::identity::NodeId;
 use crate::modes::{ModeRow, Rule};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::{Check, MemberStatus, Members, PeerState, PeerStatus, Status};
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 /// Broadcast mode has no roles.
 const ROLE: &str = "none";
@@ -52,7 +52,7 @@ impl Broadcast {
             name: member.name.clone(),
             address: member.address.clone(),
             state: self.peer_state(member.id),
-            last_contact_ms: silence.map(|s| u64::try_from(s.as_millis()).unwrap_or(u64::MAX)),
+            last_contact_ms: silence.map(millis),
             lag: self.links.missed(member.id),
             disk_full: self.links.get(member.id).is_some_and(|link| link.disk_full),
             reason: None,

@@ -20,7 +20,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 /// How far ahead a wall clock may be, in milliseconds. Hosts with NTP differ by some tens, and by
 /// up to 128 before ntpd corrects them at once; CockroachDB tolerates 500.
@@ -98,7 +98,7 @@ impl HybridClock {
     /// The time of the wall clock at `now`, in milliseconds since 1970: its last reading, plus the
     /// monotonic time since then.
     pub fn wall_ms(&self, now: Time) -> u64 {
-        let passed = u64::try_from(now.since(self.wall_set).as_millis()).unwrap_or(u64::MAX);
+        let passed = millis(now.since(self.wall_set));
         self.wall_ms.saturating_add(passed).min(WALL_MS_MAX)
     }
 

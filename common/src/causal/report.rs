@@ -8,7 +8,7 @@ use crate::cluster::detector::Detector;
 use crate::identity::{NodeId, NodeName};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::{CausalStatus, Suspicion};
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 impl Causal {
     /// Fails until the node is ready: an incomplete state is never served (S8).
@@ -62,7 +62,7 @@ impl Causal {
         Some(Suspicion {
             level: detector.level(now),
             suspected: detector.is_suspected(),
-            since_ms: since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX)),
+            since_ms: since.map(millis),
             // A one-way link is soon given up, but must still be reported as one-way.
             hears_us: hears_us.or_else(|| self.deaf.contains(&member).then_some(false)),
         })

@@ -24,7 +24,7 @@ use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
 use crate::protocol::RequestId;
 use crate::sizes::VALUE_BYTES_MAX;
-use crate::time::Time;
+use crate::time::{Time, millis};
 use crate::value::Value;
 
 /// The timeout of a request that has none.
@@ -358,8 +358,4 @@ fn check_room(held: &[Version], change: &Change) -> Result<(), Failure> {
 
 pub(super) fn delete_reply(deleted: u64, revision: u64) -> Reply {
     Reply::Delete(Delete { deleted, written: Written::at(revision) })
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -10,7 +10,7 @@ use crate::protocol::Task;
 use crate::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::Room;
 use crate::storage::snapshot::{Kind, PASSED_MAX, is_due, is_passed};
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 /// The snapshots on the disk.
 #[derive(Debug, Default)]
@@ -97,7 +97,7 @@ impl Causal {
     /// clients normally retry at the same node.
     pub(super) fn note_request(&mut self, now: Time, write: &Write) {
         let (begun, log_ms) = self.log_begun;
-        let passed = u64::try_from(now.since(begun).as_millis()).unwrap_or(u64::MAX);
+        let passed = millis(now.since(begun));
         let log_ms = *self.steps.log_ms.get_or_insert(log_ms.saturating_add(passed));
         self.remember_request(log_ms, self.next_position(), write);
     }

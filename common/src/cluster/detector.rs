@@ -40,7 +40,7 @@ use std::collections::VecDeque;
 use std::f64::consts::LOG10_E;
 use std::time::Duration;
 
-use crate::time::Time;
+use crate::time::{Time, micros};
 
 /// The level at which a peer is suspected, as in the paper's experiments and in Cassandra.
 const SUSPECT_LEVEL: f64 = 8.0;
@@ -242,10 +242,6 @@ impl Gaps {
 
 fn square(n: u64) -> u128 {
     u128::from(n) * u128::from(n)
-}
-
-fn micros(duration: Duration) -> u64 {
-    u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

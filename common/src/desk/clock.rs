@@ -1,10 +1,8 @@
 //! The clocks that a leader writes into its log entries.
 
-use std::time::Duration;
-
 use crate::desk::Desk;
 use crate::term::{Index, Stamp};
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 /// The clocks of a node.
 #[derive(Debug, Clone, Copy, Default)]
@@ -30,13 +28,13 @@ impl Clock {
 
     fn unix_ms(&self) -> u64 {
         let (told, unix_ms) = self.wall.unwrap_or_default();
-        unix_ms.saturating_add(milliseconds(self.now.since(told)))
+        unix_ms.saturating_add(millis(self.now.since(told)))
     }
 
     /// The time to write into a new entry.
     pub(super) fn stamp(&self) -> Stamp {
         let (since, log_ms) = self.office;
-        let log_ms = log_ms.saturating_add(milliseconds(self.now.since(since)));
+        let log_ms = log_ms.saturating_add(millis(self.now.since(since)));
         Stamp { log_ms, unix_ms: self.unix_ms() }
     }
 }
@@ -52,8 +50,4 @@ impl Desk {
         });
         stamps.fold(self.state.log_ms, u64::max)
     }
-}
-
-pub(super) fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,7 +1,6 @@
 //! What a node tells operators about raft mode.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use crate::desk::{Desk, Effects};
 use crate::identity::NodeId;
@@ -10,7 +9,7 @@ use crate::ops::status::{RaftStatus, Status};
 use crate::raft::Standing;
 use crate::raft::message::Newcomer;
 use crate::storage::Room;
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 impl Desk {
     /// A node asks this member to join the cluster.
@@ -42,10 +41,9 @@ impl Desk {
     pub fn report(&self, now: Time, status: &mut Status) {
         let (raft, state) = (&self.raft, &self.state);
         let leader = raft.leader().and_then(|leader| raft.configuration().get(leader));
-        let milliseconds = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         status.role = raft.role_of(self.config.node).to_owned();
         status.leader = leader.map(|member| member.name.clone());
-        status.leader_contact_ms = raft.leader_silence(now).map(milliseconds);
+        status.leader_contact_ms = raft.leader_silence(now).map(millis);
         status.term = raft.term();
         status.commit_index = raft.commit_index();
         status.applied_index = raft.applied_index();

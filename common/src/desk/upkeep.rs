@@ -10,7 +10,6 @@ use bytes::Bytes;
 
 use crate::config::Keeping;
 use crate::desk::apply::Origin;
-use crate::desk::clock::milliseconds;
 use crate::desk::upkeep::answered::Coming;
 use crate::desk::{Desk, Effects, Timer};
 use crate::kv::command::{self, Command, Proposal};
@@ -18,7 +17,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Compact;
 use crate::ops::request::Request;
 use crate::term::Index;
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 /// How often the time is written while there are leases. They may end this much too late.
 const TICK: Duration = Duration::from_millis(250);
@@ -120,7 +119,7 @@ impl Desk {
         let Keeping { age, events, .. } = &self.config.keeping;
         // Changes above the age limit are removed; of the rest, only the last ones up to the count
         // limit stay.
-        let by_age = self.state.first_within(self.clock.stamp().log_ms, milliseconds(*age));
+        let by_age = self.state.first_within(self.clock.stamp().log_ms, millis(*age));
         let by_count = history.nth_from_end(usize::try_from(*events).unwrap_or(usize::MAX));
         let is_long = self.is_history_long() || self.raft.check_disks(self.clock.now).is_err();
         // A large revision, such as the deletion of many keys, is removed as a whole if more than

@@ -14,7 +14,7 @@ use crate::raft::progress::Progress;
 use crate::raft::read::Rounds;
 use crate::raft::{Effects, Leader, Raft, Role, Standing, Timer};
 use crate::term::{Ballot, EntryId, Index, Term};
-use crate::time::Time;
+use crate::time::{Time, micros};
 
 impl Raft {
     /// "If a follower receives no communication over a period of time called the election timeout,
@@ -273,7 +273,7 @@ impl Raft {
 
     /// A random time up to `most`.
     pub(super) fn draw(&mut self, most: Duration) -> Duration {
-        let microseconds = u64::try_from(most.as_micros()).unwrap_or(u64::MAX).max(1);
+        let microseconds = micros(most).max(1);
         Duration::from_micros(self.dice.next_u64() % microseconds)
     }
 

@@ -16,6 +16,7 @@ use common::ops::failure::Applied;
 use common::ops::keys::Selection;
 use common::ops::reply;
 use common::ops::request::Request;
+use common::time::millis;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
@@ -104,17 +105,14 @@ fn progress(duration: Duration, output: &Output) -> ProgressBar {
     if !output.has_spectator() {
         return ProgressBar::hidden();
     }
-    let bar = ProgressBar::with_draw_target(
-        Some(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
-        ProgressDrawTarget::stderr(),
-    );
+    let bar = ProgressBar::with_draw_target(Some(millis(duration)), ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{bar:40} {msg}");
     bar.with_style(style.expect("the template is well-formed"))
 }
 
 fn show(progress: &ProgressBar, elapsed: Duration, answers: u64) {
     if !progress.is_hidden() {
-        progress.set_position(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX));
+        progress.set_position(millis(elapsed));
         progress.set_message(format!("{:.0}/s", report::per_second(answers, elapsed)));
     }
 }

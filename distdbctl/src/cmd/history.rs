@@ -9,6 +9,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Moment, Selection};
 use common::ops::reply::{self, Compacted, Difference, Version};
 use common::ops::request::Request;
+use common::time::millis;
 
 use crate::answer::{self, Said, Text};
 use crate::args::command::data::{Compact, Diff, Revert};
@@ -116,7 +117,7 @@ pub(super) fn revert(
 pub(super) fn compact(compact: &Compact) -> Result<Ask, Problem> {
     let keep = match (compact.revision, compact.keep) {
         (Some(revision), _) => keys::Compact::To(revision),
-        (None, Some(age)) => keys::Compact::Older(cmd::milliseconds(age)),
+        (None, Some(age)) => keys::Compact::Older(millis(age)),
         (None, None) => {
             let failure = Failure::new(ErrorCode::BadRequest, "REVISION or --keep is missing");
             return Err(failure.into());

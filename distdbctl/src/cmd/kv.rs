@@ -12,6 +12,7 @@ use common::ops::keys::{self, Range, Selection};
 use common::ops::reply;
 use common::ops::request::Request;
 use common::sizes::VALUE_BYTES_MAX;
+use common::time::millis;
 use common::value::Value;
 use serde::Serialize;
 
@@ -40,7 +41,7 @@ pub(super) fn put(put: Put) -> Result<Ask, Problem> {
         context: put.writing.context,
         conditions,
         lease: guard.lease,
-        ttl_ms: guard.ttl.map(cmd::milliseconds),
+        ttl_ms: guard.ttl.map(millis),
         previous,
         ..keys::Put::new(cmd::key(&put.key)?, Value::default())
     };

@@ -8,10 +8,10 @@ use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
 use common::ops::reply::{self, Leases, Revoked};
 use common::ops::request::Request;
 use common::ops::status::Hello;
+use common::time::millis;
 
 use crate::answer::{Said, Text};
 use crate::client::Client;
-use crate::cmd;
 use crate::cmd::ask::Ask;
 use crate::connection;
 use crate::exit::Exit;
@@ -19,7 +19,7 @@ use crate::output::Output;
 use crate::problem::{Code, Problem};
 
 pub(super) fn grant(ttl: Duration, lease: Option<LeaseId>) -> Ask {
-    let request = LeaseGrant { lease, ..LeaseGrant::new(cmd::milliseconds(ttl)) };
+    let request = LeaseGrant { lease, ..LeaseGrant::new(millis(ttl)) };
     let see = |reply: reply::Lease| Said::new(Text::plain(reply.lease), reply);
     Ask::new(Request::LeaseGrant(request), see)
 }

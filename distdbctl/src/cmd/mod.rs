@@ -26,7 +26,6 @@ mod txn;
 mod watch;
 
 use std::ffi::OsStr;
-use std::time::Duration;
 
 use common::key::{Key, KeyError, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
@@ -94,10 +93,6 @@ fn prefix(text: &OsStr) -> Result<String, Problem> {
     let text = utf8(text)?;
     check_prefix(text).map_err(|error| key_failure(&error))?;
     Ok(text.to_owned())
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// How a table tells of something that may not be there.

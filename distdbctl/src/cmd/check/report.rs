@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::time::millis;
 use serde::Serialize;
 
 use crate::answer::{Answer, Text};
@@ -115,8 +116,8 @@ impl<'a> Report<'a> {
             clients: run.clients,
             operations: findings.counts,
             faults: &findings.made.counts,
-            run_ms: milliseconds(findings.ran),
-            judged_ms: milliseconds(findings.judged),
+            run_ms: millis(findings.ran),
+            judged_ms: millis(findings.judged),
             violation,
             reason,
         }
@@ -163,10 +164,6 @@ impl Answer for Report<'_> {
             (None, None) => Exit::DONE,
         }
     }
-}
-
-fn milliseconds(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn seconds(ms: u64) -> String {

@@ -17,10 +17,10 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::locks::{Claimant, LeaseGrant, NamedLease, Unlock};
 use common::ops::reply::{Lease, Revoked, Unlocked};
 use common::ops::request::{Call, Request};
+use common::time::millis;
 
 use crate::boottime::BootTime;
 use crate::client::{self, Client, Deadline};
-use crate::cmd;
 use crate::problem::{Code, Problem};
 use crate::retry;
 use crate::stage::guard::Deadlines;
@@ -48,7 +48,7 @@ pub(crate) struct Tenure {
 impl Tenure {
     /// Begins a lease.
     pub(crate) fn begin(mut client: Client, ttl: Duration) -> Result<Self, Problem> {
-        let request = Request::LeaseGrant(LeaseGrant::new(cmd::milliseconds(ttl)));
+        let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
         // Of several tries the last was heard; what is counted from the first is safe.
         let sent = BootTime::now();
         let reply: Lease = client.ask(&request)?;
