@@ -1,6 +1,7 @@
-//! Imports point down: the table of the crate's first page is what the code does.
+//! Imports point down: the table of the crate's first page is what the code does, and the
+//! programs have no circles either.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -65,4 +66,27 @@ fn imports_point_down() {
         }
     }
     assert!(checked > 500, "only {checked} imports were found");
+}
+
+#[test]
+fn no_modules_of_a_program_import_one_another() {
+    for program in ["../distdbd/src", "../distdbctl/src"] {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(program);
+        let (mut all, mut arrows) = (Vec::new(), BTreeSet::new());
+        files(&root, &mut all);
+        for file in all {
+            let name = file.strip_prefix(&root).expect("it is below").to_string_lossy();
+            let module = name.split(['/', '.']).next().unwrap_or_default();
+            let text = fs::read_to_string(&file).expect("a source");
+            let others = imports(&text).filter(|it| *it != module && !name.contains("tests"));
+            arrows.extend(others.map(|import| (module.to_owned(), import.to_owned())));
+        }
+        assert!(arrows.len() > 10, "only {arrows:?} were found");
+        // An arrow to a module that imports nothing is part of no circle.
+        for _ in 0..arrows.len() {
+            let importers: BTreeSet<_> = arrows.iter().map(|(from, _)| from.clone()).collect();
+            arrows.retain(|(_, to)| importers.contains(to));
+        }
+        assert!(arrows.is_empty(), "{program} has a circle among {arrows:?}");
+    }
 }

@@ -1,14 +1,16 @@
-//! Asks nodes, and understands their answers.
+//! Asks nodes.
 //!
 //! A command has one client. It goes to the node that is named, and where several are, to the next when
 //! one fails. What is asked and answered at once is asked by [`Client::ask`], with another
-//! [`retry`](crate::retry) where that is safe; what lasts sends and receives by itself.
+//! [`retry`] where that is safe; what lasts sends and receives by itself.
+
+pub(crate) mod retry;
 
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::ops::failure::{Applied, Failure};
+use common::ops::failure::Applied;
 use common::ops::reply::{Header, ReplyLine};
 use common::ops::request::{Call, OnceId, Request};
 use common::ops::status::Hello;
@@ -16,11 +18,12 @@ use serde::de::DeserializeOwned;
 
 use crate::args::Globals;
 use crate::arrival::{self, Awaits};
+use crate::client::retry::Tries;
 use crate::connection::{Connection, Lost};
+use crate::decode::{reply, result};
 use crate::pages;
 use crate::place;
 use crate::problem::{Code, OwnCode, Problem};
-use crate::retry::Tries;
 use crate::session::file::SessionFile;
 use crate::session::{self, Seen};
 
@@ -333,34 +336,4 @@ fn unnoted(problem: Problem, request: &Request) -> Problem {
     let message = format!("the node has answered, but {problem}");
     let applied = request.may_change().then_some(Applied::Yes);
     Problem { message, applied, ..problem }
-}
-
-/// What a line says, if it is good news; its header may be wanted, too.
-pub(crate) fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Problem> {
-    let reply: ReplyLine<R> = serde_json::from_slice(line).map_err(|error| unreadable(&error))?;
-    match &reply.error {
-        None if reply.ok && reply.result.is_some() => Ok(reply),
-        None => Err(contradictory()),
-        Some(failure) => {
-            let revision = session::revision_refused(&reply.header, failure);
-            Err(Problem { revision, ..Failure::clone(failure).into() })
-        }
-    }
-}
-
-/// The result of such a line.
-pub(crate) fn result<R: DeserializeOwned>(line: &[u8]) -> Result<R, Problem> {
-    reply(line).map(|reply| reply.result.expect("what has no result was no good news"))
-}
-
-/// A line that has neither a result nor an error, or both.
-pub(crate) fn contradictory() -> Problem {
-    Problem::new(OwnCode::Protocol, "the node's answer says neither yes nor no")
-}
-
-/// A line that is not what the protocol says.
-pub(crate) fn unreadable(error: &serde_json::Error) -> Problem {
-    let message = format!("the node's answer can't be read: {error}");
-    Problem::new(OwnCode::Protocol, message)
-        .with_hint("do distdbctl and distdbd have the same version?")
 }

@@ -1,9 +1,10 @@
 //! `distdbctl`: the command line of distdb, a client of one node's control socket.
 //!
 //! A command is read by [`args`], finds its node by [`place`], waits for its [`arrival`], asks it by
-//! [`client`] over a [`connection`], with another [`retry`] where that is safe, notes what it has
-//! seen in a [`session`], and prints by [`output`]. What goes wrong is a [`problem`], which has one
-//! [`exit`] code. There is a file for each group of commands in [`cmd`].
+//! [`client`] over a [`connection`], with another [`client::retry`] where that is safe, reads the
+//! answer by [`decode`], notes what it has seen in a [`session`], and prints by [`output`]. What goes
+//! wrong is a [`problem`], which has one [`exit`] code. There is a file for each group of
+//! commands in [`cmd`].
 //!
 //! What runs a program has it started, and guarded, by another process of ours, a [`stage`].
 
@@ -14,6 +15,7 @@ mod boottime;
 mod client;
 mod cmd;
 mod connection;
+mod decode;
 mod escape;
 mod exit;
 mod help;
@@ -22,7 +24,6 @@ mod output;
 mod pages;
 mod place;
 mod problem;
-mod retry;
 mod session;
 mod signals;
 mod stage;

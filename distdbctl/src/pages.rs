@@ -6,7 +6,7 @@ use common::ops::reply::ReplyLine;
 use common::ops::request::Request;
 use serde::Deserialize;
 
-use crate::client;
+use crate::decode;
 use crate::problem::Problem;
 
 /// What an answer says of the page behind it.
@@ -33,7 +33,7 @@ pub(crate) fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Problem>
     if !request.lists() {
         return Ok(false);
     }
-    let reply: ReplyLine<Page> = client::reply(line)?;
+    let reply: ReplyLine<Page> = decode::reply(line)?;
     let Page { next, count, to } = reply.result.expect("it is good news");
     let (start, revision) = match next {
         None => return Ok(false),

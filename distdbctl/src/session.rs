@@ -29,13 +29,12 @@ pub(crate) mod running;
 
 use common::clock::context::Context;
 use common::identity::ClusterId;
-use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{Get, Range, Read};
-use common::ops::reply::{Header, ReplyLine};
+use common::ops::reply::ReplyLine;
 use common::ops::request::Request;
 use serde::Deserialize;
 
-use crate::client;
+use crate::decode;
 use crate::problem::{OwnCode, Problem};
 
 /// What a session has seen.
@@ -53,15 +52,15 @@ impl Seen {
     /// What the node that gave this answer has seen.
     pub(crate) fn of(line: &[u8]) -> Result<Self, Problem> {
         let reply: ReplyLine<Outcome> =
-            serde_json::from_slice(line).map_err(|error| client::unreadable(&error))?;
+            serde_json::from_slice(line).map_err(|error| decode::unreadable(&error))?;
         if let Some(error) = reply.error {
-            let revision = revision_refused(&reply.header, &error);
+            let revision = decode::revision_refused(&reply.header, &error);
             let context = context(error.context.as_deref())?;
             return Ok(Self { context, revision, ..Self::default() });
         }
         let Some(outcome) = reply.result else { return Ok(Self::default()) };
         let context = context(outcome.context.as_deref())?;
-        let revision = revision(&reply.header, outcome.revision);
+        let revision = decode::revision(&reply.header, outcome.revision);
         Ok(Self { context, revision, ..Self::default() })
     }
 
@@ -131,22 +130,6 @@ fn context(text: Option<&str>) -> Result<Context, Problem> {
 struct Outcome {
     context: Option<String>,
     revision: Option<u64>,
-}
-
-/// The revision that an answer shows of raft mode, which alone has terms. In the other modes each
-/// node counts for itself, but knows by one of raft mode that the key is theirs.
-fn revision(header: &Header, of_write: Option<u64>) -> u64 {
-    if header.term.is_none() {
-        return header.modes_revision.unwrap_or(0);
-    }
-    // A follower answers a write when the leader has it, and may not have it itself yet.
-    header.revision.max(of_write).unwrap_or(0)
-}
-
-/// The same of a failure: who hears that a key is there must find it. What a node shows whose state is
-/// wrong, no other may ever have.
-pub(crate) fn revision_refused(header: &Header, failure: &Failure) -> u64 {
-    if failure.code == ErrorCode::Corrupt { 0 } else { revision(header, None) }
 }
 
 #[cfg(test)]

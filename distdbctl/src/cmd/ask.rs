@@ -8,8 +8,9 @@ use crate::answer::Answer;
 use crate::args::command::Command;
 use crate::args::command::data::{Lease, Once};
 use crate::args::command::keys::Conflicts;
-use crate::client::{self, Client};
+use crate::client::Client;
 use crate::cmd::{cluster, conflicts, fault, history, kv, leader, lease, merging, status, txn};
+use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::pages;
@@ -39,7 +40,7 @@ impl Ask {
         request: Request,
         see: impl Fn(R) -> Result<A, Problem> + Send + 'static,
     ) -> Self {
-        let view: View = Box::new(move |line| Ok(Box::new(see(client::result(line)?)?)));
+        let view: View = Box::new(move |line| Ok(Box::new(see(decode::result(line)?)?)));
         Self { request, once: None, view }
     }
 

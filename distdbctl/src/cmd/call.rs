@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 
 use crate::args::command::Call;
 use crate::arrival::Awaits;
-use crate::client::{self, Client};
+use crate::client::Client;
+use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
@@ -31,7 +32,7 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
         output.line(&reply)?;
         output.flush()?;
         let outline: Outline =
-            serde_json::from_slice(&reply).map_err(|error| client::unreadable(&error))?;
+            serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
         if let Some(failure) = outline.error {
             // The line that was printed says all.
             return Ok(Problem::from(failure).exit());

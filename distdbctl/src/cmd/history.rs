@@ -13,9 +13,10 @@ use common::time::millis;
 
 use crate::answer::{self, Said, Text};
 use crate::args::command::data::{Compact, Diff, Revert};
-use crate::client::{self, Client};
+use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::{self, kv};
+use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
@@ -103,12 +104,12 @@ pub(super) fn revert(
         Some(item) => {
             let value = answer::value(&item.value, &item.value_b64)?.unwrap_or_default();
             let put = keys::Put { conditions, ..keys::Put::new(key, kv::checked(value)?) };
-            client::result(&client.ask_line(&Request::Put(put), once)?)?
+            decode::result(&client.ask_line(&Request::Put(put), once)?)?
         }
         None => {
             let delete = keys::Delete::new(Selection::Key(key));
             let delete = Request::Delete(keys::Delete { conditions, ..delete });
-            client::result::<reply::Delete>(&client.ask_line(&delete, once)?)?.written
+            decode::result::<reply::Delete>(&client.ask_line(&delete, once)?)?.written
         }
     };
     output.answer(&kv::written(written))

@@ -14,9 +14,9 @@ use serde::Serialize;
 use crate::answer::{Answer, Text};
 use crate::args::Globals;
 use crate::args::command::data::{Import, OnConflict};
-use crate::client;
 use crate::cmd::export::Line;
 use crate::cmd::pipeline::{self, Asked, Outcome, WINDOW};
+use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::{Code, Problem};
@@ -107,7 +107,7 @@ impl Done {
         reply: &[u8],
         on_conflict: OnConflict,
     ) -> Result<(), Problem> {
-        let Err(problem) = client::result::<reply::Written>(reply) else {
+        let Err(problem) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
             return Ok(());
         };

@@ -12,13 +12,14 @@ use crate::answer::{self, Said, Text};
 use crate::args::Globals;
 use crate::args::command::hold::Leader;
 use crate::arrival::Outage;
-use crate::client::{self, Client};
+use crate::client::Client;
+use crate::client::retry::{self, Patience};
 use crate::cmd;
 use crate::cmd::ask::Ask;
+use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::{Code, Problem};
-use crate::retry::{self, Patience};
 use crate::waiting;
 
 /// A node that is asked to wait may be cut off meanwhile, and not know of it: then it is asked again,
@@ -94,7 +95,7 @@ fn next(client: &mut Client, name: &Key, token: u64) -> Result<Holder, Problem> 
     let give_up_at = asked_at + POLL + client.timeout();
     loop {
         if let Some(line) = client.receive_ready()? {
-            return client::result(&line);
+            return decode::result(&line);
         }
         if Instant::now() >= give_up_at {
             return Err(Failure::new(ErrorCode::NotReady, "the node does not answer").into());

@@ -28,8 +28,9 @@ use serde::Deserialize;
 
 use crate::args::Globals;
 use crate::arrival::Awaits;
-use crate::client::{self, Client};
+use crate::client::Client;
 use crate::cmd::pipeline::sender::Sender;
+use crate::decode;
 use crate::output::Output;
 use crate::problem::{Code, OwnCode, Problem};
 use crate::session::running::Running;
@@ -221,7 +222,7 @@ impl Answers {
             }
             let line = self.client.receive(deadline)?;
             let answered: Answered =
-                serde_json::from_slice(&line).map_err(|error| client::unreadable(&error))?;
+                serde_json::from_slice(&line).map_err(|error| decode::unreadable(&error))?;
             match (answered.id, answered.error) {
                 (Some(Id::Unsigned(its)), _) if its == id => return Ok(line),
                 (Some(Id::Unsigned(its)), _) => {

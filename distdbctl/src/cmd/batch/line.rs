@@ -9,10 +9,10 @@ use serde_json::{Map, Value};
 
 use crate::answer::Answer;
 use crate::args::{CommandReader, Format};
-use crate::client;
 use crate::cmd::ask::{Ask, View};
 use crate::cmd::call;
 use crate::cmd::pipeline::Asked;
+use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
@@ -88,14 +88,14 @@ impl Told {
             Self::Line(id) => (verdict(reply), id),
         };
         let reply: Result<ReplyLine<Value>, _> = serde_json::from_slice(reply);
-        let reply = reply.map_err(|error| client::unreadable(&error))?;
+        let reply = reply.map_err(|error| decode::unreadable(&error))?;
         output.json(&ReplyLine { id, ..reply })?;
         Ok(exit)
     }
 }
 
 fn verdict(reply: &[u8]) -> Exit {
-    match client::result(reply) {
+    match decode::result(reply) {
         Ok(Verdict { succeeded: Some(false) }) => Exit::CONDITION_FAILED,
         Ok(Verdict { succeeded: Some(true) | None }) => Exit::DONE,
         Err(problem) => problem.exit(),

@@ -20,8 +20,8 @@ use serde::Serialize;
 use serde::de::IgnoredAny;
 
 use crate::args::command::Bench;
-use crate::client;
 use crate::connection::Connection;
+use crate::decode;
 use crate::problem::{OwnCode, Problem};
 
 /// What a read takes: many changes, as a rule.
@@ -199,7 +199,7 @@ impl<'a> Fanout<'a> {
         let answers = memchr::memchr_iter(b'\n', bytes).count() as u64;
         if answers > 0 && memchr::memmem::find(bytes, OK).is_none() {
             let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-            client::result::<IgnoredAny>(line)?;
+            decode::result::<IgnoredAny>(line)?;
         }
         self.outstanding -= answers.min(self.outstanding);
         self.puts += answers;
@@ -238,7 +238,7 @@ fn watch(
         let call = Call { id: Some(Id::Unsigned(id.into())), ..Call::new(request) };
         connection.send(&call.to_line(), deadline).map_err(|_| gone())?;
         let line = connection.receive(Some(deadline)).map_err(|_| gone())?;
-        client::result::<IgnoredAny>(&line)?;
+        decode::result::<IgnoredAny>(&line)?;
     }
     Ok(connection.into_stream())
 }

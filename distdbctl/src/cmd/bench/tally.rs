@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde::de::IgnoredAny;
 
-use crate::client;
+use crate::decode;
 use crate::problem::Problem;
 
 /// Where in an answer `"ok":true` must be found.
@@ -58,8 +58,8 @@ impl Tally {
     pub(super) fn count(&mut self, answer: &[u8], latency: Duration, now: Instant) -> bool {
         let beginning = &answer[..answer.len().min(OK_BYTES_MAX)];
         if memchr::memmem::find(beginning, b"\"ok\":true").is_none() {
-            let problem = match client::result::<IgnoredAny>(answer) {
-                Ok(_) => client::contradictory(),
+            let problem = match decode::result::<IgnoredAny>(answer) {
+                Ok(_) => decode::contradictory(),
                 Err(problem) => problem,
             };
             self.fail(problem);

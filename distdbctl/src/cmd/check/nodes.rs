@@ -13,8 +13,9 @@ use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 
 use crate::args::Globals;
-use crate::client::{self, Client};
+use crate::client::Client;
 use crate::connection::Connection;
+use crate::decode;
 use crate::output::Output;
 use crate::place;
 use crate::problem::{Code, OwnCode, Problem};
@@ -119,7 +120,7 @@ impl Wire {
 }
 
 fn understood<R: DeserializeOwned>(line: Result<Vec<u8>, Problem>, is_write: bool) -> Asked<R> {
-    match line.and_then(|line| client::reply(&line)) {
+    match line.and_then(|line| decode::reply(&line)) {
         Ok(reply) => Asked::Answered(reply.header, reply.result.expect("it is good news")),
         Err(problem) if is_write && !is_surely_not_applied(&problem) => Asked::Unknown,
         Err(problem) => Asked::Refused(problem),

@@ -19,12 +19,12 @@ use nix::sys::signal::Signal;
 use crate::args::Globals;
 use crate::args::command::check::{Kind, Load};
 use crate::client::Client;
+use crate::client::retry;
 use crate::cmd;
 use crate::cmd::check::faults::{self, Made};
 use crate::cmd::check::nodes::{Node, Wire};
 use crate::cmd::check::report::Counts;
 use crate::problem::Problem;
-use crate::retry;
 use crate::signals::Signals;
 use crate::waiting;
 

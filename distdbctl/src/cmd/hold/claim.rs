@@ -8,10 +8,11 @@ use common::ops::request::{Call, Request};
 use nix::sys::signal::Signal;
 
 use crate::boottime::{Alarm, BootTime};
-use crate::client::{self, Client};
+use crate::client::Client;
+use crate::client::retry::{self, Patience};
 use crate::cmd::hold::tenure::Tenure;
+use crate::decode;
 use crate::problem::{Code, Problem};
-use crate::retry::{self, Patience};
 use crate::signals::Signals;
 use crate::waiting;
 
@@ -119,7 +120,7 @@ impl<'a> Claim<'a> {
             self.is_asked = true;
         }
         if let Some(line) = self.client.receive_ready()? {
-            return Ok(Some(client::result::<Claimed>(&line)?.token));
+            return Ok(Some(decode::result::<Claimed>(&line)?.token));
         }
         if self.give_up_at().is_none_or(|at| now < at) {
             return Ok(None);

@@ -20,9 +20,10 @@ use common::ops::request::{Call, Request};
 use common::time::millis;
 
 use crate::boottime::BootTime;
-use crate::client::{self, Client, Deadline};
+use crate::client::retry;
+use crate::client::{Client, Deadline};
+use crate::decode;
 use crate::problem::{Code, Problem};
-use crate::retry;
 use crate::stage::guard::Deadlines;
 
 /// Whoever lives accepts a connection at once.
@@ -125,7 +126,7 @@ impl Tenure {
 
     fn read(&mut self) -> Result<(), Problem> {
         while let Some(line) = self.client.receive_ready()? {
-            let reply = client::reply::<Lease>(&line)?;
+            let reply = decode::reply::<Lease>(&line)?;
             if let Some((count, sent)) = self.pending
                 && reply.id == Some(Id::Unsigned(count))
             {

@@ -8,7 +8,8 @@ use common::ops::request::Request;
 use common::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
-use crate::client::{self, Client};
+use crate::client::Client;
+use crate::decode;
 use crate::pages;
 use crate::problem::Problem;
 
@@ -47,7 +48,7 @@ impl Initial {
     pub(super) fn page(&mut self, client: &mut Client) -> Result<Option<Vec<WatchEvent>>, Problem> {
         let Some(mut request) = self.next.take() else { return Ok(None) };
         let line = client.ask_line(&request, None)?;
-        let ReplyLine { header, result, .. } = client::reply::<Found>(&line)?;
+        let ReplyLine { header, result, .. } = decode::reply::<Found>(&line)?;
         let is_first = self.revision.is_none();
         let of_raft = header.term.and(header.revision).unwrap_or(0);
         let revision = *self.revision.get_or_insert(of_raft);

@@ -11,12 +11,13 @@ use common::ops::request::Call;
 use common::ops::watching::{WatchBegun, WatchEvent, WatchLine};
 
 use crate::arrival::Outage;
-use crate::client::{self, Client, Deadline};
+use crate::client::retry::{self, Patience};
+use crate::client::{Client, Deadline};
 use crate::cmd::watch::Wish;
 use crate::cmd::watch::known::Known;
+use crate::decode;
 use crate::output::Output;
 use crate::problem::{Code, Problem};
-use crate::retry::{self, Patience};
 
 /// How often a quiet node is to say how far it is.
 pub(super) const PROGRESS: Duration = Duration::from_secs(1);
@@ -194,13 +195,13 @@ impl Stream {
 
     fn on_line(&mut self, line: &[u8], output: &Output) -> Result<Option<Item>, Problem> {
         if !self.is_begun {
-            return match client::result::<WatchBegun>(line) {
+            return match decode::result::<WatchBegun>(line) {
                 Ok(begun) => self.go_on(begun, output).map(|()| None),
                 Err(problem) => self.interrupt(problem, output).map(|()| None),
             };
         }
         self.hear(output);
-        match serde_json::from_slice(line).map_err(|error| client::unreadable(&error))? {
+        match serde_json::from_slice(line).map_err(|error| decode::unreadable(&error))? {
             WatchLine::Events { events, revision, more, mode: Some(mode), .. } => {
                 let mut events = events.to_vec();
                 self.known.take(&mut events, (mode, more, revision));

@@ -18,8 +18,9 @@ use common::ops::status::Status;
 use serde::de::IgnoredAny;
 
 use crate::arrival::Awaits;
-use crate::client::{self, Client, Deadline};
+use crate::client::{Client, Deadline};
 use crate::connection;
+use crate::decode;
 use crate::problem::{Code, OwnCode, Problem};
 
 /// How long to wait after the first try, where the node does not say; twice as long after each.
@@ -120,7 +121,7 @@ impl<'a> Tries<'a> {
             }
         }
         let line = self.client.ask_once(&self.call, self.deadline)?;
-        client::result::<IgnoredAny>(&line).map(|_| line)
+        decode::result::<IgnoredAny>(&line).map(|_| line)
     }
 
     fn is_worth_another(&self, problem: &Problem) -> bool {
@@ -214,7 +215,7 @@ fn is_executed_once(
     deadline: Deadline,
 ) -> Result<bool, Problem> {
     let status = client.ask_once(&Call::new(Request::Status), deadline)?;
-    let status: Status = client::result(&status)?;
+    let status: Status = decode::result(&status)?;
     if !status.ready {
         // Nor does it know for sure which modes there are.
         return Err(Failure::new(ErrorCode::NotReady, status.reason).into());
