@@ -7,8 +7,7 @@
 //!
 //! Frames begin at multiples of eight bytes; the payload is padded with zeros. The crc of the head
 //! also covers the frame's place: owner, segment and offset. So a copy of a frame inside a value is
-//! not taken for one. In place of the ones, format 1 of the log had a number that is also in the
-//! payload; rule 2 says why they are not zeros.
+//! not taken for one. Rule 2 says why the ones are not zeros.
 //!
 //! # Torn or damaged
 //!

@@ -21,7 +21,6 @@ const FRAME_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 /// After this many snapshots of one kind since the last of the other, the other protocol may keep
 /// old parts of the log on the disk with only a few records. Not after the first one: two busy
 /// protocols would then write twice as many snapshots as necessary.
-/// one, or two that are both busy would write twice as many as they need.
 pub(crate) const PASSED_MAX: u32 = 2;
 
 /// Whether so many are enough. If the disk has little room, one is.

@@ -43,6 +43,28 @@ fn what_both_have_saved_is_found_again_in_order() {
     assert_eq!(found.causal_records, (1..=21).map(written).collect::<Vec<_>>());
 }
 
+/// Format 1, as whole files; `tests/tests/wire*.rs` spell out the records in them. If the same
+/// content gets another checksum here, older data directories need a new number of format.
+#[test]
+fn files_keep_their_bytes() {
+    let mut storage = founded();
+    save(&mut storage, &[Record::Raft(entry(1)), Record::Causal(written(1))]);
+    write_snapshot(&mut storage, &snapshot(2));
+    write_snapshot(&mut storage, &causal_tests::snapshot(4));
+    let describe = |file: &String| {
+        let bytes = crate::storage::read(storage.disk(), file).expect("it is there");
+        format!("{file} {} {:016x}", bytes.len(), xxhash_rust::xxh3::xxh3_64(&bytes))
+    };
+    let files: Vec<_> = storage.disk().files().expect("names").iter().map(describe).collect();
+    let pinned = [
+        "causal-0000000000000004 754 78cb507fe381e01e",
+        "node 262144 4bd0aee77c05d6aa",
+        "snapshot-0000000000000002 352 14953a582547fb64",
+        "wal-0000000000000001 4096 89d369005369f7ec",
+    ];
+    assert_eq!(files, pinned);
+}
+
 /// A node's identity is durable before the first record of its log: without it there is no log.
 #[test]
 fn an_identity_comes_first_whatever_its_place() {
