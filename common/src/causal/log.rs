@@ -117,13 +117,8 @@ impl Log {
     }
 
     /// The number of writes.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.writers.values().map(|kept| kept.writes.len()).sum()
-    }
-
-    /// Whether there are no writes.
-    pub fn is_empty(&self) -> bool {
-        self.writers.values().all(|kept| kept.writes.is_empty())
     }
 
     /// Their size in memory, in bytes.

@@ -34,11 +34,6 @@ impl Causal {
         self.ready
     }
 
-    /// Whether a connected peer reports that it serves keys in causal mode.
-    pub fn is_peer_ready(&self, peer: NodeId) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| peer.ready)
-    }
-
     /// The state of this node in causal mode.
     pub fn status(&self) -> CausalStatus {
         let donor = self.donor().and_then(|donor| self.members.get(&donor));

@@ -177,11 +177,6 @@ impl BucketSet {
         self.bits.get(byte).is_some_and(|byte| byte & bit != 0)
     }
 
-    /// The number of buckets in the set.
-    pub fn len(&self) -> usize {
-        self.bits.iter().map(|byte| byte.count_ones() as usize).sum()
-    }
-
     /// Whether no bucket is in the set.
     pub fn is_empty(&self) -> bool {
         self.bits.iter().all(|byte| *byte == 0)
@@ -272,7 +267,7 @@ mod tests {
             let bytes = postcard::to_stdvec(&set).expect("bytes");
             let set: BucketSet = postcard::from_bytes(&bytes).expect("the same");
             prop_assert!(set.is_plausible() && bytes.len() < SET_BYTES + 8);
-            prop_assert_eq!((set.len(), set.is_empty()), (all.len(), all.is_empty()));
+            prop_assert_eq!(set.is_empty(), all.is_empty());
             let has: BTreeSet<_> = (0..=u16::MAX).filter(|n| set.contains(Bucket(*n))).collect();
             prop_assert_eq!(has, all);
         }

@@ -179,13 +179,8 @@ impl History {
     }
 
     /// The number of changes that are kept.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.events.len()
-    }
-
-    /// Whether there are no changes.
-    pub fn is_empty(&self) -> bool {
-        self.events.is_empty()
     }
 
     /// Their size, in bytes.
