@@ -6,6 +6,17 @@
 //! - `causal-*`, for Lab 2: the state up to a position of its steps; the newest counts.
 //! - `*.new`: a file that is still being written; it is removed at the next start.
 //!
+//! # Why two snapshots
+//!
+//! With one snapshot of the node, a busy mode would write the state of a quiet one again and again.
+//! Measured with 110,000 keys of 256 bytes in raft mode, then 420,000 puts to 1,000 causal keys:
+//! six causal snapshots of 0.4 MB and one of Raft with 34 MB, 36 MB in all. Six of both would be
+//! 206 MB; fewer would need a longer log.
+//!
+//! Nor do the two states become durable at the same place of the log. Raft's snapshot may come from
+//! the leader, and causal mode takes none during a state transfer. Raft's state also lacks the
+//! entries that are logged but not applied, so a place in the log could not replace its mark.
+//!
 //! # Full disks
 //!
 //! The room that a node can't do without is reserved in advance: the record is written in place,
