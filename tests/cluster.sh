@@ -186,7 +186,7 @@ bench() {
 
 main() {
     local count=${2:-3}
-    [[ $count =~ ^[1-9][0-9]{0,2}$ ]] || die "N is $count; it takes 1 to 999"
+    [[ $count =~ ^[1-9][0-9]{0,2}$ ]] || die "N is $count; expected 1 to 999"
     case ${1:-} in
         start)
             open_run

@@ -20,7 +20,8 @@ pub struct NodeName(Arc<str>);
 /// An invalid node name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is not a node name: one letter or digit, then up to 62 letters, digits, '.', '_' or '-'"
+    "{0:?} is not a node name: expected a letter or digit, then up to 62 letters, digits, \
+     '.', '_' or '-'"
 )]
 pub struct NodeNameError(String);
 

@@ -18,13 +18,13 @@ pub struct Key(Arc<str>);
 /// An invalid key or prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    #[error("key is empty; it takes 1 to 1,024 bytes")]
+    #[error("key is empty; expected 1 to 1,024 bytes")]
     Empty,
     /// Longer than [`KEY_BYTES_MAX`].
-    #[error("key has {0} bytes; it takes 1 to 1,024")]
+    #[error("key is {0} bytes long; the limit is 1,024")]
     TooLong(usize),
     /// A tab or a newline, for example: it would break a line of `list` in two.
-    #[error("key has the control character {0:?}")]
+    #[error("key contains the control character {0:?}")]
     Control(char),
 }
 

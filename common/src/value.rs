@@ -14,7 +14,7 @@ pub struct Value(Bytes);
 
 /// A value longer than [`VALUE_BYTES_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("value has {0} bytes; it takes at most 1,048,576")]
+#[error("value is {0} bytes long; the limit is 1,048,576")]
 pub struct ValueTooLong(usize);
 
 impl Value {

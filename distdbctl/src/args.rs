@@ -229,7 +229,7 @@ pub(crate) fn problem(error: &clap::Error) -> Problem {
     let message = told.trim_start_matches("error: ").trim_end_matches('.');
     let message = message.split(" For more information").next().unwrap_or(message);
     let tip = tips.first().map(|tip| tip.trim_start_matches("tip: "));
-    Problem::usage(message).with_hint(tip.unwrap_or("--help tells more"))
+    Problem::usage(message).with_hint(tip.unwrap_or("see --help"))
 }
 
 /// Whether a command line that could not be read asks for JSON all the same.
@@ -253,14 +253,14 @@ fn duration_or_zero(text: &str) -> Result<Duration, String> {
     } else {
         humantime::parse_duration(text).ok()
     };
-    let duration = duration.ok_or("it takes a duration, such as 5 or 5s, 250ms, 2m or 1h")?;
-    if duration > DURATION_MAX { Err("it takes a year at most".to_owned()) } else { Ok(duration) }
+    let duration = duration.ok_or("expected a duration such as 5, 5s, 250ms, 2m or 1h")?;
+    if duration > DURATION_MAX { Err("must be at most one year".to_owned()) } else { Ok(duration) }
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
     let duration = duration_or_zero(text)?;
     let is_enough = duration >= Duration::from_millis(1);
-    if is_enough { Ok(duration) } else { Err("it takes 1ms at least".to_owned()) }
+    if is_enough { Ok(duration) } else { Err("must be at least 1ms".to_owned()) }
 }
 
 /// Shorter than an answer may take on a busy machine, a lease would be lost for nothing.
@@ -269,7 +269,7 @@ const TTL_MIN: Duration = Duration::from_secs(1);
 /// How long a lease lasts.
 fn ttl(text: &str) -> Result<Duration, String> {
     let ttl = duration_or_zero(text)?;
-    if ttl >= TTL_MIN { Ok(ttl) } else { Err("it takes 1s at least".to_owned()) }
+    if ttl >= TTL_MIN { Ok(ttl) } else { Err("must be at least 1s".to_owned()) }
 }
 
 /// A duration that may be below zero, in milliseconds.
@@ -278,7 +278,7 @@ fn offset(text: &str) -> Result<i64, String> {
         Some(length) => (true, length),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
-    let wrong = "it takes a duration with or without a sign, such as 1h, -1h or 0s";
+    let wrong = "expected a duration with an optional sign, such as 1h, -1h or 0s";
     let length = duration_or_zero(length).map_err(|_| wrong)?;
     let ms = i64::try_from(length.as_millis()).map_err(|_| wrong)?;
     Ok(if is_negative { -ms } else { ms })
@@ -291,7 +291,7 @@ fn dot(text: &str) -> Result<Dot, String> {
     match (dots.next(), dots.next()) {
         (Some(dot), None) => Ok(dot),
         (None, _) | (Some(_), Some(_)) => {
-            Err("it takes NODE:COUNTER, as conflicts show prints it".to_owned())
+            Err("expected NODE:COUNTER, as printed by distdbctl conflicts show".to_owned())
         }
     }
 }
@@ -299,7 +299,7 @@ fn dot(text: &str) -> Result<Dot, String> {
 /// What the digits of the benchmark's keys are put behind.
 fn key_prefix(text: &str) -> Result<String, String> {
     if text.len() > KEY_PREFIX_BYTES_MAX {
-        return Err(format!("it takes {KEY_PREFIX_BYTES_MAX} bytes at most"));
+        return Err(format!("must be at most {KEY_PREFIX_BYTES_MAX} bytes"));
     }
     check_prefix(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
@@ -314,8 +314,8 @@ fn value_size(text: &str) -> Result<usize, String> {
         None => (text, 1),
     };
     let size = digits.parse::<usize>().ok().and_then(|digits| digits.checked_mul(unit));
-    let size = size.ok_or("it takes a size, such as 256, 64K or 1M")?;
-    if size > VALUE_BYTES_MAX { Err("it takes 1M at most".to_owned()) } else { Ok(size) }
+    let size = size.ok_or("expected a size such as 256, 64K or 1M")?;
+    if size > VALUE_BYTES_MAX { Err("must be at most 1M".to_owned()) } else { Ok(size) }
 }
 
 #[cfg(test)]

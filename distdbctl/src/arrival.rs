@@ -77,7 +77,7 @@ impl Word {
     fn say_in_time(&mut self, problem: &Problem, globals: &Globals) {
         if self.due_at.take_if(|at| Instant::now() >= *at).is_some() {
             let timeout = humantime::format_duration(globals.timeout);
-            Output::new(globals).note(&format!("{problem}; waiting for it, {timeout} in all"));
+            Output::new(globals).note(&format!("{problem}; waiting for it for up to {timeout}"));
         }
     }
 }
@@ -115,7 +115,7 @@ impl Outage {
         if !std::mem::replace(is_long, true) {
             let timeout = humantime::format_duration(globals.timeout);
             output.note(&format!(
-                "{problem}, for {timeout}; it still waits, as no --timeout is given"
+                "{problem}; still waiting after {timeout} (use --timeout to set a limit)"
             ));
         }
         Ok(())

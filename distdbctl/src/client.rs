@@ -333,7 +333,7 @@ pub(crate) fn ask_each<R: DeserializeOwned>(
 
 /// What was asked was done, but the session does not know of it.
 fn unnoted(problem: Problem, request: &Request) -> Problem {
-    let message = format!("the node has answered, but {problem}");
+    let message = format!("the node answered, but {problem}");
     let applied = request.may_change().then_some(Applied::Yes);
     Problem { message, applied, ..problem }
 }

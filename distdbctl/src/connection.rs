@@ -194,18 +194,14 @@ impl Connection {
     /// What to say of a connection that brought no answer. `timeout` is what was given to it.
     pub(crate) fn problem(&self, lost: Lost, applied: Applied, timeout: Duration) -> Problem {
         let path = self.path.display();
-        let unknown = match applied {
-            Applied::No => "",
-            Applied::Yes | Applied::Unknown => "; whether it was applied is unknown",
-        };
         let problem = match lost {
             Lost::TimedOut => {
                 let timeout = humantime::format_duration(timeout);
-                let message = format!("no answer from {path} within {timeout}{unknown}");
+                let message = format!("no answer from {path} within {timeout}");
                 Failure::new(ErrorCode::Timeout, message).into()
             }
             Lost::Closed => {
-                let message = format!("{path} closed the connection without an answer{unknown}");
+                let message = format!("{path} closed the connection without an answer");
                 Problem::new(OwnCode::Disconnected, message)
             }
             Lost::Endless => {
@@ -213,18 +209,12 @@ impl Connection {
                 Problem::new(OwnCode::Protocol, message)
             }
             Lost::Interrupted => {
-                let message = format!("interrupted before {path} answered; outcome unknown");
+                let message = format!("interrupted before {path} answered");
                 Problem::new(OwnCode::Interrupted, message)
             }
-            Lost::OutputClosed => Problem::new(OwnCode::ClosedPipe, "nobody reads the output"),
+            Lost::OutputClosed => Problem::new(OwnCode::ClosedPipe, "stdout was closed"),
         };
-        let problem = problem.applied(applied);
-        match applied {
-            Applied::No => problem,
-            Applied::Yes | Applied::Unknown => {
-                problem.with_hint("look at what is there before you try again")
-            }
-        }
+        problem.applied(applied)
     }
 }
 
@@ -279,28 +269,28 @@ fn connect_until(address: &UnixAddr, deadline: Instant) -> Result<UnixStream, Er
 fn too_long(path: &Path) -> Problem {
     let bytes = path.as_os_str().len();
     let shown = path.display();
-    let message = format!("the socket path has {bytes} bytes, and may have 107: {shown}");
+    let message = format!("the socket path is {bytes} bytes long, and the limit is 107: {shown}");
     Problem::new(OwnCode::Configuration, message).with_hint("choose a shorter runtime directory")
 }
 
 fn no_answer(path: &Path, errno: Errno) -> Problem {
     let shown = path.display();
     if errno == Errno::EAGAIN || errno == Errno::EINPROGRESS {
-        let message = format!("{shown} accepted no connection in time");
+        let message = format!("timed out connecting to {shown}");
         return Problem::from(Failure::new(ErrorCode::Timeout, message)).applied(Applied::No);
     }
     if errno == Errno::EACCES || errno == Errno::EPERM {
-        let message = format!("{shown} may not be connected: {}", errno.desc());
+        let message = format!("not allowed to connect to {shown}: {}", errno.desc());
         return Problem::from(Failure::new(ErrorCode::Denied, message))
             .applied(Applied::No)
-            .with_hint("ask for the socket's group, or for another --socket-mode of distdbd");
+            .with_hint("join the socket's group, or change distdbd's --socket-mode");
     }
     if errno == Errno::EMFILE || errno == Errno::ENFILE {
-        let message = format!("no more connections: {}", errno.desc());
+        let message = format!("can't open another connection: {}", errno.desc());
         return Problem::new(OwnCode::Configuration, message).with_hint("raise ulimit -n");
     }
     if path.is_dir() {
-        let message = format!("{shown} is a directory, and no socket");
+        let message = format!("{shown} is a directory, not a socket");
         let hint = format!("try {}", path.join(SOCKET).display());
         return Problem::new(OwnCode::NoDaemon, message).applied(Applied::No).with_hint(hint);
     }

@@ -26,14 +26,14 @@ pub(crate) fn result<R: DeserializeOwned>(line: &[u8]) -> Result<R, Problem> {
 
 /// A line that has neither a result nor an error, or both.
 pub(crate) fn contradictory() -> Problem {
-    Problem::new(OwnCode::Protocol, "the node's answer says neither yes nor no")
+    Problem::new(OwnCode::Protocol, "the node's reply is neither a success nor a failure")
 }
 
 /// A line that is not what the protocol says.
 pub(crate) fn unreadable(error: &serde_json::Error) -> Problem {
-    let message = format!("the node's answer can't be read: {error}");
+    let message = format!("can't parse the node's reply: {error}");
     Problem::new(OwnCode::Protocol, message)
-        .with_hint("do distdbctl and distdbd have the same version?")
+        .with_hint("are distdbctl and distdbd the same version?")
 }
 
 /// The revision that an answer shows of raft mode, which alone has terms. In the other modes each

@@ -81,7 +81,7 @@ impl Kept {
     pub(crate) fn read<T: DeserializeOwned>(&self, file: &File) -> Result<Option<T>, Problem> {
         let is_file = file.metadata().map_err(|error| self.unreadable(&error))?.is_file();
         if !is_file {
-            return Err(self.foreign("it is no regular file"));
+            return Err(self.foreign("it is not a regular file"));
         }
         let mut bytes = Vec::new();
         let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
@@ -90,12 +90,12 @@ impl Kept {
             return Ok(None);
         }
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(self.foreign("it has more than 1 MiB"));
+            return Err(self.foreign("it is larger than 1 MiB"));
         }
         let line: Line<T> =
             serde_json::from_slice(&bytes).map_err(|error| self.foreign(&error.to_string()))?;
         if line.version != VERSION {
-            return Err(self.foreign("a later version of distdbctl has written it"));
+            return Err(self.foreign("it was written by a newer version of distdbctl"));
         }
         Ok(Some(line.state))
     }
@@ -145,19 +145,19 @@ impl Kept {
     }
 
     pub(crate) fn unreadable(&self, error: &io::Error) -> Problem {
-        let message = format!("{} {} can't be read: {error}", self.name, self.path.display());
+        let message = format!("can't read {} file {}: {error}", self.name, self.path.display());
         Problem::new(OwnCode::Input, message)
     }
 
     pub(crate) fn unwritable(&self, error: &io::Error) -> Problem {
-        let message = format!("{} {} can't be written: {error}", self.name, self.path.display());
+        let message = format!("can't write {} file {}: {error}", self.name, self.path.display());
         Problem::new(OwnCode::Output, message)
             .with_hint("its directory must be writable: the file is replaced as a whole")
     }
 
     pub(crate) fn foreign(&self, why: &str) -> Problem {
-        let message = format!("{} is no {}: {why}", self.path.display(), self.purpose);
+        let message = format!("{} is not a usable {}: {why}", self.path.display(), self.purpose);
         Problem::from(Failure::bad_request(message))
-            .with_hint("name another file, or remove it to begin anew")
+            .with_hint("use another file, or remove it to start over")
     }
 }

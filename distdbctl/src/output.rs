@@ -157,7 +157,7 @@ impl Output {
         // What was found before the failure is still data; if it can't be printed, one reason
         // is enough.
         let _ = self.flush();
-        tell(problem, self.is_json(), self.is_quiet);
+        tell(&problem.with_warning(), self.is_json(), self.is_quiet);
         problem.exit()
     }
 }
@@ -212,7 +212,7 @@ fn tell(problem: &Problem, is_json: bool, is_quiet: bool) {
 fn acknowledged(nodes: &[NodeName]) -> String {
     let nodes: Vec<_> = nodes.iter().map(NodeName::as_str).collect();
     if nodes.is_empty() {
-        return "nobody has acknowledged it".to_owned();
+        return "no node has acknowledged it".to_owned();
     }
     format!("acknowledged by {}", nodes.join(", "))
 }
@@ -230,7 +230,7 @@ fn write_line(line: &str) {
 
 fn unwritable(error: &io::Error) -> Problem {
     if error.kind() == io::ErrorKind::BrokenPipe {
-        return Problem::new(OwnCode::ClosedPipe, "nobody reads the output");
+        return Problem::new(OwnCode::ClosedPipe, "stdout was closed");
     }
-    Problem::new(OwnCode::Output, format!("the output can't be written: {error}"))
+    Problem::new(OwnCode::Output, format!("can't write the output: {error}"))
 }

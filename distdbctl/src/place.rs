@@ -20,7 +20,7 @@ pub(crate) fn one(globals: &Globals) -> Result<PathBuf, Problem> {
     match (sockets.pop(), sockets.is_empty()) {
         (Some(socket), true) => Ok(socket),
         (None, _) | (Some(_), false) => {
-            Err(Problem::usage("several nodes are named; this command asks one"))
+            Err(Problem::usage("several nodes were given, but this command accepts only one"))
         }
     }
 }
@@ -78,7 +78,7 @@ fn only(runtime_dir: &Path) -> Result<PathBuf, Problem> {
             let names: Vec<_> = found.iter().map(|(name, _)| name.as_str()).collect();
             let dir = runtime_dir.display();
             let message = format!("{dir} has several sockets: {}", names.join(", "));
-            let hint = format!("say which: --node {}, or DISTDB_NODE={}", names[0], names[0]);
+            let hint = format!("choose one with --node {} or DISTDB_NODE={}", names[0], names[0]);
             Err(Problem::new(OwnCode::Ambiguous, message).with_hint(hint))
         }
     }
@@ -87,7 +87,7 @@ fn only(runtime_dir: &Path) -> Result<PathBuf, Problem> {
 fn no_socket(runtime_dir: &Path) -> Problem {
     let message = format!("no daemon: no socket was found in {}", runtime_dir.display());
     Problem::new(OwnCode::NoDaemon, message)
-        .with_hint("start distdbd, or say where with --runtime-dir or --socket")
+        .with_hint("start distdbd, or point to it with --runtime-dir or --socket")
 }
 
 fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
@@ -125,7 +125,7 @@ fn runtime_dir_of(
     }
     of_session.filter(is_set).map(|dir| Path::new(&dir).join("distdb")).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";
-        Problem::new(OwnCode::NoDaemon, message).with_hint("say where with --runtime-dir")
+        Problem::new(OwnCode::NoDaemon, message).with_hint("set one, or use --runtime-dir")
     })
 }
 

@@ -122,6 +122,18 @@ impl Problem {
         matches!(self.applied, Some(Applied::Yes | Applied::Unknown))
     }
 
+    /// What the user must be told if the outcome is unknown. No message says it by itself.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        (self.applied == Some(Applied::Unknown))
+            .then_some("it may have been applied; check before repeating")
+    }
+
+    /// The problem as it is printed: its hint starts with the warning, if there is one.
+    pub(crate) fn with_warning(&self) -> Self {
+        let parts: Vec<_> = self.warning().into_iter().chain(self.hint.as_deref()).collect();
+        Self { hint: (!parts.is_empty()).then(|| parts.join("; ").into()), ..self.clone() }
+    }
+
     pub(crate) fn exit(&self) -> Exit {
         let code = match self.code {
             Code::Node(code) => return Exit::of(code, self.applied),
@@ -167,6 +179,16 @@ mod tests {
         let failure = Failure { acks: Some(vec!["node1".parse().unwrap()]), ..failure };
         let json = serde_json::to_string(&failure).unwrap();
         assert_eq!(serde_json::to_string(&Problem::from(failure)).unwrap(), json);
+    }
+
+    #[test]
+    fn only_an_unknown_outcome_gets_the_warning() {
+        let late = Problem::from(Failure::new(ErrorCode::Timeout, "late").with_hint("see why"));
+        let hint = |applied| late.clone().applied(applied).with_warning().hint.unwrap();
+        let warned = "it may have been applied; check before repeating; see why";
+        assert_eq!(&*hint(Applied::Unknown), warned);
+        assert_eq!(&*hint(Applied::Yes), "see why");
+        assert_eq!(&*hint(Applied::No), "see why");
     }
 
     #[test]

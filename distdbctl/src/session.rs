@@ -121,7 +121,7 @@ pub(crate) fn concerns(request: &mut Request) -> bool {
 
 fn context(text: Option<&str>) -> Result<Context, Problem> {
     text.unwrap_or_default().parse().map_err(|error| {
-        Problem::new(OwnCode::Protocol, format!("the node's answer can't be read: {error}"))
+        Problem::new(OwnCode::Protocol, format!("can't parse the node's reply: {error}"))
     })
 }
 

@@ -107,5 +107,5 @@ pub(crate) fn not_run(program: &OsStr, error: &io::Error) -> Problem {
     } else {
         OwnCode::CannotRun
     };
-    Problem::new(code, format!("{} can't be run: {error}", program.display()))
+    Problem::new(code, format!("can't run {}: {error}", program.display()))
 }

@@ -34,7 +34,7 @@ pub(crate) fn for_reader(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> R
     let (output, others) = watched.split_first().expect("it has just been put there");
     let has_come = others.iter().any(|fd| fd.any() == Some(true));
     if output.any() == Some(true) && !has_come {
-        return Err(Problem::new(OwnCode::ClosedPipe, "nobody reads the output"));
+        return Err(Problem::new(OwnCode::ClosedPipe, "stdout was closed"));
     }
     Ok(())
 }

@@ -209,12 +209,12 @@ fn switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
-        _ => Err("it takes 1 or 0, true or false, yes or no, on or off".to_owned()),
+        _ => Err("expected 1 or 0, true or false, yes or no, on or off".to_owned()),
     }
 }
 
 fn address(text: &str) -> Result<String, String> {
-    if is_address(text) { Ok(text.to_owned()) } else { Err("it takes HOST:PORT".to_owned()) }
+    if is_address(text) { Ok(text.to_owned()) } else { Err("expected HOST:PORT".to_owned()) }
 }
 
 /// Parses an address that others can dial.
@@ -222,7 +222,7 @@ fn reachable(text: &str) -> Result<String, String> {
     let address = address(text)?;
     match address.parse::<SocketAddr>() {
         Ok(every) if every.ip().is_unspecified() => {
-            Err("that is every address of this machine; name the one that peers reach".to_owned())
+            Err("that is a wildcard address; use one that peers can reach".to_owned())
         }
         Ok(_) | Err(_) => Ok(address),
     }
@@ -241,7 +241,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     if (Duration::from_millis(1)..=Duration::from_secs(3_600)).contains(&duration) {
         Ok(duration)
     } else {
-        Err("it takes 1ms to 1h".to_owned())
+        Err("expected a duration from 1ms to 1h".to_owned())
     }
 }
 
@@ -251,7 +251,7 @@ fn age(text: &str) -> Result<Duration, String> {
     if (Duration::from_secs(1)..=AGE_MAX).contains(&age) {
         Ok(age)
     } else {
-        Err("it takes 1s to 1y".to_owned())
+        Err("expected a duration from 1s to 1y".to_owned())
     }
 }
 
@@ -261,7 +261,7 @@ const AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 fn segment_size(text: &str) -> Result<u64, String> {
     match size(text) {
         Ok(bytes) if (SEGMENT_BYTES_MIN..=1 << 30).contains(&bytes) => Ok(bytes),
-        Ok(_) | Err(_) => Err("it takes 64K to 1G, such as 16M".to_owned()),
+        Ok(_) | Err(_) => Err("expected a size from 64K to 1G, such as 16M".to_owned()),
     }
 }
 
@@ -274,13 +274,13 @@ fn size(text: &str) -> Result<u64, String> {
         Some(_) | None => (text, 1),
     };
     let bytes = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
-    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "it takes a size, such as 256M".to_owned())
+    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "expected a size such as 256M".to_owned())
 }
 
 fn octal(text: &str) -> Result<u32, String> {
     match u32::from_str_radix(text, 8) {
         Ok(mode) if mode <= 0o777 => Ok(mode),
-        Ok(_) | Err(_) => Err("it takes an octal mode, such as 0660".to_owned()),
+        Ok(_) | Err(_) => Err("expected an octal mode such as 0660".to_owned()),
     }
 }
 
@@ -311,7 +311,7 @@ impl Args {
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.election_timeout >= self.heartbeat_interval * 3,
-            "--election-timeout {} is less than three times --heartbeat-interval {}",
+            "--election-timeout {} must be at least three times --heartbeat-interval {}",
             humantime::format_duration(self.election_timeout),
             humantime::format_duration(self.heartbeat_interval),
         );
@@ -320,7 +320,8 @@ impl Args {
         let is_every = bound.is_ok_and(|mut all| all.any(|it| it.ip().is_unspecified()));
         anyhow::ensure!(
             self.advertise.is_some() || !is_every,
-            "--listen {} is every address of this machine; --advertise HOST:PORT tells peers which",
+            "--listen {} is a wildcard address; add --advertise HOST:PORT with one that \
+             peers can reach",
             self.listen,
         );
         Ok(())

@@ -40,8 +40,8 @@ impl Descriptors {
         };
         anyhow::ensure!(
             limit >= MIN,
-            "a node needs {MIN} descriptors, and may have {limit}; raise ulimit -n, or LimitNOFILE= \
-             in its unit",
+            "a node needs {MIN} file descriptors, but the limit is {limit}; raise ulimit -n, or \
+             LimitNOFILE= in its unit",
         );
         Ok(Self::of(limit))
     }

@@ -138,7 +138,7 @@ impl Driver {
             self.look_for_room(bytes, &mut effects)?;
             match wake {
                 Wake::Signal(name) if self.ending.is_some() => {
-                    tracing::warn!(signal = name, "ending at once");
+                    tracing::warn!(signal = name, "exiting immediately");
                     return Ok(());
                 }
                 Wake::Signal(name) => self.retire(name, &mut effects),

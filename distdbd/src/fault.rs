@@ -120,8 +120,11 @@ impl Faults {
         is_member: impl Fn(&str) -> bool,
     ) -> Result<FaultsReply, Failure> {
         if !self.are_enabled() {
-            return Err(Failure::new(ErrorCode::Denied, "this node makes no faults")
-                .with_hint("start distdbd with --enable-faults"));
+            return Err(Failure::new(
+                ErrorCode::Denied,
+                "fault injection is disabled on this node",
+            )
+            .with_hint("start distdbd with --enable-faults"));
         }
         let peers = match fault {
             Some(fault) => named(fault, is_member)?,
@@ -143,14 +146,14 @@ fn named(
     is_member: impl Fn(&str) -> bool,
 ) -> Result<Vec<Option<NodeName>>, Failure> {
     if fault.kind == FaultKind::Isolate && !fault.peers.is_empty() {
-        return Err(Failure::bad_request("isolate takes no peers; partition does"));
+        return Err(Failure::bad_request("isolate does not accept peers; use partition"));
     }
     if fault.peers.is_empty() {
         return Ok(vec![None]);
     }
     let name = |text: &String| match text.parse() {
         Ok(name) if is_member(text) => Ok(Some(name)),
-        Ok(_) | Err(_) => Err(Failure::bad_request(format!("no other member is called {text:?}"))
+        Ok(_) | Err(_) => Err(Failure::bad_request(format!("no other member is named {text:?}"))
             .with_hint("distdbctl members lists them")),
     };
     fault.peers.iter().map(name).collect()

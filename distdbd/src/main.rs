@@ -82,7 +82,9 @@ fn main() -> ExitCode {
     let failure = match outcome {
         Ok(Ok(())) => return ExitCode::SUCCESS,
         Ok(Err(failure)) => failure,
-        Err(_) => Failure::Broken(anyhow!("a bug in distdbd; the panic above says where")),
+        Err(_) => Failure::Broken(anyhow!(
+            "this is a bug in distdbd; please report it with the panic message above"
+        )),
     };
     // The last message, for whoever started the daemon. If it can't be written, there is still the
     // exit code.
@@ -121,7 +123,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("start the runtime")
+        .context("can't start the runtime")
         .map_err(Failure::Broken)?;
     let outcome = runtime.block_on(async {
         let socket_dir = SocketDir::open(socket_dir).map_err(Failure::at_start)?;
@@ -143,8 +145,8 @@ fn open_storage(args: &Args, path: PathBuf) -> Result<(Storage<DataDir>, Found),
     let sync = args.fsync == Fsync::Always;
     if !sync {
         tracing::warn!(
-            "--fsync never: nothing that this node acknowledges is sure to be on its disk; a crash \
-             of the system may lose it, and let the node vote twice in a term. For tests only"
+            "--fsync never is for tests only: a system crash may lose acknowledged writes and let \
+             this node vote twice in a term"
         );
     }
     let disk = DataDir::open(path.clone(), sync, args.moved)?;
@@ -157,9 +159,8 @@ fn open_storage(args: &Args, path: PathBuf) -> Result<(Storage<DataDir>, Found),
     }
     match &found.identity {
         Some(identity) if founded_alone(identity) && !args.join.is_empty() => tracing::warn!(
-            "--join counts no more: this node has founded a cluster of its own, and is alone in it. \
-             To join another one, stop it, and start it with an empty data directory; {} keeps \
-             what it has stored",
+            "--join is ignored: this node is the only member of a cluster that it created. To \
+             join another, stop it and start it with an empty data directory; its data stays in {}",
             path.display(),
         ),
         Some(_) => {}
@@ -179,7 +180,7 @@ fn first_identity(args: &Args) -> anyhow::Result<Option<Identity>> {
     let node = &args.node;
     match (args.bootstrap, args.join.as_slice()) {
         (true, [_, ..]) => {
-            Err(anyhow!("--bootstrap founds a cluster and --join joins one; give one of them"))
+            Err(anyhow!("--bootstrap creates a cluster and --join joins one; use only one of them"))
         }
         (true, []) => {
             let (id, cluster) = (NodeId(rand::random()), ClusterId(rand::random()));
@@ -190,7 +191,7 @@ fn first_identity(args: &Args) -> anyhow::Result<Option<Identity>> {
         (false, []) => {
             let listen = &args.listen;
             Err(anyhow!(
-                "the data directory is empty; found a cluster or join one:\n  \
+                "the data directory is empty; create a cluster or join one:\n  \
                  distdbd --node {node} --listen {listen} --bootstrap\n  \
                  distdbd --node {node} --listen {listen} --join HOST:PORT"
             ))
@@ -214,14 +215,15 @@ impl PeerPort {
             Some(listener) => Ok(listener),
             None => TcpListener::bind(&args.listen).await,
         };
-        let listener = listener.with_context(|| format!("listen for peers at {}", args.listen))?;
-        let bound = listener.local_addr().context("read the address in use")?;
+        let listener =
+            listener.with_context(|| format!("can't listen for peers on {}", args.listen))?;
+        let bound = listener.local_addr().context("can't determine the listening address")?;
         let address = advertised(args, bound);
         let file = socket_dir.join("peer.addr");
         let line = format!("{bound}\n");
         // A full disk has room to overwrite an existing file.
         if fs::read_to_string(&file).ok().as_ref() != Some(&line) {
-            fs::write(&file, line).with_context(|| format!("write {}", file.display()))?;
+            fs::write(&file, line).with_context(|| format!("can't write {}", file.display()))?;
         }
         Ok(Self { listener, address })
     }
@@ -270,12 +272,13 @@ async fn serve(
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
     let config = config(args, &found, peer_port.address, storage.disk().total_bytes());
-    let signals = EndSignals::listen().context("listen for signals").map_err(Failure::Broken)?;
+    let signals =
+        EndSignals::listen().context("can't install signal handlers").map_err(Failure::Broken)?;
     let witness = Witness::new(args.node.clone(), config.node, args.trace.as_deref())
-        .context("open the trace file")
+        .context("can't open the trace file")
         .map_err(Failure::at_start)?;
     let mut node = Node::recover(config, found)
-        .context("what the data directory holds does not belong together")
+        .context("the data directory is inconsistent")
         .map_err(Failure::Broken)?;
     node.hear(witness.clock());
     let faults = Faults::new(args.enable_faults);

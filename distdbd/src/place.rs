@@ -65,7 +65,7 @@ pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
         .recursive(true)
         .mode(mode)
         .create(path)
-        .with_context(|| format!("create the directory {shown}"))?;
+        .with_context(|| format!("can't create the directory {shown}"))?;
     let file = path.join(LOCK);
     let lock = OpenOptions::new()
         .create(true)
@@ -74,12 +74,12 @@ pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
         .write(true)
         .mode(0o600)
         .open(&file);
-    let lock = lock.with_context(|| format!("open {}", file.display()))?;
+    let lock = lock.with_context(|| format!("can't open {}", file.display()))?;
     match lock.try_lock() {
         Ok(()) => Ok(lock),
         Err(TryLockError::WouldBlock) => bail!("{shown} is in use by a running distdbd"),
         Err(TryLockError::Error(error)) => {
-            Err(error).with_context(|| format!("lock {}", file.display()))
+            Err(error).with_context(|| format!("can't lock {}", file.display()))
         }
     }
 }

@@ -34,7 +34,9 @@ impl Failure {
     /// broken disk stays broken.
     pub(crate) fn of_write(error: io::Error) -> Self {
         let failure = if is_full(&error) { Self::Unready } else { Self::Broken };
-        failure(anyhow::Error::new(error).context("a write failed, so this node must not speak"))
+        failure(
+            anyhow::Error::new(error).context("a disk write failed; stopping to protect the data"),
+        )
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {
@@ -130,7 +132,7 @@ impl Supervisor {
 
 fn tell(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "the service manager was not told");
+        tracing::debug!(%error, "can't notify the service manager");
     }
 }
 

@@ -84,7 +84,7 @@ fn clock_of(lines: &[u8]) -> io::Result<u64> {
 }
 
 fn no_trace() -> io::Error {
-    let message = "there is a file, and it is no trace of this version";
+    let message = "the file exists and is not a trace of this version";
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 

@@ -132,7 +132,7 @@ fn write<C: Content>(files: &Files, owner: Owner, snapshot: &C) -> Written {
             Ok((C::KIND, Some(mark)))
         }
         Err(error) if is_full(&error) => {
-            tracing::warn!(%error, "no room for a snapshot; the log is kept meanwhile");
+            tracing::warn!(%error, "no disk space for a snapshot; the log is kept until there is");
             Ok((C::KIND, None))
         }
         Err(error) => Err(error),

@@ -61,7 +61,7 @@ impl Witness {
             self.trace.as_mut().map(|trace| trace.write((&self.node, self.id), at, &events));
         match written {
             Some(Err(error)) if is_full(&error) => {
-                tracing::error!(%error, "the trace ends here; the node goes on");
+                tracing::error!(%error, "can't write the trace; continuing without it");
                 self.trace = None;
             }
             Some(outcome) => outcome?,
@@ -93,25 +93,31 @@ fn log(names: &Names, event: &Event) {
             tracing::info!(%name, id = %peer, incarnation = incarnation.0, "peer connected");
         }
         Event::Unlink { peer, reason } => {
-            tracing::warn!(peer = of(peer), reason, "peer no longer connected");
+            tracing::warn!(peer = of(peer), reason, "peer disconnected");
         }
         Event::Miss { from, writes } => {
             tracing::warn!(
                 peer = of(from),
                 writes,
-                "writes of a peer are lost; `distdbctl sync` gets them"
+                "missed writes from a peer; run `distdbctl sync` to fetch them"
             );
         }
-        Event::BecomeReady { how, keys } => tracing::info!(?how, keys, "serves"),
-        Event::DonorBehind { donor } => tracing::info!(peer = of(donor), "the donor is behind"),
+        Event::BecomeReady { how, keys } => tracing::info!(?how, keys, "ready to serve"),
+        Event::DonorBehind { donor } => {
+            tracing::info!(peer = of(donor), "the sync source is behind");
+        }
         Event::Repair { changed } => tracing::info!(changed, "merged the states of all peers"),
-        Event::Member { id, name, address } => tracing::info!(%name, %id, address, "member"),
-        Event::NameTaken { id, name } => tracing::warn!(%name, %id, "refused: its name is taken"),
+        Event::Member { id, name, address } => {
+            tracing::info!(%name, %id, address, "learned of a member");
+        }
+        Event::NameTaken { id, name } => {
+            tracing::warn!(%name, %id, "refused a node: its name is taken");
+        }
         Event::RequestSync { donor, session, chunk } => {
-            tracing::debug!(peer = of(donor), session, chunk, "asks for a chunk");
+            tracing::debug!(peer = of(donor), session, chunk, "requesting a chunk");
         }
         Event::ServeSync { to, session, chunk, entries, done } => {
-            tracing::debug!(peer = of(to), session, chunk, entries, done, "gives a chunk");
+            tracing::debug!(peer = of(to), session, chunk, entries, done, "sending a chunk");
         }
         Event::MergeChunk { donor, session, entries, won, done } => {
             tracing::debug!(peer = of(donor), session, entries, won, done, "merged a chunk");
@@ -125,35 +131,47 @@ fn log(names: &Names, event: &Event) {
 fn log_raft(names: &Names, event: &Event) {
     let of = |peer| names.of(peer);
     match event {
-        Event::BecomePreCandidate { term } => tracing::info!(term, "hears of no leader"),
-        Event::BecomeCandidate { term, .. } => tracing::info!(term, "asks for votes"),
+        Event::BecomePreCandidate { term } => tracing::info!(term, "no contact with a leader"),
+        Event::BecomeCandidate { term, .. } => tracing::info!(term, "starting an election"),
         Event::HandleRequestVote { from, term, ballot, granted, .. } => {
-            tracing::debug!(peer = of(from), term, ?ballot, granted, "was asked for a vote");
+            tracing::debug!(peer = of(from), term, ?ballot, granted, "received a vote request");
         }
-        Event::BecomeLeader { term } => tracing::info!(term, "leads"),
-        Event::StepDown { term } => tracing::info!(term, "leads no longer, nor wants to"),
-        Event::LoseQuorum { term } => tracing::warn!(term, "hears of no majority"),
-        Event::Follow { term, leader } => tracing::info!(term, peer = of(leader), "follows"),
+        Event::BecomeLeader { term } => tracing::info!(term, "became leader"),
+        Event::StepDown { term } => tracing::info!(term, "stepped down to follower"),
+        Event::LoseQuorum { term } => tracing::warn!(term, "lost contact with the majority"),
+        Event::Follow { term, leader } => {
+            tracing::info!(term, peer = of(leader), "following a leader");
+        }
         Event::ProposeConfiguration { index, .. } => {
-            tracing::info!(index, "the members are to change");
+            tracing::info!(index, "membership change proposed");
         }
-        Event::Members { index, voters } => tracing::info!(index, voters, "the members changed"),
+        Event::Members { index, voters } => tracing::info!(index, voters, "membership changed"),
         Event::Contradiction { from, index } => {
-            tracing::error!(peer = of(from), index, "a leader contradicts what is committed");
+            tracing::error!(
+                peer = of(from),
+                index,
+                "a leader's log conflicts with committed entries"
+            );
         }
-        Event::TakeSnapshot { index } => tracing::info!(index, "writes a snapshot"),
-        Event::SendSnapshot { to } => tracing::info!(peer = of(to), "sends a snapshot"),
+        Event::TakeSnapshot { index } => tracing::info!(index, "writing a snapshot"),
+        Event::SendSnapshot { to } => tracing::info!(peer = of(to), "sending a snapshot"),
         Event::InstallSnapshot { last } => {
-            tracing::info!(index = last.index.0, "took a snapshot for its state");
+            tracing::info!(index = last.index.0, "installed a snapshot");
         }
-        Event::JoinRefused { reason } => tracing::warn!(reason, "not taken into the cluster"),
-        Event::Removed => tracing::warn!("is no longer a member of the cluster"),
-        Event::Transfer { to } => tracing::info!(peer = of(to), "hands leadership over"),
+        Event::JoinRefused { reason } => tracing::warn!(reason, "request to join was refused"),
+        Event::Removed => tracing::warn!("this node is no longer a member of the cluster"),
+        Event::Transfer { to } => tracing::info!(peer = of(to), "transferring leadership"),
         Event::Diverged { index } => {
-            tracing::error!(index, "its state is not that of the others; it serves no more");
+            tracing::error!(
+                index,
+                "state has diverged from the other members; no longer serving; see \
+                 `distdbctl explain`"
+            );
         }
-        Event::DiskFull { is_full: true } => tracing::error!("the disk is full; takes no writes"),
-        Event::DiskFull { is_full: false } => tracing::info!("the disk has room again"),
+        Event::DiskFull { is_full: true } => {
+            tracing::error!("the disk is full; refusing writes until space is freed");
+        }
+        Event::DiskFull { is_full: false } => tracing::info!("the disk has free space again"),
         _ => tracing::trace!(?event),
     }
 }
@@ -162,31 +180,33 @@ fn log_causal(names: &Names, event: &CausalEvent) {
     let of = |peer| names.of(peer);
     match event {
         CausalEvent::Suspect { peer } => {
-            tracing::warn!(peer = of(peer), "suspects a peer to have failed");
+            tracing::warn!(peer = of(peer), "peer is suspected to have failed");
         }
-        CausalEvent::Trust { peer } => tracing::info!(peer = of(peer), "trusts a peer again"),
+        CausalEvent::Trust { peer } => {
+            tracing::info!(peer = of(peer), "peer is no longer suspected");
+        }
         CausalEvent::BeginStateSync { donor } => {
-            tracing::info!(peer = of(donor), "takes over the causal keys that it lacks");
+            tracing::info!(peer = of(donor), "copying missing causal keys");
         }
         CausalEvent::EndStateSync { donor, keys } => {
-            tracing::info!(peer = of(donor), keys, "has taken over the causal keys that it lacked");
+            tracing::info!(peer = of(donor), keys, "finished copying missing causal keys");
         }
         CausalEvent::AbandonStateSync { donor, reason } => {
-            tracing::warn!(peer = of(donor), reason, "did not get the causal keys that it lacks");
+            tracing::warn!(peer = of(donor), reason, "could not copy missing causal keys");
         }
         CausalEvent::ServeWithoutDonor => {
-            tracing::warn!("no member serves causal keys; this one does, with what it has");
+            tracing::warn!("no member can supply the causal keys; serving this node's own copy");
         }
-        CausalEvent::GiveState { to, .. } => tracing::info!(peer = of(to), "gives its causal keys"),
+        CausalEvent::GiveState { to, .. } => tracing::info!(peer = of(to), "sending causal keys"),
         CausalEvent::StatesDiffer { peer } => {
             tracing::error!(
                 peer = of(peer),
-                "a peer has seen the same writes, and holds other keys: one of the two has lost \
-                 some; what either has is kept"
+                "a peer has seen the same writes but holds different keys: one of the two has \
+                 lost data; keeping the keys of both"
             );
         }
         CausalEvent::TakeCausalSnapshot { position } => {
-            tracing::info!(position, "writes a snapshot of the causal keys");
+            tracing::info!(position, "writing a snapshot of the causal keys");
         }
         CausalEvent::Originate { .. }
         | CausalEvent::ApplyWrite { .. }

@@ -48,6 +48,30 @@ load locks
     refute holds_lock never
 }
 
+@test "-n and -w say who holds the lock" {
+    lock first l
+    eventually holds_lock first
+    expect 4 ctl lock l -n -- true
+    [[ $stderr == *"l is held by $(uname -n):$helper (lease "* ]]
+    expect 4 ctl lock l -w 500ms -- true
+    [[ $stderr == *"l is held by $(uname -n):$helper (lease "* ]]
+    # Without a terminal, nothing is said while it waits.
+    [ "$(wc -l <<<"$stderr")" = 1 ]
+    touch go-first
+    end_of "$helper"
+}
+
+@test "waiting on a terminal says who holds the lock" {
+    lock first l --value 'nightly backup'
+    eventually holds_lock first
+    background env TERM=xterm script -qefc "$bin/distdbctl lock l -- true" screen </dev/null
+    eventually grep -q 'l is held by nightly backup (lease .*); waiting' screen
+    touch go-first
+    end_of "$helper"
+    [ "$code" = 0 ]
+    [ "$(grep -c 'held by' screen)" = 1 ]
+}
+
 @test "T8: first come, first served, and one at a time is woken" {
     lock first l
     eventually holds_lock first

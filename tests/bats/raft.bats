@@ -119,7 +119,7 @@ status_of() {
     eventually has_voters node1 4
     eventually have_one_state node1 node2 node3 node4
     for node in node3 node4; do
-        grep -q 'took a snapshot for its state' "$node.log"
+        grep -q 'installed a snapshot' "$node.log"
         [ "$(ctl --node $node get key01000)" = value01000 ]
     done
 }

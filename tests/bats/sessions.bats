@@ -87,7 +87,7 @@ seen() {
     echo "not a session" >"$session"
     cp "$session" before
     expect 65 in_session put key value
-    [[ $stderr == *"$session"*"no session"* ]]
+    [[ $stderr == *"$session"*"not a usable session file"* ]]
     cmp "$session" before
     expect 1 ctl get key
     expect 73 ctl --session "$dir/nowhere/session" put key value

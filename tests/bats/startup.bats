@@ -32,10 +32,10 @@ files_of() {
 
 @test "who has founded a cluster alone, and is told to join another, says why it doesn't" {
     start_single
-    refute grep -q 'counts no more' node1.log
+    refute grep -q 'is ignored' node1.log
     kill_node node1
     start_node node1 --join 127.0.0.1:1
-    grep -q -- '--join counts no more.*empty data directory' node1.log
+    grep -q -- '--join is ignored.*empty data directory' node1.log
 }
 
 @test "the example of an environment founds no cluster on each machine that copies it" {

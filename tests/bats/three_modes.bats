@@ -150,9 +150,9 @@ has_all_of() {
     start_three_modes
     printf '{"key":"%s/key","value":"v"}\n' causal tags raft >lines
     expect 65 ctl --node node1 import lines
-    [[ $stderr == *'keys left out: 2; the first: line 1, key causal/key'* ]]
+    [[ $stderr == *'keys not imported: 2; first error: line 1, key causal/key'* ]]
     expect 65 ctl --node node1 import lines --on-conflict overwrite
-    [[ $stderr == *'keys left out: 1; the first: line 2, key tags/key'* ]]
+    [[ $stderr == *'keys not imported: 1; first error: line 2, key tags/key'* ]]
     for key in causal/key raft/key; do
         [ "$(ctl --node node1 get $key)" = v ]
     done

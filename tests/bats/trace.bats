@@ -49,6 +49,6 @@ place() {
     echo '{"v":1}' >wrong.ndjson
     expect 66 ctl trace wrong.ndjson
     refused --node node1 --listen 127.0.0.1:0 --bootstrap --data-dir data --trace wrong.ndjson
-    [[ $stderr == *"no trace"* ]]
+    [[ $stderr == *"not a trace"* ]]
     [ "$(cat wrong.ndjson)" = '{"v":1}' ]
 }

@@ -118,9 +118,9 @@ watch_once() {
     begin_watch
     kill -TERM "${pids[node1]}"
     reap node1
-    eventually grep -q 'waiting to go on' watch-err
+    eventually grep -q 'waiting to resume' watch-err
     start_node node1
-    eventually grep -q 'it goes on' watch-err
+    eventually grep -q 'resuming' watch-err
     ctl put after x
     eventually grep -q $'^put\tafter\tx$' seen
     [ "$(wc -l <watch-err)" = 2 ]
@@ -138,8 +138,8 @@ watch_once() {
     code=0
     wait "$ends" || code=$?
     [ "$code" = 68 ]
-    grep -q -- 'go on with --from' ended
-    eventually grep -q 'it still waits' stays
+    grep -q -- 'resume with --from' ended
+    eventually grep -q 'still waiting' stays
     kill -0 "$helper"
 }
 
@@ -177,7 +177,7 @@ watch_once() {
     code=0
     wait "$helper" || code=$?
     [ "$code" = 130 ]
-    grep -qi 'unknown' err
+    grep -q 'may have been applied' err
 }
 
 @test "wait comes back as soon as it is so, and prints what is" {

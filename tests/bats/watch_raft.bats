@@ -130,7 +130,7 @@ has_lines() {
     ctl put k 3
     ctl call compact "{\"revision\":$(($(next_revision) - 1))}"
     expect 10 ctl watch k --cursor cursor
-    [[ $stderr == *'remove cursor and begin with --initial'* ]]
+    [[ $stderr == *'remove cursor and start again with --initial'* ]]
     start_node node2 --bootstrap
     expect 65 ctl --node node2 watch k --cursor cursor
     rm cursor
@@ -159,7 +159,7 @@ EOF
     rm got
     expect 0 ctl watch k --from "$from" --count 3 --on-error skip -- ./fails-once
     [ "$(paste -sd ' ' got)" = '1 2 3' ]
-    [[ $stderr == *'ended with 9; skipped'* ]]
+    [[ $stderr == *'exited with 9; skipped'* ]]
     rm got
     expect 0 ctl watch k --from "$from" --count 3 --on-error retry -- ./fails-once
     [ "$(paste -sd ' ' got)" = '1 2 2 3' ]
@@ -233,7 +233,7 @@ EOF
     expect 69 timeout 30 "$bin/distdbctl" --node "$cut" watch k --require-quorum
     eventually grep -q 'no sign of life' err
     ctl --node "$cut" fault heal >/dev/null
-    eventually grep -q 'fresh again' err
+    eventually grep -q 'responding again' err
 }
 
 @test "W2: a quiet watch says how far it is" {

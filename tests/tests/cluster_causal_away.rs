@@ -76,7 +76,7 @@ fn stay_away(
     let value = format!("{ROUNDS:0VALUE_BYTES$}");
     assert_eq!(cluster.client(away).get("fill/001999"), Ok(Some(value)));
     let log = cluster.logged(away).split_off(logged);
-    assert!(log.contains("takes over the causal keys that it lacks"), "the log had all of it");
+    assert!(log.contains("copying missing causal keys"), "the log had all of it");
     // Nothing is owed to anybody any more.
     eventually("the logs are empty", || {
         (0..3).all(|node| {

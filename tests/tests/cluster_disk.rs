@@ -179,7 +179,9 @@ fn a_newcomer_with_too_small_a_disk_waits_for_room() {
     eventually("it says what it lacks", || {
         let explain = Request::Explain(admin::Explain::new());
         let told: Outcome<Explain> = cluster.client(small).ask(explain);
-        told.is_ok_and(|told| told.next.is_some_and(|next| next.contains("this node's disk")))
+        told.is_ok_and(|told| {
+            told.next.is_some_and(|next| next.contains("disk space on this node"))
+        })
     });
     for n in 0..20 {
         cluster.client(leader).delete(&format!("k{n}")).expect("it needs no room");
@@ -257,7 +259,7 @@ fn a_torn_tail_is_cut_with_a_warning() {
     bytes[torn..].fill(0);
     fs::write(&file, bytes).expect("it is ours");
     cluster.restart(0);
-    assert!(cluster.logged(0).contains("cut at byte"), "{}", cluster.logged(0));
+    assert!(cluster.logged(0).contains("truncated at byte"), "{}", cluster.logged(0));
     cluster.leader();
     assert_eq!(cluster.client(0).get("whole"), Ok(Some("v".to_owned())));
     assert_eq!(cluster.client(0).get("torn"), Ok(None));

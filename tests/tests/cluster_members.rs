@@ -46,7 +46,7 @@ fn who_comes_behind_the_log_gets_a_snapshot() {
         for node in [late, newcomer] {
             cluster.wait(node, Condition::Synced);
             assert!(
-                cluster.logged(node).contains("took a snapshot for its state"),
+                cluster.logged(node).contains("installed a snapshot"),
                 "{}",
                 cluster.name(node)
             );

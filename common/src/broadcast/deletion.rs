@@ -83,7 +83,7 @@ impl Broadcast {
     pub(super) fn end_all_deletions(&mut self, effects: &mut Effects) {
         for deletion in std::mem::take(&mut self.deletions).all {
             let applied = if deletion.deleted > 0 { Applied::Unknown } else { Applied::No };
-            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is about to end");
+            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             let failure = Failure { applied: Some(applied), ..failure };
             effects.answer(deletion.request, Answer::Reply(self.header(), Err(failure)));
         }

@@ -20,7 +20,7 @@ impl Broadcast {
         let dead: Vec<_> = self.links.iter().filter(silent).map(|(peer, _)| peer).collect();
         for peer in dead {
             effects.disconnect(peer);
-            self.on_peer_down(now, peer, "nothing heard for an election timeout", effects);
+            self.on_peer_down(now, peer, "no contact for an election timeout", effects);
         }
         self.send_heartbeat(effects);
         self.consider_doubt(now, effects);

@@ -286,7 +286,7 @@ impl Broadcast {
         self.links.touch(now, from);
         if !message.is_plausible() {
             effects.disconnect(from);
-            self.on_peer_down(now, from, "it sent what no sound node sends", effects);
+            self.on_peer_down(now, from, "it sent an invalid message", effects);
             return;
         }
         match message {
@@ -333,7 +333,7 @@ impl Broadcast {
 
     fn on_stop(&mut self, effects: &mut Effects) {
         self.end_all_deletions(effects);
-        let failure = Failure::new(ErrorCode::ShuttingDown, "the node is about to end");
+        let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
         if let Some(id) = self.sync.take_request() {
             effects.answer(id, Answer::Reply(self.header(), Err(failure.clone())));
         }

@@ -95,13 +95,14 @@ impl Broadcast {
         let is_it =
             |known: &&Member| known.name.as_str() == member || known.id.to_string() == member;
         let Some(Member { id, name, .. }) = self.members.iter().find(is_it).cloned() else {
-            let message = format!("no member is called {member:?}");
+            let message = format!("no member is named {member:?}");
             return Err(
-                Failure::new(ErrorCode::NotFound, message).with_hint("distdbctl member list")
+                Failure::new(ErrorCode::NotFound, message).with_hint("see distdbctl member list")
             );
         };
         if id == self.config.node && self.links.all().is_empty() {
-            let message = format!("nobody is connected who would hear that {name} is removed");
+            let message =
+                format!("can't remove {name}: no other member is connected to record the removal");
             return Err(Failure::new(ErrorCode::NotReady, message));
         }
         let before = self.members.len();

@@ -33,12 +33,12 @@ impl Broadcast {
             return Some(Err(failure));
         }
         if self.sync.repair.is_some() {
-            return Some(Err(Failure::new(ErrorCode::Busy, "a sync is under way already")));
+            return Some(Err(Failure::new(ErrorCode::Busy, "a sync is already in progress")));
         }
         if self.links.ready().next().is_none() && self.other_members().next().is_some() {
             let message = "no ready member is connected";
             return Some(Err(Failure::new(ErrorCode::NotReady, message)
-                .with_hint("distdbctl nodes shows who is down")));
+                .with_hint("distdbctl nodes shows which are down")));
         }
         self.begin_repair(now, Some(request), self.links.ready().collect(), effects);
         None

@@ -101,7 +101,7 @@ impl Broadcast {
     fn reason(&self) -> String {
         if self.ready {
             let (up, all) = (self.members_up(), self.members.len());
-            format!("serves its own copy; {up} of {all} members are up")
+            format!("serving its own copy; {up} of {all} members are up")
         } else {
             self.sync_reason()
         }
@@ -121,11 +121,11 @@ impl Broadcast {
         if self.ready {
             return Ok(());
         }
-        let why = format!("{} does not serve yet: {}", self.config.name, self.sync_reason());
+        let why = format!("{} is not ready yet: {}", self.config.name, self.sync_reason());
         let retry_after_ms = self.config.heartbeat_interval.as_millis();
         Err(Failure::new(ErrorCode::NotReady, why)
             .retry_after_ms(u64::try_from(retry_after_ms).unwrap_or(u64::MAX))
-            .with_hint("distdbctl wait synced"))
+            .with_hint("run distdbctl wait synced"))
     }
 
     /// Whether a peer is connected and ready.

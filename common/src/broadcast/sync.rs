@@ -321,14 +321,14 @@ impl Broadcast {
     pub(super) fn sync_reason(&self) -> String {
         if self.cluster.is_none() {
             return match &self.refusal {
-                Some(reason) => format!("no cluster has taken it in: {reason}"),
-                None => "it has not reached a member of a cluster to join".to_owned(),
+                Some(reason) => format!("its request to join was refused: {reason}"),
+                None => "it has not reached any member of the cluster to join".to_owned(),
             };
         }
         if let Some(session) = &self.sync.session {
             let donor = self.links.get(session.donor).map_or("?", |link| link.name.as_str());
             let keys = self.store.keys();
-            return format!("it syncs from {donor}, {keys} keys so far");
+            return format!("it is syncing from {donor}, {keys} keys so far");
         }
         let missing: Vec<_> = self
             .other_members()

@@ -116,7 +116,7 @@ impl Causal {
         let members = self.members.len();
         match acks {
             Acks::Nodes(n) if n as usize > members => Err(Failure::bad_request(format!(
-                "member `acks` is {n}, and there are {members} members"
+                "`acks` is {n}, but the cluster has only {members} members"
             ))),
             Acks::Nodes(_) | Acks::Majority | Acks::All => Ok(()),
         }
@@ -206,8 +206,8 @@ impl Causal {
             let wait = self.acks.take(request).expect("it is in both");
             let names = self.names(wait.dot);
             let message = format!(
-                "{} of {} members have acknowledged; the write is durable here, and goes on to the \
-                 others",
+                "{} of {} members have acknowledged; the write is durable on this node and is \
+                 still being replicated",
                 names.len(),
                 self.needed(wait.acks).max(1)
             );
@@ -230,7 +230,8 @@ impl Causal {
                 context: Some(self.context_after(wait.answer.seen)),
                 ..Failure::new(
                     ErrorCode::ShuttingDown,
-                    "the node is about to end; the write is durable here, and goes on to the others",
+                    "the node is shutting down; the write is durable on this node and will still \
+                     be replicated",
                 )
             };
             self.fail(request, failure, effects);

@@ -107,12 +107,13 @@ impl Causal {
         let is_busy = self.pull.is_some() || self.room != Room::Free;
         let outcome = match (is_busy, ready.max_by_key(ahead)) {
             (true, _) if self.room != Room::Free => {
-                Err(Failure::new(ErrorCode::Quota, "the disk of this node is full"))
+                Err(Failure::new(ErrorCode::Quota, "this node's disk is full"))
             }
-            (true, _) => Err(Failure::new(ErrorCode::Busy, "a transfer of states is under way")),
-            (false, None) => {
-                Err(Failure::new(ErrorCode::NotReady, "no connected peer can give its state"))
-            }
+            (true, _) => Err(Failure::new(ErrorCode::Busy, "a state transfer is in progress")),
+            (false, None) => Err(Failure::new(
+                ErrorCode::NotReady,
+                "no connected peer is ready to send its state",
+            )),
             (false, Some(donor)) => {
                 let prefix = prefix.unwrap_or_default();
                 let (changed, differing) = (0, Vec::new());
@@ -248,7 +249,7 @@ impl Causal {
         let taken = staged.take(chunk);
         let after = staged.cursor.clone();
         let Some(Taken { patch, changed, done }) = taken else {
-            self.give_up(effects, "the donor sent what no sound node sends");
+            self.give_up(effects, "the source node sent an invalid message");
             return;
         };
         let pull = self.pull.as_mut().expect("it was just seen");
@@ -322,7 +323,7 @@ impl Causal {
     pub(super) fn on_sync_refused(&mut self, from: NodeId, session: u64, effects: &mut Effects) {
         let pull = self.pull.as_ref();
         if pull.is_some_and(|pull| pull.donor == from && pull.session == session) {
-            self.give_up(effects, "the donor is not ready to give its state");
+            self.give_up(effects, "the source node is not ready to send its state");
         }
     }
 
@@ -330,9 +331,9 @@ impl Causal {
     pub(super) fn look_at_donor(&mut self, now: Time, effects: &mut Effects) {
         let Some(pull) = &mut self.pull else { return };
         if !self.peers.contains_key(&pull.donor) {
-            self.give_up(effects, "the donor is not connected any more");
+            self.give_up(effects, "the source node disconnected");
         } else if now.since(pull.heard) > self.config.election_timeout * PATIENCE {
-            self.give_up(effects, "the donor is silent");
+            self.give_up(effects, "the source node stopped responding");
         } else if now >= pull.again {
             // Wait twice as long each time: the donor may only be slow.
             pull.pace *= 2;

@@ -89,7 +89,7 @@ impl Causal {
     /// Answers all requests when the node stops. Some of their keys may be deleted.
     pub(super) fn end_all_deletions(&mut self, effects: &mut Effects) {
         for deletion in std::mem::take(&mut self.deletions.all) {
-            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is about to end");
+            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             self.end_deletion(&deletion, failure, effects);
         }
     }
@@ -100,7 +100,7 @@ impl Causal {
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
         self.deletions.all = all;
         for deletion in late {
-            let message = format!("there was no room to go on; {} keys are gone", deletion.deleted);
+            let message = format!("ran out of space after deleting {} keys", deletion.deleted);
             self.end_deletion(&deletion, Failure::new(ErrorCode::Timeout, message), effects);
             self.parked.wake(deletion.request.connection);
         }

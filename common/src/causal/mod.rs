@@ -249,7 +249,7 @@ impl Protocol for Causal {
                 self.end_all_acks(effects);
                 self.end_all_parked(effects);
                 self.end_all_deletions(effects);
-                self.give_up(effects, "the node is about to end");
+                self.give_up(effects, "the node is shutting down");
             }
         }
     }

@@ -116,14 +116,15 @@ impl Causal {
         let is_held_up = lacks.is_some() || self.is_held_up(id, &call);
         let was_told = call.request.read() == Some(Read::Seen);
         if was_told && lacks.is_some() && self.is_member && self.members.len() == 1 {
-            let message = "the session has seen writes that this node lacks, and it is the only one: \
-                           an older copy has taken its place, or a member was removed too early";
-            let failure = Failure::bad_request(message).with_hint("begin a new session");
+            let message = "the session has seen writes that the only member lacks: it was \
+                           restored from an older copy, or another member was removed too early";
+            let failure = Failure::bad_request(message).with_hint("start a new session");
             self.fail(id, failure, effects);
         } else if !is_held_up && (self.steps.have_room() || !call.request.is_write()) {
             self.carry_out(now, id, call, deadline, effects);
         } else if !self.parked.all.has_place(id, PARKED_MAX) {
-            let failure = Failure::new(ErrorCode::Overloaded, "too many requests wait here");
+            let failure =
+                Failure::new(ErrorCode::Overloaded, "too many requests are waiting on this node");
             let failure = failure.retry_after_ms(100);
             self.fail(id, failure, effects);
         } else {
@@ -211,28 +212,27 @@ impl Causal {
         let missing = missing.iter().map(|dot| {
             let name = self.members.get(&dot.node);
             let name = name.map_or_else(|| dot.node.to_string(), ToString::to_string);
-            format!("{} of {name}", dot.counter - self.clock.get(dot.node))
+            format!("{} from {name}", dot.counter - self.clock.get(dot.node))
         });
         let missing = missing.collect::<Vec<_>>().join(", ");
         if missing.is_empty() {
-            let message = "a write that this connection has sent before is not done yet";
+            let message = "an earlier write on this connection has not finished yet";
             return Failure::new(ErrorCode::Timeout, message);
         }
-        let message = format!(
-            "{} has not seen what the session has seen; it lacks writes: {missing}",
-            self.config.name
-        );
+        let message =
+            format!("{} is behind this session; missing writes: {missing}", self.config.name);
         Failure::new(ErrorCode::Behind, message).with_hint(if is_lost {
-            "a writer is no longer a member; what it told nobody is lost: begin a new session then"
+            "a node that made these writes was removed; if it had not replicated them, they are \
+             lost: start a new session"
         } else {
-            "ask a node that is connected with the writer, or wait longer (--timeout)"
+            "try a node that is connected to the writer, or a longer --timeout"
         })
     }
 
     /// Answers all waiting requests when the node stops.
     pub(super) fn end_all_parked(&mut self, effects: &mut Effects) {
         for (id, _) in std::mem::take(&mut self.parked).all.take_all() {
-            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is about to end");
+            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             self.fail(id, failure, effects);
         }
     }

@@ -25,7 +25,10 @@ use crate::time::{Time, Timers};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
     /// Records between the snapshot and the log are missing.
-    #[error("the log goes on behind step {found} of causal mode, and {expected} was the last")]
+    #[error(
+        "the causal log has a gap: it resumes after record {found}, but the last record read \
+         is {expected}"
+    )]
     Gap {
         /// The position before the record.
         found: u64,
@@ -33,7 +36,7 @@ pub enum RecoverError {
         expected: u64,
     },
     /// The records contradict each other.
-    #[error("step {position} of causal mode does not follow from those before it")]
+    #[error("record {position} of the causal log is inconsistent with the records before it")]
     Contradiction {
         /// The last step that was read.
         position: u64,

@@ -23,7 +23,7 @@ impl Causal {
         if self.is_causal(key) {
             return self.modes.check_open(key.as_str());
         }
-        let message = format!("{key} is in another mode by now");
+        let message = format!("the mode of {key} has changed in the meantime");
         Err(Failure::new(ErrorCode::ModeMismatch, message))
     }
 
@@ -37,7 +37,7 @@ impl Causal {
     ) -> Result<Option<Outcome>, Failure> {
         let awaits_others = self.needed(job.acks) > 1 && self.acks.len() >= AWAITED_MAX;
         let too_many = || {
-            let message = "too many requests wait here for acknowledgements";
+            let message = "too many requests are waiting for acknowledgements on this node";
             Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100)
         };
         if let Some(outcome) = self.recall(job)? {
@@ -47,8 +47,8 @@ impl Causal {
         self.check_mode(request)?;
         self.check_acks(job.acks)?;
         if self.clock.get(self.config.node) < self.owed {
-            let message = "others have writes of this node that its disk has lost; it takes them \
-                           back first";
+            let message = "this node's disk has lost some of its own writes; it must recover them \
+                           from its peers first";
             return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
         }
         let taken = self.steps.bytes() + self.log_bytes(request);
@@ -58,8 +58,8 @@ impl Causal {
             return Err(disk_full(message, now.since(self.had_room)));
         }
         if self.is_puller_full(true) {
-            let message = "this node is taking a state over, and as much was written meanwhile as \
-                           it remembers";
+            let message =
+                "this node is syncing from a peer and can't buffer more writes until that is done";
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
         }
         if awaits_others { Err(too_many()) } else { Ok(None) }
@@ -70,7 +70,7 @@ impl Causal {
     fn recall(&self, job: &Job) -> Result<Option<Outcome>, Failure> {
         let Some((tag, hash)) = job.tag else { return Ok(None) };
         if self.deletions.has_tag(tag) {
-            let message = "the deletion that was asked for under this `request` is under way";
+            let message = "the deletion with this `request` is still in progress";
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
         }
         match self.sessions.look_up(tag, hash) {
@@ -78,7 +78,7 @@ impl Causal {
             Known::New => Ok(None),
             Known::Done(outcome) => Ok(Some(outcome)),
             Known::Other => Err(Failure::bad_request(
-                "another write was executed under this `request`; count `seq` up",
+                "this `request` was already used for a different write; increment `seq`",
             )),
             Known::Forgotten => Err(forgotten()),
         }

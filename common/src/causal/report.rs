@@ -16,16 +16,16 @@ impl Causal {
         if self.ready {
             return Ok(());
         }
-        let why = format!("{} does not serve yet: {}", self.config.name, self.unready_reason());
+        let why = format!("{} is not ready yet: {}", self.config.name, self.unready_reason());
         Err(Failure::new(ErrorCode::NotReady, why)
             .retry_after_ms(100)
-            .with_hint("distdbctl wait synced"))
+            .with_hint("run distdbctl wait synced"))
     }
 
     fn unready_reason(&self) -> String {
         match self.donor().and_then(|donor| self.members.get(&donor)) {
-            Some(donor) => format!("it takes over the causal keys of {donor}"),
-            None => "no ready member is connected that could give it the causal keys".to_owned(),
+            Some(donor) => format!("it is copying the causal keys from {donor}"),
+            None => "no ready member is connected to copy the causal keys from".to_owned(),
         }
     }
 

@@ -166,7 +166,7 @@ impl Causal {
                 selection: Selection::Prefix(prefix), context, ..
             }) => {
                 if self.deletions.len() >= DELETIONS_MAX {
-                    let message = "too many deletions are under way here";
+                    let message = "too many deletions are in progress on this node";
                     return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
                 }
                 self.begin_deletion(job.id, prefix, (job.acks, job.deadline), job.tag, context);
@@ -199,7 +199,9 @@ impl Causal {
         check_room(held, &change)?;
         let bytes: usize = held.iter().map(|version| version.value.len() + 1).sum();
         if change.replaces.is_empty() && bytes + value.as_bytes().len() > SET_BYTES_MAX {
-            let message = format!("the set has {bytes} bytes, and takes {SET_BYTES_MAX}");
+            let message = format!(
+                "the set is full: it holds {bytes} bytes, and the limit is {SET_BYTES_MAX}"
+            );
             return Err(Failure::new(ErrorCode::Quota, message));
         }
         Ok(change)
@@ -235,7 +237,7 @@ impl Causal {
         let share = share.try_fold(delta, i64::checked_add);
         let total = self.count_of(&key).checked_add(delta);
         let share = share.filter(|_| total.is_some()).ok_or_else(|| {
-            Failure::bad_request(format!("{key} would leave the range of 64-bit integers"))
+            Failure::bad_request(format!("{key} would overflow a 64-bit integer"))
         })?;
         let value = Value::try_from(share.to_string().into_bytes()).expect("a short text");
         let change = Change::of(key.clone(), Some(value), held, Basis::Share, is_own);
@@ -318,7 +320,7 @@ impl Causal {
             return Ok(());
         }
         let (is, needs) = (resolver.as_str(), needed.as_str());
-        let message = format!("{key} has the resolver {is}; {op} takes one with {needs}");
+        let message = format!("{op} needs the resolver {needs}, but {key} has the resolver {is}");
         let hint = format!("distdbctl mode set PREFIX causal --resolver {needs}");
         Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint))
     }
@@ -349,11 +351,11 @@ fn check_room(held: &[Version], change: &Change) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "the key has {count} versions of {bytes} bytes side by side; it takes {VERSIONS_MAX} of \
-         {SIBLINGS_BYTES_MAX}"
+        "the key has {count} concurrent versions, {bytes} bytes in total; the limit is \
+         {VERSIONS_MAX} versions or {SIBLINGS_BYTES_MAX} bytes"
     );
     Err(Failure::new(ErrorCode::Quota, message)
-        .with_hint("distdbctl conflicts resolve KEY VALUE; a put without a context does it, too"))
+        .with_hint("run distdbctl conflicts resolve KEY VALUE, or put the key without a context"))
 }
 
 pub(super) fn delete_reply(deleted: u64, revision: u64) -> Reply {

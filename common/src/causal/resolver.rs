@@ -63,12 +63,12 @@ impl Resolver {
     pub fn check_put(self, value: &[u8]) -> Result<(), &'static str> {
         match self {
             Self::Max | Self::Min if number(value).is_none() => {
-                Err("value is not a number, and the resolver of the key takes nothing else")
+                Err("value is not a number, which the key's resolver requires")
             }
             Self::Counter if integer(value).is_none() => {
-                Err("value is not an integer of 64 bits, and a counter takes nothing else")
+                Err("value is not a 64-bit integer, which a counter requires")
             }
-            Self::Set => Err("a set takes no put: add and remove its elements"),
+            Self::Set => Err("put does not work on a set; add or remove its elements instead"),
             Self::Siblings | Self::Lww | Self::Max | Self::Min | Self::Counter => Ok(()),
         }
     }

@@ -95,7 +95,7 @@ impl Content for Snapshot {
             Item::Version(key, version) => parts.add(key, version),
             Item::Session(row) => parts.is_sound &= parts.sessions.load(row),
         })?;
-        parts.assemble(head).ok_or(SnapshotError::Damaged("its parts do not belong together"))
+        parts.assemble(head).ok_or(SnapshotError::Damaged("its parts are inconsistent"))
     }
 }
 
@@ -236,6 +236,8 @@ pub(crate) mod tests {
         let head = one.frames().next().expect("a head");
         let mixed: Vec<u8> = [head].into_iter().chain(other.frames().skip(1)).flatten().collect();
         let outcome = Snapshot::read(&mut &*mixed);
-        assert!(matches!(outcome, Err(SnapshotError::Damaged(what)) if what.contains("belong")));
+        assert!(
+            matches!(outcome, Err(SnapshotError::Damaged(what)) if what.contains("inconsistent"))
+        );
     }
 }

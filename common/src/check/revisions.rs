@@ -103,7 +103,10 @@ impl<'a> Order<'a> {
             return Ok(());
         };
         let Some(put) = self.puts.get_mut(&(get.operation.key.as_str(), value)) else {
-            return Err(told("a get shows what no put can have stored", &[get.operation]));
+            return Err(told(
+                "a get returned a value that no put can have stored",
+                &[get.operation],
+            ));
         };
         let revision = *put.revision.get_or_insert(get.revision);
         if revision != get.revision {
@@ -113,7 +116,7 @@ impl<'a> Order<'a> {
         let write = *self.writes.entry(revision).or_insert(put.operation);
         if !std::ptr::eq(write, put.operation) {
             let rows = [write, put.operation, get.operation];
-            return Err(told("a get shows the revision of another write", &rows));
+            return Err(told("a get returned the revision of another write", &rows));
         }
         Ok(())
     }
@@ -130,7 +133,7 @@ impl<'a> Order<'a> {
             let is_fine = is_put(write) || before.is_some_and(is_put);
             if !is_fine && !unplaced.contains(write.key.as_str()) {
                 let rows: Vec<_> = before.into_iter().chain([*write]).collect();
-                return Err(told("a delete removed what was not there", &rows));
+                return Err(told("a delete removed a key that did not exist", &rows));
             }
         }
         Ok(())
@@ -142,7 +145,10 @@ impl<'a> Order<'a> {
         let writes: Vec<_> = writes.collect();
         let all = [writes.as_slice(), &self.gets].concat();
         if let Some((one, other)) = overtaken(all.clone(), writes, |one, other| one < other) {
-            return Err(told("a write is not above what had been answered", &[one, other]));
+            return Err(told(
+                "a write's revision is not above one returned earlier",
+                &[one, other],
+            ));
         }
         let keys: BTreeSet<&str> = self.gets.iter().map(|get| get.operation.key.as_str()).collect();
         for key in keys {
@@ -150,7 +156,7 @@ impl<'a> Order<'a> {
             let all = all.iter().filter(of_it).copied().collect();
             let gets = self.gets.iter().filter(of_it).copied().collect();
             if let Some((one, other)) = overtaken(all, gets, |one, other| one <= other) {
-                return Err(told("a get is below what had been answered", &[one, other]));
+                return Err(told("a get's revision is below one returned earlier", &[one, other]));
             }
         }
         Ok(())
@@ -231,14 +237,17 @@ mod tests {
         let unknown = [unknown_put("a", 0), get("a", 20, 30).at(1), get("a", 40, 50).at(2)];
         assert_refused(&history(unknown), "a put is at revision 1 and at 2");
         let other = [put("a", 0, 10).at(1), unknown_put("b", 0), get("b", 20, 30).at(1)];
-        assert_refused(&history(other), "a get shows the revision of another write");
-        assert_refused(&history([get("a", 0, 10).at(1)]), "a get shows what no put can have");
+        assert_refused(&history(other), "a get returned the revision of another write");
+        assert_refused(
+            &history([get("a", 0, 10).at(1)]),
+            "a get returned a value that no put can have",
+        );
     }
 
     #[test]
     fn a_delete_finds_what_it_removes() {
         let twice = [put("a", 0, 10).at(1), delete(true, 0, 20).at(2), delete(true, 0, 20).at(3)];
-        assert_refused(&history(twice.clone()), "a delete removed what was not there");
+        assert_refused(&history(twice.clone()), "a delete removed a key that did not exist");
         let [put, first, second] = twice;
         assert_eq!(check(&history([put, unknown_put("b", 0), first, second])), Ok(()));
     }
@@ -247,19 +256,19 @@ mod tests {
     #[test]
     fn writes_of_two_keys_are_in_the_order_of_real_time() {
         let history = history([put("a", 0, 10).at(2), put("b", 20, 30).of("other").at(1)]);
-        assert_refused(&history, "a write is not above what had been answered");
+        assert_refused(&history, "a write's revision is not above one returned earlier");
     }
 
     #[test]
     fn a_get_does_not_show_a_write_that_begins_later() {
         let history = history([get("a", 0, 10).at(1), put("a", 20, 30).at(1)]);
-        assert_refused(&history, "a write is not above what had been answered");
+        assert_refused(&history, "a write's revision is not above one returned earlier");
     }
 
     /// Stale reads, of a write and of a removal, and a step back between two gets.
     #[test]
     fn a_get_is_not_below_what_was_answered() {
-        let what = "a get is below what had been answered";
+        let what = "a get's revision is below one returned earlier";
         let ab = [put("a", 0, 10).at(1), put("b", 5, 10).at(2)];
         let [a, b] = ab.clone();
         assert_refused(&history([a, b, get("a", 20, 30).at(1)]), what);

@@ -117,7 +117,7 @@ impl fmt::Display for Context {
 
 /// An invalid context.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no context: it is what an answer had as `context`")]
+#[error("{0:?} is not a valid context; use the `context` of an earlier reply")]
 pub struct ContextError(String);
 
 impl FromStr for Context {

@@ -111,23 +111,23 @@ pub enum HelloError {
     #[error("it is this node itself")]
     Itself,
     /// A node with another data directory has the same name.
-    #[error("it calls itself {0}, as this node does")]
+    #[error("it has the same name as this node, {0}")]
     SameName(NodeName),
     /// It names another cluster. It is not told the name of this one.
     #[error("it belongs to another cluster, {0}")]
     Cluster(ClusterId),
     /// It names this cluster, but is not a member.
-    #[error("it is no member; it may ask to join")]
+    #[error("it is not a member and has to join first")]
     Stranger,
     /// It was removed.
     #[error("it was removed from the cluster")]
     Removed(Removed),
     /// Neither node has a cluster.
-    #[error("neither of the two nodes has joined a cluster")]
+    #[error("neither node has joined a cluster")]
     NoCluster,
     /// Two nodes use copies of the same data directory.
     #[error(
-        "a node with its id is connected, and has another address: is its data directory a copy?"
+        "a node with the same id is connected from another address; is its data directory a copy?"
     )]
     Copy,
     /// The address is invalid.

@@ -22,9 +22,9 @@ impl Desk {
                 Err(Failure::new(ErrorCode::Removed, format!("{name} is no longer a member")))
             }
             Standing::Diverged => {
-                let message = format!("the state of {name} is not that of the other members");
-                let hint = "keep a copy of its data directory: others may be the ones that are wrong, if \
-                            one of them was restored; then wipe it and let it join again";
+                let message = format!("the state of {name} has diverged from the other members");
+                let hint = "back up its data directory (if another member was restored, this may \
+                            be the good copy), then wipe it and rejoin";
                 Err(Failure::new(ErrorCode::Corrupt, message).with_hint(hint))
             }
         }
@@ -34,12 +34,12 @@ impl Desk {
     /// effect.
     pub(super) fn late(&self, id: RequestId, pending: &Pending) -> Failure {
         if pending.may_be_applied() {
-            let message = "it was proposed, and whether it is committed was not known in time";
+            let message = "timed out waiting for the write to commit";
             let failure = Failure::new(ErrorCode::Timeout, message);
             return Failure { applied: Some(Applied::Unknown), ..failure };
         }
         if self.is_at_holder(id, &pending.work) {
-            return Failure::new(ErrorCode::Timeout, "the holder did not change in time");
+            return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
         }
         match pending.session {
             Some(revision) => self.behind(revision),
@@ -51,31 +51,31 @@ impl Desk {
     fn behind(&self, revision: u64) -> Failure {
         let (name, reached) = (&self.config.name, self.state.revision);
         let message =
-            format!("{name} is at revision {reached}, and the session has seen {revision}");
-        let hint = "another node may have it; distdbctl explain tells what keeps this one behind";
+            format!("{name} is at revision {reached}, but the session has seen {revision}");
+        let hint = "try another node; distdbctl explain shows why this one is behind";
         Failure::new(ErrorCode::Behind, message).with_hint(hint)
     }
 
     /// The failure if nothing can be committed, with the reason.
     fn unavailable(&self) -> Failure {
-        let hint = "distdbctl explain tells why";
+        let hint = "distdbctl explain shows why";
         if self.raft.leads() {
-            let message = "a majority of the voters was not heard of in time";
+            let message = "a majority of the voters did not respond in time";
             return Failure::new(ErrorCode::NoQuorum, message).with_hint(hint);
         }
         if !self.raft.is_member() {
-            let message = format!("{} has not been taken into the cluster yet", self.config.name);
+            let message = format!("{} has not been admitted to the cluster yet", self.config.name);
             return Failure::new(ErrorCode::NotReady, message).with_hint(hint);
         }
         if self.raft.room().is_full() && self.raft.leader().is_some() {
             let name = &self.config.name;
-            let message = format!("the disk of {name} is full, so it falls behind the leader");
-            let hint = "make room, or ask another node";
+            let message = format!("the disk of {name} is full, so it is falling behind the leader");
+            let hint = "free disk space, or try another node";
             return Failure::new(ErrorCode::Behind, message).with_hint(hint);
         }
         let message = match self.raft.leader() {
             Some(_) => "the leader did not answer in time",
-            None => "no leader is known, so there may be no majority",
+            None => "no leader is known; a majority of the voters may be unreachable",
         };
         Failure::new(ErrorCode::NoLeader, message).with_hint(hint)
     }
@@ -147,7 +147,7 @@ impl Desk {
     pub(super) fn on_stop(&mut self, effects: &mut Effects) {
         self.await_successor(effects); // It may now accept the held writes.
         for (id, pending) in self.requests.pending.take_all() {
-            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is about to end");
+            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             let applied = if pending.may_be_applied() { Applied::Unknown } else { Applied::No };
             let failure = Failure { applied: Some(applied), ..failure };
             effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
@@ -157,7 +157,7 @@ impl Desk {
 
 /// The failure if the leader was lost, and the outcome with it.
 pub(super) fn lost() -> Failure {
-    let message = "the leader was lost before it told the outcome";
+    let message = "the leader was lost before it confirmed the write";
     let failure = Failure::new(ErrorCode::LeaderLost, message);
     Failure { applied: Some(Applied::Unknown), ..failure }
 }
@@ -165,7 +165,7 @@ pub(super) fn lost() -> Failure {
 /// The failure if a prefix can't change its mode because a member holds keys.
 pub fn has_keys(holder: &str) -> Failure {
     let message =
-        format!("{holder} has keys that begin with that prefix; none may change its mode");
+        format!("{holder} has keys with that prefix, and existing keys can't change mode");
     Failure::new(ErrorCode::ConditionFailed, message)
         .with_hint("delete them first: distdbctl delete --prefix PREFIX")
 }

@@ -49,11 +49,11 @@ impl Desk {
             return Ok(Some(Answered::Transferred(self.config.name.clone())));
         }
         if target.is_some_and(|target| !self.raft.configuration().is_voter(target)) {
-            return Err(Failure::bad_request("a learner can't lead"));
+            return Err(Failure::bad_request("a learner can't become leader"));
         }
         let chosen = self.hand_over(now, target, effects)?;
         if target.is_some_and(|target| target != chosen) {
-            let message = "leadership is being handed over to another";
+            let message = "leadership is already being transferred to another node";
             return Err(Failure::new(ErrorCode::Busy, message).retry_after_ms(500));
         }
         self.handover.origins.push(origin);
@@ -69,7 +69,7 @@ impl Desk {
     ) -> Result<NodeId, Failure> {
         let chosen = self.with_raft(effects, |raft, inner| raft.begin_transfer(now, target, inner));
         chosen.ok_or_else(|| {
-            let message = "no voter that could lead has answered recently";
+            let message = "no voter that could take over has responded recently";
             if self.raft.is_yet_to_hear(now) {
                 return Failure::new(ErrorCode::NotReady, message).retry_after_ms(100);
             }
@@ -84,7 +84,7 @@ impl Desk {
             return;
         }
         for origin in std::mem::take(&mut self.handover.origins) {
-            let message = "the other node did not take over in an election timeout";
+            let message = "the other node did not take over within an election timeout";
             let outcome = refused(Failure::new(ErrorCode::Timeout, message));
             self.respond(origin, outcome, Way::Early, effects);
         }

@@ -77,7 +77,7 @@ impl Desk {
         let floor = self.state.history.floor();
         if revision > self.state.revision {
             let message = format!(
-                "revision {revision} is yet to come; the latest is {}",
+                "revision {revision} does not exist yet; the latest is {}",
                 self.state.revision
             );
             return Err(Failure::bad_request(message));
@@ -223,14 +223,14 @@ fn holder(state: &State, name: &Key) -> Holder {
 }
 
 fn no_lease() -> Failure {
-    let message = "there is no such lease: its time is over, or it was revoked";
+    let message = "no such lease; it may have expired or been revoked";
     Failure::new(ErrorCode::NotFound, message)
 }
 
 /// The failure for a revision that is no longer kept.
 pub(crate) fn compacted(floor: u64) -> Failure {
-    let message = format!("history begins at revision {floor}: what was before is not kept");
-    let hint = "read the keys as they are, or name a later revision";
+    let message = format!("history begins at revision {floor}; earlier revisions were compacted");
+    let hint = "read the current values, or use a later revision";
     let failure = Failure::new(ErrorCode::Compacted, message).with_hint(hint);
     Failure { floor: NonZeroU64::new(floor), ..failure }
 }

@@ -22,13 +22,13 @@ const PROMOTE_LAG_MAX: u64 = 1_000;
 impl From<NotNow> for Failure {
     fn from(why: NotNow) -> Self {
         match why {
-            NotNow::Follower => Self::new(ErrorCode::NoLeader, "this node does not lead"),
+            NotNow::Follower => Self::new(ErrorCode::NoLeader, "this node is not the leader"),
             NotNow::NothingCommitted => {
                 let message = "the leader has not committed anything yet";
                 Self::new(ErrorCode::NotReady, message).retry_after_ms(100)
             }
             NotNow::OtherChange => {
-                let message = "another change of the members is not committed yet";
+                let message = "another membership change is still in progress";
                 Self::new(ErrorCode::Busy, message).retry_after_ms(100)
             }
         }
@@ -75,11 +75,11 @@ impl Desk {
         let node = self.member_called(member)?;
         let change = change(node);
         let Some(next) = self.raft.configuration().after(&change) else {
-            return Err(Failure::bad_request(format!("{member} is a voter already")));
+            return Err(Failure::bad_request(format!("{member} is already a voter")));
         };
         let told = self.consequences(now, node, &next);
         if !told.safe && self.raft.is_yet_to_hear(now) {
-            let message = "the leader has just begun, and has not heard of all voters yet";
+            let message = "the leader was just elected and has not heard from all voters yet";
             return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
         }
         if *dry_run {
@@ -120,8 +120,8 @@ impl Desk {
         };
         let found = self.raft.configuration().members().find(is_it).map(|(node, _)| node);
         found.ok_or_else(|| {
-            Failure::new(ErrorCode::NotFound, format!("no member is called {member:?}"))
-                .with_hint("distdbctl member list")
+            Failure::new(ErrorCode::NotFound, format!("no member is named {member:?}"))
+                .with_hint("see distdbctl member list")
         })
     }
 
@@ -130,7 +130,8 @@ impl Desk {
         if lag <= PROMOTE_LAG_MAX {
             return Ok(());
         }
-        let message = format!("{member} lacks {lag} entries; it is made a voter when it has them");
+        let message =
+            format!("{member} is {lag} entries behind; it becomes a voter once it has caught up");
         Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(1_000))
     }
 

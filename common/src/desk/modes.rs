@@ -92,7 +92,7 @@ impl Desk {
     pub(super) fn check_changed(&self, index: Option<u64>) -> Result<(), Failure> {
         let Some(index) = index else { return Ok(()) };
         let Some(change) = self.state.modes.change().filter(|change| change.index == index) else {
-            let message = "the modes were changed again before this node saw what came of it";
+            let message = "the modes were changed again before this node saw the result";
             let failure = Failure::new(ErrorCode::Timeout, message);
             return Err(Failure { applied: Some(Applied::Unknown), ..failure });
         };
@@ -117,12 +117,12 @@ impl Desk {
 /// The failure while members that may hold keys have not reported.
 pub fn awaits(prefix: &str, names: &[String]) -> Failure {
     if names.is_empty() {
-        let message = "the members took too long to agree, and nothing was changed";
+        let message = "timed out waiting for the members to agree; nothing was changed";
         return Failure::new(ErrorCode::NotReady, message).retry_after_ms(100);
     }
     let names = names.join(", ");
     let message =
-        format!("{names} may hold keys that begin with {prefix:?}, and can't be asked; waiting");
-    let hint = "start it, or remove it from the cluster; --timeout says how long to wait";
+        format!("waiting for {names}: unreachable, and may hold keys with the prefix {prefix:?}");
+    let hint = "start it, remove it from the cluster, or wait longer with --timeout";
     Failure::new(ErrorCode::NotReady, message).with_hint(hint).retry_after_ms(100)
 }

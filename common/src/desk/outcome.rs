@@ -51,15 +51,15 @@ pub(super) fn refused(why: Refused) -> Failure {
         Refused::HasKeys => has_keys("the cluster"),
         Refused::OtherMode(mode) => {
             // This node used an older mode table.
-            let message = format!("the key has just come to {} mode", mode.as_str());
+            let message = format!("the key has just changed to {} mode", mode.as_str());
             Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS)
         }
-        Refused::OtherCommand => {
-            Failure::bad_request("member `request`: that client and seq came with another body")
-        }
+        Refused::OtherCommand => Failure::bad_request(
+            "field `request`: that client and seq were already used for a different request",
+        ),
         Refused::Forgotten => forgotten(),
         Refused::Untold | Refused::UntoldUnchanged => {
-            let message = "member `request`: it was executed, and its answer is no longer stored";
+            let message = "field `request`: already executed, but its reply is no longer stored";
             let failure = Failure::new(ErrorCode::Timeout, message);
             let has_changed = why == Refused::Untold;
             let applied = if has_changed { Applied::Yes } else { Applied::No };
@@ -67,45 +67,48 @@ pub(super) fn refused(why: Refused) -> Failure {
         }
         Refused::TooManyModes => Failure::new(ErrorCode::TooLarge, "the mode table is full"),
         Refused::Unreadable => {
-            Failure::new(ErrorCode::Version, "the members don't know this operation")
+            Failure::new(ErrorCode::Version, "the cluster does not support this operation")
         }
         Refused::Condition { mod_revision: 0 } => {
             condition_failed("the condition is false: the key does not exist")
         }
         Refused::Condition { mod_revision } => condition_failed(&format!(
-            "the condition is false: revision {mod_revision} wrote the key last"
+            "the condition is false: the key was last modified at revision {mod_revision}"
         )),
         Refused::Fenced => {
-            condition_failed("another client has got the lock since, or the token is invalid")
+            condition_failed("the lock has passed to another client, or the token is invalid")
         }
         Refused::NoLease => {
-            let message = "there is no such lease: its time is over, or it was revoked";
+            let message = "no such lease; it may have expired or been revoked";
             Failure::new(ErrorCode::LeaseLost, message)
         }
-        Refused::LeaseExists => condition_failed("there is a lease with that id already"),
-        Refused::TooMany => Failure::new(ErrorCode::Overloaded, "there are too many of these"),
+        Refused::LeaseExists => condition_failed("a lease with that id already exists"),
+        Refused::TooMany => Failure::new(
+            ErrorCode::Overloaded,
+            "the cluster has reached its limit on leases or lock claims",
+        ),
         Refused::NotANumber => Failure::bad_request("the value is not a 64-bit integer"),
-        Refused::Overflow => Failure::bad_request("the sum is beyond 64 bits"),
+        Refused::Overflow => Failure::bad_request("the result would overflow a 64-bit integer"),
         Refused::TooLarge => {
-            let message =
-                "its answer would have more than 2.5 MiB, or with `once` more than 64 KiB";
+            let message = "the reply would exceed 2.5 MiB (64 KiB with `once`)";
             Failure::new(ErrorCode::TooLarge, message)
         }
-        Refused::Busy => Failure::new(ErrorCode::Busy, "the lock is held, or claimed"),
+        Refused::Busy => Failure::new(ErrorCode::Busy, "the lock is not available"),
         Refused::OtherOnce => {
-            Failure::bad_request("member `once`: that id came with another operation")
+            Failure::bad_request("field `once`: that id was already used for a different operation")
         }
         Refused::TooManyOnce => {
-            Failure::new(ErrorCode::Quota, "too many `once` ids were used in the last day")
+            Failure::new(ErrorCode::Quota, "too many `once` ids were used in the last 24 hours")
         }
-        Refused::Future => Failure::bad_request("that revision is yet to come"),
+        Refused::Future => Failure::bad_request("that revision does not exist yet"),
         Refused::TooManyClients => too_many_clients(),
         Refused::TooManyKeys => {
-            let message = "a transaction removes 10,000 keys by their prefixes at most";
-            Failure::new(ErrorCode::TooLarge, message).with_hint("delete the prefix by itself")
+            let message = "a transaction can delete at most 10,000 keys by prefix";
+            Failure::new(ErrorCode::TooLarge, message)
+                .with_hint("delete the prefix outside the transaction")
         }
         Refused::OtherChange => {
-            let message = "another prefix is about to change its mode";
+            let message = "a mode change of another prefix is in progress";
             Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)
         }
     }

@@ -72,18 +72,18 @@ impl Desk {
             return Ok(());
         }
         let message = format!(
-            "revision {seen} was seen before, and the cluster is at {latest}: it is another one, or \
-             an older copy has taken its place"
+            "the client has seen revision {seen}, but the cluster is at {latest}: it is a \
+             different cluster, or was restored from an older copy"
         );
-        Err(Failure::bad_request(message).with_hint("begin a new session, or a new watch"))
+        Err(Failure::bad_request(message).with_hint("start a new session or watch"))
     }
 
     /// The failure if this node has no state to read yet.
     pub fn no_state(&self) -> Failure {
-        let message = format!("{} has not got the state of the cluster yet", self.config.name);
+        let message = format!("{} has not received the cluster's state yet", self.config.name);
         Failure::new(ErrorCode::NotReady, message)
             .retry_after_ms(100)
-            .with_hint("distdbctl wait synced")
+            .with_hint("run distdbctl wait synced")
     }
 
     fn query(&self, query: &Query) -> Result<Reply, Failure> {

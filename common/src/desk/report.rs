@@ -82,7 +82,10 @@ impl Desk {
     pub fn readiness(&self) -> Result<String, String> {
         let reason = self.participation()?;
         if self.raft.falls_behind() {
-            return Err(format!("the disk of {} is full, so it falls behind", self.config.name));
+            return Err(format!(
+                "the disk of {} is full, so it is falling behind",
+                self.config.name
+            ));
         }
         Ok(reason)
     }
@@ -94,15 +97,17 @@ impl Desk {
             return Err(failure.message);
         }
         if !self.raft.is_member() {
-            return Err(format!("{name} is a new member, and has not got the log yet"));
+            return Err(format!("{name} is a new member and has not received the log yet"));
         }
         let Some(leader) = self.raft.leader() else {
-            return Err("no leader is known, so there may be no majority".to_owned());
+            return Err(
+                "no leader is known; a majority of the voters may be unreachable".to_owned()
+            );
         };
         let leader = self.raft.configuration().get(leader).map(|member| member.name.to_string());
         let leader = leader.unwrap_or_else(|| "another".to_owned());
         if self.raft.applied_index() == 0 {
-            return Err(format!("{name} has not got the state of the cluster yet"));
+            return Err(format!("{name} has not received the cluster's state yet"));
         }
         Ok(format!("{leader} leads in term {}", self.raft.term()))
     }

@@ -189,7 +189,8 @@ impl Desk {
             Freshness::Linearizable => None,
         };
         if !self.requests.pending.has_place(id, PENDING_MAX) {
-            let failure = Failure::new(ErrorCode::Overloaded, "too many requests wait here");
+            let failure =
+                Failure::new(ErrorCode::Overloaded, "too many requests are waiting on this node");
             self.refuse(id, failure.retry_after_ms(RETRY_AFTER_MS), effects);
             return;
         }

@@ -20,7 +20,7 @@ impl Desk {
         let log = self.raft.log();
         let uncommitted = log.bytes_behind(Index(self.raft.commit_index()));
         if uncommitted + self.handover.held_bytes >= UNCOMMITTED_BYTES_MAX as u64 {
-            let message = "too much is proposed and not committed";
+            let message = "too many writes are waiting to be committed";
             let failure = Failure::new(ErrorCode::Overloaded, message);
             return Err(failure.retry_after_ms(RETRY_AFTER_MS));
         }
@@ -44,7 +44,7 @@ impl Desk {
         if let Some(quota) = self.config.keeping.quota_bytes
             && self.stored_of(quota) >= quota
         {
-            return Err(format!("the state takes all of the quota of {quota} bytes"));
+            return Err(format!("the quota of {quota} bytes is used up"));
         }
         self.raft.has_room_for_writes(now)
     }

@@ -52,10 +52,10 @@ impl Content for Snapshot {
         let head: Head = snapshot::read(input, |part| assembly.add(part))?;
         let state = assembly
             .finish(&head.state)
-            .ok_or(SnapshotError::Damaged("its parts do not belong together"))?;
+            .ok_or(SnapshotError::Damaged("its parts are inconsistent"))?;
         let EntryId { term, index } = head.last;
         if [term.0, index.0, state.revision].iter().any(|number| *number >= NUMBER_MAX) {
-            return Err(SnapshotError::Damaged("no cluster comes so far"));
+            return Err(SnapshotError::Damaged("its term, index or revision is out of range"));
         }
         Ok(Self { last: head.last, configuration: head.configuration, state })
     }

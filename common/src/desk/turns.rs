@@ -84,7 +84,7 @@ impl Desk {
 
     fn lose(&mut self, id: RequestId, way: Way, effects: &mut Effects) {
         let message =
-            "the claim has ended before its turn came: its lease has, or it was given back";
+            "the claim ended while waiting for the lock: its lease ended, or it was released";
         self.fail(id, Failure::new(ErrorCode::LeaseLost, message), way, effects);
     }
 
@@ -153,7 +153,7 @@ impl Desk {
         effects: &mut Effects,
     ) {
         if self.requests.pending.get(id).is_some_and(|pending| pending.is_withdrawn) {
-            let message = "others hold the lock, or wait before this claim; it was withdrawn";
+            let message = "timed out waiting for the lock; the claim was withdrawn";
             let failure = Failure::new(ErrorCode::Busy, message);
             self.fail(id, Failure { applied: Some(Applied::No), ..failure }, way, effects);
         } else {

@@ -28,7 +28,7 @@ const FULL_TICK: Duration = Duration::from_secs(30);
 /// The most changes that are removed from memory in one commit: this takes as long as a few writes.
 const SWEEP_MAX: usize = 2_000;
 
-const QUOTA_HINT: &str = "delete keys; --quota SIZE of distdbd gives more room";
+const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
 
 /// The pause before the next part.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
@@ -162,8 +162,9 @@ impl Desk {
         if taken + needed <= quota || !grows(proposal) {
             return Ok(());
         }
-        let message =
-            format!("there is no room for {needed} bytes: the state takes {taken} of {quota}");
+        let message = format!(
+            "quota exceeded: {needed} more bytes are needed, and {taken} of {quota} are in use"
+        );
         let failure = Failure::new(ErrorCode::Quota, message).with_hint(QUOTA_HINT);
         Err(failure.retry_after_ms(1_000))
     }

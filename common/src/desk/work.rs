@@ -72,8 +72,10 @@ pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
     if command.len() + Entry::OVERHEAD <= ENTRY_BYTES_MAX {
         return Ok(());
     }
-    let message =
-        format!("a write takes {} bytes, and an entry of the log {ENTRY_BYTES_MAX}", command.len());
+    let message = format!(
+        "the write is {} bytes; the limit for a log entry is {ENTRY_BYTES_MAX}",
+        command.len()
+    );
     let failure = Failure::new(ErrorCode::TooLarge, message);
     Err(Failure { applied: Some(Applied::No), ..failure })
 }

@@ -340,15 +340,13 @@ impl Sessions {
 
 /// The failure if there is no room for another client.
 pub fn too_many_clients() -> Failure {
-    let message = "as many clients have written with a `request` in the last five minutes as are \
-                   remembered";
+    let message = "too many clients have written with a `request` in the last five minutes";
     Failure::new(ErrorCode::Overloaded, message).retry_after_ms(1_000)
 }
 
 /// The failure for a write whose outcome was forgotten.
 pub fn forgotten() -> Failure {
-    let message = "member `request`: that seq is too far behind the client's latest ones to tell \
-                   whether it was executed";
+    let message = "field `request`: that seq is too old to tell whether it was executed";
     let failure = Failure::new(ErrorCode::Timeout, message);
     Failure { applied: Some(Applied::Unknown), ..failure }
 }

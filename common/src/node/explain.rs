@@ -63,17 +63,20 @@ impl Node {
         let has_room = !status.disk_full || purpose == Some(Purpose::Read);
         let ok = ready.is_ok() && has_room;
         let is = ready.as_ref().map_or_else(|failure| failure.message.as_str(), |()| "serves");
-        let mode = "causal: this node alone decides, and tells all others";
+        let mode = "causal: this node alone decides, then replicates to the others";
         let mut facts = vec![fact("mode", mode, true), fact("node", is, ready.is_ok())];
         facts.extend(status.peers.iter().map(about_causal_peer));
-        let disk =
-            if status.disk_full { "full: this node takes deletions alone" } else { "has room" };
+        let disk = if status.disk_full {
+            "full: this node accepts only deletions"
+        } else {
+            "has free space"
+        };
         facts.push(fact("disk", disk, !status.disk_full));
         let verb = if ok { "work" } else { "don't work" };
         let next = match (ok, has_room) {
             (true, _) => None,
             (false, false) => {
-                Some("delete keys, or make room on the disk; writes go on by themselves".to_owned())
+                Some("delete keys or free disk space; writes resume automatically".to_owned())
             }
             (false, true) => Some("distdbctl wait synced".to_owned()),
         };
@@ -89,9 +92,9 @@ fn about_causal_peer(peer: &PeerStatus) -> Fact {
     }
     if peer.suspicion.as_ref().is_some_and(|suspicion| suspicion.hears_us == Some(false)) {
         is = match peer.state {
-            PeerState::Down => format!("{is}; the last it said is that it does not hear this node"),
+            PeerState::Down => format!("{is}; it last reported that it does not hear this node"),
             PeerState::Up | PeerState::Syncing => {
-                format!("{is}; this node hears it, and it does not hear this node")
+                format!("{is}; one-way link: this node hears it, but it does not hear this node")
             }
         };
         ok = false;
@@ -118,14 +121,16 @@ fn explain_raft(
     let leader = match (&status.leader, status.leader_contact_ms) {
         (None, _) => fact("leader", "none is known", false),
         (Some(leader), None) => fact("leader", &format!("{leader}, this node"), true),
-        (Some(leader), Some(ms)) => fact("leader", &format!("{leader}, heard {ms} ms ago"), true),
+        (Some(leader), Some(ms)) => {
+            fact("leader", &format!("{leader}, last contact {ms} ms ago"), true)
+        }
     };
     let quorum = about_quorum(desk, status);
     let (falls_behind, room) = (desk.raft().falls_behind(), desk.takes_writes(now));
     let disk = match (status.disk_full, falls_behind) {
-        (false, _) => "has room",
-        (true, false) => "full: this node votes, serves what it has, and takes deletions",
-        (true, true) => "full: this node falls behind, and serves no linearizable reads",
+        (false, _) => "has free space",
+        (true, false) => "full: this node still votes, serves reads and accepts deletions",
+        (true, true) => "full: this node is falling behind and can't serve linearizable reads",
     };
     let serves = match purpose {
         None => !falls_behind && room.is_ok(),
@@ -134,7 +139,7 @@ fn explain_raft(
     };
     let disk = fact("disk", disk, !status.disk_full);
     let room = match room {
-        Ok(()) => fact("room", "a majority has room for writes", true),
+        Ok(()) => fact("room", "a majority has space for writes", true),
         Err(reason) => fact("room", &reason, false),
     };
     let log = format!("committed {}, applied {}", status.commit_index, status.applied_index);
@@ -169,7 +174,7 @@ fn about_quorum(desk: &Desk, status: &Status) -> Fact {
     let (all, needed) = (reachable.len() + missing.len(), configuration.majority());
     let mut is = format!("{needed} of {all} voters needed, {} reachable", reachable.len());
     if !missing.is_empty() {
-        is = format!("{is}; not {}", missing.join(", "));
+        is = format!("{is}; unreachable: {}", missing.join(", "));
     }
     fact("quorum", &is, all > 0 && reachable.len() >= needed)
 }
@@ -177,7 +182,7 @@ fn about_quorum(desk: &Desk, status: &Status) -> Fact {
 fn about_peer(peer: &PeerStatus) -> Fact {
     let contact = match peer.last_contact_ms {
         Some(ms) => format!("last contact {ms} ms ago"),
-        None => "no contact since this node's start".to_owned(),
+        None => "no contact since this node started".to_owned(),
     };
     let disk = if peer.disk_full { "; its disk is full" } else { "" };
     let is = format!("{} at {}, {contact}{disk}", peer.state.as_str(), peer.address);
@@ -188,26 +193,26 @@ fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Opt
     let down = |peer: &&PeerStatus| peer.state == PeerState::Down;
     let down: Vec<_> = status.peers.iter().filter(down).map(|peer| peer.name.to_string()).collect();
     if !desk.is_in_good_standing() {
-        return Some("stop this node, keep a copy of its data, and let it join anew".to_owned());
+        return Some(
+            "stop this node, back up its data, and rejoin with an empty data directory".to_owned(),
+        );
     }
     if status.role == "none" && status.disk_full {
         let how =
-            "make room on this node's disk, or delete keys and run distdbctl compact --keep 1s";
-        return Some(format!("{how}; it joins by itself"));
+            "free disk space on this node, or delete keys and run distdbctl compact --keep 1s";
+        return Some(format!("{how}; it then joins automatically"));
     }
     if status.role == "none" {
-        return Some("look at the log of the leader; distdbctl wait synced".to_owned());
+        return Some("check the leader's log, then run distdbctl wait synced".to_owned());
     }
     if !quorum.ok {
         let it = if down.len() == 1 { "it" } else { "them" };
-        return Some(format!("start {}, or look at the network to {it}", down.join(", ")));
+        return Some(format!("start {}, or check the network connection to {it}", down.join(", ")));
     }
     if !has_room {
-        return Some(
-            "delete keys, or make room on the disk; writes go on by themselves".to_owned(),
-        );
+        return Some("delete keys or free disk space; writes resume automatically".to_owned());
     }
-    Some("an election is under way: distdbctl wait leader".to_owned())
+    Some("an election is in progress; run distdbctl wait leader".to_owned())
 }
 
 fn fact(what: &str, is: &str, ok: bool) -> Fact {

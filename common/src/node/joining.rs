@@ -80,7 +80,7 @@ impl Node {
             return Ok(Reception::Removed);
         }
         if self.is_connected(node) {
-            return Err("it is connected already".to_owned());
+            return Err("it is already connected".to_owned());
         }
         if !self.desk.as_ref().is_none_or(|desk| desk.raft().has_taken_in(node)) {
             let newcomer = Newcomer { node, name, address };
@@ -88,7 +88,7 @@ impl Node {
             return outcome.unwrap_or(Ok(())).map(|()| Reception::Wait);
         }
         if self.broadcast.is_name_in_use(&hello) {
-            return Err(format!("another member that is up is called {name}"));
+            return Err(format!("a running member is already named {name}"));
         }
         if self.desk.is_none() {
             let look = |broadcast: &mut Broadcast, inner: &mut _| broadcast.look_at(&hello, inner);
@@ -99,7 +99,7 @@ impl Node {
         self.with_broadcast(effects, |broadcast, inner| broadcast.admit(hello, inner));
         let (cluster, mode) = (self.cluster(), self.config.mode);
         let welcome = cluster.zip(self.broadcast.own_record().cloned());
-        let (cluster, host) = welcome.ok_or("it has no cluster itself")?;
+        let (cluster, host) = welcome.ok_or("it has not joined a cluster itself")?;
         Ok(Reception::Welcome(Box::new(Welcome { cluster, mode, host })))
     }
 

@@ -57,14 +57,15 @@ impl Node {
             (Mode::Causal, _) | (_, Acks::Nodes(1)) | (Mode::Raft, Acks::Majority) => return Ok(()),
             (Mode::Raft, Acks::Nodes(nodes)) if nodes as usize <= self.majority() => return Ok(()),
             (Mode::Raft, Acks::Nodes(_) | Acks::All) => {
-                "raft mode answers a write when a majority has it, and waits for no others"
+                "raft mode always waits for a majority, and supports no other `acks`"
             }
             (Mode::Broadcast, Acks::Nodes(_) | Acks::Majority | Acks::All) => {
-                "in broadcast mode nobody acknowledges a write"
+                "broadcast mode does not acknowledge writes"
             }
         };
-        Err(Failure::new(ErrorCode::ModeMismatch, message)
-            .with_hint("keys in causal mode take any number of acks: distdbctl mode set --help"))
+        Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(
+            "only causal mode supports any number of acks; see distdbctl mode set --help",
+        ))
     }
 
     fn majority(&self) -> usize {
@@ -86,7 +87,7 @@ impl Node {
             Mode::Causal => Ok(Mode::Causal),
             other @ (Mode::Broadcast | Mode::Raft) => {
                 let other = other.as_str();
-                let message = format!("{op} takes a key in causal mode; {key} is in {other} mode");
+                let message = format!("{op} needs a key in causal mode; {key} is in {other} mode");
                 Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(TO_CAUSAL))
             }
         }
@@ -104,7 +105,7 @@ impl Node {
         if has_some {
             return Ok(Mode::Causal);
         }
-        let message = format!("{op} is about causal mode, and no key with that prefix has it");
+        let message = format!("{op} needs causal mode, but no key with that prefix is in it");
         Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(TO_CAUSAL))
     }
 
@@ -166,15 +167,15 @@ impl Node {
 }
 
 /// The hint for a key that is not in causal mode.
-const TO_CAUSAL: &str = "give a prefix without keys to it: distdbctl mode set PREFIX causal; for \
-                         sets with --resolver set, for counters with --resolver counter";
+const TO_CAUSAL: &str = "run distdbctl mode set PREFIX causal on an unused prefix; add --resolver \
+                         set for sets, --resolver counter for counters";
 
 /// Only raft mode can guarantee that a write happens once.
 pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     match mode {
         Mode::Broadcast | Mode::Causal if is_once => {
             let message =
-                format!("once takes keys in raft mode; these are in {} mode", mode.as_str());
+                format!("`once` needs keys in raft mode; these are in {} mode", mode.as_str());
             Err(Failure::new(ErrorCode::ModeMismatch, message))
         }
         Mode::Broadcast | Mode::Causal | Mode::Raft => Ok(mode),
@@ -183,7 +184,7 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
 
 fn needs_raft(what: &str, mode: Mode) -> Failure {
     let mode = mode.as_str();
-    let message = format!("that takes keys in raft mode; {what:?} is in {mode} mode");
+    let message = format!("this operation needs keys in raft mode; {what:?} is in {mode} mode");
     Failure::new(ErrorCode::ModeMismatch, message)
         .with_hint("distdbctl mode list shows which prefixes are in which mode")
 }

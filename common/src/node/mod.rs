@@ -369,7 +369,7 @@ impl Node {
     }
 
     fn on_stop(&mut self, now: Time, effects: &mut Effects<Self>) {
-        let failure = Failure::new(ErrorCode::ShuttingDown, "the node is about to end");
+        let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
         for watch in self.watches.requests() {
             self.end_watch(watch, Some(failure.clone()), effects);
         }

@@ -125,12 +125,12 @@ impl Node {
         let (up, all) = self.members_up();
         let full = self.broadcast.full_disks();
         if !full.is_empty() {
-            let reason = format!("full are the disks of {}; {reason}", full.join(", "));
+            let reason = format!("disk full on {}; {reason}", full.join(", "));
             return Check { ok: false, reason };
         }
         let differing = self.causal.as_ref().and_then(Causal::differing_peer);
         if let Some(peer) = differing {
-            let reason = format!("{peer} holds other causal keys than this node; {reason}");
+            let reason = format!("the causal keys of {peer} differ from this node's; {reason}");
             return Check { ok: false, reason };
         }
         Check { ok: ok && up == all, reason }
@@ -140,7 +140,7 @@ impl Node {
     pub fn summary(&self) -> String {
         let (up, all) = self.members_up();
         let Some(desk) = &self.desk else {
-            let what = if self.is_ready() { "serves" } else { "does not serve yet" };
+            let what = if self.is_ready() { "serves" } else { "not ready yet" };
             return format!("{what}, {up} of {all} members up");
         };
         let leader =

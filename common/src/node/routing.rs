@@ -108,9 +108,9 @@ impl Node {
         if self.desk.as_ref().is_none_or(is_uniform) {
             return Ok(mode);
         }
-        let message = format!("keys that begin with {prefix:?} belong to several modes");
+        let message = format!("keys with the prefix {prefix:?} span several modes");
         Err(Failure::new(ErrorCode::ModeMismatch, message)
-            .with_hint("distdbctl mode list shows the prefixes; name one of them"))
+            .with_hint("use one of the prefixes in distdbctl mode list"))
     }
 
     /// Fails if there is no Raft, for operations that need it.
@@ -119,9 +119,9 @@ impl Node {
             return Ok(());
         }
         self.check_joined()?;
-        let message = "this cluster was founded in broadcast mode: it has no log and no leader";
+        let message = "this cluster was created in broadcast mode, so it has no log and no leader";
         Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(
-            "found one with --mode raft, the default, and give prefixes to broadcast mode",
+            "create a cluster with --mode raft (the default), and set broadcast mode per prefix",
         ))
     }
 
@@ -140,7 +140,7 @@ impl Node {
     fn check_mode_set(&self, prefix: &str, rule: Rule) -> Result<(), Failure> {
         self.check_raft()?;
         if prefix.is_empty() {
-            let message = "the empty prefix keeps the mode that the cluster was founded in";
+            let message = "the mode of the empty prefix is fixed when the cluster is created";
             return Err(Failure::bad_request(message));
         }
         self.mode_of(prefix)?;

@@ -214,7 +214,7 @@ impl Node {
         }
         while let Some(request) = waits.all.next_late(now) {
             let condition = waits.forget(request).expect("who has a deadline waits");
-            let message = format!("{condition} did not become true in time");
+            let message = format!("timed out waiting for {condition}");
             let failure = Failure::new(ErrorCode::Timeout, message);
             effects.answer(request, Answer::Reply(self.header(), Err(failure)));
         }

@@ -25,7 +25,7 @@ impl Node {
     ) -> Result<Reply, Failure> {
         let name = watch.id.as_ref();
         if name.is_some_and(|id| self.watches.find(request.connection, id).is_some()) {
-            let message = "this connection has a watch with that id already";
+            let message = "this connection already has a watch with that id";
             return Err(Failure::bad_request(message));
         }
         let (modes, next) = (watch.modes.clone(), self.revision_of(watch.modes[0]) + 1);
@@ -127,7 +127,7 @@ impl Node {
             lost.extend(self.watches.tell_newest(connection, (causal, causal.revision()), told));
         }
         for request in lost {
-            let message = "more keys have changed than are noted for a client that does not read";
+            let message = "the client reads too slowly: too many changes are queued for this watch";
             let failure = Failure::new(ErrorCode::SlowConsumer, message);
             self.end_watch(request, Some(failure), effects);
         }
@@ -149,7 +149,7 @@ impl Node {
                 self.watches.widen(request, &modes);
                 continue;
             }
-            let message = "the keys belong to another mode from here on";
+            let message = "the watched keys have changed mode";
             let failure = Failure::new(ErrorCode::ModeMismatch, message);
             let failure = failure.with_hint("start a new watch");
             // A watch that continues in raft mode misses none of its changes.

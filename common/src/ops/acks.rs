@@ -21,7 +21,7 @@ impl Default for Acks {
 }
 
 /// The valid values, in words.
-const EXPECTED: &str = "a number from 1 on, majority or all";
+const EXPECTED: &str = "a positive number, majority or all";
 
 impl fmt::Display for Acks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -35,7 +35,7 @@ impl fmt::Display for Acks {
 
 /// An invalid `acks`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not {EXPECTED}")]
+#[error("expected {EXPECTED}, found {0:?}")]
 pub struct AcksError(String);
 
 impl FromStr for Acks {

@@ -106,7 +106,7 @@ impl Member for Rule {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let mode: Mode = from.require("mode")?;
         let rule = Self::new(mode, from.take("resolver")?);
-        let why = || format!("{} mode has none to choose", mode.as_str());
+        let why = || format!("{} mode has no resolvers", mode.as_str());
         rule.map(Some).ok_or_else(|| from.wrong("resolver", &why()))
     }
 
@@ -147,7 +147,8 @@ impl Group for Option<Fault> {
             "clock" => FaultKind::Clock(whole(amount(from, -OFFSET_MS_MAX, OFFSET_MS_MAX)?)),
             other => {
                 let why = format!(
-                    "{other:?} is none of: isolate, partition, drop, delay, duplicate, disk, clock, heal"
+                    "{other:?} is not one of: isolate, partition, drop, delay, duplicate, \
+                     disk, clock, heal"
                 );
                 return Err(from.wrong("set", &why));
             }
@@ -155,7 +156,7 @@ impl Group for Option<Fault> {
         let (peers, direction) = (from.take("peers")?, from.take("direction")?);
         let is_own = matches!(kind, FaultKind::Disk(_) | FaultKind::Clock(_));
         if is_own && (peers.is_some() || direction.is_some()) {
-            let message = format!("a fault of the {set} takes neither `peers` nor `direction`");
+            let message = format!("a {set} fault does not accept `peers` or `direction`");
             return Err(Failure::bad_request(message));
         }
         let (peers, direction) = (peers.unwrap_or_default(), direction.unwrap_or_default());
@@ -191,7 +192,7 @@ fn amount(from: &mut Members<'_>, min: f64, max: f64) -> Result<f64, Failure> {
     if (min..=max).contains(&amount) {
         return Ok(amount);
     }
-    Err(from.wrong("amount", &format!("it is {amount}, and takes {min} to {max}")))
+    Err(from.wrong("amount", &format!("expected {min} to {max}, found {amount}")))
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "it is rounded, and within bounds")]

@@ -80,7 +80,7 @@ pub fn join(
 ) -> Result<Option<Value>, Failure> {
     let bytes = match (text, base64) {
         (Some(_), Some(_)) => {
-            return Err(Failure::bad_request("value and value_b64 stand side by side; give one"));
+            return Err(Failure::bad_request("`value` and `value_b64` can't be used together"));
         }
         (Some(TextBytes(bytes)), None) | (None, Some(Base64Bytes(bytes))) => bytes,
         (None, None) => return Ok(None),

@@ -27,8 +27,8 @@ impl ModeTable {
         if !key.starts_with(&change.prefix) || self.mode_of(key) == Mode::Raft {
             return Ok(());
         }
-        let message = format!("keys that begin with {:?} are about to change mode", change.prefix);
-        let hint = "this ends within seconds where a majority of the voters is up";
+        let message = format!("keys with the prefix {:?} are changing mode", change.prefix);
+        let hint = "try again; this takes seconds if a majority of the voters is up";
         Err(Failure::new(ErrorCode::NotReady, message).with_hint(hint).retry_after_ms(100))
     }
 }

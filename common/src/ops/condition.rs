@@ -23,7 +23,7 @@ pub enum Condition {
 /// An invalid condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no condition; there are: leader, members=N, synced, \"key KEY\", \"revision>=N\""
+    "unknown condition {0:?}; expected leader, members=N, synced, \"key KEY\" or \"revision>=N\""
 )]
 pub struct ConditionError(String);
 

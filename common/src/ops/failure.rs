@@ -18,7 +18,7 @@ pub(crate) fn disk_full(message: String, lacking: Duration) -> Failure {
         return Failure::new(ErrorCode::Overloaded, message).retry_after_ms(20);
     }
     Failure::new(ErrorCode::Quota, message)
-        .with_hint("delete keys, or make room on the disk; writes go on by themselves then")
+        .with_hint("delete keys or free disk space; writes resume automatically")
         .retry_after_ms(1_000)
 }
 

@@ -284,7 +284,7 @@ impl Group for Compact {
 
 /// Two members exclude each other.
 pub(super) fn one_of(one: &str, other: &str) -> Failure {
-    Failure::bad_request(format!("`{one}` and `{other}` stand side by side; give one"))
+    Failure::bad_request(format!("`{one}` and `{other}` can't be used together"))
 }
 
 impl Put {

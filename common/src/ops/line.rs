@@ -34,19 +34,20 @@ impl Call {
             Box::new(LineError { id: None, failure: Failure::bad_request(message), close: true })
         };
         let members: Result<Members<'_>, _> = serde_json::from_slice(line);
-        let mut members = members.map_err(|_| closing("line is no JSON object"))?;
+        let mut members = members.map_err(|_| closing("line is not a JSON object"))?;
         if members.nesting() > NESTING_MAX {
-            return Err(closing("line nests more than 16 deep"));
+            return Err(closing("line is nested more than 16 levels deep"));
         }
         let failed = |id, failure| Box::new(LineError { id, failure, close: false });
         let id: Option<Id> = members.take("id").map_err(|failure| failed(None, failure))?;
         if id.as_ref().is_some_and(Id::is_long) {
-            let failure = Failure::bad_request("member `id` takes 1,024 bytes or fewer");
+            let failure = Failure::bad_request("field `id` is longer than 1,024 bytes");
             return Err(failed(None, failure));
         }
         if members.is_cut {
             let id = id.or_else(|| id_of(line)).filter(|id| !id.is_long());
-            let message = "a line takes some thousands of values, and a txn 256 operations";
+            let message = "line has too many JSON values; the limit is a few thousand, and 256 \
+                 operations in a txn";
             return Err(failed(id, Failure::new(ErrorCode::TooLarge, message)));
         }
         match Self::read(&mut members) {
@@ -70,7 +71,7 @@ impl Call {
             left_over => left_over,
         };
         if let Some(member) = left_over {
-            return Err(Failure::bad_request(format!("{op} takes no member `{member}`")));
+            return Err(Failure::bad_request(format!("{op} does not accept the field `{member}`")));
         }
         tag.as_ref().map_or(Ok(()), RequestTag::check)?;
         request.check()?;
@@ -97,7 +98,7 @@ impl RequestTag {
         if self.client.len() == 32 && self.client.bytes().all(|b| b.is_ascii_hexdigit()) {
             return Ok(());
         }
-        Err(Failure::bad_request("member `request.client` takes 32 hexadecimal digits"))
+        Err(Failure::bad_request("field `request.client`: expected 32 hexadecimal digits"))
     }
 }
 

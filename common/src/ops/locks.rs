@@ -85,7 +85,7 @@ impl Member for Sharing {
         match (from.take("shared")?.unwrap_or(false), from.take("slots")?) {
             (true, Some(_)) => Err(one_of("shared", "slots")),
             (true, None) => Ok(Some(Self::Shared)),
-            (false, Some(0)) => Err(from.wrong("slots", "it takes 1 or more")),
+            (false, Some(0)) => Err(from.wrong("slots", "expected 1 or more")),
             (false, slots) => Ok(slots.map(Self::Slots)),
         }
     }
@@ -131,6 +131,6 @@ pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
     if (TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
         return Ok(());
     }
-    let message = format!("member `ttl_ms` is {ttl_ms}; it takes {TTL_MS_MIN} to a year");
+    let message = format!("field `ttl_ms`: expected {TTL_MS_MIN} ms to one year, found {ttl_ms}");
     Err(Failure::bad_request(message))
 }

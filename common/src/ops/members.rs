@@ -124,7 +124,7 @@ impl<'a> Members<'a> {
         let Some(at) = self.left.iter().position(is_it) else { return Ok(None) };
         let (_, json) = self.left.swap_remove(at);
         if self.left.iter().any(is_it) {
-            return Err(self.wrong(name, "it comes twice"));
+            return Err(self.wrong(name, "given twice"));
         }
         Ok(Some(json))
     }
@@ -145,18 +145,18 @@ impl<'a> Members<'a> {
         let all = match self.json(name, "")? {
             None => return Ok(None),
             Some(Json::List(all)) => all,
-            Some(_) => return Err(self.wrong(name, "it takes a list")),
+            Some(_) => return Err(self.wrong(name, "expected a list")),
         };
         let read = |(at, json): (usize, Json<'a>)| {
             let place = format!("{name}[{at}]");
             let Json::Object(members) = json else {
-                return Err(self.wrong(&place, "it takes an object"));
+                return Err(self.wrong(&place, "expected an object"));
             };
             let mut members = Members { place: format!("{place}."), ..members };
             let read = T::read(&mut members)?;
             match members.left_over() {
                 Some(name) => {
-                    Err(Failure::bad_request(format!("{place} takes no member `{name}`")))
+                    Err(Failure::bad_request(format!("{place} does not accept the field `{name}`")))
                 }
                 None => Ok(read),
             }
@@ -176,13 +176,13 @@ impl<'a> Members<'a> {
 
     /// The failure for a missing member.
     pub(crate) fn missing(&self, name: &str) -> Failure {
-        let other = self.left_over().map_or(String::new(), |other| format!(" beside `{other}`"));
-        Failure::bad_request(format!("member `{}{name}` is missing{other}", self.place))
+        let other = self.left_over().map_or(String::new(), |other| format!(" (found `{other}`)"));
+        Failure::bad_request(format!("field `{}{name}` is missing{other}", self.place))
     }
 
     /// The failure for an invalid member.
     pub(crate) fn wrong(&self, name: &str, why: &str) -> Failure {
-        Failure::bad_request(format!("member `{}{name}`: {why}", self.place))
+        Failure::bad_request(format!("field `{}{name}`: {why}", self.place))
     }
 }
 

@@ -272,7 +272,7 @@ impl Request {
         for selection in self.selections() {
             if let Selection::Prefix(prefix) = selection {
                 check_prefix(&prefix).map_err(|error| {
-                    key_failure(Failure::bad_request(format!("member `prefix`: {error}")), error)
+                    key_failure(Failure::bad_request(format!("field `prefix`: {error}")), error)
                 })?;
             }
         }
@@ -281,11 +281,11 @@ impl Request {
             Self::Delete(delete) => delete.check(),
             Self::Txn(txn) => txn.check(),
             Self::LeaseGrant(LeaseGrant { ttl_ms, .. }) => check_ttl(*ttl_ms),
-            Self::Elect(lock) if lock.sharing != Sharing::Exclusive => {
-                Err(Failure::bad_request("one at a time is elected"))
-            }
+            Self::Elect(lock) if lock.sharing != Sharing::Exclusive => Err(Failure::bad_request(
+                "an election has a single winner; it can't be shared or have slots",
+            )),
             Self::Watch(watch) if watch.progress.is_some_and(|it| it < PROGRESS_MIN) => {
-                Err(Failure::bad_request("member `progress_ms` takes 10 or more"))
+                Err(Failure::bad_request("field `progress_ms`: expected 10 or more"))
             }
             _ => Ok(()),
         }
@@ -312,7 +312,7 @@ impl Delete {
         }
         let is_of_a_key = self.previous || !self.conditions.is_fence();
         if matches!(self.selection, Selection::Prefix(_)) && is_of_a_key {
-            let message = "of a prefix a deletion takes neither a condition nor `previous`";
+            let message = "deleting a prefix can't be combined with a condition or `previous`";
             return Err(Failure::bad_request(message));
         }
         if self.takes_consensus() { check_acks(self.acks) } else { Ok(()) }
@@ -325,7 +325,7 @@ fn check_acks(acks: Acks) -> Result<(), Failure> {
     match acks {
         Acks::Majority | Acks::Nodes(1) => Ok(()),
         Acks::Nodes(_) | Acks::All => {
-            Err(Failure::bad_request("a condition takes no `acks` but majority"))
+            Err(Failure::bad_request("with a condition, `acks` can only be majority"))
         }
     }
 }
@@ -334,5 +334,5 @@ fn check_acks(acks: Acks) -> Result<(), Failure> {
 pub(crate) fn unknown(op: &str) -> Failure {
     let op: String = op.chars().take(40).collect();
     Failure::new(ErrorCode::UnknownOp, format!("unknown operation {op:?}"))
-        .with_hint(format!("this node knows: {}", OPERATIONS.join(", ")))
+        .with_hint(format!("this node supports: {}", OPERATIONS.join(", ")))
 }

@@ -45,7 +45,8 @@ impl Txn {
     /// `too_large`; or `bad_request`, naming the key or the operation.
     pub fn check(&self) -> Result<(), Failure> {
         if self.compares.len().max(self.ops().count()) > TXN_OPS_MAX {
-            let message = format!("a txn takes {TXN_OPS_MAX} conditions, and as many operations");
+            let message =
+                format!("a txn is limited to {TXN_OPS_MAX} conditions and as many operations");
             return Err(Failure::new(ErrorCode::TooLarge, message));
         }
         self.ops().try_for_each(check_member)?;
@@ -55,7 +56,8 @@ impl Txn {
                 if let Request::Put(Put { key, .. }) | Request::Incr(Incr { key, .. }) = op
                     && !stored.insert(key)
                 {
-                    let message = format!("a txn stores a key once, and {key} comes twice");
+                    let message =
+                        format!("{key} is written twice; a txn may write each key only once");
                     return Err(Failure::bad_request(message));
                 }
             }
@@ -85,15 +87,17 @@ fn check_member(op: &Request) -> Result<(), Failure> {
             ("`key` and `delta`", Request::Incr(Incr { delta, ..Incr::new(key) }))
         }
         other => {
-            let message =
-                format!("a txn takes put, delete, get, list and incr, and no {}", other.name());
+            let message = format!(
+                "{} is not allowed in a txn; expected put, delete, get, list or incr",
+                other.name()
+            );
             return Err(Failure::bad_request(message));
         }
     };
     if plain == *op {
         return Ok(());
     }
-    Err(Failure::bad_request(format!("in a txn {} takes {takes}", op.name())))
+    Err(Failure::bad_request(format!("in a txn, {} accepts only {takes}", op.name())))
 }
 
 impl Group for Compare {
@@ -108,7 +112,7 @@ impl Group for Compare {
             "mod" => Target::Mod(from.require("to")?),
             "lease" => Target::Lease(lease(from)?),
             other => {
-                let why = format!("{other:?} is none of: value, version, create, mod, lease");
+                let why = format!("{other:?} is not one of: value, version, create, mod, lease");
                 return Err(from.wrong("target", &why));
             }
         };
@@ -154,7 +158,7 @@ fn lease(from: &mut Members<'_>) -> Result<Option<LeaseId>, Failure> {
     }
     let text = match from.read("to", "")?.ok_or_else(|| from.missing("to"))? {
         Operand::Number(0) => return Ok(None),
-        Operand::Number(_) => return Err(from.wrong("to", "a lease is a string")),
+        Operand::Number(_) => return Err(from.wrong("to", "expected a lease id as a string")),
         Operand::Text(text) if text.is_empty() => return Ok(None),
         Operand::Text(text) => text,
     };
@@ -203,7 +207,7 @@ mod in_log {
 
     pub(super) fn serialize<S: Serializer>(ops: &[Request], to: S) -> Result<S::Ok, S::Error> {
         let all: Option<Vec<Operation>> = ops.iter().map(in_txn).collect();
-        all.ok_or_else(|| S::Error::custom("a txn takes no such operation"))?.serialize(to)
+        all.ok_or_else(|| S::Error::custom("this operation is not allowed in a txn"))?.serialize(to)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(

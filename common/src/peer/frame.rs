@@ -37,19 +37,19 @@ pub enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Too long, or too short for a frame.
-    #[error("a frame of {0} bytes")]
+    #[error("a frame with an invalid length of {0} bytes")]
     Length(usize),
     /// The checksum is wrong.
     #[error("a frame with a wrong checksum")]
     Checksum,
     /// This node does not know the version.
-    #[error("a frame of version {0}")]
+    #[error("a frame of unsupported version {0}")]
     Version(u8),
     /// This node does not know the kind.
-    #[error("a frame of kind {0}")]
+    #[error("a frame of unknown kind {0}")]
     Kind(u8),
     /// The payload does not fit the kind.
-    #[error("a frame with a payload that can't be read")]
+    #[error("a frame with a malformed payload")]
     Payload,
 }
 

@@ -44,7 +44,7 @@ impl Raft {
                 self.on_join(leader, newcomer, effects);
             }
             Some(leader) => self.tell(leader, Message::Join(newcomer), Way::Early, effects),
-            None => return Err("no leader is known there".to_owned()),
+            None => return Err("the contacted node knows of no leader".to_owned()),
         }
         Ok(())
     }
@@ -98,19 +98,25 @@ impl Raft {
         self.check_disks(now)?;
         if let Some(holder) = self.configuration().named(name).filter(|holder| *holder != node) {
             if self.is_heard(now, holder) || self.peers.contains_key(&holder) {
-                return Err(format!("another member that is up is called {name}"));
+                return Err(format!("a running member is already named {name}"));
             }
             let change = Change::Remove(holder);
-            let after = self.configuration().after(&change).ok_or("it can't be replaced")?;
+            let after = self
+                .configuration()
+                .after(&change)
+                .ok_or("the existing member with that name can't be replaced")?;
             if !self.has_quorum(now, &after) {
-                return Err(format!("{name} is a voter, and without it there is no majority"));
+                return Err(format!(
+                    "the existing voter {name} can't be replaced: there would be no \
+                     majority without it"
+                ));
             }
             self.propose_configuration(now, after, effects);
             return Ok(()); // It will ask again when the name is free.
         }
         let change = Change::Add { node, name: name.clone() };
         let after = self.configuration().after(&change);
-        let after = after.ok_or("there are as many members as a cluster takes")?;
+        let after = after.ok_or("the cluster already has the maximum number of members")?;
         self.propose_configuration(now, after, effects);
         Ok(())
     }

@@ -21,7 +21,10 @@ use crate::time::{Time, Timers};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
     /// Entries between the snapshot and the log are missing.
-    #[error("the log begins behind entry {log}, and the newest snapshot ends at {snapshot}")]
+    #[error(
+        "the log has a gap: it starts after entry {log}, but the newest snapshot ends \
+         at {snapshot}"
+    )]
     Gap {
         /// The entry before the first one in the log.
         log: u64,

@@ -115,7 +115,7 @@ impl Raft {
         }
         let names = voters.members().filter(|(voter, _)| is_full(*voter));
         let names: Vec<_> = names.map(|(_, member)| member.name.as_str()).collect();
-        Err(format!("no majority has room: full are the disks of {}", names.join(", ")))
+        Err(format!("no majority can store writes: disk full on {}", names.join(", ")))
     }
 
     /// Whether the members' disks have room for writes, as far as this node knows; if not, why.
@@ -123,7 +123,7 @@ impl Raft {
         if self.leads() || self.leader().is_none() || self.leader_has_room {
             return self.check_disks(now);
         }
-        Err("the leader says that it has none, or no majority has".to_owned())
+        Err("the leader reports that it, or a majority, is out of space".to_owned())
     }
 
     /// Whether this node lacks entries because its disk is full.

@@ -106,7 +106,7 @@ pub(super) fn read(bytes: &[u8], place: Place, offset: usize, expected: u64) -> 
     let start = offset + HEAD_BYTES;
     let end = (start + head.length).next_multiple_of(ALIGNMENT);
     let Some(payload) = bytes.get(start..end) else {
-        return Found::Damaged("a frame is longer than its file");
+        return Found::Damaged("a frame extends past the end of the file");
     };
     if crc32fast::hash(payload) == head.crc {
         if head.sequence != expected {
@@ -116,7 +116,7 @@ pub(super) fn read(bytes: &[u8], place: Place, offset: usize, expected: u64) -> 
         return Found::Frame { payload, end };
     }
     if !is_blank(&bytes[end..]) {
-        return Found::Damaged("a frame before others is incomplete");
+        return Found::Damaged("a frame in the middle of the log is incomplete");
     }
     if blank_sectors(&bytes[offset..end], offset) > head.blank {
         return Found::Torn;
@@ -147,10 +147,10 @@ fn long(head: &[u8; HEAD_BYTES], at: usize) -> u64 {
 fn without_head(bytes: &[u8], place: Place, offset: usize, expected: u64) -> Found {
     let head = &bytes[offset..offset + HEAD_BYTES];
     if blank_sectors(head, offset) == 0 {
-        return Found::Damaged("the checksum of a frame's head is wrong");
+        return Found::Damaged("the checksum of a frame header is wrong");
     }
     if has_frame(bytes, place, offset + ALIGNMENT, expected + 1) {
-        return Found::Damaged("a frame before others is incomplete");
+        return Found::Damaged("a frame in the middle of the log is incomplete");
     }
     Found::Torn
 }

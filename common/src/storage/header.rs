@@ -34,11 +34,11 @@ pub(crate) fn decode(
     bytes: &[u8; HEADER_BYTES],
 ) -> Result<[u64; 2], Wrong> {
     if bytes[..7] != kind.magic {
-        return Err(Wrong::Damaged("it does not begin as a file of distdb does"));
+        return Err(Wrong::Damaged("it is not a distdb file"));
     }
     // This comes before the checksum, which may be elsewhere in a later version.
     if bytes[7] != kind.format {
-        return Err(Wrong::Foreign("its format is not one that this version reads"));
+        return Err(Wrong::Foreign("this version of distdbd can't read its format"));
     }
     let word = |at: usize| u64::from_le_bytes(*bytes[at..].first_chunk().expect("in the header"));
     let numbers = [word(24), word(32)];

@@ -76,7 +76,7 @@ pub enum SnapshotError {
 impl From<io::Error> for SnapshotError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::UnexpectedEof {
-            return Self::Damaged("it ends too early");
+            return Self::Damaged("it is truncated");
         }
         Self::Io(error)
     }
@@ -212,9 +212,10 @@ pub(crate) fn read<H: DeserializeOwned, I: DeserializeOwned>(
 ) -> Result<H, SnapshotError> {
     let mut payload = Vec::new();
     if !read_frame(input, &mut payload)? {
-        return Err(SnapshotError::Damaged("it has no head"));
+        return Err(SnapshotError::Damaged("its header is missing"));
     }
-    let head = postcard::from_bytes(&payload).map_err(|_| SnapshotError::Damaged("the head"))?;
+    let head = postcard::from_bytes(&payload)
+        .map_err(|_| SnapshotError::Damaged("its header can't be read"))?;
     let mut count = 0_u64;
     while read_frame(input, &mut payload)? {
         let mut rest = payload.as_slice();
@@ -249,7 +250,7 @@ fn read_frame(input: &mut impl Read, payload: &mut Vec<u8>) -> Result<bool, Snap
     payload.clear();
     // Read step by step: a false length from a peer must not allocate memory.
     if input.take(length as u64).read_to_end(payload)? < length {
-        return Err(SnapshotError::Damaged("it ends too early"));
+        return Err(SnapshotError::Damaged("it is truncated"));
     }
     if crc32fast::hash(payload) != u32::from_le_bytes(word) {
         return Err(SnapshotError::Damaged("a checksum is wrong"));
@@ -296,7 +297,7 @@ mod tests {
         let bytes = [told.as_slice(), &[0; 1_000]].concat();
         let mut payload = Vec::new();
         let outcome = read_frame(&mut bytes.as_slice(), &mut payload);
-        assert!(matches!(outcome, Err(SnapshotError::Damaged("it ends too early"))));
+        assert!(matches!(outcome, Err(SnapshotError::Damaged("it is truncated"))));
         assert!(payload.capacity() < 10_000, "{}", payload.capacity());
     }
 

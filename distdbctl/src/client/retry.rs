@@ -153,10 +153,8 @@ impl<'a> Tries<'a> {
         if self.unknown.is_none() || last.may_be_applied() || self.client.is_lasting() {
             return last;
         }
-        let message = format!("{last}; whether an earlier try was applied is unknown");
-        Problem { message, ..last }
-            .applied(Applied::Unknown)
-            .with_hint("look at what is there before you try again")
+        let message = format!("{last}; an earlier attempt was not confirmed");
+        Problem { message, hint: None, ..last }.applied(Applied::Unknown)
     }
 }
 

@@ -87,8 +87,8 @@ impl Ask {
             Command::Health => Ok(cluster::check(Request::Health)),
             Command::Sync(sync) => cluster::sync(&sync),
             Command::Fault(fault) => fault::fault(fault),
-            _ => Err(Problem::usage("that has no place in a batch")
-                .with_hint("distdbctl batch --help lists what has")),
+            _ => Err(Problem::usage("this command is not allowed in a batch")
+                .with_hint("see distdbctl batch --help")),
         }
     }
 

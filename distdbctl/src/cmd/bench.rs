@@ -79,7 +79,7 @@ pub(crate) fn bench(
         let mut engine = more.unwrap_or(engine); // Not all nodes may be there by now.
         let cleared = engine.run(&mut Load::clear(bench), &limits, |_, _| ())?;
         if let Some(problem) = refused(&cleared) {
-            output.note(&format!("not all keys were removed: {}", problem.message));
+            output.note(&format!("could not delete all benchmark keys: {}", problem.message));
         }
     }
     match refused(&tally) {
@@ -97,7 +97,7 @@ fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Resul
 /// What to say of requests that failed: what the first of them would have said.
 fn refused(tally: &Tally) -> Option<Problem> {
     let problem = tally.first_failure.clone()?;
-    let message = format!("{} requests failed, the first: {problem}", tally.failed());
+    let message = format!("{} requests failed; first error: {problem}", tally.failed());
     Some(Problem { message, ..problem })
 }
 

@@ -34,8 +34,12 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
         let outline: Outline =
             serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
         if let Some(failure) = outline.error {
-            // The line that was printed says all.
-            return Ok(Problem::from(failure).exit());
+            // The reply is on stdout already; only the warning is added.
+            let problem = Problem::from(failure);
+            if let Some(warning) = problem.warning() {
+                output.note(&format!("{problem}; {warning}"));
+            }
+            return Ok(problem.exit());
         }
         if call.op != "watch" || outline.ok == Some(false) || outline.end == Some(true) {
             return Ok(Exit::DONE);
@@ -55,12 +59,12 @@ fn members(call: &Call) -> Result<Map<String, Value>, Problem> {
     let mut members = match call.json.as_deref().map(serde_json::from_str) {
         None => Map::new(),
         Some(Ok(Value::Object(members))) => members,
-        Some(Ok(_)) => return Err(Problem::usage("JSON is no object")),
-        Some(Err(error)) => return Err(Problem::usage(format!("JSON can't be read: {error}"))),
+        Some(Ok(_)) => return Err(Problem::usage("the JSON argument must be an object")),
+        Some(Err(error)) => return Err(Problem::usage(format!("invalid JSON: {error}"))),
     };
     match members.insert("op".to_owned(), Value::String(call.op.clone())) {
         None => Ok(members),
-        Some(_) => Err(Problem::usage("JSON has a member op; OP says that")),
+        Some(_) => Err(Problem::usage("the JSON argument must not contain `op`; OP sets it")),
     }
 }
 

@@ -43,7 +43,8 @@ pub(super) fn mode(mode: Mode) -> Result<Ask, Problem> {
         Mode::List => Request::Modes,
         Mode::Set { prefix, mode, resolver, dry_run } => {
             let rule = Rule::new(mode.into(), resolver.map(Into::into));
-            let rule = rule.ok_or_else(|| Problem::usage("--resolver is for causal mode alone"))?;
+            let rule =
+                rule.ok_or_else(|| Problem::usage("--resolver applies only to causal mode"))?;
             Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(cmd::prefix(&prefix)?, rule) })
         }
     };

@@ -51,10 +51,9 @@ pub(super) fn take(
 ) -> Result<Exit, Problem> {
     let key = cmd::key(key)?;
     let reply: reply::Get = client.ask(&Request::get(key.clone(), None))?;
-    let context =
-        reply.context.as_deref().map(str::parse).transpose().map_err(|error| {
-            Problem::new(OwnCode::Protocol, format!("the node's answer: {error}"))
-        })?;
+    let context = reply.context.as_deref().map(str::parse).transpose().map_err(|error| {
+        Problem::new(OwnCode::Protocol, format!("can't parse the node's reply: {error}"))
+    })?;
     let found = reply.siblings.into_iter().find(|sibling| sibling.dot() == dot);
     let Sibling { value, value_b64, .. } = found.ok_or_else(|| {
         let message = format!("no sibling of {key} was written by {dot}");

@@ -45,11 +45,11 @@ pub(crate) fn export(
     })?;
     if is_torn {
         output.note(
-            "these keys are not all as of one moment, for some are in causal or broadcast mode",
+            "the export is not a point-in-time snapshot: some keys are in causal or broadcast mode",
         );
     }
     if leased > 0 {
-        output.note(&format!("{leased} keys end with leases, which are not exported"));
+        output.note(&format!("{leased} keys are attached to leases; the leases are not exported"));
     }
     Ok(Exit::DONE)
 }

@@ -71,7 +71,7 @@ fn checked(probability: f64) -> Result<f64, Problem> {
     if (0.0..=1.0).contains(&probability) {
         return Ok(probability);
     }
-    Err(Problem::usage(format!("probability is {probability}; it takes 0 to 1")))
+    Err(Problem::usage(format!("expected a probability from 0 to 1, found {probability}")))
 }
 
 fn direction(ways: Ways) -> Direction {

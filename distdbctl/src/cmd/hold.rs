@@ -3,6 +3,7 @@
 
 mod charge;
 mod claim;
+mod holder;
 mod tenure;
 
 use std::ffi::OsStr;
@@ -42,9 +43,9 @@ pub(crate) fn lock(
     // Who wants a list would wait for one, and hold it.
     if lock.claim.command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
         return Err(Problem::usage(
-            "locks are not listed; distdbctl leader NAME tells who holds one",
+            "locks can't be listed; distdbctl leader NAME shows who holds one",
         )
-        .with_hint("a lock of that name takes a command: lock list -- CMD"));
+        .with_hint("to take a lock with that name, give a command: lock list -- CMD"));
     }
     let sharing = match lock.slots {
         Some(slots) => Sharing::Slots(slots),
@@ -125,7 +126,7 @@ fn hold(
         Ending::Ended(exit) => Ok(exit),
         Ending::Lost(why) => Err(tenure::lost(&wanted.name, &why)),
         Ending::Unguarded => {
-            let message = "the guard of the command was killed, so the command was, too";
+            let message = "the command was killed because its guard process was killed";
             Err(Failure::new(ErrorCode::Internal, message).into())
         }
     }
@@ -146,11 +147,11 @@ fn get(
     loop {
         let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
         let lock = wanted.claim(tenure.lease, no_wait);
-        let outcome = Claim::new(lock, no_wait, give_up_at, &mut tenure, &signals).wait();
+        let outcome = Claim::new(lock, no_wait, give_up_at, &mut tenure, &signals).wait(output);
         match outcome {
             Ok(Outcome::Held(token)) => return Ok(Ok(Held { tenure, token, signals })),
             Ok(Outcome::Lapsed) => {
-                output.note("the lease has ended while it waited; it queues up again");
+                output.note("the lease ended while waiting; rejoining the queue");
                 tenure = Tenure::begin(tenure.another_client(), claim.ttl)?;
             }
             Ok(Outcome::Interrupted(signal)) => {
@@ -158,11 +159,14 @@ fn get(
                 return Ok(Err(signals::die_of(signal)));
             }
             Err(problem) => {
+                let (client, lease) = (tenure.another_client(), tenure.lease);
                 give_back(tenure, None, output);
                 if problem.code != Code::Node(ErrorCode::Busy) {
                     return Err(problem);
                 }
-                let hint = "see with distdbctl leader who holds it";
+                let hint = holder::describe(client, &wanted.name, lease).unwrap_or_else(|| {
+                    format!("distdbctl leader {} shows who holds it", wanted.name)
+                });
                 output.fail(&problem.with_hint(hint));
                 return Ok(Err(Exit::of_code(Some(claim.conflict_exit_code.into()))));
             }
@@ -221,7 +225,7 @@ enum Stay {
 }
 
 fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
-    let alarm = Alarm::new().map_err(|errno| broken(errno, "an alarm"))?;
+    let alarm = Alarm::new().map_err(|errno| broken(errno, "a timer"))?;
     let stdin = io::stdin();
     loop {
         if let Err(problem) = tenure.turn() {
@@ -229,7 +233,7 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
         }
         let kill_at = tenure.deadlines().kill_at;
         if BootTime::now() >= kill_at {
-            return Ok(Stay::Lost("nobody has confirmed the lease in time".to_owned()));
+            return Ok(Stay::Lost("the lease could not be renewed in time".to_owned()));
         }
         if let Some(signal) = signals.next_ending() {
             return Ok(Stay::Interrupted(signal));
@@ -247,11 +251,13 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
 fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Output) {
     let Err(problem) = tenure.end(claim) else { return };
     if ![ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node).contains(&problem.code) {
-        output.note(&format!("not given back ({problem}); it ends with its lease, soon"));
+        output.note(&format!(
+            "could not release the lock ({problem}); it is released when its lease expires"
+        ));
     }
 }
 
 fn broken(errno: Errno, what: &str) -> Problem {
-    let message = format!("no more resources for {what}: {}", errno.desc());
+    let message = format!("can't set up {what}: {}", errno.desc());
     Problem::new(OwnCode::Configuration, message).with_hint("raise ulimit -n")
 }

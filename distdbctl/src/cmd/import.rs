@@ -72,7 +72,7 @@ pub(crate) fn import(
     outcome?;
     output.answer(&done)?;
     done.refusal.map_or(Ok(Exit::DONE), |refusal| {
-        let message = format!("keys left out: {}; the first: {refusal}", done.refused);
+        let message = format!("keys not imported: {}; first error: {refusal}", done.refused);
         Err(Problem { message, ..refusal })
     })
 }
@@ -90,9 +90,9 @@ fn parse(
     }
     let wrong = |why: String| Problem::from(Failure::bad_request(format!("line {number} {why}")));
     let Line { key, value, value_b64 } = serde_json::from_slice(text)
-        .map_err(|error| wrong(format!("is no key and value: {error}")))?;
+        .map_err(|error| wrong(format!("is not a JSON object with a key and a value: {error}")))?;
     let value = common::ops::bytes::join(value, value_b64)?;
-    let value = value.ok_or_else(|| wrong("has a key, and no value".to_owned()))?;
+    let value = value.ok_or_else(|| wrong("has a key but no value".to_owned()))?;
     let if_absent = on_conflict != OnConflict::Overwrite;
     let conditions = Conditions { if_absent, ..Conditions::default() };
     let put = keys::Put { conditions, ..keys::Put::new(key.clone(), value) };
@@ -124,8 +124,8 @@ impl Done {
             return Ok(());
         }
         Err(problem.with_hint(format!(
-            "what came before is stored, and of what came behind up to {WINDOW} lines may be; \
-             import it once more, with --on-conflict skip or overwrite"
+            "earlier lines were stored, and up to {WINDOW} later lines may have been; import \
+             again with --on-conflict skip or overwrite"
         )))
     }
 }

@@ -72,9 +72,9 @@ fn conditions(guard: &Guard) -> Conditions {
 fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), Problem> {
     match acks {
         Acks::Nodes(1) | Acks::Majority => Ok(()),
-        Acks::Nodes(_) | Acks::All if takes_consensus => {
-            Err(Problem::usage("a condition takes no --acks but majority: it is raft mode's"))
-        }
+        Acks::Nodes(_) | Acks::All if takes_consensus => Err(Problem::usage(
+            "with a condition, --acks can only be majority: conditions need raft mode",
+        )),
         Acks::Nodes(_) | Acks::All => Ok(()),
     }
 }
@@ -84,8 +84,9 @@ pub(super) fn value(source: &Source) -> Result<Value, Problem> {
     match &source.value {
         Some(value) if source.is_literal || value != "-" => checked(value.as_bytes().to_vec()),
         None if stdin().is_terminal() => {
-            Err(Problem::usage("VALUE is missing, and stdin is a terminal")
-                .with_hint("give VALUE, or FILE by < FILE; '-' reads from the terminal"))
+            Err(Problem::usage("VALUE is missing, and stdin is a terminal").with_hint(
+                "pass VALUE, redirect a file with < FILE, or use '-' to read from the terminal",
+            ))
         }
         None | Some(_) => checked(read_value()?),
     }
@@ -97,7 +98,7 @@ fn read_value() -> Result<Vec<u8>, Problem> {
     let mut limited = stdin().lock().take(VALUE_BYTES_MAX as u64 + 1);
     match limited.read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes),
-        Err(error) => Err(Problem::new(OwnCode::Input, format!("stdin can't be read: {error}"))),
+        Err(error) => Err(Problem::new(OwnCode::Input, format!("can't read stdin: {error}"))),
     }
 }
 
@@ -105,7 +106,7 @@ pub(super) fn checked(bytes: Vec<u8>) -> Result<Value, Problem> {
     let is_cut = bytes.len() > VALUE_BYTES_MAX;
     Value::try_from(bytes).map_err(|error| {
         let message = if is_cut {
-            "value has more than 1,048,576 bytes".to_owned()
+            "value is longer than the limit of 1,048,576 bytes".to_owned()
         } else {
             error.to_string()
         };
@@ -142,7 +143,10 @@ impl Answer for reply::Get {
     fn note(&self, _is_verbose: bool) -> Option<String> {
         let key = self.item.as_ref().filter(|_| self.conflict).map(|item| &item.key)?;
         let siblings = self.siblings.len();
-        Some(format!("{siblings} siblings stand there: distdbctl conflicts show {key}"))
+        Some(format!(
+            "the key has {siblings} siblings (concurrent values); see distdbctl \
+             conflicts show {key}"
+        ))
     }
 
     fn exit(&self) -> Exit {
@@ -158,8 +162,8 @@ pub(super) fn delete(delete: Delete) -> Result<Ask, Problem> {
     let selection = match (&delete.key, &delete.prefix) {
         (Some(key), _) => Selection::Key(cmd::key(key)?),
         (None, Some(prefix)) if prefix.is_empty() => {
-            return Err(Problem::usage("--prefix is empty, and would remove every key")
-                .with_hint("--all says so plainly"));
+            return Err(Problem::usage("an empty --prefix would delete every key")
+                .with_hint("use --all if that is what you want"));
         }
         (None, Some(prefix)) => Selection::Prefix(cmd::prefix(prefix)?),
         (None, None) => Selection::Prefix(String::new()),

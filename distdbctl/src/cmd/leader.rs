@@ -78,7 +78,7 @@ pub(crate) fn observe(globals: &Globals, name: &Key, output: &mut Output) -> Res
                 client.leave();
                 let pause = if is_quiet { Duration::ZERO } else { retry::pause(&problem) };
                 if !is_quiet {
-                    outage.bear(problem, "to go on", globals, output)?;
+                    outage.bear(problem, "to resume", globals, output)?;
                 }
                 waiting::for_reader(&[], Some(Instant::now() + pause))?;
             }

@@ -105,7 +105,11 @@ pub(super) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, Problem> {
         // One that was founded anew may have a lease of the same name.
         let kept_on = cluster(client).and_then(|its| match its.is_none() || its == ours {
             true => renew(client),
-            false => Err(Failure::new(ErrorCode::LeaseLost, "the cluster is another one").into()),
+            false => Err(Failure::new(
+                ErrorCode::LeaseLost,
+                "the node now belongs to a different cluster",
+            )
+            .into()),
         });
         match kept_on {
             Ok(reply) => {

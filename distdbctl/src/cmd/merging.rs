@@ -58,7 +58,7 @@ fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, P
 /// The only one of them.
 pub(super) fn only(mut asks: Vec<Ask>) -> Result<Ask, Problem> {
     let one = asks.pop().filter(|_| asks.is_empty());
-    one.ok_or_else(|| Problem::usage("a line of a batch takes one element"))
+    one.ok_or_else(|| Problem::usage("only one element per line is allowed in a batch"))
 }
 
 /// Asks for one after the other; it is well if any is.
@@ -83,7 +83,7 @@ fn half_done(problem: Problem, done: usize, element: &OsStr) -> Problem {
     if done == 0 {
         return problem;
     }
-    let message = format!("{problem}; {done} elements before {element:?} were done");
+    let message = format!("{problem}; stopped at {element:?} after {done} elements succeeded");
     let applied = if problem.may_be_applied() { problem.applied } else { Some(Applied::Yes) };
     Problem { message, applied, ..problem }
 }
@@ -100,6 +100,6 @@ mod tests {
         assert_eq!(half_done(problem(), 0, OsStr::new("a")).exit(), Exit::UNAVAILABLE);
         let half = half_done(problem(), 2, OsStr::new("c"));
         assert_eq!(half.exit(), Exit::OUTCOME_UNKNOWN);
-        assert!(half.message.contains("2 elements before \"c\""), "{half}");
+        assert!(half.message.contains("at \"c\" after 2 elements"), "{half}");
     }
 }

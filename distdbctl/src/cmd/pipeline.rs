@@ -162,11 +162,8 @@ fn abandoned<T>(problem: Problem, may_change: bool, pending: &Receiver<Pending<T
         lines += 1;
         is_unknown |= next.may_change();
     }
-    let (applied, unknown) = if is_unknown {
-        (Applied::Unknown, ", and the outcome of writes in them is unknown")
-    } else {
-        (Applied::No, "")
-    };
+    let (applied, unknown) =
+        if is_unknown { (Applied::Unknown, ", including a write") } else { (Applied::No, "") };
     let message = format!("{problem}; at least {lines} lines have no result{unknown}");
     Problem { message, ..problem }.applied(applied)
 }

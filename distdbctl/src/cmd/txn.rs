@@ -38,7 +38,7 @@ fn parse(text: &str) -> Result<Request, Problem> {
         return txn.map_err(|error| Failure::bad_request(error.to_string()).into());
     }
     let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
-        .map_err(|error| Failure::bad_request(format!("the txn is no JSON object: {error}")))?;
+        .map_err(|error| Failure::bad_request(format!("the txn is not a JSON object: {error}")))?;
     members.insert("op".to_owned(), "txn".into());
     let line = serde_json::to_vec(&members).expect("it was just parsed");
     Call::parse(&line).map(|call| call.request).map_err(|error| error.failure.into())
@@ -50,11 +50,11 @@ fn read(txn: &Txn) -> Result<String, Problem> {
         _ if txn.is_from_stdin() => {
             if txn.text.is_none() && txn.file.is_none() && stdin().is_terminal() {
                 return Err(Problem::usage("the transaction is missing, and stdin is a terminal")
-                    .with_hint("give it as a word, or by --file FILE"));
+                    .with_hint("pass it as an argument, or with --file FILE"));
             }
             let read = stdin().lock().take(TEXT_BYTES_MAX).read_to_string(&mut text);
             read.map_err(|error| {
-                Problem::new(OwnCode::Input, format!("stdin can't be read: {error}"))
+                Problem::new(OwnCode::Input, format!("can't read stdin: {error}"))
             })?;
             Ok(text)
         }
@@ -62,7 +62,7 @@ fn read(txn: &Txn) -> Result<String, Problem> {
         (None, path) => {
             let path = path.as_deref().unwrap_or(Path::new("-"));
             std::fs::read_to_string(path).map_err(|error| {
-                let message = format!("{} can't be read: {error}", path.display());
+                let message = format!("can't read {}: {error}", path.display());
                 Problem::new(OwnCode::Input, message)
             })
         }

@@ -74,7 +74,7 @@ pub(crate) fn watch(
         cursor.advance(stream.told(), last)?;
     }
     if let Some(how) = stream::as_it_is(&begun.state).filter(|_| !watch.initial) {
-        output.note(&format!("it begins {how}"));
+        output.note(&format!("starting {how}"));
     } else if output.is_verbose() {
         output.note(&format!("watching from revision {}", begun.from));
     }
@@ -125,8 +125,8 @@ impl Wish {
     fn new(selection: Selection, watch: &Watch) -> Self {
         let only: Vec<_> = watch.only.iter().copied().map(EventKind::from).collect();
         let anew = watch.cursor.as_ref().map_or_else(
-            || "begin with --initial".to_owned(),
-            |path| format!("remove {} and begin with --initial", path.display()),
+            || "start again with --initial".to_owned(),
+            |path| format!("remove {} and start again with --initial", path.display()),
         );
         Self {
             selection,

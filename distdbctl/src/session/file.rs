@@ -32,7 +32,7 @@ struct Stored {
 
 impl SessionFile {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self(Kept { path, name: "session", purpose: "session to go on with" })
+        Self(Kept { path, name: "session", purpose: "session file" })
     }
 
     /// What was seen so far. What could not be noted later is refused here, before anything is
@@ -50,9 +50,9 @@ impl SessionFile {
     /// What was seen, if that was in the cluster that answers.
     pub(crate) fn check(&self, seen: Seen, cluster: Option<ClusterId>) -> Result<Seen, Problem> {
         match (seen.cluster, cluster) {
-            (Some(theirs), Some(cluster)) if theirs != cluster => {
-                Err(self.0.foreign(&format!("it is for cluster {theirs}, this is {cluster}")))
-            }
+            (Some(theirs), Some(cluster)) if theirs != cluster => Err(self
+                .0
+                .foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}"))),
             (before, cluster) => Ok(Seen { cluster: cluster.or(before), ..seen }),
         }
     }
@@ -77,7 +77,7 @@ impl SessionFile {
             return Ok(Seen::default());
         };
         let context: Result<Context, _> = context.parse();
-        let context = context.map_err(|_| self.0.foreign("its context can't be read"))?;
+        let context = context.map_err(|_| self.0.foreign("its context is invalid"))?;
         Ok(Seen { cluster, context, revision })
     }
 

@@ -178,7 +178,7 @@ impl Clients {
         match answer {
             Answer::Reply(header, Ok(_)) if !has_place => {
                 let failure =
-                    Failure::new(ErrorCode::Overloaded, "too many lists are made at once");
+                    Failure::new(ErrorCode::Overloaded, "too many list requests are in progress");
                 client.reply(id, header, Err(failure.retry_after_ms(100)));
             }
             Answer::Reply(header, outcome) => {
@@ -256,7 +256,7 @@ impl Clients {
             }
             let client = &self.clients[&connection];
             if let Err(error) = client.outlet.end() {
-                tracing::warn!(connection, %error, "can't end a client that does not read");
+                tracing::warn!(connection, %error, "can't disconnect a stalled client");
             }
             // Its other requests are no longer read.
             client.flow.broken.cancel();
@@ -356,7 +356,7 @@ fn next_of(answer: &Answer) -> Option<u64> {
 
 /// The last line of a watch whose client is too slow. It can be resumed at `resume`.
 fn too_slow(id: Option<Id>, resume: u64) -> WatchLine {
-    let message = "the watch makes more lines than the client reads";
+    let message = "the client reads too slowly to keep up with the watch";
     let failure = Failure::new(ErrorCode::SlowConsumer, message);
     WatchLine::End { id, end: true, resume, error: Some(failure) }
 }

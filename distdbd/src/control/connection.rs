@@ -133,7 +133,9 @@ impl Reader {
                 return next;
             }
             if incoming.bytes.len() > LINE_BYTES_MAX {
-                self.refuse(Failure::bad_request("line has more than 4,194,304 bytes"));
+                self.refuse(Failure::bad_request(
+                    "line is longer than the limit of 4,194,304 bytes",
+                ));
                 return Next::Close;
             }
             incoming.make_room(&self.room).await;
@@ -171,13 +173,15 @@ impl Reader {
 
     /// Other clients need the place of this long line.
     fn give_way(&self) -> Next {
-        self.refuse(overloaded("a long line took too long, and others wait for its place"));
+        self.refuse(overloaded(
+            "a large request arrived too slowly while other clients were waiting",
+        ));
         Next::Close
     }
 
     async fn on_line(&mut self, line: &[u8]) -> Next {
         if line.len() > LINE_BYTES_MAX {
-            self.refuse(Failure::bad_request("line has more than 4,194,304 bytes"));
+            self.refuse(Failure::bad_request("line is longer than the limit of 4,194,304 bytes"));
             return Next::Close;
         }
         let call = match Call::parse(line) {
@@ -193,13 +197,12 @@ impl Reader {
         let is_last = self.flow.outstanding.load(Ordering::Relaxed) + 1 >= OUTSTANDING_MAX;
         if is_last && matches!(call.request, Request::Watch { .. }) {
             // It may last forever, and there would be no room for the request that cancels it.
-            let failure =
-                overloaded("this connection has as many watches and requests as it takes");
+            let failure = overloaded("this connection has too many open watches and requests");
             self.reply(Outgoing::Reply(call.id, self.header(), Err(failure)));
             return self.leave_room().await;
         }
         let Some(taken) = self.find_room(line, &call).await else {
-            let failure = overloaded("clients have asked for as much as this node has room for");
+            let failure = overloaded("this node has reached its memory limit for client requests");
             self.reply(Outgoing::Reply(call.id, self.header(), Err(failure)));
             return self.leave_room().await;
         };
@@ -294,7 +297,7 @@ impl Reader {
         let is_written = |flow: &Flow| flow.outstanding.load(Ordering::Relaxed) == 0;
         let _ = tokio::time::timeout(CLOSE_TIME_MAX, self.until(is_written)).await;
         if let Err(error) = self.outlet.end() {
-            tracing::warn!(self.connection, %error, "can't end a connection");
+            tracing::warn!(self.connection, %error, "can't close a connection");
         }
     }
 }

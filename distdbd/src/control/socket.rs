@@ -34,7 +34,8 @@ impl Access {
         if let Ok(number) = group.parse() {
             return Ok(Self { mode, group: Some(Gid::from_raw(number)) });
         }
-        let found = Group::from_name(group).with_context(|| format!("look up group {group}"))?;
+        let found =
+            Group::from_name(group).with_context(|| format!("can't look up group {group}"))?;
         let found = found.with_context(|| format!("there is no group {group}"))?;
         Ok(Self { mode, group: Some(found.gid) })
     }
@@ -45,8 +46,8 @@ pub(crate) fn check_path(path: &Path) -> anyhow::Result<()> {
     let bytes = path.as_os_str().len();
     ensure!(
         bytes <= PATH_BYTES_MAX,
-        "{} has {bytes} bytes, and a socket's path at most {PATH_BYTES_MAX}; \
-         use a shorter --runtime-dir",
+        "the socket path {} is {bytes} bytes long, and the limit is {PATH_BYTES_MAX}; use a \
+         shorter --runtime-dir",
         path.display(),
     );
     Ok(())
@@ -62,27 +63,27 @@ impl Socket {
             // be replaced.
             let found = fs::symlink_metadata(place);
             let is_strange = found.is_ok_and(|found| !found.file_type().is_socket());
-            ensure!(!is_strange, "{} is no socket; move it away", place.display());
+            ensure!(!is_strange, "{} exists and is not a socket; move it away", place.display());
         }
         match UnixStream::connect(&path) {
-            Ok(_) => bail!("another daemon serves {shown}"),
+            Ok(_) => bail!("another daemon is already listening on {shown}"),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                 tracing::info!(socket = shown, "replacing a stale socket");
             }
-            Err(error) => return Err(error).with_context(|| format!("look at {shown}")),
+            Err(error) => return Err(error).with_context(|| format!("can't check {shown}")),
         }
         let _ = fs::remove_file(&temporary);
         let mode = Mode::from_bits_truncate(access.mode);
         let before = umask(Mode::all() & !mode);
         let listener = UnixListener::bind(&temporary);
         umask(before);
-        let listener = listener.with_context(|| format!("listen at {shown}"))?;
+        let listener = listener.with_context(|| format!("can't listen on {shown}"))?;
         let finished = finish(&temporary, &path, access);
         if finished.is_err() {
             let _ = fs::remove_file(&temporary);
         }
-        finished.with_context(|| format!("set up {shown}"))?;
+        finished.with_context(|| format!("can't set up {shown}"))?;
         Ok((Self { path }, listener))
     }
 }
@@ -91,7 +92,7 @@ impl Socket {
 fn finish(temporary: &Path, path: &Path, access: &Access) -> anyhow::Result<()> {
     if let Some(group) = access.group {
         std::os::unix::fs::chown(temporary, None, Some(group.as_raw()))
-            .with_context(|| format!("give it to group {group}"))?;
+            .with_context(|| format!("can't change its group to {group}"))?;
     }
     fs::set_permissions(temporary, Permissions::from_mode(access.mode))?;
     fs::rename(temporary, path)?;

@@ -74,9 +74,9 @@ pub(super) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result
 fn refusal(directory: &Path) -> Failure {
     let shown = directory.display();
     Failure::Configuration(anyhow!(
-        "{shown} is a copy of another data directory. Two nodes must not go on from one:\n  \
-         if the original has not run since it was copied, and won't again, start once with --moved\n  \
-         else take an empty directory, and let it join as a new member with --join"
+        "{shown} is a copy of another data directory, and only one of the two may be used:\n  \
+         if the original has not run since it was copied, and never will, start once with \
+         --moved\n  otherwise use an empty directory, and join as a new member with --join"
     ))
 }
 

@@ -55,7 +55,7 @@ impl DataDir {
         if sync {
             // A process that died may have left directory entries that are not synced.
             let synced = File::open(&path).and_then(|directory| directory.sync_all());
-            let synced = synced.with_context(|| format!("sync {}", path.display()));
+            let synced = synced.with_context(|| format!("can't sync {}", path.display()));
             synced.map_err(Failure::Broken)?;
         }
         Ok(Self { path, sync, open: None, preparing: None, _lock: lock })
@@ -85,7 +85,7 @@ impl DataDir {
     /// If this file is being allocated, waits for the end.
     fn prepared(&mut self, file: &str) -> Option<io::Result<()>> {
         let Preparing { thread, .. } = self.preparing.take_if(|it| it.file == file)?;
-        Some(thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread has panicked"))))
+        Some(thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked"))))
     }
 
     fn forget(&mut self, file: &str) {
@@ -206,13 +206,13 @@ pub(crate) fn failure(path: &Path, name: &NodeName, error: StorageError) -> Fail
             "{shown} belongs to {owner}, not to {name}; give {name} a directory of its own"
         )),
         StorageError::Foreign { .. } => {
-            Failure::Configuration(anyhow!(error).context(format!("{shown} can't be used")))
+            Failure::Configuration(anyhow!(error).context(format!("can't use {shown}")))
         }
         StorageError::Io { ref source, .. } if is_full(source) => {
-            Failure::at_start(anyhow!(error).context(format!("{shown} has no room")))
+            Failure::at_start(anyhow!(error).context(format!("no space left for {shown}")))
         }
         StorageError::Io { .. } | StorageError::Damaged { .. } => {
-            Failure::Broken(anyhow!(error).context(format!("{shown} can't be used")))
+            Failure::Broken(anyhow!(error).context(format!("can't use {shown}")))
         }
     }
 }

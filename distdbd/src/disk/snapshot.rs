@@ -73,7 +73,7 @@ impl Incoming {
         Kind::Raft.check_header(&mut input, self.owner)?;
         let snapshot = Snapshot::read(&mut input)?;
         if input.read(&mut [0])? > 0 {
-            return Err(SnapshotError::Damaged("something follows its end"));
+            return Err(SnapshotError::Damaged("it has trailing data"));
         }
         self.temporary.rename(&Kind::Raft.name(snapshot.mark()))?;
         Ok(snapshot)

@@ -32,7 +32,7 @@ const LAST_REQUESTS_TIME_MAX: Duration = Duration::from_millis(100);
 impl Driver {
     /// Begins to stop because of a signal.
     pub(super) fn retire(&mut self, signal: &'static str, effects: &mut Effects<Node>) {
-        tracing::info!(signal, "ending");
+        tracing::info!(signal, "shutting down");
         self.supervisor.stopping();
         self.stop_listening(RETIRE_TIME_MAX);
         self.node.step(self.now(), Input::Retire, effects);
@@ -40,7 +40,7 @@ impl Driver {
 
     /// Stops because the node was removed from its cluster.
     pub(super) fn leave(&mut self) {
-        tracing::warn!("this node was removed from its cluster; ending");
+        tracing::warn!("this node was removed from its cluster; shutting down");
         self.supervisor.removed();
         self.supervisor.stopping();
         self.stop_listening(LEAVE_TIME_MAX);
@@ -87,8 +87,8 @@ impl Driver {
         };
         tokio::select! {
             () = written => {}
-            () = tokio::time::sleep(END_TIME_MAX) => tracing::warn!("left slow readers behind"),
-            name = signals.next() => tracing::warn!(signal = name, "ending at once"),
+            () = tokio::time::sleep(END_TIME_MAX) => tracing::warn!("dropping slow clients"),
+            name = signals.next() => tracing::warn!(signal = name, "exiting immediately"),
         }
         Ok(())
     }

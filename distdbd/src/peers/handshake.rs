@@ -25,25 +25,25 @@ pub(crate) enum HandshakeError {
     Io(#[from] io::Error),
     #[error("it sent {0}")]
     Frame(#[from] FrameError),
-    #[error("it ended the connection before its hello")]
+    #[error("it closed the connection during the handshake")]
     Ended,
-    #[error("it said nothing")]
+    #[error("the handshake timed out")]
     Silent,
     #[error("this node refused it: {0}")]
     Refused(#[from] HelloError),
     #[error("it refused this node: {}", .0.reason)]
     RefusedBy(Refused),
-    #[error("another node answers there")]
+    #[error("a different node answers at that address")]
     Another,
-    #[error("it answers, and can't reach this node at {0}: see --advertise")]
+    #[error("it answers, but can't reach this node at {0}; check --advertise")]
     OneWay(String),
     #[error("this node was removed from its cluster")]
     Removed { by: NodeId },
-    #[error("a fault that was set cuts it off")]
+    #[error("an injected fault cuts it off")]
     Fault,
-    #[error("it has a snapshot, and does not lead")]
+    #[error("it offered a snapshot but is not the leader")]
     NoLeader,
-    #[error("it has a snapshot, and another one is on its way")]
+    #[error("it offered a snapshot while another is being received")]
     Busy,
 }
 

@@ -52,13 +52,13 @@ enum TransferError {
     Snapshot(#[from] SnapshotError),
     #[error("there is no snapshot")]
     None,
-    #[error("a fault that was set cuts the peer off")]
+    #[error("an injected fault cuts the peer off")]
     Fault,
     #[error("the receiver's answer is invalid")]
     Answer,
-    #[error("the receiver is gone, or takes too long to read it")]
+    #[error("the receiver disconnected or reads too slowly")]
     Gone,
-    #[error("this node ends, or the thread of the transfer has failed")]
+    #[error("this node is shutting down, or the transfer thread failed")]
     Ended,
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn send(to: NodeId, address: String, shared: Shared) {
         let index = match dial_and_send(to, &address, &shared).await {
             Ok(index) => Some(index),
             Err(error) => {
-                tracing::warn!(id = %to, address, %error, "a snapshot did not arrive");
+                tracing::warn!(id = %to, address, %error, "snapshot transfer failed");
                 None
             }
         };
@@ -140,7 +140,7 @@ async fn take(
         Err(error) => Err(error),
     };
     if let Err(error) = outcome {
-        tracing::warn!(peer = %name, %error, "a snapshot did not arrive");
+        tracing::warn!(peer = %name, %error, "snapshot transfer failed");
     }
     drop(permit);
 }

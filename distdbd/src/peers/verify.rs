@@ -12,12 +12,12 @@ pub(crate) fn start(node: NodeId, address: String, shared: Shared) {
     tokio::spawn(async move {
         let outcome = match place {
             Ok(_place) => handshake::probe(&address, node).await.map_err(|error| {
-                tracing::debug!(id = %node, address, %error, "can't reach who wants to join");
+                tracing::debug!(id = %node, address, %error, "can't reach a joining node");
                 // The details of a failure are kept secret: whoever gave the address may want to
                 // explore the network.
                 format!("the leader can't reach it at {address}")
             }),
-            Err(_) => Err("too many want to join at once".to_owned()),
+            Err(_) => Err("too many nodes are joining at once".to_owned()),
         };
         let _ = shared.inputs.send(PeerInput::Verified { node, outcome }).await;
     });

@@ -67,7 +67,7 @@ fn is_unready(answer: &Answer) -> bool {
     let Answer::Reply(_, Err(failure)) = answer else {
         return false;
     };
-    let is_of_itself = failure.message.contains("does not serve yet");
+    let is_of_itself = failure.message.contains("is not ready yet");
     failure.code == ErrorCode::NotReady && is_of_itself
 }
 

@@ -85,7 +85,7 @@ pub fn start(cluster: &mut LocalCluster, node: usize, damage: &Damage) -> Start 
         return Start::Refused;
     }
     assert_eq!(*damage, Damage::Unpromised, "it serves with a damaged log: {said}");
-    assert!(said.contains("cut at byte"), "it does not say that it has cut its log: {said}");
+    assert!(said.contains("truncated at byte"), "it does not say that it has cut its log: {said}");
     Start::Serves
 }
 

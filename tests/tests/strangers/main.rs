@@ -106,7 +106,7 @@ fn expect_refusal(answer: &[u8], to: &common::node::Message) {
     let frame = frame::decode(answer, FRAME_BYTES_MAX).expect("sound").expect("whole");
     assert_eq!((frame.kind, frame.length), (Kind::Refused, answer.len()), "{to:?}");
     let refused: Refused = frame.json().expect("a refusal");
-    let reason = "it is no member; it may ask to join".to_owned();
+    let reason = "it is not a member and has to join first".to_owned();
     assert_eq!(refused, Refused { reason, removed: None });
 }
 

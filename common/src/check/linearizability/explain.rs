@@ -60,7 +60,7 @@ impl fmt::Display for Explanation {
             returned.as_secs_f64() * 1_000.0,
         )?;
         for invented in &self.invented {
-            writeln!(f, "No put that may have taken effect has {invented:.20}.")?;
+            writeln!(f, "No put that may have taken effect wrote {invented:.20}.")?;
         }
         writeln!(f, "The answers marked * contradict each other; the other rows are context.")?;
         if self.left_out > 0 {

@@ -70,9 +70,9 @@ fn value_from_the_future_is_refused() {
 #[test]
 fn value_of_nowhere_is_refused() {
     let told = refused([put("a", 0, 10), get("b", 20, 30)]);
-    assert!(told.contains("No put that may have taken effect has b."), "{told}");
+    assert!(told.contains("No put that may have taken effect wrote b."), "{told}");
     let told = refused([failed_put("a", 0), get("a", 20, 30)]);
-    assert!(told.contains("No put that may have taken effect has a."), "{told}");
+    assert!(told.contains("No put that may have taken effect wrote a."), "{told}");
 }
 
 #[test]

@@ -49,8 +49,8 @@ impl Desk {
         let (known, max) = (self.state.once.bytes(), answers_max(quota));
         if known > max {
             let message = format!(
-                "`once` has been used too often since yesterday: that is remembered, and may take \
-                 {max} bytes"
+                "the replies stored for `once` in the last 24 hours exceed the limit \
+                 of {max} bytes"
             );
             return Err(Failure::new(ErrorCode::Quota, message).with_hint(QUOTA_HINT));
         }
@@ -58,7 +58,7 @@ impl Desk {
         if coming == 0 || known + coming + bytes <= max {
             return Ok(());
         }
-        let message = "too many writes with `once` are under way";
+        let message = "too many writes with `once` are in progress";
         Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS))
     }
 

@@ -65,7 +65,7 @@ impl<D: Disk> Storage<D> {
             return record::read(&bytes).map(Some).map_err(|wrong| wrong.at(RECORD, 0));
         }
         if files.iter().any(|file| wal::number_of(file).is_some()) {
-            return Err(Wrong::Damaged("it is gone, and there is a log").at(RECORD, 0));
+            return Err(Wrong::Damaged("it is missing, although there is a log").at(RECORD, 0));
         }
         Ok(None)
     }
@@ -85,7 +85,9 @@ impl<D: Disk> Storage<D> {
         let outcome = outcome.and_then(|()| S::read(&mut input));
         let outcome = outcome.and_then(|snapshot| {
             let is_named_so = snapshot.mark() == mark;
-            is_named_so.then_some(snapshot).ok_or(SnapshotError::Damaged("it has another's name"))
+            is_named_so
+                .then_some(snapshot)
+                .ok_or(SnapshotError::Damaged("its content does not match its file name"))
         });
         outcome.map(Some).map_err(|error| match error {
             SnapshotError::Io(source) => StorageError::Io { file, source },
@@ -120,7 +122,9 @@ impl<D: Disk> Storage<D> {
         let (log, torn) = Wal::open(disk, owner, self.segment_bytes, newest, &mut each)?;
         (self.log, self.vote) = (Some(log), vote);
         warnings.extend(torn.map(|wal::Torn { file, offset }| {
-            format!("{file}: cut at byte {offset}: a crash came before what follows was synced")
+            format!(
+                "{file}: truncated at byte {offset}: the rest had not been synced before a crash"
+            )
         }));
         Ok(())
     }

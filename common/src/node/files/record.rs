@@ -64,10 +64,10 @@ fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<R, Wrong> {
         return Err(Wrong::Damaged("it is too short"));
     };
     if !is_ours {
-        return Err(Wrong::Foreign("it does not begin as a record of distdb does"));
+        return Err(Wrong::Foreign("it is not a distdb node file"));
     }
     if *format != FORMAT {
-        return Err(Wrong::Foreign("its format is not one that this version reads"));
+        return Err(Wrong::Foreign("this version of distdbd can't read its format"));
     }
     let damaged = Wrong::Damaged("its checksum or its length is wrong");
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or(damaged)?;

@@ -239,5 +239,5 @@ fn d3_a_cut_is_told() {
     storage.disk.set_syncs(true);
     let (_, found, warnings) = open(storage.disk).expect("torn is not damaged");
     assert_eq!(found.records, [entry(1)]);
-    assert!(warnings[0].starts_with("wal-0000000000000001: cut at byte"), "{warnings:?}");
+    assert!(warnings[0].starts_with("wal-0000000000000001: truncated at byte"), "{warnings:?}");
 }

@@ -107,7 +107,7 @@ fn an_unknown_or_mistyped_member_is_named() {
         (r#"{"op":"status","request":{"client":"x","seq":1}}"#, "`request`"),
         (r#"{"op":"get"}"#, "`key`"),
         (r#"{"op":"list","limit":-1}"#, "`limit`"),
-        (r#"{"op":"list","limit":1e400}"#, "no JSON"),
+        (r#"{"op":"list","limit":1e400}"#, "not a JSON"),
         (r#"{"op":"get","key":""}"#, "`key`"),
         (r#"{"op":"wait","for":"rain"}"#, "`for`"),
         (r#"{"op":"put","key":"k","value":"v","request":{"client":"x","seq":1}}"#, "client"),

@@ -51,7 +51,7 @@ impl<'de> Deserialize<'de> for Members<'de> {
         let room = Cell::new(VALUES_MAX);
         match deserializer.deserialize_map(JsonSeed(&room))? {
             Json::Object(members) => Ok(Members { is_cut: room.get() == 0, ..members }),
-            _ => Err(D::Error::custom("no object")),
+            _ => Err(D::Error::custom("expected an object")),
         }
     }
 }
@@ -160,7 +160,7 @@ impl<'de> Deserializer<'de> for Json<'de> {
     ) -> Result<V::Value, value::Error> {
         match self {
             Self::Text(text) => visitor.visit_enum(text.into_deserializer()),
-            _ => Err(value::Error::invalid_type(Unexpected::Other("what is no string"), &visitor)),
+            _ => Err(value::Error::invalid_type(Unexpected::Other("non-string value"), &visitor)),
         }
     }
 

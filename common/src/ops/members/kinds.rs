@@ -65,7 +65,7 @@ impl Member for Acks {
             All,
         }
         #[derive(Deserialize)]
-        #[serde(untagged, expecting = "it takes a number from 1 on, majority or all")]
+        #[serde(untagged, expecting = "expected a positive number, majority or all")]
         enum Told {
             Nodes(NonZeroU32),
             Word(Word),
@@ -158,7 +158,7 @@ impl Member for Value {
 impl Member for LeaseId {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Cow<'_, str>>(name, "")? else { return Ok(None) };
-        let wrong = format!("{text:?} is no lease; it takes up to 16 hexadecimal digits");
+        let wrong = format!("{text:?} is not a lease id; expected up to 16 hexadecimal digits");
         text.parse().map(Some).map_err(|_| from.wrong(name, &wrong))
     }
 
@@ -175,7 +175,7 @@ impl Member for LeaseId {
 impl Member for OnceId {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Arc<str>>(name, "")? else { return Ok(None) };
-        Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "it takes 1 to 256 bytes"))
+        Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "expected 1 to 256 bytes"))
     }
 
     fn put(&self, name: &str, to: &mut Object) {
@@ -188,7 +188,7 @@ impl Group for Request {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;
         if !OPERATIONS.contains(&&*op) {
-            return Err(from.wrong("op", &format!("{op:?} is no operation")));
+            return Err(from.wrong("op", &format!("unknown operation {op:?}")));
         }
         Self::read_members(&op, from)
     }

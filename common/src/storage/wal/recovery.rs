@@ -38,7 +38,7 @@ impl Recovery {
         each: &mut Each<'_>,
     ) -> Result<(), StorageError> {
         if let Some(unbegun) = &self.unbegun {
-            return Err(damaged(unbegun.number, 0, "the header is gone"));
+            return Err(damaged(unbegun.number, 0, "the header is missing"));
         }
         if self.wal.segments.back().is_some_and(|last| last.number + 1 != number) {
             return Err(damaged(number, 0, "the segment before it is missing"));
@@ -49,13 +49,13 @@ impl Recovery {
         let is_blank = frame::is_blank(&bytes);
         // A segment is begun only after everything before it was synced.
         if let Some(Torn { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
-            let what = "a frame before others is incomplete";
+            let what = "a frame in the middle of the log is incomplete";
             return Err(StorageError::Damaged { file: file.clone(), offset: *offset as u64, what });
         }
         if frame::is_blank(head) {
             let place = Place { owner: self.wal.owner, segment: number };
             if frame::has_frame(&bytes, place, HEADER_BYTES, self.wal.sequence + 1) {
-                return Err(damaged(number, 0, "the header is gone"));
+                return Err(damaged(number, 0, "the header is missing"));
             }
             self.unbegun = Some(Unbegun { number, bytes: bytes.len() as u64, is_blank });
             return Ok(());
@@ -70,7 +70,7 @@ impl Recovery {
         let decoded = header::decode(KIND, self.wal.owner, bytes);
         let [found, first] = decoded.map_err(|wrong| wrong.at(&name(number), 0))?;
         if found != number || first == 0 {
-            return Err(damaged(number, 0, "it is another segment's content"));
+            return Err(damaged(number, 0, "it holds the content of another segment"));
         }
         if self.wal.segments.is_empty() {
             self.wal.sequence = first - 1;
@@ -121,7 +121,7 @@ impl Recovery {
         disk: &mut impl Disk,
     ) -> Result<(Wal, Option<Torn>), StorageError> {
         let Some(last) = self.wal.segments.back() else {
-            return Err(damaged(1, 0, "the log is gone"));
+            return Err(damaged(1, 0, "the log is missing"));
         };
         let file = name(last.number);
         self.settle(disk, &file).map_err(StorageError::of(&file))?;

@@ -56,7 +56,7 @@ pub(crate) struct Once {
 }
 
 fn once_id(text: &str) -> Result<OnceId, String> {
-    OnceId::new(text.into()).ok_or_else(|| "it takes 1 to 256 bytes".to_owned())
+    OnceId::new(text.into()).ok_or_else(|| "expected 1 to 256 bytes".to_owned())
 }
 
 /// A point of history.
@@ -78,7 +78,8 @@ impl When {
 
 /// A point in time, in milliseconds since 1970.
 fn unix_ms(text: &str) -> Result<u64, String> {
-    let wrong = || "it takes '10 min ago', 2026-01-31T12:00:00Z or @SECONDS".to_owned();
+    let wrong =
+        || "expected a time such as '10 min ago', 2026-01-31T12:00:00Z or @SECONDS".to_owned();
     let text = text.trim();
     let since_epoch = if let Some(seconds) = text.strip_prefix('@') {
         let (whole, part) = seconds.split_once('.').unwrap_or((seconds, "0"));

@@ -41,13 +41,13 @@ pub(super) fn parse(
 
 fn request(line: &[u8], id: u64) -> Result<(Asked, Told), Problem> {
     let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
-    let mut members = members.map_err(|error| wrong(format!("no JSON object: {error}")))?;
+    let mut members = members.map_err(|error| wrong(format!("not a JSON object: {error}")))?;
     let own_id = members.insert("id".to_owned(), Value::from(id));
     let own_id = own_id.map(Id::deserialize).transpose();
-    let own_id = own_id.map_err(|error| wrong(format!("member `id`: {error}")))?;
+    let own_id = own_id.map_err(|error| wrong(format!("field `id`: {error}")))?;
     let op = members.get("op").and_then(Value::as_str).unwrap_or_default();
     if op == "watch" || op == "cancel" {
-        return Err(wrong(format!("{op} has no place in a batch; use call or watch")));
+        return Err(wrong(format!("{op} is not allowed in a batch; use call or watch")));
     }
     let mut line = serde_json::to_vec(&members).expect("it came from JSON");
     let may_change = call::may_change(&line);

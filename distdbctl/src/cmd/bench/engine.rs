@@ -251,7 +251,7 @@ impl Engine {
 }
 
 fn broken(errno: Errno) -> Problem {
-    Problem::new(OwnCode::Configuration, format!("the kernel refuses: {}", errno.desc()))
+    Problem::new(OwnCode::Configuration, format!("a system call failed: {}", errno.desc()))
 }
 
 #[cfg(test)]

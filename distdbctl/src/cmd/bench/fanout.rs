@@ -252,7 +252,7 @@ fn read(mut stream: &UnixStream, buffer: &mut [u8]) -> Result<usize, Problem> {
 }
 
 fn gone() -> Problem {
-    Problem::new(OwnCode::Disconnected, "a node closed the connection, or was silent for too long")
+    Problem::new(OwnCode::Disconnected, "a node closed the connection or stopped responding")
 }
 
 fn broken(errno: Errno) -> Problem {

@@ -27,7 +27,7 @@ pub(super) fn check(run: &Run) -> Findings {
     let settled = run.settle(&made);
     let began = Instant::now();
     let verdict = match settled {
-        Err(why) => Verdict::Inconclusive(format!("the cluster does not settle: {why}")),
+        Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
         Ok(()) => judge(run, &run.spared(&made), &values_put(noted)).given(counts),
     };
     Findings { counts, made, ran, judged: began.elapsed(), verdict }
@@ -52,7 +52,7 @@ fn judge(run: &Run, nodes: &[usize], written: &Written) -> Verdict {
             nodes.iter().map(|node| state(&mut wire, *node, &run.prefix)).collect();
         let Some(states) = states else {
             if Instant::now() >= deadline || run.stop.look(LOOK) {
-                return Verdict::Inconclusive("a node does not tell what it holds".to_owned());
+                return Verdict::Inconclusive("could not read the keys of a node".to_owned());
             }
             continue;
         };
@@ -143,7 +143,7 @@ fn invented(state: &State, written: &Written) -> Option<Violation> {
         .flat_map(|(key, json)| values(json).into_iter().map(move |value| (key.clone(), value)));
     let mut strange = values.filter(|held| !written.contains(held));
     let (key, value) = strange.next()?;
-    let what = format!("{key} holds {value}, which nobody has stored");
+    let what = format!("{key} holds {value}, which nobody wrote");
     Some(Violation { property: "nothing invented", what, ..Violation::default() })
 }
 
@@ -151,7 +151,7 @@ fn other_keys(run: &Run, nodes: &[usize], hashes: &[String]) -> Violation {
     let told =
         nodes.iter().zip(hashes).map(|(node, hash)| format!("{} {hash}", run.nodes[*node].name));
     let what = format!(
-        "the states of the nodes differ and stay so, in other keys than those below {}: {}",
+        "the nodes still differ, in keys outside {}: {}",
         run.prefix,
         told.collect::<Vec<_>>().join(", "),
     );
@@ -170,7 +170,7 @@ pub(super) fn difference(run: &Run, nodes: &[usize], states: &[State]) -> Violat
         }
     }
     if run.rule.mode() == Mode::Broadcast {
-        what += "Broadcast mode does not send again what a fault has lost: distdbctl sync";
+        what += "Broadcast mode does not resend writes lost to a fault; run distdbctl sync";
     }
     Violation { property: "convergence", what, ..Violation::default() }
 }

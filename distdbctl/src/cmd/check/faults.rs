@@ -51,7 +51,7 @@ pub(super) fn may_be_made(kinds: &[Kind], nodes: &[Node]) -> Result<(), Problem>
         return Ok(());
     };
     let message = format!("{} was started without --enable-faults", node.name);
-    let hint = "leave --faults out; clusters that matter are not the place for it";
+    let hint = "omit --faults; it is meant for test clusters only";
     Err(Problem::from(Failure::new(ErrorCode::Denied, message)).with_hint(hint))
 }
 

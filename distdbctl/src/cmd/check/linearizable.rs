@@ -59,7 +59,7 @@ fn judge(history: &History, nodes: &Asker, read: Option<Read>, run: &Run) -> Ver
         }
         linearizability::Verdict::Inconclusive { keys } => {
             let keys = keys.join(", ");
-            return Verdict::Inconclusive(format!("it takes too long to judge {keys}"));
+            return Verdict::Inconclusive(format!("checking the history of {keys} takes too long"));
         }
     }
     // Nobody has promised anything of the revisions of stale reads.
@@ -78,14 +78,14 @@ fn judge(history: &History, nodes: &Asker, read: Option<Read>, run: &Run) -> Ver
 fn violation(explanation: &Explanation, nodes: &Asker, run: &Run) -> Violation {
     let (client, returned) = explanation.last;
     let mut what = format!(
-        "of key {}, the answer to client {client} at {:.3} ms fits no order of the operations\n",
+        "key {}: the answer to client {client} at {:.3} ms fits no order of the operations\n",
         explanation.key,
         returned.as_secs_f64() * 1_000.0,
     );
     for invented in &explanation.invented {
-        what += &format!("No write that may have taken effect has stored {invented}.\n");
+        what += &format!("No write that may have taken effect stored {invented}.\n");
     }
-    what += "The answers marked * contradict each other; the others stored what these have seen.";
+    what += "The answers marked * contradict each other; the others wrote the values they saw.";
     let needed = explanation.rows.iter().filter(|row| row.is_core || row.is_origin);
     let operations = needed.map(|row| {
         let node = nodes.get(&(row.operation.client, row.operation.invoked));

@@ -48,10 +48,13 @@ pub(crate) fn check(
         Check::Watch { .. } => ("watch", watch::check(&run)?),
     };
     if !run.clean_up() {
-        output.note(&format!("keys are left behind: distdbctl delete --prefix {}", run.prefix));
+        output.note(&format!(
+            "test keys were left behind; run distdbctl delete --prefix {}",
+            run.prefix
+        ));
     }
     if let Some(signal) = run.stop.signal() {
-        output.note("interrupted; what was made to fail is healed, and nothing was judged");
+        output.note("interrupted; injected faults were healed, and there is no verdict");
         return Ok(signals::die_of(signal));
     }
     output.answer(&Report::new(name, &run, &findings))

@@ -38,7 +38,7 @@ pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Prob
         let hello: Hello = match Client::at(&path, globals.timeout).ask(&Request::Hello) {
             Ok(hello) => hello,
             Err(problem) => {
-                output.note(&format!("left out: {problem}"));
+                output.note(&format!("skipping a node: {problem}"));
                 silent = Some(problem);
                 continue;
             }
@@ -51,8 +51,8 @@ pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Prob
     match silent {
         Some(problem) if nodes.is_empty() => Err(problem),
         Some(_) | None if clusters.len() > 1 => {
-            let hint = "name those of one: --node node1,node2";
-            Err(Problem::usage("the nodes are of several clusters").with_hint(hint))
+            let hint = "select the nodes of one cluster: --node node1,node2";
+            Err(Problem::usage("the nodes belong to several clusters").with_hint(hint))
         }
         Some(_) | None => Ok(nodes),
     }

@@ -105,8 +105,10 @@ impl Run {
             return Ok(());
         }
         let (is, wanted) = (self.rule.mode().as_str(), mode.as_str());
-        let message = format!("{}: that is {is} mode; this check is of {wanted} mode", self.prefix);
-        let hint = format!("name a prefix in {wanted} mode with --prefix; 'mode list' has them");
+        let message =
+            format!("{} is in {is} mode, but this check needs {wanted} mode", self.prefix);
+        let hint =
+            format!("choose a prefix in {wanted} mode with --prefix; see distdbctl mode list");
         Err(Problem::from(Failure::new(ErrorCode::ModeMismatch, message)).with_hint(hint))
     }
 
@@ -187,7 +189,7 @@ impl Run {
                 return Err(format!("{name} is not ready: {}", status.reason));
             }
             if self.rule == Rule::Raft && status.leader.is_none() {
-                return Err(format!("{name} knows no leader"));
+                return Err(format!("{name} knows of no leader"));
             }
             let awaited = |name: &NodeName| {
                 let at = self.nodes.iter().position(|node| node.name == *name);
@@ -195,7 +197,7 @@ impl Run {
             };
             let mut peers = status.peers.iter().filter(|peer| awaited(&peer.name));
             if let Some(peer) = peers.find(|peer| peer.state != PeerState::Up) {
-                return Err(format!("{name} sees {} {}", peer.name, peer.state.as_str()));
+                return Err(format!("{name} sees {} as {}", peer.name, peer.state.as_str()));
             }
         }
         Ok(())

@@ -96,7 +96,7 @@ impl Charge {
         tenure: &mut Tenure,
         signals: &Signals,
     ) -> Result<Ending, Problem> {
-        let alarm = Alarm::new().map_err(|errno| super::broken(errno, "an alarm"))?;
+        let alarm = Alarm::new().map_err(|errno| super::broken(errno, "a timer"))?;
         let mut lost = None;
         let ending = loop {
             // Before anything else: we may have been stopped for long.
@@ -183,7 +183,7 @@ impl Charge {
                 Ok(Report::Started(group)) => self.group = Some(Pid::from_raw(group)),
                 Ok(Report::Stopped) => self.suspend(),
                 Ok(Report::Ended { is_late: true, .. }) => {
-                    let why = "nobody has confirmed the lease in time; the command was ended";
+                    let why = "the lease could not be renewed in time; the command was terminated";
                     return Some(Ending::Lost(lost.take().unwrap_or_else(|| why.to_owned())));
                 }
                 Ok(Report::Ended { code, .. }) => {
@@ -203,7 +203,7 @@ impl Charge {
         match (self.group, status, lost.take()) {
             (None, Ok(status), None) => Ending::Ended(Exit::of_child(status)),
             (_, _, Some(why)) => Ending::Lost(why),
-            (_, _, None) if is_late => Ending::Lost("its time was over".to_owned()),
+            (_, _, None) if is_late => Ending::Lost("its lease expired".to_owned()),
             (Some(_), _, None) | (None, Err(_), None) => Ending::Unguarded,
         }
     }

@@ -10,14 +10,19 @@ use nix::sys::signal::Signal;
 use crate::boottime::{Alarm, BootTime};
 use crate::client::Client;
 use crate::client::retry::{self, Patience};
+use crate::cmd::hold::holder;
 use crate::cmd::hold::tenure::Tenure;
 use crate::decode;
+use crate::output::Output;
 use crate::problem::{Code, Problem};
 use crate::signals::Signals;
 use crate::waiting;
 
 /// A node that has to say no in time may be so late.
 const GRACE: Duration = Duration::from_secs(1);
+
+/// A shorter wait is not worth a message.
+const NOTE_AFTER: Duration = Duration::from_millis(300);
 
 /// What came of a claim.
 #[derive(Debug)]
@@ -60,9 +65,11 @@ impl<'a> Claim<'a> {
     }
 
     /// Waits until it is granted, with so much of the lease left that something can begin.
-    pub(super) fn wait(mut self) -> Result<Outcome, Problem> {
-        let alarm = Alarm::new().map_err(|errno| super::broken(errno, "an alarm"))?;
+    pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, Problem> {
+        let alarm = Alarm::new().map_err(|errno| super::broken(errno, "a timer"))?;
         let mut token = None;
+        let is_watched = !self.no_wait && output.has_spectator();
+        let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
         loop {
             if let Err(problem) = self.tenure.turn() {
                 return lapsed(problem);
@@ -82,7 +89,18 @@ impl<'a> Claim<'a> {
             if let Some(token) = token.filter(|_| self.tenure.is_fresh()) {
                 return Ok(Outcome::Held(token));
             }
-            self.sleep(&alarm, token.is_some());
+            if token.is_none() && note_at.take_if(|at| BootTime::now() >= *at).is_some() {
+                self.note_holder(output);
+            }
+            self.sleep(&alarm, token.is_some(), note_at);
+        }
+    }
+
+    fn note_holder(&self, output: &Output) {
+        let name = self.lock.key().expect("a lock has a name");
+        let client = self.tenure.another_client();
+        if let Some(holder) = holder::describe(client, name, self.tenure.lease) {
+            output.note(&format!("{holder}; waiting"));
         }
     }
 
@@ -127,10 +145,10 @@ impl<'a> Claim<'a> {
         }
         let name = self.lock.key().expect("a lock has a name").as_str();
         Err(if self.is_asked && !self.no_wait {
-            let message = format!("{name} was not to be had in time");
+            let message = format!("timed out waiting for {name}");
             Failure::new(ErrorCode::Busy, message).into()
         } else {
-            let message = format!("whether {name} is free could not be learned in time");
+            let message = format!("timed out before learning whether {name} is free");
             Failure::new(ErrorCode::NotReady, message).into()
         })
     }
@@ -141,10 +159,10 @@ impl<'a> Claim<'a> {
         self.give_up_at.map(|at| at + grace)
     }
 
-    fn sleep(&self, alarm: &Alarm, is_granted: bool) {
+    fn sleep(&self, alarm: &Alarm, is_granted: bool, note_at: Option<BootTime>) {
         let give_up_at = self.give_up_at();
         let ask_at = (!self.is_asked).then_some(self.ask_at);
-        let others = [ask_at, give_up_at].into_iter().flatten().filter(|_| !is_granted);
+        let others = [ask_at, give_up_at, note_at].into_iter().flatten().filter(|_| !is_granted);
         let _ = alarm.set(others.fold(self.tenure.wake_at(), BootTime::min));
         let link = self.client.as_fd().filter(|_| !is_granted);
         let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];

@@ -184,7 +184,7 @@ impl Tenure {
 pub(crate) fn lost(name: &Key, why: &str) -> Problem {
     let message = format!("{} was lost: {why}", name.as_str());
     Problem::from(Failure::new(ErrorCode::LeaseLost, message))
-        .with_hint("whoever holds it next may have it already")
+        .with_hint("another client may already hold it")
 }
 
 #[cfg(test)]

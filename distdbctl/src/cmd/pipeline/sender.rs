@@ -54,7 +54,7 @@ pub(super) fn open(path: Option<&Path>) -> Result<Input, Problem> {
         Some(path) if path != Path::new("-") => {
             let file = File::open(path);
             Box::new(file.map_err(|error| {
-                let message = format!("{} can't be read: {error}", path.display());
+                let message = format!("can't read {}: {error}", path.display());
                 Problem::new(OwnCode::Input, message)
             })?)
         }
@@ -64,7 +64,7 @@ pub(super) fn open(path: Option<&Path>) -> Result<Input, Problem> {
 }
 
 pub(super) fn unreadable(error: &io::Error) -> Problem {
-    Problem::new(OwnCode::Input, format!("the input can't be read: {error}"))
+    Problem::new(OwnCode::Input, format!("can't read the input: {error}"))
 }
 
 impl<T, P: FnMut(&[u8], u64) -> Result<Option<(Asked, T)>, Problem>> Sender<T, P> {
@@ -106,7 +106,7 @@ impl<T, P: FnMut(&[u8], u64) -> Result<Option<(Asked, T)>, Problem>> Sender<T, P
             match input.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line) {
                 Ok(0) => return self.flush(),
                 Ok(_) if line.len() > LINE_BYTES_MAX => {
-                    let message = "a line of the input has more than 4,194,304 bytes";
+                    let message = "an input line is longer than the limit of 4,194,304 bytes";
                     return self.queue(Pending::Unreadable(Failure::bad_request(message).into()));
                 }
                 Ok(_) => self.send_line(&line)?,

@@ -313,7 +313,7 @@ mod tests {
             ("put a", 6, "a value"),
             ("put a 1 put b 2", 9, "';'"),
             ("jump a", 1, "put, get"),
-            ("put a \"1", 7, "no end"),
+            ("put a \"1", 7, "missing closing"),
             ("get a; end of it", 12, "the end"),
             ("put a 1; put a 2", 1, "twice"),
             (&"ls;".repeat(257), 1, "256"),

@@ -41,14 +41,14 @@ pub(super) fn split(text: &str) -> Result<Vec<Word>, Mistake> {
             rest = &rest[sign.len()..];
         } else if first == '"' || first == '\'' {
             let (text, behind) = quoted(rest, first)
-                .ok_or_else(|| Mistake { column, what: format!("the {first} has no end") })?;
+                .ok_or_else(|| Mistake { column, what: format!("missing closing {first}") })?;
             words.push(Word { column, text, is_quoted: true });
             rest = behind;
         } else {
             let is_end = |c: char| c.is_whitespace() || "&!=<>;()\"'".contains(c);
             let end = rest.find(is_end).unwrap_or(rest.len());
             if end == 0 {
-                let what = format!("{first} means nothing here; in quotes it is a word");
+                let what = format!("unexpected {first}; quote it to use it literally");
                 return Err(Mistake { column, what });
             }
             words.push(Word { column, text: rest[..end].to_owned(), is_quoted: false });

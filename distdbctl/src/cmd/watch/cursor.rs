@@ -48,18 +48,20 @@ impl Cursor {
     /// Opens the file, or makes one, for the cluster that answers.
     pub(super) fn open(path: &Path, client: &mut Client) -> Result<Self, Problem> {
         let hello = client.ask::<Hello>(&Request::Hello)?;
-        let unfounded = || Failure::new(ErrorCode::NotReady, "the node has no cluster yet");
+        let unfounded =
+            || Failure::new(ErrorCode::NotReady, "the node has not joined a cluster yet");
         let cluster = hello.cluster.ok_or_else(unfounded)?;
         Self::open_for(path, &cluster.to_string())
     }
 
     fn open_for(path: &Path, cluster: &str) -> Result<Self, Problem> {
-        let kept = Kept { path: path.into(), name: "cursor", purpose: "cursor of this watch" };
+        let kept =
+            Kept { path: path.into(), name: "cursor", purpose: "cursor file for this watch" };
         let file = kept.lock(Duration::ZERO).map_err(|error| {
             if error.kind() == ErrorKind::TimedOut {
-                let message = format!("{} belongs to another watch", path.display());
+                let message = format!("{} is in use by another watch", path.display());
                 let problem = Problem::from(Failure::new(ErrorCode::Busy, message));
-                return problem.with_hint("end that one, or name another file");
+                return problem.with_hint("stop that watch, or use another file");
             }
             let problem = kept.unwritable(&error);
             let is_missing = error.kind() == ErrorKind::NotFound;
@@ -71,7 +73,9 @@ impl Cursor {
         let stored: Option<Stored> = kept.read(&file)?;
         if let Some(stored) = stored.as_ref().filter(|stored| stored.cluster != cluster) {
             let theirs = &stored.cluster;
-            return Err(kept.foreign(&format!("it is for cluster {theirs}, this is {cluster}")));
+            return Err(
+                kept.foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}"))
+            );
         }
         let is_new = stored.is_none();
         let new = || Stored { cluster: cluster.to_owned(), revision: 0, last: None };

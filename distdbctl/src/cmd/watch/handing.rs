@@ -207,12 +207,13 @@ impl Handler<'_> {
                     return Ok(Some(Stop { end: End::With(exit), is_handled: false }));
                 }
                 OnError::Skip => {
-                    self.output.note(&format!("the command ended with {code}; skipped"));
+                    self.output.note(&format!("the command exited with {code}; skipped"));
                     return Ok(None);
                 }
                 OnError::Retry => {
                     let shown = humantime::format_duration(pause);
-                    self.output.note(&format!("the command ended with {code}; again in {shown}"));
+                    self.output
+                        .note(&format!("the command exited with {code}; retrying in {shown}"));
                     if let Some(signal) = self.rest(pause) {
                         return Ok(Some(Stop { end: End::By(signal), is_handled: false }));
                     }

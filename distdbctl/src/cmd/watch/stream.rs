@@ -168,7 +168,7 @@ impl Stream {
                     }
                 }
                 Ok(None) if self.has_no_beginning() => {
-                    let message = "the node does not say that the watch begins";
+                    let message = "the node did not confirm the start of the watch";
                     let problem = Failure::new(ErrorCode::Timeout, message).into();
                     self.interrupt(problem, output)?;
                 }
@@ -250,7 +250,7 @@ impl Stream {
     fn go_on(&mut self, begun: WatchBegun, output: &Output) -> Result<(), Problem> {
         let WatchBegun { state, mode, revision, cluster, .. } = begun;
         if self.cluster.is_some() && cluster.is_some() && self.cluster != cluster {
-            let message = "another cluster has taken the place of the one that was watched";
+            let message = "the watched cluster was replaced by another cluster";
             return Err(Failure::bad_request(message).into());
         }
         (self.is_begun, self.counted_by) = (true, mode);
@@ -261,7 +261,7 @@ impl Stream {
         }
         if self.outage.end() || !state.is_empty() {
             let from = format!("from revision {}", self.resume);
-            output.note(&format!("it goes on {}", as_it_is(&state).unwrap_or(from)));
+            output.note(&format!("resuming {}", as_it_is(&state).unwrap_or(from)));
         }
         self.known.begin(state);
         Ok(())
@@ -296,7 +296,7 @@ impl Stream {
         if is_ours {
             return Ok(());
         }
-        let then = format!("to go on from revision {}", self.resume);
+        let then = format!("to resume from revision {}", self.resume);
         let borne = self.outage.bear(problem, &then, &self.client.globals, output);
         borne.map_err(|problem| missed(problem, Some(self.resume), &self.wish))
     }
@@ -304,7 +304,7 @@ impl Stream {
     fn hear(&mut self, output: &Output) {
         self.heard_at = Instant::now();
         if std::mem::take(&mut self.is_stale) {
-            output.note("the node is heard again; what it tells is fresh again");
+            output.note("the node is responding again; its events are current");
         }
     }
 
@@ -322,7 +322,7 @@ impl Stream {
         }
         let seconds = STALE_AFTER.as_secs();
         let message =
-            format!("no sign of life for {seconds} s; the node may be cut off, and miss changes");
+            format!("no sign of life for {seconds} s; the node may be cut off and missing changes");
         if self.wish.requires_quorum {
             let problem = Problem::from(Failure::new(ErrorCode::NoQuorum, message));
             return Err(missed(problem, Some(self.resume), &self.wish));
@@ -335,7 +335,7 @@ impl Stream {
 /// How a watch goes on with keys of modes without history, if there are any.
 pub(super) fn as_it_is(state: &[Mode]) -> Option<String> {
     let modes: Vec<_> = state.iter().map(|mode| mode.as_str()).collect();
-    let what = "with each key as it is: no history is kept in";
+    let what = "with the current value of each key: no history is kept in";
     (!modes.is_empty()).then(|| format!("{what} {} mode", modes.join(" and ")))
 }
 
@@ -344,9 +344,9 @@ fn missed(problem: Problem, resume: Option<u64>, wish: &Wish) -> Problem {
     let Some(resume) = resume else { return problem };
     let go_on = if problem.code == Code::Node(ErrorCode::Compacted) {
         let floor = problem.floor.map_or_else(String::new, |floor| format!(" to {floor}"));
-        format!("changes from revision {resume}{floor} are not kept; {}", wish.anew)
+        format!("changes from revision {resume}{floor} are no longer kept; {}", wish.anew)
     } else {
-        format!("go on with --from {resume}")
+        format!("resume with --from {resume}")
     };
     let hint = match &problem.hint {
         Some(hint) => format!("{hint}; {go_on}"),

@@ -50,7 +50,7 @@ fn a_mistake_in_what_takes_a_consensus_is_named() {
         (r#"{"op":"lock","name":"l"}"#, "`lease`"),
         (r#"{"op":"lock","lease":"1"}"#, "`name`"),
         (r#"{"op":"lock","name":"l","lease":"1","slots":0}"#, "`slots`"),
-        (r#"{"op":"elect","name":"l","lease":"1","shared":true}"#, "elected"),
+        (r#"{"op":"elect","name":"l","lease":"1","shared":true}"#, "single winner"),
         (r#"{"op":"unlock","name":"l"}"#, "`token`"),
         (r#"{"op":"txn","then":[{"op":"put","key":"k"}]}"#, "`then[0].value`"),
         (r#"{"op":"txn","then":[{"op":"jump"}]}"#, "jump"),

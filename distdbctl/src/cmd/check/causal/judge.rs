@@ -120,12 +120,12 @@ impl<'a> Judge<'a> {
         let Deed::Read(values) = &event.deed else { return Ok(()) };
         let shown: BTreeSet<usize> = self.shown(at).into_iter().collect();
         if shown.len() < values.len() || shown.iter().any(|writer| *writer >= at) {
-            let what = format!("{} was shown what nobody had written", self.who(at));
+            let what = format!("{} saw a value that nobody had written", self.who(at));
             return Err(self.violation("nothing invented", what, &[at]));
         }
         if let Some(lost) = self.missing(&event.key, &shown, Some(&self.pasts[at])) {
             let what = format!(
-                "{} was not shown {}, which is in its past, nor what took its place",
+                "{} saw neither {}, which is in its causal past, nor a write that replaced it",
                 self.who(at),
                 self.name(lost),
             );
@@ -134,7 +134,7 @@ impl<'a> Judge<'a> {
         for writer in shown {
             if let Some(after) = self.replaced_by(writer, &self.pasts[at]) {
                 let what = format!(
-                    "{} was shown {}, although {} had taken its place in its past",
+                    "{} saw {}, although {} had replaced it in its causal past",
                     self.who(at),
                     self.name(writer),
                     self.name(after),
@@ -154,12 +154,13 @@ impl<'a> Judge<'a> {
             let shown: Option<BTreeSet<usize>> =
                 values.iter().map(|value| writer(value).copied()).collect();
             let Some(shown) = shown else {
-                let what = format!("in the end {key} holds what nobody has written: {values:?}");
+                let what = format!("{key} ended up with values that nobody wrote: {values:?}");
                 return Err(self.violation("nothing invented", what, &[]));
             };
             if let Some(lost) = self.missing(key, &shown, None) {
                 let what = format!(
-                    "{} was acknowledged; in the end it is not there, nor what took its place",
+                    "{} was acknowledged, but the final state has neither it nor a write \
+                     that replaced it",
                     self.name(lost)
                 );
                 return Err(self.violation("no acknowledged write is lost", what, &[lost]));
@@ -242,8 +243,8 @@ impl<'a> Judge<'a> {
         let event = &self.events[at];
         match &event.deed {
             Deed::Write { value: Some(value), .. } => value.clone(),
-            Deed::Write { value: None, .. } => format!("the removal by client {}", event.client),
-            Deed::Read(_) => format!("a read of client {}", event.client),
+            Deed::Write { value: None, .. } => format!("the deletion by client {}", event.client),
+            Deed::Read(_) => format!("a read by client {}", event.client),
         }
     }
 

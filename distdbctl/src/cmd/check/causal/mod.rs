@@ -37,8 +37,8 @@ const LOOK: Duration = Duration::from_millis(100);
 pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
     run.require(Mode::Causal)?;
     if run.rule != Rule::Causal(Resolver::Siblings) {
-        let message = format!("{} has a resolver that does not show all values", run.prefix);
-        let hint = "name a prefix with --resolver siblings; 'mode list' has them";
+        let message = format!("{} has a resolver that hides concurrent values", run.prefix);
+        let hint = "use a prefix with --resolver siblings; see distdbctl mode list";
         let failure = Failure::new(ErrorCode::ModeMismatch, message);
         return Err(Problem::from(failure).with_hint(hint));
     }
@@ -60,7 +60,7 @@ pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
     });
     let verdict = match (judged, last) {
         (Err(violation), _) => Verdict::Violation(violation),
-        (Ok(()), Err(why)) => Verdict::Inconclusive(format!("the cluster does not settle: {why}")),
+        (Ok(()), Err(why)) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
         (Ok(()), Ok(_)) => Verdict::Pass,
     };
     let verdict = verdict.given(counts);
@@ -87,7 +87,7 @@ fn last_state(run: &Run, nodes: &[usize]) -> Result<Last, String> {
             Some(states) if is_late => {
                 return Ok(Last::Different(converge::difference(run, nodes, &states)));
             }
-            None if is_late => return Err("a node does not tell what it holds".to_owned()),
+            None if is_late => return Err("could not read the keys of a node".to_owned()),
             Some(_) | None => {}
         }
         if run.stop.look(LOOK) {

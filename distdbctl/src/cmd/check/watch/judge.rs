@@ -60,7 +60,7 @@ pub(super) fn judge(
     for (watch, told) in told.iter().enumerate() {
         let wrong = |what: String| Violation {
             property: "watches",
-            what: format!("the watch that began at {} {what}", names[watch]),
+            what: format!("the watch started on {} {what}", names[watch]),
             ..Violation::default()
         };
         judge_one(names, known, &told.lines, last).map_err(wrong)?;
@@ -77,7 +77,10 @@ pub(super) fn judge(
     for (watch, set) in sets.iter().enumerate().skip(1) {
         if let Some(revision) = set.symmetric_difference(&sets[0]).next() {
             let (one, other) = (&names[0], &names[watch]);
-            let what = format!("of those that began at {one} and {other} one lacks {revision}");
+            let what = format!(
+                "only one of the watches started on {one} and {other} delivered \
+                 revision {revision}"
+            );
             return Err(Violation { property: "watches", what, ..Violation::default() });
         }
     }
@@ -94,16 +97,16 @@ fn judge_one(names: &[String], known: &Known, lines: &[Line], last: u64) -> Resu
                 let shown = value.as_deref().unwrap_or("deleted");
                 let at = format!("revision {revision} ({key} {shown}), at {}", name(node));
                 if *revision <= before {
-                    return Err(format!("told {at}, after {before}: twice, or out of order"));
+                    return Err(format!("delivered {at}, after {before}: twice, or out of order"));
                 }
                 if *revision <= promised {
-                    return Err(format!("told {at}, after the progress mark {promised}"));
+                    return Err(format!("delivered {at}, after the progress mark {promised}"));
                 }
                 if let Some(missed) = due.next_if(|due| due < revision) {
-                    return Err(format!("left out revision {missed}, and told {at}"));
+                    return Err(format!("skipped revision {missed}, and delivered {at}"));
                 }
                 if !known.explains(*revision, key, value.as_ref()) {
-                    return Err(format!("told {at}, which nobody has written"));
+                    return Err(format!("delivered {at}, which nobody wrote"));
                 }
                 due.next_if_eq(revision);
                 before = *revision;
@@ -111,14 +114,16 @@ fn judge_one(names: &[String], known: &Known, lines: &[Line], last: u64) -> Resu
             Line::Progress { revision, node } => {
                 if let Some(missed) = due.next_if(|due| due <= revision) {
                     let at = format!("progress mark {revision} at {}", name(node));
-                    return Err(format!("was told the {at} before revision {missed}"));
+                    return Err(format!("delivered the {at} before revision {missed}"));
                 }
                 promised = promised.max(*revision);
             }
         }
     }
     match due.next() {
-        Some(missed) => Err(format!("never told revision {missed}, although {last} is the last")),
+        Some(missed) => {
+            Err(format!("never delivered revision {missed}, although the last is {last}"))
+        }
         None => Ok(()),
     }
 }
@@ -164,17 +169,17 @@ mod tests {
         assert_eq!(judged(all(), all()), Ok(()));
         let with_unknown = || vec![change(1, "a"), change(2, "b"), change(3, "x"), change(4, "c")];
         assert_eq!(judged(with_unknown(), with_unknown()), Ok(()));
-        refused(with_unknown(), "one lacks 3");
+        refused(with_unknown(), "delivered revision 3");
     }
 
     #[test]
     fn gaps_repetitions_and_inventions_are_refused() {
-        refused(vec![change(1, "a"), change(4, "c")], "left out revision 2");
-        refused(vec![change(1, "a"), change(2, "b")], "never told revision 4");
+        refused(vec![change(1, "a"), change(4, "c")], "skipped revision 2");
+        refused(vec![change(1, "a"), change(2, "b")], "never delivered revision 4");
         refused(vec![change(1, "a"), change(2, "b"), change(2, "b")], "twice");
         refused(vec![change(1, "a"), change(2, "b"), change(1, "a")], "out of order");
-        refused(vec![change(1, "a"), change(2, "x")], "nobody has written");
-        refused(vec![change(1, "a"), change(2, "b"), change(3, "y")], "nobody has written");
+        refused(vec![change(1, "a"), change(2, "x")], "nobody wrote");
+        refused(vec![change(1, "a"), change(2, "b"), change(3, "y")], "nobody wrote");
     }
 
     #[test]

@@ -39,7 +39,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
     run.require(Mode::Raft)?;
     let Some(from) = revision(run) else {
-        return Ok(nothing("no node reads: there may be no quorum"));
+        return Ok(nothing("no node serves reads; there may be no quorum"));
     };
     let end = Mutex::new(None);
     let (told, written, settled) = thread::scope(|scope| {
@@ -59,7 +59,7 @@ pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
     let Gathered { counts, noted: writes, made, ran } = written;
     let began = Instant::now();
     let verdict = match settled {
-        Err(why) => Verdict::Inconclusive(format!("the cluster does not settle: {why}")),
+        Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
         Ok(last) => {
             let known = Known::of(&writes);
             judge::judge(&run.names(), &known, &told, last)
