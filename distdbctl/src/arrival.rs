@@ -1,5 +1,5 @@
-//! Waits for a daemon that is not there yet: one that starts, or restarts. What was never sent may
-//! be sent later, whatever it is.
+//! Waits for a daemon that is starting or restarting. This is safe for any request, because nothing
+//! has been sent yet.
 
 use std::time::{Duration, Instant};
 
@@ -8,20 +8,20 @@ use crate::connection;
 use crate::output::Output;
 use crate::problem::{Code, OwnCode, Problem};
 
-/// Who is waited for where nobody is.
+/// Whether to wait if no daemon answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Awaits {
-    /// Nobody: that no daemon is there is an answer, too.
+    /// Don't wait: a missing daemon is an answer, too.
     Nobody,
-    /// One that restarts, or the first of the machine; not one of whom nothing is there where
-    /// others are: that is most likely a name that was mistyped.
+    /// Wait for a restarting node, or the machine's first. If other nodes exist but there is no
+    /// trace of this one, its name is probably mistyped, so don't wait.
     Known,
-    /// Whoever may come.
+    /// Always wait.
     Anyone,
 }
 
 impl Awaits {
-    /// Whether it may be otherwise later.
+    /// Whether waiting may solve the problem.
     pub(crate) fn is_worth_it(self, problem: &Problem) -> bool {
         match problem.code {
             Code::Own(OwnCode::NoDaemon) => self != Self::Nobody,
@@ -31,10 +31,10 @@ impl Awaits {
     }
 }
 
-/// Between two looks at the socket, at first and in the end.
+/// The first and the longest pause between attempts to connect.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
-/// Who waits for longer is told what for: the name may be a wrong one.
+/// After this long we say what we are waiting for: the name may be wrong.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Tries until a daemon is there, or `deadline` has come.
@@ -61,7 +61,7 @@ pub(crate) fn until_there<T>(
     }
 }
 
-/// What is said to somebody who waits, once.
+/// The note that we are waiting, printed once.
 #[derive(Debug)]
 struct Word {
     due_at: Option<Instant>,
@@ -82,16 +82,16 @@ impl Word {
     }
 }
 
-/// The time in which something that lasts has no node that works.
+/// A period in which a long-running command has no working node.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
-    /// Since when, and whether that was said to last.
+    /// When it began, and whether "still waiting" was printed.
     lost: Option<(Instant, bool)>,
 }
 
 impl Outage {
-    /// Bears a problem that may pass: says so at first, and again once it has lasted for `--timeout`;
-    /// where somebody has given that, it is the end. `then` is what it waits for.
+    /// Reports a transient problem when it begins, and again after `--timeout`. If the user gave
+    /// `--timeout`, it fails then instead. `then` completes "waiting ...".
     pub(crate) fn bear(
         &mut self,
         problem: Problem,
@@ -121,7 +121,7 @@ impl Outage {
         Ok(())
     }
 
-    /// It is over. Tells whether there was one.
+    /// Ends the outage. Returns whether there was one.
     pub(crate) fn end(&mut self) -> bool {
         self.lost.take().is_some()
     }

@@ -1,5 +1,4 @@
-//! A clock that goes on while the machine sleeps, and is one for all processes: what a lease is
-//! worth is counted by it.
+//! The clock for leases: it keeps running during suspend, and all processes share it.
 
 use std::ops::{Add, Sub};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -21,7 +20,7 @@ impl BootTime {
         Self(nanoseconds(Duration::from(now)))
     }
 
-    /// How long until then; nothing where it has passed.
+    /// The time left; zero if it has passed.
     pub(crate) fn remaining(self) -> Duration {
         self - Self::now()
     }
@@ -38,7 +37,7 @@ impl Add<Duration> for BootTime {
 impl Sub for BootTime {
     type Output = Duration;
 
-    /// Nothing where `before` is later.
+    /// Zero if `before` is later.
     fn sub(self, before: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(before.0))
     }
@@ -48,7 +47,7 @@ fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Becomes readable at a point in time; after a sleep of the machine beyond it, at once.
+/// Becomes readable at a given time, or on resume if the machine was suspended then.
 #[derive(Debug)]
 pub(crate) struct Alarm(TimerFd);
 
@@ -58,7 +57,7 @@ impl Alarm {
         TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, flags).map(Self)
     }
 
-    /// Sets it to that time and no other.
+    /// Replaces any earlier setting.
     pub(crate) fn set(&self, at: BootTime) -> Result<(), Errno> {
         // At zero it would never ring.
         let at = TimeSpec::from(Duration::from_nanos(at.0.max(1)));

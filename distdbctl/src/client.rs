@@ -1,8 +1,8 @@
 //! Asks nodes.
 //!
-//! A command has one client. It goes to the node that is named, and where several are, to the next when
-//! one fails. What is asked and answered at once is asked by [`Client::ask`], with another
-//! [`retry`] where that is safe; what lasts sends and receives by itself.
+//! A command has one client. It talks to the named node; with several, it moves to the next when
+//! one fails. Simple requests use [`Client::ask`], which will [`retry`] if that is safe. Long-
+//! running commands send and receive themselves.
 
 pub(crate) mod retry;
 
@@ -27,7 +27,7 @@ use crate::problem::{Code, OwnCode, Problem};
 use crate::session::file::SessionFile;
 use crate::session::{self, Seen};
 
-/// How much longer than the node we wait: its own words on why it is late say more than silence.
+/// We wait this much longer than the node, because its timeout error gives the reason.
 const GRACE: Duration = Duration::from_millis(100);
 
 /// What a client is for.
@@ -35,9 +35,9 @@ const GRACE: Duration = Duration::from_millis(100);
 enum Purpose {
     /// One command, which Ctrl-C ends.
     Command,
-    /// Something that looks after signals by itself.
+    /// Part of a command that handles signals itself.
     Part,
-    /// The same, and it lasts: whatever may pass is waited for, and what is asked may be asked again.
+    /// Like `Part`, but long-running: it waits out transient errors, and may repeat any request.
     Lasting,
 }
 
@@ -46,17 +46,17 @@ enum Purpose {
 pub(crate) struct Client {
     pub(crate) globals: Globals,
     purpose: Purpose,
-    /// Where none is named and none is there, found later.
+    /// Empty if none was named or found; then they are looked up on connecting.
     sockets: Vec<PathBuf>,
-    /// Which of them it goes to, or is to go to.
+    /// The index of the socket in use, or of the next to try.
     at: usize,
     connection: Option<Connection>,
-    /// What is known of the last request as long as no answer has come.
+    /// Whether the last request was applied, should no answer come.
     applied: Applied,
     session: Option<SessionFile>,
 }
 
-/// A point in time that nothing is waited beyond.
+/// When to stop waiting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Deadline {
     /// When the node should have answered.
@@ -88,7 +88,7 @@ impl Client {
         Ok(Self { session, ..Self::of(globals, Purpose::Command, or_later(sockets)?) })
     }
 
-    /// For something that lasts, and all nodes that are named.
+    /// For a long-running command, which may use any of the named nodes.
     pub(crate) fn lasting(globals: &Globals) -> Result<Self, Problem> {
         Ok(Self::of(globals, Purpose::Lasting, or_later(place::several(globals))?))
     }
@@ -99,7 +99,7 @@ impl Client {
         Self::of(&globals, Purpose::Part, vec![path.to_owned()])
     }
 
-    /// Another, which begins with the node that this one has found.
+    /// A second client that starts with this one's current node.
     pub(crate) fn another(&self) -> Self {
         let session = self.session.clone();
         let other = Self::of(&self.globals, self.purpose, self.sockets.clone());
@@ -125,17 +125,17 @@ impl Client {
         self.sockets.len() > 1
     }
 
-    /// How long an answer may take that nothing is waited for in.
+    /// The timeout for requests that don't block.
     pub(crate) fn timeout(&self) -> Duration {
         self.globals.timeout
     }
 
-    /// By when an answer is due to what is asked at this moment.
+    /// The deadline for a request that is sent now.
     pub(crate) fn deadline(&self) -> Deadline {
         Deadline::after(self.timeout())
     }
 
-    /// Asks one question; again, in the time there is, where that is safe and may help.
+    /// Sends a request, and retries until the timeout if that is safe and may help.
     pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, Problem> {
         result(&self.ask_line(request, None)?)
     }
@@ -156,7 +156,7 @@ impl Client {
         }
     }
 
-    /// The answer to a question, as it came. What has a `once` is done once under it, whoever asks.
+    /// The raw reply to a request. With `once`, it is executed at most once, across all clients.
     pub(crate) fn ask_line(
         &mut self,
         request: &Request,
@@ -180,8 +180,7 @@ impl Client {
         outcome
     }
 
-    /// The session that the command line or environment names, and what it has seen, which must have
-    /// been in the cluster that answers.
+    /// Loads the session, if one is named, and checks that it belongs to this cluster.
     pub(crate) fn session(&mut self) -> Result<Option<(SessionFile, Seen)>, Problem> {
         let Some(file) = self.session.clone() else { return Ok(None) };
         let (seen, deadline) = (file.load()?, self.deadline());
@@ -199,7 +198,7 @@ impl Client {
         reply(&Tries::new(self, request, None, deadline).run()?)
     }
 
-    /// Asks once, whatever comes of it.
+    /// Asks without retrying.
     pub(crate) fn ask_once(&mut self, call: &Call, deadline: Deadline) -> Result<Vec<u8>, Problem> {
         self.send(&Call { timeout: Some(deadline.remaining()), ..call.clone() }, deadline)?;
         self.receive(deadline)
@@ -281,7 +280,7 @@ impl Client {
     }
 }
 
-/// Where no socket is there, one may come.
+/// A missing socket is not an error yet: it may still appear.
 fn or_later(found: Result<Vec<PathBuf>, Problem>) -> Result<Vec<PathBuf>, Problem> {
     match found {
         Err(problem) if problem.code == Code::Own(OwnCode::NoDaemon) => Ok(Vec::new()),
@@ -289,7 +288,7 @@ fn or_later(found: Result<Vec<PathBuf>, Problem>) -> Result<Vec<PathBuf>, Proble
     }
 }
 
-/// Connects to the first that is there, beginning with the one whose turn it is.
+/// Connects to the first socket that accepts, starting at `at`.
 fn open(
     globals: &Globals,
     sockets: &mut Vec<PathBuf>,
@@ -314,7 +313,7 @@ fn open(
     Err(absent.expect("there is a socket at least"))
 }
 
-/// Asks all of these nodes the same before the first is heard, so that several silent ones cost one
+/// Sends a request to all nodes before reading any reply, so that several silent ones cost one
 /// timeout.
 pub(crate) fn ask_each<R: DeserializeOwned>(
     sockets: &[PathBuf],
@@ -331,7 +330,7 @@ pub(crate) fn ask_each<R: DeserializeOwned>(
     asked.into_iter().map(|client| result(&client?.receive(deadline)?)).collect()
 }
 
-/// What was asked was done, but the session does not know of it.
+/// The request was answered, but the session file could not be updated.
 fn unnoted(problem: Problem, request: &Request) -> Problem {
     let message = format!("the node answered, but {problem}");
     let applied = request.may_change().then_some(Applied::Yes);

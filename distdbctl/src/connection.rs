@@ -25,7 +25,7 @@ use crate::waiting;
 /// The longest line of a node, with room to spare for what stands around an answer.
 const REPLY_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
-/// What a read takes.
+/// The size of the read buffer.
 const READ_BYTES: usize = 64 * 1024;
 
 /// A connection, and the line of which a part may have come.
@@ -34,7 +34,7 @@ pub(crate) struct Connection {
     path: PathBuf,
     stream: BufReader<UnixStream>,
     line: Vec<u8>,
-    /// Readable once Ctrl-C was pressed, where that must not end the process in silence.
+    /// Becomes readable on Ctrl-C, if that is being caught.
     interrupts: Option<SignalFd>,
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum Lost {
     TimedOut,
     /// The node closed the connection, or died.
     Closed,
-    /// A line without an end.
+    /// The line exceeds the size limit.
     Endless,
     /// Ctrl-C came first.
     Interrupted,
@@ -71,7 +71,7 @@ impl Connection {
         self.stream.get_ref().try_clone()
     }
 
-    /// The socket itself, for who reads it in another way.
+    /// The underlying socket.
     pub(crate) fn into_stream(self) -> UnixStream {
         self.stream.into_inner()
     }
@@ -86,7 +86,7 @@ impl Connection {
         !self.stream.buffer().is_empty()
     }
 
-    /// Takes note of Ctrl-C instead of ending by it, so that something can be said first.
+    /// Catches Ctrl-C, so that a message can be printed before exiting.
     pub(crate) fn catch_interrupts(&mut self) -> io::Result<()> {
         let signals = interrupt();
         signals.thread_block()?;
@@ -191,7 +191,7 @@ impl Connection {
         }
     }
 
-    /// What to say of a connection that brought no answer. `timeout` is what was given to it.
+    /// The error for a request that got no answer. `timeout` is for the message.
     pub(crate) fn problem(&self, lost: Lost, applied: Applied, timeout: Duration) -> Problem {
         let path = self.path.display();
         let problem = match lost {
@@ -218,8 +218,7 @@ impl Connection {
     }
 }
 
-/// Lets time pass between two tries. Ctrl-C ends that: it ends the process, or where that is not to
-/// happen in silence, it is told.
+/// Sleeps between two attempts. Ctrl-C kills the process or, if it is caught, returns an error.
 pub(crate) fn pause(duration: Duration) -> Result<(), Lost> {
     let Ok(signals) = SignalFd::new(&interrupt()) else {
         std::thread::sleep(duration);

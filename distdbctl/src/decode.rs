@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 
 use crate::problem::{OwnCode, Problem};
 
-/// What a line says, if it is good news; its header may be wanted, too.
+/// Parses a successful reply with its header; a failure becomes an error.
 pub(crate) fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Problem> {
     let reply: ReplyLine<R> = serde_json::from_slice(line).map_err(|error| unreadable(&error))?;
     match &reply.error {
@@ -36,8 +36,8 @@ pub(crate) fn unreadable(error: &serde_json::Error) -> Problem {
         .with_hint("are distdbctl and distdbd the same version?")
 }
 
-/// The revision that an answer shows of raft mode, which alone has terms. In the other modes each
-/// node counts for itself, but knows by one of raft mode that the key is theirs.
+/// The raft revision in a reply. Only raft mode has terms; in other modes revisions are per node,
+/// so we use the raft revision by which the node knows the key's mode.
 pub(crate) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
     if header.term.is_none() {
         return header.modes_revision.unwrap_or(0);
@@ -46,8 +46,8 @@ pub(crate) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
     header.revision.max(of_write).unwrap_or(0)
 }
 
-/// The same of a failure: who hears that a key is there must find it. What a node shows whose state is
-/// wrong, no other may ever have.
+/// The same for a failure: a client that was told that a key exists must then find it. The revision
+/// of a corrupt node is ignored, since no other node may ever reach it.
 pub(crate) fn revision_refused(header: &Header, failure: &Failure) -> u64 {
     if failure.code == ErrorCode::Corrupt { 0 } else { revision(header, None) }
 }

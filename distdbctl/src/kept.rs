@@ -1,8 +1,8 @@
 //! Small files that outlast a command: a line of JSON, replaced as a whole under the file's own lock.
 //!
-//! A lock belongs to the file that was opened; the name may be another's by the time the lock is held, and
-//! then all begins anew. What takes a file's place is locked before it gets the name, so that there is no
-//! moment for another.
+//! A lock belongs to the opened file, which may have been replaced by the time we get the lock;
+//! then we start over. A replacement is locked before it is renamed into place, so no other process
+//! can get in between.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -17,22 +17,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::problem::{OwnCode, Problem};
 
-/// What is kept takes a fraction of it.
+/// Far more than a valid file needs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The version of the files' format.
 const VERSION: u32 = 1;
 
-/// How long what is done under a lock takes, and more.
+/// The pause between attempts to lock; longer than the lock is usually held.
 const LOCK_PAUSE: Duration = Duration::from_millis(1);
 
 /// A file by its name.
 #[derive(Debug, Clone)]
 pub(crate) struct Kept {
     pub(crate) path: PathBuf,
-    /// What it is called.
+    /// The kind of file, for messages.
     pub(crate) name: &'static str,
-    /// What it is not if it can't be read.
+    /// Completes the message "is not a usable ...".
     pub(crate) purpose: &'static str,
 }
 
@@ -52,7 +52,7 @@ impl Kept {
         options.mode(0o600).custom_flags(nix::libc::O_NONBLOCK).open(&self.path)
     }
 
-    /// The file, locked, or a new one. The lock ends with it. Another's is waited for so long.
+    /// Opens or creates the file, and locks it until it is closed. Waits up to `patience`.
     pub(crate) fn lock(&self, patience: Duration) -> io::Result<File> {
         let until = Instant::now() + patience;
         loop {
@@ -77,7 +77,7 @@ impl Kept {
         ours.is_ok_and(|ours| named.is_ok_and(|named| identity(ours) == identity(named)))
     }
 
-    /// What stands in it; nothing where it is empty.
+    /// The content; `None` if the file is empty.
     pub(crate) fn read<T: DeserializeOwned>(&self, file: &File) -> Result<Option<T>, Problem> {
         let is_file = file.metadata().map_err(|error| self.unreadable(&error))?.is_file();
         if !is_file {
@@ -100,8 +100,7 @@ impl Kept {
         Ok(Some(line.state))
     }
 
-    /// Puts a new file in the place of `old`, whose lock we have, and has its lock. Where the name is a
-    /// link, what it leads to is replaced.
+    /// Replaces `old`, which we have locked, with a new locked file. Follows symbolic links.
     pub(crate) fn replace(
         &self,
         old: &File,

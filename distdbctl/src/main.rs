@@ -6,7 +6,7 @@
 //! wrong is a [`problem`], which has one [`exit`] code. There is a file for each group of
 //! commands in [`cmd`].
 //!
-//! What runs a program has it started, and guarded, by another process of ours, a [`stage`].
+//! Programs are started and guarded by a helper process, a [`stage`].
 
 mod answer;
 mod args;

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use crate::decode;
 use crate::problem::Problem;
 
-/// What an answer says of the page behind it.
+/// What a reply says about the next page.
 #[derive(Deserialize)]
 struct Page {
     next: Option<Next>,
@@ -26,8 +26,8 @@ enum Next {
     Start(String),
 }
 
-/// Has a request ask for what is behind its answer; `false` if nothing is. In raft mode all pages are as
-/// of the revision of the first.
+/// Advances a request to the next page; `false` if there is none. In raft mode all pages are read
+/// at the revision of the first.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others have one answer")]
 pub(crate) fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Problem> {
     if !request.lists() {

@@ -17,13 +17,13 @@ pub(crate) struct Problem {
     /// Whether a write took effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) applied: Option<Applied>,
-    /// Who has a write that not as many nodes have as was asked.
+    /// For a write with too few acknowledgements: the nodes that have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) acks: Option<Vec<NodeName>>,
-    /// What its client has seen by a write in causal mode that took effect all the same.
+    /// For a causal write that took effect despite the failure: the client's new context.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) context: Option<Box<str>>,
-    /// In raft mode: that of the state that the node has judged by.
+    /// In raft mode: the revision at which the node refused the request.
     #[serde(skip)]
     pub(crate) revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,15 +55,15 @@ impl fmt::Display for Code {
     }
 }
 
-/// What goes wrong before a node can say a word about it.
+/// Errors that the client detects itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum OwnCode {
-    /// The command line can't be meant.
+    /// The command line is invalid.
     Usage,
-    /// Nobody answers at that socket, and somebody may later.
+    /// No daemon answers at the socket; one may later.
     NoDaemon,
-    /// The same, but other nodes are there, and of this one there is nothing at all.
+    /// Other nodes exist, but there is no trace of the named one.
     #[serde(rename = "no_daemon")]
     UnknownNode,
     /// There are several, and none is named.
@@ -78,7 +78,7 @@ pub(crate) enum OwnCode {
     Input,
     /// Standard output or a file can't be written.
     Output,
-    /// Nobody reads the output any more. Not worth a word.
+    /// Stdout was closed. Silent, unless a write may have been applied.
     ClosedPipe,
     /// The node says something that this client does not understand.
     Protocol,

@@ -72,7 +72,7 @@ impl Seen {
         Ok(Self { context, revision, ..Self::default() })
     }
 
-    /// Seen where that was.
+    /// Takes the cluster id from `other`.
     pub(crate) fn with_cluster_of(self, other: &Self) -> Self {
         Self { cluster: other.cluster, ..self }
     }
@@ -82,7 +82,7 @@ impl Seen {
         self.context.is_empty() && self.revision == 0
     }
 
-    /// Sees all that `other` has seen; whether that is news.
+    /// Adds what `other` has seen. Returns whether anything changed.
     fn merge(&mut self, other: &Self) -> bool {
         let before = self.clone();
         self.cluster = self.cluster.or(other.cluster);
@@ -91,7 +91,7 @@ impl Seen {
         *self != before
     }
 
-    /// Has a request say what was seen, as far as it says nothing else.
+    /// Adds the session's position to a request, unless the request has its own.
     pub(crate) fn tell(&self, request: &mut Request) {
         // What is asked of raft mode alone is fresh; what was seen by it counts all the same.
         if request.takes_consensus() {
@@ -113,7 +113,7 @@ impl Seen {
     }
 }
 
-/// Whether a session has a say in a request.
+/// Whether sessions apply to this request.
 pub(crate) fn concerns(request: &mut Request) -> bool {
     let is_wait = matches!(request, Request::Wait(_));
     is_wait || request.takes_consensus() || request.context_mut().is_some()
@@ -125,7 +125,7 @@ fn context(text: Option<&str>) -> Result<Context, Problem> {
     })
 }
 
-/// What counts of a result.
+/// The fields of a result that a session needs.
 #[derive(Deserialize)]
 struct Outcome {
     context: Option<String>,

@@ -1,4 +1,4 @@
-//! Signals that are taken note of rather than died of: their time comes when it suits us.
+//! Signals that are blocked and read from a descriptor, so that we choose when to handle them.
 
 use std::os::fd::{AsFd, BorrowedFd};
 
@@ -8,14 +8,14 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::exit::Exit;
 
-/// What ends a process.
+/// The terminating signals.
 const ENDING: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// What is handed on to a command that runs for us, beside those that end it.
+/// Forwarded to a running command, in addition to the terminating signals.
 const HANDED_ON: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2];
 
-/// All that are caught where a command is run. With `SIGTTOU` blocked a process in the background
-/// may say who is in the foreground.
+/// Also caught while a command runs. Blocking `SIGTTOU` lets a background process set the
+/// terminal's foreground group.
 const CAUGHT: &[Signal] = &[Signal::SIGCHLD, Signal::SIGTTOU];
 
 /// Signals that wait to be read.
@@ -23,8 +23,7 @@ const CAUGHT: &[Signal] = &[Signal::SIGCHLD, Signal::SIGTTOU];
 pub(crate) struct Signals(SignalFd);
 
 impl Signals {
-    /// Catches from here on all that one who runs commands must know of. To be called before there
-    /// is a second thread.
+    /// Starts catching the signals needed to run commands. Call it before spawning any thread.
     pub(crate) fn catch() -> Result<Self, Errno> {
         let caught = caught();
         caught.thread_block()?;
@@ -38,7 +37,7 @@ impl Signals {
         Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()
     }
 
-    /// The next that is to end us, without those before it.
+    /// The next terminating signal; others before it are discarded.
     pub(crate) fn next_ending(&self) -> Option<Signal> {
         std::iter::from_fn(|| self.next()).find(|signal| ENDING.contains(signal))
     }
@@ -48,17 +47,17 @@ impl Signals {
     }
 }
 
-/// Lets a program that takes our place have its signals.
+/// Unblocks the signals before an exec.
 pub(crate) fn release() {
     let _ = caught().thread_unblock();
 }
 
-/// Whether it ends a process that has no other plans.
+/// Whether it is a terminating signal.
 pub(crate) fn is_ending(signal: Signal) -> bool {
     ENDING.contains(&signal)
 }
 
-/// Whether somebody who runs a command hands it on.
+/// Whether it is forwarded to a running command.
 pub(crate) fn is_handed_on(signal: Signal) -> bool {
     ENDING.contains(&signal) || HANDED_ON.contains(&signal)
 }

@@ -1,9 +1,8 @@
-//! What this program does as another process of itself: it prepares a command to be run, or guards
-//! one. Neither is for people; they begin before the command line is read.
+//! Internal helper processes, which launch or guard a command. They are this same binary, and take
+//! over before the command line is parsed.
 //!
-//! Between the fork and the start of a program there is little that can be done safely. So the
-//! fork starts this program once more, which prepares the process at its leisure and lets the
-//! command take its place.
+//! Little can be done safely between fork and exec. So the child first executes this program again,
+//! which sets up the process and then executes the command.
 
 pub(crate) mod guard;
 pub(crate) mod offspring;
@@ -77,7 +76,7 @@ impl Launch {
     }
 }
 
-/// This program once more, as something else.
+/// A command that runs this program as the helper `name`.
 fn stage(name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
     // Whatever has become of the file that we were started from.
     let mut command = Command::new("/proc/self/exe");
@@ -86,7 +85,7 @@ fn stage(name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
     command
 }
 
-/// Does what another process of ours has started us for, if one has.
+/// Runs as a helper process, if we were started as one.
 pub(crate) fn run(words: &[OsString]) -> Option<Exit> {
     let [_, name, settings, words @ ..] = words else { return None };
     match name.to_str()? {

@@ -1,9 +1,9 @@
 //! Asks again where that is safe and may help, as long as there is time.
 //!
-//! What can't have been applied is asked again as it was. A write of which nobody knows is asked
-//! again under the `request` tag of its first try, so that the node executes it once. Raft and
-//! causal mode promise that: in broadcast mode a repeated write could undo a later one, so there
-//! the outcome stays unknown.
+//! A request that was certainly not applied is simply resent. A write of unknown outcome is resent
+//! with the same `request` tag, so that the node executes it once. Only raft and causal mode
+//! promise that. In broadcast mode a repeated write could undo a later one, so the outcome stays
+//! unknown.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,13 +26,13 @@ use crate::problem::{Code, OwnCode, Problem};
 /// How long to wait after the first try, where the node does not say; twice as long after each.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// An election takes about so long: to wait longer would waste what it brought.
+/// About the length of an election; a longer pause would only add to the outage.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The same of something that lasts: an election takes some of them, and nobody notices one.
+/// The pause of long-running commands: a fraction of an election.
 const PAUSE_LASTING: Duration = Duration::from_millis(100);
 
-/// All tries of one question.
+/// All attempts at one request.
 #[derive(Debug)]
 pub(crate) struct Tries<'a> {
     client: &'a mut Client,
@@ -70,7 +70,7 @@ impl<'a> Tries<'a> {
         }
     }
 
-    /// Waits for as much as with a request that reads keys.
+    /// Retries on the same errors as a read of keys.
     pub(crate) fn patiently(self) -> Self {
         Self { patience: Patience::Failover, ..self }
     }
@@ -131,8 +131,7 @@ impl<'a> Tries<'a> {
         !is_unknown && !is_absent && may_pass(problem, self.patience, self.client)
     }
 
-    /// For whom it waits that finds nobody. What a node says of itself is asked to know whether it is
-    /// there.
+    /// Whether to wait for a missing daemon. Status requests don't: its absence is their answer.
     fn awaits(&self) -> Awaits {
         match self.patience {
             _ if matches!(self.call.request, Request::Wait(_)) => Awaits::Anyone,
@@ -141,14 +140,15 @@ impl<'a> Tries<'a> {
         }
     }
 
-    /// How long to wait, with jitter, lest all who failed together come together again.
+    /// The next pause, with jitter so that clients don't retry in lockstep.
     fn next_pause(&mut self, retry_after_ms: Option<u64>) -> Duration {
         let pause = self.pause.mul_f64(rand::random_range(0.5..=1.0));
         self.pause = PAUSE_MAX.min(self.pause * 2);
         retry_after_ms.map_or(pause, Duration::from_millis)
     }
 
-    /// What all tries together come to, if `last` was the last.
+    /// The final error: `last`, with an unknown outcome if an earlier attempt may have been
+    /// applied.
     fn conclusion(&self, last: Problem) -> Problem {
         if self.unknown.is_none() || last.may_be_applied() || self.client.is_lasting() {
             return last;
@@ -158,7 +158,7 @@ impl<'a> Tries<'a> {
     }
 }
 
-/// Whether it may be otherwise later, or elsewhere, as far as that is waited for.
+/// Whether the problem is worth a retry, later or at another node, given `patience`.
 pub(crate) fn may_pass(problem: &Problem, patience: Patience, client: &Client) -> bool {
     let lasts = patience == Patience::Lasting;
     match problem.code {
@@ -176,24 +176,24 @@ pub(crate) fn may_pass(problem: &Problem, patience: Patience, client: &Client) -
     }
 }
 
-/// How long something that lasts is to wait after a problem that may pass.
+/// How long a long-running command pauses after a transient problem.
 pub(crate) fn pause(problem: &Problem) -> Duration {
     let asked = problem.retry_after_ms.map_or(PAUSE_LASTING, Duration::from_millis);
     // With jitter, lest all who failed together come together again.
     asked.mul_f64(rand::random_range(0.5..=1.0))
 }
 
-/// What is waited for, apart from a node that is too busy.
+/// Which errors are retried, besides overload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Patience {
-    /// Nothing else: the answer would come from this node alone, as it is.
+    /// None: the request is about this node's current state.
     Little,
-    /// A leader that has settled, a change before this one, a learner that catches up. Whatever
-    /// else the leader says of the members is an answer.
+    /// Waits for a new leader, an earlier membership change, or a learner to catch up. The leader's
+    /// other refusals are final.
     Leader,
-    /// All that a failover and a restart bring.
+    /// All errors caused by a failover or a restart.
     Failover,
-    /// Whatever may pass, on whichever node.
+    /// All transient errors, on any node.
     Lasting,
 }
 
@@ -234,8 +234,7 @@ pub(crate) fn modes_of(status: &Status) -> Option<ModeTable> {
     rows.collect::<Option<_>>().and_then(ModeTable::from_rows)
 }
 
-/// The number of this process's next write. Drawn, because a process id or a clock may be another
-/// client's as well.
+/// The tag of this process's next write. The client id is random: a pid or time may not be unique.
 fn next_tag() -> RequestTag {
     static CLIENT: OnceLock<String> = OnceLock::new();
     static SEQ: AtomicU64 = AtomicU64::new(1);

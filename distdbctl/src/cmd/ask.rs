@@ -27,7 +27,7 @@ pub(crate) struct Ask {
 }
 
 impl Ask {
-    /// Asks something, and tells of a reply what `see` sees in it.
+    /// A request whose reply `see` turns into output.
     pub(crate) fn new<R: DeserializeOwned, A: Answer + 'static>(
         request: Request,
         see: impl Fn(R) -> A + Send + 'static,
@@ -35,7 +35,7 @@ impl Ask {
         Self::trying(request, move |reply| Ok(see(reply)))
     }
 
-    /// The same, where a reply may not be what the protocol says.
+    /// Like `new`, but `see` may reject the reply.
     pub(crate) fn trying<R: DeserializeOwned, A: Answer + 'static>(
         request: Request,
         see: impl Fn(R) -> Result<A, Problem> + Send + 'static,
@@ -44,7 +44,7 @@ impl Ask {
         Self { request, once: None, view }
     }
 
-    /// The same, done once under that id, whoever asks.
+    /// Makes it execute at most once under that id, across all clients.
     pub(crate) fn once(self, once: Once) -> Self {
         Self { once: once.once, ..self }
     }
@@ -92,7 +92,7 @@ impl Ask {
         }
     }
 
-    /// Asks, and prints the answer; of a list page by page, each before the next is asked for.
+    /// Sends the request and prints the answer. Each page is printed before the next is fetched.
     pub(crate) fn run(mut self, client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
         let mut exit = Exit::DONE;
         loop {

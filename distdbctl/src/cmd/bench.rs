@@ -33,7 +33,7 @@ use crate::output::Output;
 use crate::place;
 use crate::problem::Problem;
 
-/// How many remove the keys, at least.
+/// The minimum number of clients that delete the keys afterwards.
 const CLEARING_CLIENTS: usize = 64;
 
 pub(crate) fn bench(
@@ -94,7 +94,7 @@ fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Resul
     output.answer(&Said::new(Text::plain(report), report)).map(drop)
 }
 
-/// What to say of requests that failed: what the first of them would have said.
+/// The error for a run with failed requests, based on the first of them.
 fn refused(tally: &Tally) -> Option<Problem> {
     let problem = tally.first_failure.clone()?;
     let message = format!("{} requests failed; first error: {problem}", tally.failed());

@@ -13,7 +13,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
 
-/// What counts of a line, whatever else is in it.
+/// The fields of a reply that `call` needs.
 #[derive(Deserialize)]
 struct Outline {
     ok: Option<bool>,
@@ -49,8 +49,7 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
     }
 }
 
-/// Whether a line of which nothing more was heard may have had an effect. Of what only the node
-/// knows, it may.
+/// Whether a request may have an effect. One that we can't parse is assumed to.
 pub(super) fn may_change(line: &[u8]) -> bool {
     requests::Call::parse(line).map_or(true, |call| call.request.may_change())
 }

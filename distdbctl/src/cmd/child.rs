@@ -31,7 +31,7 @@ pub(crate) fn close_inherited() {
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) exit: Exit,
-    /// What was handed on to the command, and means us as well.
+    /// A signal that was forwarded to the command and must end us too.
     pub(crate) signal: Option<Signal>,
 }
 

@@ -117,7 +117,7 @@ pub(super) fn wait(wait: &Wait) -> Result<Ask, Problem> {
     Ok(Ask { request, once, view: Box::new(move |line| view(line).map_err(in_vain)) })
 }
 
-/// To wait in vain is the answer here, not that the node is unavailable.
+/// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.
 pub(super) fn in_vain(problem: Problem) -> Problem {
     match problem.code {
         Code::Node(ErrorCode::Timeout) => {
@@ -127,8 +127,8 @@ pub(super) fn in_vain(problem: Problem) -> Problem {
     }
 }
 
-/// A node that has not seen what the session has seen may have a key that is gone: it is brought there
-/// before it is asked to wait for one.
+/// Lets the node catch up with the session before waiting for a key: a node that is behind may
+/// still have a deleted one.
 pub(super) fn catch_up(client: &mut Client, request: &Request) -> Result<(), Problem> {
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()

@@ -1,4 +1,4 @@
-//! `conflicts`: concurrent writes that stand side by side until somebody resolves them.
+//! `conflicts`: concurrent values, which are all kept until somebody resolves them.
 
 use std::ffi::OsStr;
 
@@ -42,8 +42,7 @@ pub(super) fn resolve(resolve: Resolve) -> Result<Ask, Problem> {
     Ok(Ask::new(request, kv::written))
 }
 
-/// Puts a sibling in the place of those that stand there as it is looked up. One that comes meanwhile
-/// stays.
+/// Replaces the current siblings with one of them. A sibling written meanwhile is kept.
 pub(super) fn take(
     client: &mut Client,
     (key, dot): (&OsStr, Dot),

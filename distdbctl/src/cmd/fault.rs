@@ -20,7 +20,7 @@ pub(super) fn fault(fault: Fault) -> Result<Ask, Problem> {
     }))
 }
 
-/// What to ask for; nothing just lists.
+/// The fault to set; `None` only lists them.
 fn requested(fault: Fault) -> Result<Option<fault::Fault>, Problem> {
     let one = |kind, peer: String, ways| fault::Fault {
         kind,

@@ -26,7 +26,7 @@ pub(super) fn history(key: &OsStr) -> Result<Ask, Problem> {
     Ok(Ask::trying(request, |reply: reply::History| told(reply.versions)))
 }
 
-/// The latest so many, for which all are read.
+/// The most recent changes. Finding them takes reading the whole history.
 pub(super) fn latest(
     client: &mut Client,
     key: &OsStr,
@@ -84,7 +84,7 @@ fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, Problem> {
     Ok(name.into_iter().chain(before).chain(after).collect())
 }
 
-/// Under the revision that was seen, so nothing is undone that was written meanwhile.
+/// The write is conditional on the revision that was read, so it undoes no concurrent write.
 pub(super) fn revert(
     client: &mut Client,
     revert: &Revert,

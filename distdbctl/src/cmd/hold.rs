@@ -1,5 +1,4 @@
-//! `lock` and `elect`: something that one at a time has, held by a lease, and a command that runs
-//! while it is.
+//! `lock` and `elect`: acquire a lock under a lease, and run a command while it is held.
 
 mod charge;
 mod claim;
@@ -77,13 +76,13 @@ fn value_of(text: &OsStr) -> Result<Value, Problem> {
     kv::checked(text.as_encoded_bytes().to_vec())
 }
 
-/// What tells others who it is that holds a lock, if nobody says it better.
+/// HOST:PID, the default value of a lock, which shows others who holds it.
 fn whereabouts() -> String {
     let host = nix::unistd::gethostname().unwrap_or_default();
     format!("{}:{}", host.display(), std::process::id())
 }
 
-/// What is to be held.
+/// The lock to acquire.
 struct Wanted {
     name: Key,
     sharing: Sharing,
@@ -99,7 +98,7 @@ impl Wanted {
     }
 }
 
-/// Something that is held.
+/// An acquired lock.
 struct Held {
     tenure: Tenure,
     token: u64,
@@ -132,7 +131,7 @@ fn hold(
     }
 }
 
-/// Gets it, or the exit code for not getting it.
+/// Acquires the lock, or returns the exit code for not getting it.
 fn get(
     globals: &Globals,
     wanted: &Wanted,
@@ -247,7 +246,7 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
     }
 }
 
-/// What can't be given back ends with its lease.
+/// Releases the lock. If that fails, it is released when its lease expires.
 fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Output) {
     let Err(problem) = tenure.end(claim) else { return };
     if ![ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node).contains(&problem.code) {

@@ -77,7 +77,7 @@ pub(crate) fn import(
     })
 }
 
-/// Where in the input a put stands, and its key.
+/// The line number and key of a put.
 type Place = (u64, Key);
 
 fn parse(
@@ -130,7 +130,7 @@ impl Done {
     }
 }
 
-/// Whether a node takes other lines, and never this one.
+/// Whether the failure concerns only this line, so that the import can continue.
 fn is_about_the_key(problem: &Problem) -> bool {
     let lasting = [ErrorCode::ModeMismatch, ErrorCode::BadRequest, ErrorCode::TooLarge];
     lasting.map(Code::Node).contains(&problem.code)

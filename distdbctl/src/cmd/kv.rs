@@ -26,7 +26,7 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::{Code, OwnCode, Problem};
 
-/// The value is read once all else is known to be sound.
+/// The value is read last, after all arguments have been checked.
 pub(super) fn put(put: Put) -> Result<Ask, Problem> {
     let (guard, previous) = (put.put_guard, put.guard.previous);
     let if_value = guard.if_value.map(|value| checked(value.as_bytes().to_vec()));
@@ -58,7 +58,7 @@ pub(super) fn put(put: Put) -> Result<Ask, Problem> {
     Ok(ask.once(put.writing.once))
 }
 
-/// Of a write nothing is told, unless somebody wants to know.
+/// A write prints nothing by default.
 pub(super) fn written(reply: reply::Written) -> Said<reply::Written> {
     Said::new(Text::Extra(reply.revision.to_string()), reply)
 }
@@ -68,7 +68,7 @@ fn conditions(guard: &Guard) -> Conditions {
     Conditions { if_revision, fence, ..Conditions::default() }
 }
 
-/// What takes a consensus is on the disks of a majority before it is answered.
+/// Writes that need consensus always wait for a majority.
 fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), Problem> {
     match acks {
         Acks::Nodes(1) | Acks::Majority => Ok(()),
@@ -191,7 +191,7 @@ fn deleted(reply: reply::Delete, previous: bool) -> Result<Said<reply::Delete>, 
     Ok(Said::new(text, reply).or(is_any, Exit::NO))
 }
 
-/// By itself it removes what several modes have as well.
+/// Outside a batch, a prefix may span several modes.
 pub(super) fn delete_any(
     client: &mut Client,
     delete: Delete,
@@ -209,8 +209,8 @@ pub(super) fn delete_any(
     }
 }
 
-/// A prefix whose keys have several modes is no single deletion, nor can it be done just once: they are
-/// deleted one by one.
+/// Deletes the keys one by one: a prefix that spans modes can't be deleted in one request, nor with
+/// `once`.
 fn delete_of_modes(
     client: &mut Client,
     request: &Request,

@@ -22,15 +22,15 @@ use crate::output::Output;
 use crate::problem::{Code, Problem};
 use crate::waiting;
 
-/// A node that is asked to wait may be cut off meanwhile, and not know of it: then it is asked again,
-/// and if there is another, that one.
+/// A node may be cut off without noticing while we wait. So we ask again after this long, at
+/// another node if there is one.
 const POLL: Duration = Duration::from_secs(10);
 
 pub(super) fn leader(leader: &Leader) -> Result<Ask, Problem> {
     Ok(Ask::trying(request(&cmd::key(&leader.name)?, None), told))
 }
 
-/// By itself it asks whichever of several nodes answers.
+/// Outside a batch, any of the named nodes may answer.
 pub(super) fn look(
     globals: &Globals,
     leader: &Leader,

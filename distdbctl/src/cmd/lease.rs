@@ -1,4 +1,4 @@
-//! `lease`: what ends together, unless somebody keeps it alive.
+//! `lease`: keys that expire together unless they are kept alive.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +46,7 @@ fn shown(lease: reply::Lease) -> Said<reply::Lease> {
     Said::new(Text::Cells(lines), lease)
 }
 
-/// With all its keys, of which each answer has a page.
+/// Shows a lease with all pages of its keys.
 pub(super) fn show_all(
     client: &mut Client,
     lease: LeaseId,
@@ -72,7 +72,7 @@ fn listed(leases: Vec<reply::Lease>) -> Said<reply::Lease> {
     Said::each(Text::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
 }
 
-/// On however many pages they come.
+/// Lists all pages of leases.
 pub(super) fn list_all(client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
     let mut leases = Vec::new();
     client.pages(list().request, |_, page: Leases| {

@@ -1,4 +1,4 @@
-//! `incr`, `add` and `remove`: what concurrent writes add up to.
+//! `incr`, `add` and `remove`: writes that merge when they are concurrent.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -34,7 +34,7 @@ pub(super) fn add(add: &Elements) -> Result<Vec<Ask>, Problem> {
     each(add, |element| Ask::new(Request::Add(element), kv::written))
 }
 
-/// The same.
+/// A request for each element.
 pub(super) fn remove(remove: &Elements) -> Result<Vec<Ask>, Problem> {
     each(remove, |element| {
         Ask::new(Request::Remove(element), |reply: reply::Delete| {
@@ -55,13 +55,13 @@ fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, P
     asks.collect()
 }
 
-/// The only one of them.
+/// Fails unless there is just one request.
 pub(super) fn only(mut asks: Vec<Ask>) -> Result<Ask, Problem> {
     let one = asks.pop().filter(|_| asks.is_empty());
     one.ok_or_else(|| Problem::usage("only one element per line is allowed in a batch"))
 }
 
-/// Asks for one after the other; it is well if any is.
+/// Sends the requests in turn. Exits 0 if any of them does.
 pub(super) fn all(
     client: &mut Client,
     asks: Vec<Ask>,
@@ -78,7 +78,7 @@ pub(super) fn all(
     Ok(exit)
 }
 
-/// What was done before a failure is done; to say that nothing was would be wrong.
+/// Adds to a failure that the earlier elements were applied.
 fn half_done(problem: Problem, done: usize, element: &OsStr) -> Problem {
     if done == 0 {
         return problem;

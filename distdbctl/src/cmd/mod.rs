@@ -95,7 +95,7 @@ fn prefix(text: &OsStr) -> Result<String, Problem> {
     Ok(text.to_owned())
 }
 
-/// How a table tells of something that may not be there.
+/// A table cell, or a dash if there is no value.
 fn or_dash(cell: Option<impl ToString>) -> String {
     cell.map_or("-".to_owned(), |cell| cell.to_string())
 }

@@ -39,7 +39,7 @@ use crate::session::running::Running;
 /// enough to keep it busy.
 pub(super) const WINDOW: usize = 256;
 
-/// How soon the next line comes of an input that is there.
+/// How long to wait for the next line of an input that is ready.
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
 /// What a line asks for.
@@ -67,18 +67,18 @@ impl Asked {
         }
     }
 
-    /// Whether it adds to what is there, whatever was seen of it.
+    /// Whether it adds to the current value instead of replacing it.
     fn adds(&self) -> bool {
         let Self::Command(call) = self else { return false };
         matches!(call.request, Request::Incr(_) | Request::Add(_))
     }
 }
 
-/// What came of a line. `T` is what is known of it beside its request.
+/// The outcome of a line. `T` is the caller's data about it.
 pub(super) enum Outcome<T> {
-    /// The node's answer, good news or not.
+    /// The node's reply, success or failure.
     Answered(T, Vec<u8>),
-    /// It is no request.
+    /// The line is not a valid request.
     Refused { problem: Problem, is_json: bool },
 }
 
@@ -86,7 +86,7 @@ pub(super) enum Outcome<T> {
 enum Pending<T> {
     /// It was sent, and will be answered.
     Sent { id: u64, known: T, may_change: bool },
-    /// It is no request.
+    /// The line is not a valid request.
     Refused { problem: Problem, is_json: bool },
     /// The input can't be read any further.
     Unreadable(Problem),
@@ -98,8 +98,8 @@ impl<T> Pending<T> {
     }
 }
 
-/// Asks what `parse` makes of each line of a file or stdin, and its number; `take` gets what comes of
-/// them, in their order.
+/// Sends the request that `parse` makes of each line and its number, from a file or stdin. `take`
+/// gets the outcomes in input order.
 pub(super) fn run<T: Send + 'static>(
     globals: &Globals,
     file: Option<&Path>,
@@ -155,7 +155,7 @@ fn take_all<T>(
     Ok(())
 }
 
-/// The connection failed, or nobody reads on: what of the lines that have no result?
+/// Adds the lines without a result to the error of a failed connection or closed stdout.
 fn abandoned<T>(problem: Problem, may_change: bool, pending: &Receiver<Pending<T>>) -> Problem {
     let (mut lines, mut is_unknown) = (1, may_change);
     for next in pending.try_iter() {
@@ -171,7 +171,7 @@ fn abandoned<T>(problem: Problem, may_change: bool, pending: &Receiver<Pending<T
 /// The answers, which may come in another order than the requests.
 struct Answers {
     client: Client,
-    /// Tells the sender of each.
+    /// Notifies the sender of each answer.
     answered: mpsc::Sender<()>,
     /// Those that came before their turn; never more than [`WINDOW`].
     early: BTreeMap<u64, Vec<u8>>,
@@ -186,7 +186,7 @@ struct Answered {
 }
 
 impl Answers {
-    /// The next line, or the end. What is printed is shown before it is waited for.
+    /// The next line, if any. Flushes the output before blocking.
     fn next<T>(
         &self,
         pending: &Receiver<Pending<T>>,
@@ -202,7 +202,7 @@ impl Answers {
         }
     }
 
-    /// Lets readers have what was printed; the session knows of it first.
+    /// Saves the session, then flushes the output.
     fn show(&self, output: &mut Output) -> Result<(), Problem> {
         self.session.as_ref().map_or(Ok(()), |session| session.save())?;
         output.flush()

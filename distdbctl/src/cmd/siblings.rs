@@ -1,4 +1,4 @@
-//! What stands side by side under a key in causal mode, for people.
+//! Prints the concurrent values of a key in causal mode.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,8 +20,8 @@ fn value(sibling: &Sibling) -> Result<Vec<u8>, Problem> {
     Ok(answer::value(&sibling.value, &sibling.value_b64)?.unwrap_or_default())
 }
 
-/// A line for each sibling: its value, the write that it is of, and when that was. A key that has
-/// one value has a line as well, without what the node does not tell of it.
+/// A line for each sibling: its value, the id of its write, and the time. A key with a single value
+/// gets a line too, without the details that the node omits.
 pub(super) fn shown(reply: reply::Get) -> Result<Said<reply::Get>, Problem> {
     let lines = match &reply.item {
         Some(item) if reply.siblings.is_empty() => {

@@ -69,7 +69,7 @@ fn read(txn: &Txn) -> Result<String, Problem> {
     }
 }
 
-/// An operation's name, and what the command of that name tells.
+/// An operation's name, and what the command of that name would print.
 fn cells(result: &OpDone) -> Result<Vec<Vec<u8>>, Problem> {
     let number = |number: String| vec![number.into_bytes()];
     let (name, mut cells, value) = match result {

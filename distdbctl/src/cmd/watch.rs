@@ -1,9 +1,8 @@
 //! `watch`: changes as they come, printed or handed to a command.
 //!
-//! A watch is long: it outlives the node that it began with. What it has handed out it knows by
-//! the revision, so the next node goes on where the last one ended, without a gap. A cursor makes
-//! that outlive the watch itself. Each change is handed out at least once, and is called handled
-//! after that; what comes between the two, be it `kill -9`, brings it a second time.
+//! A watch outlives the node it started on. It tracks the last revision delivered, so the next node
+//! resumes without a gap. A cursor file keeps that position across restarts. Delivery is at least
+//! once: a change is marked as handled afterwards, so a crash in between repeats it.
 
 mod cursor;
 mod handing;
@@ -81,8 +80,8 @@ pub(crate) fn watch(
     Follower { watch, stream, hand, cursor }.follow(output).map(End::reach)
 }
 
-/// A cluster that lacks what was handled has an older copy of itself in its place: what comes next
-/// there is not what comes next here.
+/// Fails if the cluster is behind the revision already handled. It was then restored from an older
+/// copy, and its next revisions don't continue ours.
 fn check_reached(
     client: &mut Client,
     wish: &Wish,
@@ -111,13 +110,13 @@ fn selection(watch: &Watch) -> Result<Selection, Problem> {
     })
 }
 
-/// What a node is asked for, whichever it is.
+/// The watch to request, from any node.
 struct Wish {
     selection: Selection,
     previous: bool,
     only: Option<Vec<EventKind>>,
     requires_quorum: bool,
-    /// How somebody begins anew whose changes are not kept.
+    /// The hint for starting over if the history has been compacted.
     anew: String,
 }
 
@@ -137,7 +136,7 @@ impl Wish {
         }
     }
 
-    /// All kinds of changes: to know what was deleted meanwhile takes to know what was there.
+    /// Asks for all kinds of changes: to detect missed deletions we must know which keys existed.
     fn request(&self, from: Option<u64>) -> Request {
         let (selection, progress) = (self.selection.clone(), Some(stream::PROGRESS));
         Request::Watch(admin::Watch { selection, from, previous: self.previous, progress })
@@ -148,7 +147,7 @@ impl Wish {
     }
 }
 
-/// What came of the beginning.
+/// The outcome of delivering the initial keys.
 enum Begun {
     /// All up to this revision was handed out.
     At(u64),
@@ -176,7 +175,7 @@ fn take_initial(
     Ok(Begun::At(initial.revision()))
 }
 
-/// A watch on its way.
+/// A running watch.
 struct Follower<'a> {
     watch: &'a Watch,
     stream: Stream,
@@ -211,7 +210,7 @@ impl Follower<'_> {
         Ok(End::With(Exit::DONE))
     }
 
-    /// What waits behind a change, if the command wants it together.
+    /// Collects further pending changes, if the command takes them in batches.
     fn gather(
         &mut self,
         mut batch: Batch,
@@ -248,7 +247,7 @@ impl Follower<'_> {
         self.cursor.as_mut().map_or(Ok(()), |cursor| cursor.advance_now_and_then(told))
     }
 
-    /// Waits until something comes; the signal if it is one that is to end us.
+    /// Waits for input. Returns a terminating signal if one came.
     fn wait(&mut self) -> Result<Option<Signal>, Problem> {
         let Some(signals) = self.hand.signals() else {
             waiting::for_reader(self.stream.as_fd().as_slice(), self.stream.wake_at())?;

@@ -14,14 +14,14 @@ use crate::kept::Kept;
 use crate::problem::Problem;
 use crate::session::Seen;
 
-/// Who holds a lock for longer was stopped, or has a disk that does not answer.
+/// A process that holds the lock for longer is stopped, or its disk hangs.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The file of a session.
 #[derive(Debug, Clone)]
 pub(crate) struct SessionFile(Kept);
 
-/// What stands in it.
+/// The content of the file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,8 +35,7 @@ impl SessionFile {
         Self(Kept { path, name: "session", purpose: "session file" })
     }
 
-    /// What was seen so far. What could not be noted later is refused here, before anything is
-    /// asked.
+    /// Loads the session. Fails now, before any request, if it could not be saved later.
     pub(crate) fn load(&self) -> Result<Seen, Problem> {
         let seen = match self.0.open(false) {
             Ok(file) => self.read(&file)?,
@@ -57,7 +56,7 @@ impl SessionFile {
         }
     }
 
-    /// Notes what was seen besides.
+    /// Merges `seen` into the file.
     pub(crate) fn add(&self, seen: &Seen) -> Result<(), Problem> {
         if seen.is_empty() {
             return Ok(());

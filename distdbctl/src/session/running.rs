@@ -1,5 +1,5 @@
-//! The session of a command that asks much, side by side: one thread tells what was seen, another
-//! takes note of answers.
+//! The session of a pipelined command: one thread adds it to requests, another updates it from
+//! replies.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -9,7 +9,7 @@ use crate::problem::Problem;
 use crate::session::Seen;
 use crate::session::file::SessionFile;
 
-/// A session, as far as it is on its way to its file.
+/// A session in memory, which may be ahead of its file.
 #[derive(Debug)]
 pub(crate) struct Running {
     file: SessionFile,
@@ -30,7 +30,7 @@ impl Running {
         Self { file, state }
     }
 
-    /// Has a request say what was seen up to this moment.
+    /// Adds the session's current position to a request.
     pub(crate) fn tell(&self, request: &mut Request) {
         self.state().seen.tell(request);
     }
@@ -45,7 +45,7 @@ impl Running {
         Ok(())
     }
 
-    /// Brings to the file what was noted.
+    /// Writes unsaved updates to the file.
     pub(crate) fn save(&self) -> Result<(), Problem> {
         let mut state = self.state();
         if !state.is_saved {

@@ -44,7 +44,7 @@ use crate::signals::Signals;
 use crate::stage::{self, GUARD, Launch, offspring};
 use crate::waiting;
 
-/// What the command has left behind gets so much time to end by itself.
+/// How long the command's leftover processes get to exit.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Until when a command may run.
@@ -242,13 +242,13 @@ impl Guard {
         let _ = killpg(self.child, signal);
     }
 
-    /// Kills all there is.
+    /// Kills the command and all its descendants.
     fn kill(&self) {
         self.signal(Some(Signal::SIGKILL));
         offspring::end(BootTime::now());
     }
 
-    /// Takes note of processes that have ended; how the command has, if it is among them.
+    /// Reaps exited processes. Returns the command's status if it is among them.
     fn reap(&mut self) -> Option<ExitStatus> {
         loop {
             let flags = WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED;

@@ -12,7 +12,7 @@ use nix::unistd::{Pid, getpid};
 
 use crate::boottime::BootTime;
 
-/// How often it is looked whether all are gone.
+/// How often to check whether all have exited.
 const LOOK: Duration = Duration::from_millis(2);
 
 /// What can't be killed by then is another user's, or waits for a disk.
@@ -44,7 +44,7 @@ pub(crate) fn signal(signal: Signal) {
     }
 }
 
-/// Takes note of those that have ended; whether that were all.
+/// Reaps exited processes. Returns whether none is left.
 fn are_reaped() -> bool {
     loop {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {

@@ -1,4 +1,4 @@
-//! A line of input: what it asks for, and how its answer is told.
+//! A line of input: its request, and how the answer is printed.
 
 use common::ops::Id;
 use common::ops::failure::Failure;
@@ -17,9 +17,9 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
 
-/// How the answer is told.
+/// How the answer is printed.
 pub(super) enum Told {
-    /// As the command has it.
+    /// In the command's format.
     Command(View),
     /// As it came, with the id that the line had.
     Line(Option<Id>),
@@ -66,7 +66,7 @@ fn wrong(message: String) -> Problem {
     Failure::bad_request(message).into()
 }
 
-/// What a result says of its success; a transaction alone does.
+/// Whether a transaction succeeded. Other results lack this field.
 #[derive(Deserialize)]
 struct Verdict {
     succeeded: Option<bool>,

@@ -16,7 +16,7 @@ const HEAD_BYTES_MAX: usize = 4 * 1024;
 pub(super) struct Client {
     /// Which of the sockets it is connected to, or tries next.
     pub(super) socket: usize,
-    /// None while no node has it.
+    /// `None` while disconnected.
     pub(super) stream: Option<UnixStream>,
     pub(super) request: Vec<u8>,
     pub(super) sent_at: Instant,
@@ -27,7 +27,7 @@ pub(super) struct Client {
     head: Vec<u8>,
 }
 
-/// What came of a look at the connection.
+/// The result of reading from the connection.
 #[derive(Debug)]
 pub(super) enum Pulled<'a> {
     /// The answer is not there yet, or not all of it.
@@ -57,7 +57,7 @@ impl Client {
         Ok(())
     }
 
-    /// Takes up what is in `request`.
+    /// Starts the request in `request`.
     pub(super) fn begin(&mut self, now: Instant) {
         (self.sent, self.sent_at, self.is_waiting) = (0, now, true);
         self.head.clear();

@@ -15,21 +15,20 @@ use crate::cmd::bench::load::Load;
 use crate::cmd::bench::tally::Tally;
 use crate::problem::{OwnCode, Problem};
 
-/// Answers that are taken note of before the next wait.
+/// The most events handled per wait.
 const EVENTS_MAX: usize = 256;
 
-/// What a read takes: one answer, as a rule.
+/// The size of a read; usually enough for one answer.
 const READ_BYTES: usize = 64 * 1024;
 
 /// How often the progress is shown, and silent nodes are looked for.
 const TICK: Duration = Duration::from_millis(100);
 
-/// What a client waits after a failure. It must not take the processor away from the election that
-/// it waits for, and the end of a gap must be found soon.
+/// A client's pause after a failure: long enough to leave the CPU to an election, short enough to
+/// measure the gap precisely.
 const REST: Duration = Duration::from_millis(5);
 
-/// What connecting may take while other clients wait for their turn. A node that lives takes it at
-/// once.
+/// The timeout for reconnecting, which blocks all other clients. A live node accepts at once.
 const RECONNECT: Duration = Duration::from_millis(50);
 
 /// All clients.
@@ -38,7 +37,7 @@ pub(super) struct Engine {
     epoll: Epoll,
     sockets: Vec<PathBuf>,
     clients: Vec<Client>,
-    /// Which clients rest, and until when, the first to go on in front.
+    /// The paused clients and when they resume, earliest first.
     resting: VecDeque<(Instant, usize)>,
     buffer: Vec<u8>,
 }
@@ -46,7 +45,7 @@ pub(super) struct Engine {
 /// When a run ends.
 #[derive(Debug)]
 pub(super) struct Limits {
-    /// No request begins after it. Without it all there are do, as long as none fails.
+    /// No request starts after this. If `None`, the whole load is sent unless a request fails.
     pub(super) end: Option<Instant>,
     /// How long an answer may take.
     pub(super) timeout: Duration,
@@ -98,7 +97,7 @@ impl Engine {
         self.epoll.add(stream, event).map_err(broken)
     }
 
-    /// Asks what `load` has until `limits` end it; `show` is told now and then how far it is.
+    /// Sends the requests of `load` within `limits`, and calls `show` with the progress.
     pub(super) fn run(
         &mut self,
         load: &mut Load,
@@ -231,7 +230,7 @@ impl Engine {
         self.resting.push_back((Instant::now() + REST, at));
     }
 
-    /// Lets those go on who have rested.
+    /// Resumes the clients whose pause is over.
     fn wake(&mut self, now: Instant, run: &mut Run<'_>) -> Result<(), Problem> {
         while let Some(&(until, at)) = self.resting.front()
             && until <= now

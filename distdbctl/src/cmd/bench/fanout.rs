@@ -24,13 +24,13 @@ use crate::connection::Connection;
 use crate::decode;
 use crate::problem::{OwnCode, Problem};
 
-/// What a read takes: many changes, as a rule.
+/// The size of a read; usually enough for many changes.
 const READ_BYTES: usize = 256 * 1024;
 
 /// How long the last changes may be on their way.
 const TAIL: Duration = Duration::from_secs(2);
 
-/// How often it is looked whether the time is over.
+/// How often to check whether the time is up.
 const TICK_MS: u16 = 50;
 
 /// In the line that ends a watch, and in no other: the values are letters.

@@ -15,7 +15,7 @@ const LIST_ITEMS: u64 = 100;
 /// What `range` reads at a time.
 const RANGE_ITEMS: u64 = 1_000;
 
-/// Keys have so many digits at least.
+/// The minimum number of digits in a key.
 const DIGITS_MIN: usize = 6;
 
 /// A source of requests.

@@ -1,4 +1,4 @@
-//! What the answers of a benchmark come to.
+//! Statistics of a benchmark's answers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

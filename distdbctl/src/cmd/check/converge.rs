@@ -1,4 +1,4 @@
-//! All nodes come to hold the same, once clients are quiet and links are well.
+//! Checks that all nodes converge once clients have stopped and faults are healed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -16,10 +16,10 @@ use crate::cmd::check::report::{Findings, Verdict, Violation};
 use crate::cmd::check::run::{Gathered, Run};
 use crate::cmd::check::writer::{self, Write};
 
-/// Between two looks at all nodes.
+/// The interval for polling the nodes.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// After so long without a change nobody else writes, as far as can be seen.
+/// After this long without a change, we assume that nobody else is writing.
 const QUIET: Duration = Duration::from_secs(1);
 
 pub(super) fn check(run: &Run) -> Findings {
@@ -83,7 +83,7 @@ struct Quiet {
     changes: u32,
 }
 
-/// Others write if the states have changed so often although the clients are done.
+/// This many changes after our clients have finished mean that somebody else is writing.
 const CHANGES_MAX: u32 = 20;
 
 impl Quiet {
@@ -179,7 +179,7 @@ fn told(json: &Value) -> String {
     format!("{} @{}", values(json).join(" | "), json["mod_revision"])
 }
 
-/// All that stands side by side.
+/// All concurrent values.
 pub(super) fn values(json: &Value) -> Vec<String> {
     let siblings = json["siblings"].as_array();
     let all = siblings.map_or_else(|| vec![json], |siblings| siblings.iter().collect());

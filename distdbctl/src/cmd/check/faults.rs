@@ -21,16 +21,16 @@ use crate::problem::Problem;
 /// election and more.
 const LASTS_MS: (usize, usize) = (300, 3_000);
 
-/// How long all is well between two.
+/// The pause between two faults.
 const REST_MS: (usize, usize) = (200, 800);
 
-/// How often somebody looks whether the run is over.
+/// How often to check whether the run is over.
 const LOOK: Duration = Duration::from_millis(20);
 
 /// How long healing is tried at a node: one that died needs none.
 const HEAL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// What was made to fail.
+/// The faults that were injected.
 #[derive(Debug, Default)]
 pub(super) struct Made {
     /// How often, by kind.
@@ -39,13 +39,13 @@ pub(super) struct Made {
 }
 
 impl Made {
-    /// Whether nobody may be there any more.
+    /// Whether the node was killed.
     pub(super) fn has_killed(&self, node: usize) -> bool {
         self.killed.contains(&node)
     }
 }
 
-/// Refuses what the nodes won't do.
+/// Fails if the nodes don't allow these faults.
 pub(super) fn may_be_made(kinds: &[Kind], nodes: &[Node]) -> Result<(), Problem> {
     let Some(node) = nodes.iter().find(|node| !kinds.is_empty() && !node.has_faults) else {
         return Ok(());
@@ -128,7 +128,7 @@ impl Harm<'_> {
         }
     }
 
-    /// Every other time who leads, if anybody does: that hurts most.
+    /// Picks the leader half of the time, if there is one: that hurts most.
     fn victim(&mut self) -> usize {
         let node = below(self.run.nodes.len());
         let status: Option<Status> = self.wire.ask(node, Request::Status).answered();
@@ -154,7 +154,7 @@ impl Harm<'_> {
         self.wire.ask::<Faults>(node, Request::Fault(Some(fault))).answered().map(|_| ())
     }
 
-    /// All is well again, but for who was killed.
+    /// Heals all faults. Killed nodes stay dead.
     fn heal(&mut self) {
         for pid in std::mem::take(&mut self.stopped) {
             let _ = kill(pid, Signal::SIGCONT);

@@ -22,7 +22,7 @@ use crate::cmd::check::run::{self, Run, below};
 use crate::exit::Exit;
 use crate::problem::Problem;
 
-/// Of a hundred operations so many are puts, gets and swaps; the rest are deletes.
+/// The percentages of puts, gets and swaps; the rest are deletes.
 const PUTS: usize = 30;
 const GETS: usize = 45;
 const SWAPS: usize = 15;
@@ -110,15 +110,15 @@ fn counts(history: &History) -> Counts {
 /// Which node a client has asked at that time.
 type Asker = BTreeMap<(usize, Duration), usize>;
 
-/// What is taken down.
+/// The recorded history.
 #[derive(Debug, Default)]
 struct Recorded {
     history: History,
     nodes: Asker,
 }
 
-/// A history in the making. The clock is read before a request is sent and after its answer came,
-/// so what is written down is never narrower than what was.
+/// A history being recorded. The clock is read before sending and after the answer, so a recorded
+/// interval always contains the real one.
 #[derive(Debug)]
 struct Log {
     began: Instant,
@@ -179,7 +179,7 @@ impl<'a> Caller<'a> {
         format!("{}.{}", self.number, self.writes)
     }
 
-    /// Asks, and takes down what is heard.
+    /// Sends a request and records the outcome.
     fn ask(&mut self, node: usize, key: &Key, action: Action) {
         let request = request(key, &action, self.read);
         let invoked = self.log.began.elapsed();

@@ -82,7 +82,7 @@ pub(super) enum Asked<R> {
 }
 
 impl<R> Asked<R> {
-    /// The same, of another answer.
+    /// Converts the answer, if there is one.
     pub(super) fn map<S>(self, see: impl FnOnce(R) -> S) -> Asked<S> {
         match self {
             Self::Answered(header, result) => Asked::Answered(header, see(result)),
@@ -127,7 +127,7 @@ fn understood<R: DeserializeOwned>(line: Result<Vec<u8>, Problem>, is_write: boo
     }
 }
 
-/// A condition that failed says so without the word, and so does who could not be asked.
+/// Without `applied`, only a failed condition or a request that was never sent is sure.
 fn is_surely_not_applied(problem: &Problem) -> bool {
     match (problem.applied, problem.code) {
         (Some(applied), _) => applied == Applied::No,

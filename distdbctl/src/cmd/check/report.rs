@@ -23,7 +23,7 @@ pub(super) struct Findings {
     pub(super) verdict: Verdict,
 }
 
-/// How many operations came to what.
+/// The number of operations by outcome.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct Counts {
     pub(super) answered: u64,
@@ -43,7 +43,7 @@ impl Counts {
     }
 }
 
-/// Fewer answers say nothing of a cluster.
+/// A run with fewer answers is inconclusive.
 const ANSWERS_MIN: u64 = 20;
 
 /// What is to be said of the cluster.
@@ -51,12 +51,12 @@ const ANSWERS_MIN: u64 = 20;
 pub(super) enum Verdict {
     Pass,
     Violation(Violation),
-    /// Nobody can say, and why.
+    /// No verdict, for this reason.
     Inconclusive(String),
 }
 
 impl Verdict {
-    /// Without answers nothing was seen, so that nothing wrong was seen is worth nothing.
+    /// Turns a pass into inconclusive if there were too few answers.
     pub(super) fn given(self, counts: Counts) -> Self {
         match self {
             Self::Pass if counts.answered < ANSWERS_MIN => {
@@ -74,7 +74,7 @@ pub(super) struct Violation {
     pub(super) property: &'static str,
     /// How, in some lines.
     pub(super) what: String,
-    /// Those that show it.
+    /// The operations that demonstrate it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) operations: Vec<Shown>,
 }
@@ -156,7 +156,7 @@ impl Answer for Report<'_> {
         Ok(Text::Plain(told))
     }
 
-    /// It tells the same.
+    /// The exit code for the verdict.
     fn exit(&self) -> Exit {
         match (self.violation, self.reason) {
             (Some(_), _) => Exit::FOUND_SOMETHING,

@@ -28,32 +28,32 @@ use crate::problem::Problem;
 use crate::signals::Signals;
 use crate::waiting;
 
-/// Unless the command line says otherwise.
+/// The default number of operations.
 const OPERATIONS: u64 = 10_000;
 
 /// What is recorded stays in memory.
 const OPERATIONS_MAX: u64 = 1_000_000;
 
-/// Over so long operations are spread while links fail.
+/// With faults, the operations are spread over this long.
 const FAULTY: Duration = Duration::from_secs(15);
 
-/// A request may take so long: an election, and a pause of who is asked.
+/// Long enough for an election and for a paused node to resume.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// So many times --timeout a cluster may take to be whole again after all was healed.
+/// How long a cluster may take to recover after healing, as a multiple of `--timeout`.
 const PATIENCE: u32 = 6;
 
-/// Between two looks at something that takes its time.
+/// The polling interval.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// How a client that was refused waits: else it would do nothing but ask.
+/// A client's pause after a refusal, so that it does not spin.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// A run: where, with which keys, by how many, how fast.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) nodes: Vec<Node>,
-    /// Nobody else's.
+    /// Unique to this run.
     pub(super) prefix: String,
     pub(super) keys: Vec<Key>,
     pub(super) rule: Rule,
@@ -99,7 +99,7 @@ impl Run {
         })
     }
 
-    /// Refuses keys that the check says nothing of.
+    /// Fails unless the keys are in `mode`.
     pub(super) fn require(&self, mode: Mode) -> Result<(), Problem> {
         if self.rule.mode() == mode {
             return Ok(());
@@ -122,8 +122,8 @@ impl Run {
         Wire::new(&self.nodes, self.timeout)
     }
 
-    /// Lets `client` work in so many threads, each with its number, until all operations are done.
-    /// Meanwhile things fail. Tells what failed, and how long it took.
+    /// Runs `client` in numbered threads until all operations are done, injecting faults meanwhile.
+    /// Returns the faults and the elapsed time.
     pub(super) fn load(&self, client: impl Fn(usize, &Pace) + Sync) -> (Made, Duration) {
         let pace = Pace::new(self);
         let is_done = AtomicBool::new(false);
@@ -142,7 +142,7 @@ impl Run {
         })
     }
 
-    /// The same, of clients that count and write down what they did.
+    /// Like `load`, and collects the clients' counts and records.
     pub(super) fn gather<T: Send>(
         &self,
         client: impl Fn(usize, &Pace) -> (Counts, Vec<T>) + Sync,
@@ -203,7 +203,7 @@ impl Run {
         Ok(())
     }
 
-    /// Removes what was written. Tells whether that is done.
+    /// Deletes the run's keys. Returns whether that succeeded.
     pub(super) fn clean_up(&self) -> bool {
         let mut wire = self.wire();
         let deadline = Instant::now() + self.patience;
@@ -296,12 +296,12 @@ impl Stop {
         Ok(Self { signals, is_over: AtomicBool::new(false), by: Mutex::new(None) })
     }
 
-    /// Whether it is over, as far as somebody has looked.
+    /// Whether a signal has been noticed.
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Waits for a signal, but not longer than so.
+    /// Waits up to `patience` for a signal.
     pub(super) fn look(&self, patience: Duration) -> bool {
         waiting::until_readable_by([self.signals.as_fd()], Some(Instant::now() + patience));
         if let Some(signal) = self.signals.next_ending() {

@@ -9,7 +9,7 @@ use crate::cmd::check::nodes::{Asked, Wire};
 use crate::cmd::check::report::Counts;
 use crate::cmd::check::run::{self, Gathered, Run, below};
 
-/// Of a hundred operations so many are puts; the rest are deletes.
+/// The percentage of puts; the rest are deletes.
 const PUTS: usize = 85;
 
 /// A change that was asked for.
@@ -18,7 +18,7 @@ pub(super) struct Write {
     /// None where nobody knows whether it was made.
     pub(super) revision: Option<u64>,
     pub(super) key: Key,
-    /// None of a deletion.
+    /// `None` for a deletion.
     pub(super) value: Option<String>,
 }
 

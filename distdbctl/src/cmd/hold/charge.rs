@@ -1,5 +1,5 @@
-//! A command that runs under a lock: its guard is told how long the lock is safe, and what signals
-//! there are for it.
+//! A command that runs under a lock. We send its guard the lock's deadlines, and the signals to
+//! forward.
 
 use std::ffi::OsString;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
@@ -25,7 +25,7 @@ use crate::stage::guard::{Deadlines, Order, Report, Settings};
 use crate::stage::{not_run, offspring};
 use crate::waiting;
 
-/// A guard that has not told of the end by then is stopped, or worse.
+/// A guard that has not reported the command's end by then is stopped or hung.
 const GUARD_LATE: Duration = Duration::from_millis(200);
 
 /// The command, seen from the holder.
@@ -159,7 +159,7 @@ impl Charge {
         self.order(&Order::Until(deadlines));
     }
 
-    /// A guard that does not listen kills on time.
+    /// Errors are ignored: a guard that gets no orders still kills at its deadline.
     fn order(&mut self, order: &Order) {
         let mut line = serde_json::to_vec(order).expect("numbers serialize");
         line.push(b'\n');

@@ -18,7 +18,7 @@ use crate::problem::{Code, Problem};
 use crate::signals::Signals;
 use crate::waiting;
 
-/// A node that has to say no in time may be so late.
+/// How late a node's refusal may arrive.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// A shorter wait is not worth a message.
@@ -38,14 +38,14 @@ pub(super) enum Outcome {
 /// A claim to a lock that was not granted yet.
 pub(super) struct Claim<'a> {
     lock: Request,
-    /// Whether it is to be had at once, or not at all.
+    /// Whether to fail at once if the lock is taken.
     no_wait: bool,
     tenure: &'a mut Tenure,
     signals: &'a Signals,
-    /// With whom it waits. Not that of the lease, whose answers must come in time.
+    /// Separate from the lease's client, whose keep-alives must not be blocked.
     client: Client,
     is_asked: bool,
-    /// Those of the lease when it was asked.
+    /// The lease's count of reconnections when the claim was sent.
     detours: u64,
     ask_at: BootTime,
     give_up_at: Option<BootTime>,
@@ -64,7 +64,7 @@ impl<'a> Claim<'a> {
         Self { lock, no_wait, tenure, signals, client, is_asked, detours, ask_at, give_up_at }
     }
 
-    /// Waits until it is granted, with so much of the lease left that something can begin.
+    /// Waits until the lock is granted and enough of the lease is left to start a command.
     pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, Problem> {
         let alarm = Alarm::new().map_err(|errno| super::broken(errno, "a timer"))?;
         let mut token = None;
@@ -153,7 +153,7 @@ impl<'a> Claim<'a> {
         })
     }
 
-    /// Until when an answer is waited for. One that comes at once by itself may come late.
+    /// When to stop waiting. With `no_wait` the node enforces the timeout, so it gets extra time.
     fn give_up_at(&self) -> Option<BootTime> {
         let grace = if self.no_wait { GRACE } else { Duration::ZERO };
         self.give_up_at.map(|at| at + grace)
@@ -171,7 +171,7 @@ impl<'a> Claim<'a> {
     }
 }
 
-/// A lease that has ended is no mistake of anybody's; whatever else there is, is.
+/// An ended lease is an ordinary outcome; any other problem is an error.
 fn lapsed(problem: Problem) -> Result<Outcome, Problem> {
     match problem.code {
         Code::Node(ErrorCode::LeaseLost | ErrorCode::NotFound) => Ok(Outcome::Lapsed),

@@ -26,7 +26,7 @@ use crate::decode;
 use crate::problem::{Code, Problem};
 use crate::stage::guard::Deadlines;
 
-/// Whoever lives accepts a connection at once.
+/// A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
 
 /// A lease, and who keeps it.
@@ -59,7 +59,7 @@ impl Tenure {
         Ok(Self { client, lease, ttl, confirmed, pending, next_at, count, detours })
     }
 
-    /// Until when what is held by the lease is ours.
+    /// Until when the lease is certainly ours.
     pub(crate) fn deadlines(&self) -> Deadlines {
         let (term_at, kill_at) = (self.ttl.mul_f64(0.75), self.ttl.mul_f64(0.9));
         Deadlines { term_at: self.confirmed + term_at, kill_at: self.confirmed + kill_at }
@@ -80,17 +80,17 @@ impl Tenure {
         self.client.as_fd()
     }
 
-    /// Grows whenever the node was doubted that it went by.
+    /// How often the connection was dropped because its node seemed to have failed.
     pub(crate) fn detours(&self) -> u64 {
         self.detours
     }
 
-    /// Another client, which begins where this one has got.
+    /// A second client that starts with the lease's current node.
     pub(crate) fn another_client(&self) -> Client {
         self.client.another()
     }
 
-    /// Does what is due. Whether the lease was confirmed anew; an error if it has ended.
+    /// Sends and receives keep-alives. Returns whether one was confirmed; fails if the lease ended.
     pub(crate) fn turn(&mut self) -> Result<bool, Problem> {
         let confirmed = self.confirmed;
         if let Err(problem) = self.read() {
@@ -153,8 +153,7 @@ impl Tenure {
         (self.pending, self.next_at) = (None, BootTime::now() + pause);
     }
 
-    /// Gives back what was claimed, if it was, and the lease. What can't be done in time the end of
-    /// the lease does.
+    /// Releases the claim, if any, and revokes the lease. If that times out, expiry does both.
     pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), Problem> {
         // On a new connection: on the old one there may be an answer that nobody waits for.
         let mut client = self.client.another();
@@ -169,7 +168,7 @@ impl Tenure {
         client.ask_until::<Revoked>(&self.revoke(), deadline).map(drop)
     }
 
-    /// Ends a lease that is lost already, as far as we know; if it is not, others need not wait.
+    /// Tries to revoke a lease that we consider lost, so that others need not wait if it is not.
     pub(crate) fn abandon(self) {
         let deadline = Deadline::after(CONNECT_MAX);
         let _ = self.client.another().ask_until::<Revoked>(&self.revoke(), deadline);
@@ -180,7 +179,7 @@ impl Tenure {
     }
 }
 
-/// What was held is so no longer.
+/// The error for a lock that was lost while held.
 pub(crate) fn lost(name: &Key, why: &str) -> Problem {
     let message = format!("{} was lost: {why}", name.as_str());
     Problem::from(Failure::new(ErrorCode::LeaseLost, message))

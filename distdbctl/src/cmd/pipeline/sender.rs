@@ -20,7 +20,7 @@ use crate::cmd::pipeline::{Asked, Pending};
 use crate::problem::{OwnCode, Problem};
 use crate::session::running::Running;
 
-/// What is written at once.
+/// The size of the write buffer.
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// Why the sender stops early: nobody takes what it sends.
@@ -137,8 +137,8 @@ impl<T, P: FnMut(&[u8], u64) -> Result<Option<(Asked, T)>, Problem>> Sender<T, P
     /// The node may do reads before writes that were sent earlier, and the other way round. So
     /// neither is sent while the other is unanswered: each line sees what those before it did.
     ///
-    /// In a session a write says what was seen, and takes the place of that. What is written twice
-    /// must have seen the first write, or it would stand beside it.
+    /// In a session, a write replaces the values that the session has seen. So a second write to a
+    /// key must wait for the answer to the first, or they would become siblings.
     fn keep_order(&mut self, asked: &Asked) -> Result<(), Stop> {
         let may_change = asked.may_change();
         self.unanswered -= self.answered.try_iter().count();

@@ -10,12 +10,12 @@ use crate::cmd::pipeline::Asked;
 #[derive(Debug, Default)]
 pub(super) struct Written {
     keys: BTreeSet<Key>,
-    /// Whether there may be any others.
+    /// Whether a write to unknown keys is among them.
     is_open: bool,
 }
 
 impl Written {
-    /// Whether it may take the place of what one of these writes.
+    /// Whether the request may overwrite one of these writes.
     pub(super) fn overlaps(&self, asked: &Asked) -> bool {
         if !asked.may_change() || asked.adds() {
             return false;

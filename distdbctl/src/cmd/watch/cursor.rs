@@ -1,4 +1,4 @@
-//! How far a watch is, in a file: what is noted there has been handled.
+//! A file that records up to where a watch has handled changes.
 //!
 //! The file is locked as long as the watch lasts, and on the disk before the watch goes on.
 
@@ -17,22 +17,21 @@ use crate::client::Client;
 use crate::kept::Kept;
 use crate::problem::{Code, OwnCode, Problem};
 
-/// How often a watch that has nothing to handle notes how far it is, lest it fall behind what is
-/// kept of history.
+/// How often an idle watch saves its position, so that compaction does not overtake it.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// The file, and what stands in it.
+/// The file and its content.
 #[derive(Debug)]
 pub(super) struct Cursor {
     kept: Kept,
-    /// Whose lock is ours.
+    /// Kept open to hold the lock.
     file: File,
     stored: Stored,
     is_new: bool,
     written_at: Instant,
 }
 
-/// What stands in the file.
+/// The content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Stored {
     /// Whose revisions these are.
@@ -107,7 +106,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// The same where it is no hurry.
+    /// Like `advance`, but at most once per [`QUIET`].
     pub(super) fn advance_now_and_then(&mut self, revision: u64) -> Result<(), Problem> {
         if self.written_at.elapsed() >= QUIET { self.advance(revision, None) } else { Ok(()) }
     }

@@ -17,10 +17,10 @@ use crate::problem::Problem;
 use crate::signals::{End, Signals};
 use crate::waiting;
 
-/// What a command that failed waits before it is run again; twice as long after each failure.
+/// The pause before rerunning a failed command; it doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
-/// A longer one would hide that the reason is gone.
+/// A longer pause would delay recovery once the cause is fixed.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// All changes of one revision, or of several that wait together.
@@ -29,7 +29,7 @@ pub(super) struct Batch {
     pub(super) events: Vec<WatchEvent>,
     /// The last of them.
     revision: u64,
-    /// The last key that is handled of the revision behind it, where that is cut.
+    /// If the next revision is only partly included, its last key that is.
     last: Option<Key>,
 }
 
@@ -43,7 +43,7 @@ impl Batch {
         self.revision = revision;
     }
 
-    /// Leaves so many of the changes, and all revisions that are whole.
+    /// Keeps the first `count` changes, and adjusts the position to match.
     fn truncate(&mut self, count: usize) {
         let left = self.events.iter().skip(count).map(|event| event.revision.saturating_sub(1));
         self.revision = left.chain([self.revision]).min().expect("there is the last");
@@ -79,7 +79,7 @@ impl<'a> Hand<'a> {
         Ok(Self { watch, runner, left: watch.count, is_whole: false })
     }
 
-    /// Where signals come in that were caught for a command's sake.
+    /// The signals that are caught because a command is run.
     pub(super) fn signals(&self) -> Option<&Signals> {
         self.runner.as_ref().map(|runner| &runner.signals)
     }
@@ -122,7 +122,7 @@ impl<'a> Hand<'a> {
 /// No more is to be handed out.
 struct Stop {
     end: End,
-    /// Whether what it was run for was handled.
+    /// Whether the change was handled before stopping.
     is_handled: bool,
 }
 
@@ -134,7 +134,7 @@ struct Handler<'a> {
 }
 
 impl Handler<'_> {
-    /// Tells how we end before the next batch, if so, and how many changes are handled.
+    /// If the watch must stop, returns how, and how many changes were handled.
     fn handle(&self, batch: Batch) -> Result<Option<(End, usize)>, Problem> {
         let revisions: Vec<u64> = batch.events.iter().map(|event| event.revision).collect();
         let all = revisions.len();
@@ -190,7 +190,7 @@ impl Handler<'_> {
         self.run(&variables, &lines)
     }
 
-    /// Runs it until it succeeds, or that is not to be waited for.
+    /// Runs the command, and reruns it after failures if that was asked for.
     fn run(&self, variables: &[(&str, String)], input: &[u8]) -> Result<Option<Stop>, Problem> {
         let mut pause = PAUSE_MIN;
         loop {
@@ -223,7 +223,7 @@ impl Handler<'_> {
         }
     }
 
-    /// Lets time pass; the signal if one is to end us before.
+    /// Sleeps. Returns early with a terminating signal if one comes.
     fn rest(&self, pause: Duration) -> Option<Signal> {
         let until = Instant::now() + pause;
         while Instant::now() < until {

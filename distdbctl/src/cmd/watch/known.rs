@@ -1,5 +1,5 @@
-//! What a watch has told of modes without history. One that goes on elsewhere hears of all keys there
-//! are: it tells those that hold something else by now, and those that are gone.
+//! What a watch has delivered in modes without history. On resuming it receives all current keys,
+//! and delivers only those that have changed or were deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,9 +14,9 @@ use common::value::Value;
 pub(super) struct Known {
     /// The hash of what each key holds.
     keys: BTreeMap<Key, u64>,
-    /// The modes whose keys are not all told yet.
+    /// The modes whose current keys have not all arrived.
     awaited: Vec<Mode>,
-    /// The keys that were told since the watch goes on.
+    /// The keys received since the watch resumed.
     told: BTreeSet<Key>,
 }
 
@@ -26,8 +26,8 @@ impl Known {
         (self.awaited, self.told) = (awaited, BTreeSet::new());
     }
 
-    /// Takes the changes of a line, and whether there is more of the keys there are. Leaves those that
-    /// are news, and adds what has been deleted meanwhile once that is sure.
+    /// Filters the changes of a line down to the new ones. Once all current keys have arrived, adds
+    /// deletions for the missing ones.
     pub(super) fn take(
         &mut self,
         events: &mut Vec<WatchEvent>,

@@ -1,4 +1,4 @@
-//! The changes that nodes tell, whichever node it is at the moment.
+//! A stream of changes that survives switching nodes.
 
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ use crate::problem::{Code, Problem};
 /// How often a quiet node is to say how far it is.
 pub(super) const PROGRESS: Duration = Duration::from_secs(1);
 
-/// A node in raft mode that hears of no leader says nothing, and so does one that does not work.
+/// Silence this long means that the node is hung or, in raft mode, has no leader.
 const STALE_AFTER: Duration = PROGRESS.saturating_mul(3);
 
 /// A node that lives takes a connection at once, and says soon that the watch begins. Meanwhile
@@ -32,16 +32,16 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// The lines of one revision are handed out together, up to so many bytes.
 const TOGETHER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Something that is told.
+/// An element of the stream.
 #[derive(Debug)]
 pub(super) enum Item {
-    /// All changes of one revision, or some of a very large one. All up to `revision` was told then.
+    /// All changes of one revision, or part of a very large one. Complete up to `revision`.
     Events { events: Vec<WatchEvent>, revision: u64, bytes: usize },
-    /// All up to this revision was told.
+    /// Everything up to this revision was delivered.
     Progress(u64),
 }
 
-/// A revision of which not all was told yet.
+/// A partly received revision.
 #[derive(Debug, Default)]
 struct Open {
     /// What is not handed out yet, and its bytes as they came.
@@ -78,13 +78,13 @@ pub(super) struct Stream {
     client: Client,
     outage: Outage,
     wish: Wish,
-    /// The first revision that was not told, or not all of it.
+    /// The first revision that was not completely delivered.
     resume: u64,
     open: Open,
     known: Known,
     /// A revision that was handled up to a key.
     handled: Option<(u64, Key)>,
-    /// The mode that counts revisions, if it is not raft mode: then they are no place to go on from.
+    /// The mode that numbers the revisions, unless it is raft. We can't resume from such numbers.
     counted_by: Option<Mode>,
     cluster: Option<ClusterId>,
     /// The last revision of raft mode that any node has shown.
@@ -100,7 +100,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Begins a watch; also tells how.
+    /// Starts a watch, and returns the node's confirmation with it.
     pub(super) fn begin(
         mut client: Client,
         wish: Wish,
@@ -131,12 +131,12 @@ impl Stream {
         Ok((stream, begun))
     }
 
-    /// The last revision of raft mode of which all was told.
+    /// The last completely delivered revision of raft mode.
     pub(super) fn told(&self) -> u64 {
         self.resume.saturating_sub(1)
     }
 
-    /// The first revision that comes was handled before up to this key.
+    /// Skips the first revision up to this key, which was already handled.
     pub(super) fn pass_over(&mut self, last: Option<Key>) {
         self.handled = last.map(|last| (self.resume, last));
     }
@@ -155,7 +155,7 @@ impl Stream {
         [stale_at, connect_at, begin_by].into_iter().flatten().min()
     }
 
-    /// What is there to be told at this moment.
+    /// The next item, without blocking.
     pub(super) fn ready(&mut self, output: &Output) -> Result<Option<Item>, Problem> {
         loop {
             if let Err(problem) = self.connect() {
@@ -267,7 +267,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Whether a node at that revision is only behind what was told, and not an older copy.
+    /// Checks that a node at this revision is merely behind, not restored from an older copy.
     fn check_place(&mut self, revision: u64) -> Result<(), Problem> {
         if revision >= self.seen {
             self.seen = revision;
@@ -284,7 +284,7 @@ impl Stream {
         is_any.then(|| Item::Events { events, revision: self.told(), bytes })
     }
 
-    /// Goes on despite a problem, soon, if it is one that passes.
+    /// Schedules a reconnection if the problem is transient.
     fn interrupt(&mut self, problem: Problem, output: &Output) -> Result<(), Problem> {
         if !retry::may_pass(&problem, Patience::Lasting, &self.client) {
             return Err(missed(problem, Some(self.resume), &self.wish));
@@ -308,7 +308,7 @@ impl Stream {
         }
     }
 
-    /// A node that is cut off is told by its silence alone.
+    /// Silence is the only sign that a node is cut off.
     fn heed_silence(&mut self, output: &Output) -> Result<(), Problem> {
         if self.heard_at.elapsed() < STALE_AFTER {
             return Ok(());
@@ -339,7 +339,7 @@ pub(super) fn as_it_is(state: &[Mode]) -> Option<String> {
     (!modes.is_empty()).then(|| format!("{what} {} mode", modes.join(" and ")))
 }
 
-/// A watch that ends too early: says how the next one misses nothing, or as little as it can.
+/// Adds a hint on how to resume a watch that ended early.
 fn missed(problem: Problem, resume: Option<u64>, wish: &Wish) -> Problem {
     let Some(resume) = resume else { return problem };
     let go_on = if problem.code == Code::Node(ErrorCode::Compacted) {

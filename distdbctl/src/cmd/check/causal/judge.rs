@@ -23,20 +23,20 @@ use super::{Deed, Event};
 /// How many events of each client are in a past, counted from its first.
 type Past = Vec<usize>;
 
-/// Events are told by their places in `events`.
+/// Events are identified by their index in `events`.
 pub(super) struct Judge<'a> {
     names: &'a [String],
     /// In the order in which they can be judged: writes when they were asked for, reads when they
     /// were answered.
     events: Vec<Event>,
-    /// Of each event, as it counts among those of its client.
+    /// Each event's position among those of its client.
     numbers: Vec<usize>,
     pasts: Vec<Past>,
     /// Who wrote a value of a key.
     writers: BTreeMap<(Key, String), usize>,
     /// The acknowledged writes of each key and client.
     acknowledged: BTreeMap<Key, Vec<Vec<usize>>>,
-    /// Which writes took the place of one.
+    /// For each write, the writes that replaced it.
     successors: BTreeMap<usize, Vec<usize>>,
 }
 
@@ -169,8 +169,7 @@ impl<'a> Judge<'a> {
         Ok(())
     }
 
-    /// An acknowledged write of the past, if one is given, that is not shown, nor what took its
-    /// place.
+    /// An acknowledged write (in `past`, if given) that is neither shown nor replaced.
     fn missing(&self, key: &Key, shown: &BTreeSet<usize>, past: Option<&Past>) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
@@ -189,7 +188,7 @@ impl<'a> Judge<'a> {
         self.numbers.get(at).copied().unwrap_or(usize::MAX)
     }
 
-    /// Whether a write is shown, or one that took its place is accounted for. What removed it is.
+    /// Whether a write is shown, is a deletion, or was replaced by one that is accounted for.
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let (mut open, mut met) = (vec![write], BTreeSet::new());
         while let Some(write) = open.pop() {

@@ -1,9 +1,8 @@
 //! Sessions in causal mode: no cause is missing where its effect is seen, on whichever node.
 //!
-//! Each client is a session that goes from node to node. It reads a key, and puts in the place of
-//! what it was shown another value, or nothing. So each write is known to replace just that; and
-//! what was seen says what happened before what, without a word of the nodes' clocks. `judge`
-//! compares the two.
+//! Each client is a session that moves from node to node. It reads a key, then overwrites or
+//! deletes exactly the values it saw. So the history alone shows what happened before what, without
+//! trusting the nodes' clocks. `judge` checks the reads against that order.
 
 mod judge;
 
@@ -26,12 +25,11 @@ use crate::problem::Problem;
 
 use judge::Judge;
 
-/// Of a hundred operations so many read only, and so many replace what was read; the rest remove
-/// it.
+/// The percentages of reads and of overwrites; the rest are deletions.
 const GETS: usize = 50;
 const PUTS: usize = 42;
 
-/// Between two looks at all nodes.
+/// The interval for polling the nodes.
 const LOOK: Duration = Duration::from_millis(100);
 
 pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
@@ -110,9 +108,9 @@ struct Event {
 
 #[derive(Debug, Clone)]
 enum Deed {
-    /// All values that stand side by side.
+    /// All concurrent values.
     Read(Vec<String>),
-    /// The client's next write: a value or, to remove, none, in the place of those it had read.
+    /// A write that replaces the values in `seen`; `None` deletes them.
     Write { value: Option<String>, seen: Vec<String> },
 }
 
@@ -230,7 +228,7 @@ impl<'a> Session<'a> {
         self.events.push(Event { client, node, key, invoked, returned, deed });
     }
 
-    /// From here on it has seen that as well.
+    /// Adds a context to what the session has seen.
     fn see(&mut self, context: Option<String>) -> Context {
         let context: Context = context.unwrap_or_default().parse().unwrap_or_default();
         self.context.merge(&context);
@@ -238,7 +236,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// All that stands side by side under a key.
+/// All concurrent values of a key.
 fn values_of(get: &Get) -> Vec<String> {
     let text = |value: &common::ops::bytes::TextBytes| value.as_str().to_owned();
     if get.siblings.is_empty() {

@@ -1,4 +1,4 @@
-//! What watches told, compared with what was written.
+//! Compares what watches delivered with what was written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +9,14 @@ use crate::cmd::check::writer::Write;
 
 use super::{Line, Told};
 
-/// What watches may and must tell.
+/// What watches may and must deliver.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     /// By revision, those that were answered.
     made: BTreeMap<u64, (Key, Option<String>)>,
     /// Values that may have been stored.
     unknown: BTreeSet<(Key, String)>,
-    /// Keys whose deletion was asked for, and nobody knows.
+    /// Keys with a deletion of unknown outcome.
     unknown_deletes: BTreeSet<Key>,
 }
 

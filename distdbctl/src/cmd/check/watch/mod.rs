@@ -113,14 +113,14 @@ fn mark(run: &Run, writes: &mut Vec<Write>) -> Result<u64, String> {
     }
 }
 
-/// Up to where watches go.
+/// The revision at which the watches stop.
 #[derive(Debug, Clone, Copy)]
 struct End {
     last: u64,
     deadline: Instant,
 }
 
-/// What a watch has told, in its order.
+/// What a watch has delivered, in order.
 #[derive(Debug, Default)]
 struct Told {
     lines: Vec<Line>,
@@ -134,7 +134,7 @@ enum Line {
 
 struct Watcher<'a> {
     run: &'a Run,
-    /// The first revision that has not been told.
+    /// The first revision that has not been delivered.
     from: u64,
     told: Told,
 }
