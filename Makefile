@@ -27,7 +27,7 @@ BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
 UNITS := lib/systemd/system
 
 .PHONY: build test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    soak compare-etcd mutants bench measure install clean help
+    soak compare-etcd mutants bench measure install manual clean help
 
 build: ## build the release binaries (the default)
 	@.ci/tools cargo cc
@@ -35,8 +35,8 @@ build: ## build the release binaries (the default)
 	@cargo tree --locked -p distdbd -p distdbctl --edges normal,no-proc-macro --prefix none --format '{p}: {l}' | \
 	    sed -E '/^$$|\(\//d; s/ \(\*\)$$//' | sort -u >$(RELEASE)/crates.txt
 
-test: ## run everything that must pass: Rust tests and shell tests
-	@.ci/tools cargo cc bats parallel socat jq script
+test: ## run the Rust tests and the shell tests
+	@.ci/tools cargo cc bats parallel socat jq script man
 	cargo build --locked --workspace
 	@status=0; \
 	cargo test --locked --workspace --no-fail-fast || status=$$?; \
@@ -69,6 +69,9 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 fix: ## format, and apply what clippy suggests
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
+
+manual: ## write the generated parts of the manual again: operations, flags of distdbd, exit codes
+	UPDATE_EXPECT=1 cargo test --locked --workspace --bin distdbd --bin distdbctl --test operations generated_
 
 spec: ## check the TLA+ models
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
@@ -139,7 +142,6 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd unit included
 	install -d $(DESTDIR)/etc/distdb
 	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/$(UNITS) \
 	    $(DESTDIR)$(PREFIX)/lib/sysusers.d $(DESTDIR)$(PREFIX)/share/doc/distdb \
-	    $(DESTDIR)$(PREFIX)/share/man/man1 \
 	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
 	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
 	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
@@ -147,7 +149,7 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd unit included
 	sed 's|/usr/local/|$(PREFIX)/|' distdbd/systemd/distdbd@.service \
 	    >$(DESTDIR)$(PREFIX)/$(UNITS)/distdbd@.service
 	install -m 0644 distdbd/systemd/distdb.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/distdb.conf
-	install -m 0644 distdbd/systemd/node.env.example distdbd/docs/*.md distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE \
+	install -m 0644 distdbd/systemd/node.env.example distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE \
 	    $(DESTDIR)$(PREFIX)/share/doc/distdb
 	install -m 0644 $(RELEASE)/crates.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
 	$(RELEASE)/distdbctl completion bash \
@@ -156,7 +158,7 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd unit included
 	    >$(DESTDIR)$(PREFIX)/share/zsh/site-functions/_distdbctl
 	$(RELEASE)/distdbctl completion fish \
 	    >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/distdbctl.fish
-	$(RELEASE)/distdbctl man $(DESTDIR)$(PREFIX)/share/man/man1
+	$(RELEASE)/distdbctl man $(DESTDIR)$(PREFIX)/share/man
 
 clean: cluster-stop ## stop the cluster, and remove what was built and what it left
 	cargo clean

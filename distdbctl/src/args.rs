@@ -34,15 +34,13 @@ use common::key::check_prefix;
 use common::sizes::VALUE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
-use crate::args::command::Command;
 use crate::args::command::keys::{Conflicts, Put, Resolve, Source};
-use crate::help;
+use crate::args::command::{Command, Help};
 use crate::problem::Problem;
 
 /// The command-line client of distdb, a replicated key-value store
 #[derive(Debug, Parser)]
-#[command(name = "distdbctl", version)]
-#[command(after_help = help::AFTER_HELP, after_long_help = help::AFTER_LONG_HELP)]
+#[command(name = "distdbctl", version, disable_help_subcommand = true)]
 pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) globals: Globals,
@@ -52,45 +50,25 @@ pub(crate) struct Args {
 
 /// The flags of all commands, before or after the command.
 #[derive(Debug, Clone, Default, ClapArgs)]
-#[command(next_help_heading = "Flags of all commands")]
 pub(crate) struct Globals {
     /// The daemon's control socket
-    #[arg(long, global = true, env = "DISTDB_SOCKET", hide_env_values = true, value_name = "PATH")]
+    #[arg(long, global = true, env = "DISTDB_SOCKET", value_name = "PATH")]
     pub(crate) socket: Vec<OsString>,
 
     /// The node's name; its socket is in the runtime directory
-    #[arg(
-        long,
-        global = true,
-        env = "DISTDB_NODE",
-        hide_env_values = true,
-        value_name = "NAME",
-        value_delimiter = ','
-    )]
+    #[arg(long, global = true, env = "DISTDB_NODE", value_name = "NAME", value_delimiter = ',')]
     pub(crate) node: Vec<String>,
 
     /// The directory with the sockets of the nodes
-    #[arg(
-        long,
-        global = true,
-        env = "DISTDB_RUNTIME_DIR",
-        hide_env_values = true,
-        value_name = "DIR"
-    )]
+    #[arg(long, global = true, env = "DISTDB_RUNTIME_DIR", value_name = "DIR")]
     pub(crate) runtime_dir: Option<OsString>,
 
     /// Store in this file what was seen: later commands with it never see an older state
-    #[arg(
-        long,
-        global = true,
-        env = "DISTDB_SESSION",
-        hide_env_values = true,
-        value_name = "FILE"
-    )]
+    #[arg(long, global = true, env = "DISTDB_SESSION", value_name = "FILE")]
     pub(crate) session: Option<OsString>,
 
     /// How long to wait for an answer, including connecting and retries
-    #[arg(long, global = true, env = "DISTDB_TIMEOUT", hide_env_values = true, value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    #[arg(long, global = true, env = "DISTDB_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(crate) timeout: Duration,
     /// Whether somebody has said that, be it by the variable.
     #[arg(skip)]
@@ -102,7 +80,6 @@ pub(crate) struct Globals {
         long,
         global = true,
         env = "DISTDB_OUTPUT",
-        hide_env_values = true,
         value_name = "FORMAT",
         value_enum,
         default_value_t
@@ -110,11 +87,11 @@ pub(crate) struct Globals {
     pub(crate) output: Format,
 
     /// Print no messages on stderr; only the exit code counts
-    #[arg(short, long, global = true, env = "DISTDB_QUIET", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    #[arg(short, long, global = true, env = "DISTDB_QUIET", value_parser = FalseyValueParser::new())]
     pub(crate) quiet: bool,
 
     /// Print more details
-    #[arg(short, long, global = true, env = "DISTDB_VERBOSE", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    #[arg(short, long, global = true, env = "DISTDB_VERBOSE", value_parser = FalseyValueParser::new())]
     pub(crate) verbose: bool,
 }
 
@@ -130,9 +107,14 @@ pub(crate) enum Format {
     Raw,
 }
 
-/// Reads a command line; `Err` is what clap has to say, be it a mistake or the help asked for.
+/// Reads a command line; `Err` is what clap has to say: a mistake, or the version.
 pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
-    let matches = command(words).try_get_matches_from(words)?;
+    let matches = match command(words).try_get_matches_from(words) {
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            return Ok(Args { globals: Globals::default(), command: Command::Help(help(words)) });
+        }
+        other => other?,
+    };
     let mut args = Args::from_arg_matches(&matches)?;
     let is_default = matches.value_source("timeout") == Some(ValueSource::DefaultValue);
     args.globals.is_timeout_given = !is_default;
@@ -142,6 +124,15 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
         source.is_literal = source.value.is_some() && literals.last() == source.value.as_ref();
     }
     Ok(args)
+}
+
+/// What `-h` or `--help` asks about: the commands before it.
+fn help(words: &[OsString]) -> Help {
+    let lenient = Args::command().disable_help_flag(true).ignore_errors(true);
+    let matches = lenient.try_get_matches_from(words).unwrap_or_default();
+    let commands = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+    let topic = commands.map(|(name, _)| name.to_owned()).collect();
+    Help { topic, is_short: words.iter().all(|word| word != "--help") }
 }
 
 /// Reads one command after the other, without the flags of all commands.

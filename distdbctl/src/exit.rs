@@ -24,11 +24,11 @@ macro_rules! exits {
 exits! {
     DONE = 0, "done";
     NO = 1, "the answer is no: no such key, nothing deleted";
-    USAGE = 2, "usage";
+    USAGE = 2, "usage: the command line is wrong";
     CONDITION_FAILED = 3, "condition false, nothing changed";
-    BUSY = 4, "busy";
-    CONFLICT = 5, "conflict";
-    LEASE_LOST = 6, "lost while held";
+    BUSY = 4, "busy: somebody else holds the lock";
+    CONFLICT = 5, "conflict: the key has concurrent values";
+    LEASE_LOST = 6, "the lock or lease was lost while held";
     FOUND_SOMETHING = 7, "a check found something: degraded, not ready, a promise broken";
     COMPACTED = 10, "compacted: that history is not kept";
     BAD_DATA = 65, "bad data, or too large";
@@ -37,7 +37,7 @@ exits! {
     UNAVAILABLE = 69, "unavailable, surely not applied";
     BROKEN = 70, "a bug, or corruption";
     NO_OUTPUT = 73, "output can't be written";
-    OUTCOME_UNKNOWN = 74, "outcome unknown: it may have been applied, or may yet be";
+    OUTCOME_UNKNOWN = 74, "outcome unknown: it may have been applied; check before repeating";
     TRY_LATER = 75, "try later, surely not applied";
     PROTOCOL = 76, "protocol: the node doesn't know that, or answers what this client can't read";
     NOT_PERMITTED = 77, "not permitted";
@@ -117,7 +117,6 @@ impl From<Exit> for ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::help::AFTER_LONG_HELP;
 
     /// The list is closed, so each code can be written down here with its row of the contract.
     #[test]
@@ -173,12 +172,12 @@ mod tests {
         }
     }
 
-    /// C16: the help does not drift from the table.
+    /// C16: the manual does not drift from the table.
     #[test]
-    fn the_help_lists_every_exit_code() {
-        for (code, meaning) in TABLE {
-            let row = format!("  {code:<4} {meaning}\n");
-            assert!(AFTER_LONG_HELP.contains(&row), "{row:?} is not in the help");
-        }
+    fn generated_exit_codes_are_up_to_date() {
+        let rows: String = TABLE.iter().map(|(code, it)| format!("| {code} | {it} |\n")).collect();
+        let head = "<!-- `make manual` writes this from distdbctl/src/exit.rs. -->";
+        let page = format!("{head}\n\n| code | meaning |\n|---|---|\n{rows}");
+        expect_test::expect_file!["../manual/generated/exit-codes.md"].assert_eq(&page);
     }
 }

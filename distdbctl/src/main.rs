@@ -4,7 +4,7 @@
 //! [`client`] over a [`connection`], with another [`client::retry`] where that is safe, reads the
 //! answer by [`decode`], notes what it has seen in a [`session`], and prints by [`output`]. What goes
 //! wrong is a [`problem`], which has one [`exit`] code. There is a file for each group of
-//! commands in [`cmd`].
+//! commands in [`cmd`], and a page for each command in the [`manual`].
 //!
 //! Programs are started and guarded by a helper process, a [`stage`].
 
@@ -18,8 +18,8 @@ mod connection;
 mod decode;
 mod escape;
 mod exit;
-mod help;
 mod kept;
+mod manual;
 mod output;
 mod pages;
 mod place;
@@ -41,6 +41,9 @@ fn main() -> ExitCode {
     }
     let args = match args::parse(&words) {
         Ok(args) => args,
+        Err(_) if words.len() == 1 && !args::wants_json(&words) => {
+            return output::overview().into();
+        }
         Err(error) => return output::usage(&error, args::wants_json(&words)).into(),
     };
     let mut output = Output::new(&args.globals);

@@ -11,6 +11,7 @@ use crate::answer::{Answer, Text};
 use crate::args::{self, Format, Globals};
 use crate::escape::escape;
 use crate::exit::Exit;
+use crate::manual::{self, render::Terminal};
 use crate::problem::{Code, OwnCode, Problem};
 
 /// What is written at once.
@@ -66,8 +67,12 @@ impl Output {
 
     /// Whether somebody looks at stderr who may be shown how far things are.
     pub(crate) fn has_spectator(&self) -> bool {
-        let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
-        !self.is_quiet && !is_dumb && io::stderr().is_terminal()
+        !self.is_quiet && !is_dumb() && io::stderr().is_terminal()
+    }
+
+    /// Whether stdout is text on a terminal.
+    pub(crate) fn is_for_people(&self) -> bool {
+        self.format == Format::Text && io::stdout().is_terminal()
     }
 
     /// Bytes as they are.
@@ -132,7 +137,7 @@ impl Output {
 
     /// With borders on a terminal, else lines of cells, the first of which names them.
     fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), Problem> {
-        if self.format == Format::Text && io::stdout().is_terminal() {
+        if self.is_for_people() {
             let width = terminal_size::terminal_size().map(|(width, _)| width.0);
             return self.line(drawn(header, rows, width).as_bytes());
         }
@@ -181,16 +186,34 @@ fn drawn(header: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String {
     table.to_string()
 }
 
-/// What clap has to say: a mistake, or the help that was asked for.
+/// How help is laid out.
+pub(crate) fn terminal() -> Terminal {
+    let is_plain = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty()) || is_dumb();
+    let width = terminal_size::terminal_size().map(|(width, _)| width.0.into());
+    let width = width.or_else(|| std::env::var("COLUMNS").ok()?.parse().ok()).unwrap_or(80);
+    Terminal { width, is_styled: !is_plain && io::stdout().is_terminal() }
+}
+
+fn is_dumb() -> bool {
+    std::env::var_os("TERM").is_none_or(|term| term == "dumb")
+}
+
+/// The short help, for a command line without any word. That is a mistake in a script.
+pub(crate) fn overview() -> Exit {
+    let mut terminal = terminal();
+    terminal.is_styled &= io::stderr().is_terminal();
+    write_line(terminal.blocks(&manual::short(&[])).trim_end());
+    Exit::USAGE
+}
+
+/// What clap has to say: a mistake, or the version.
 pub(crate) fn usage(error: &clap::Error, is_json: bool) -> Exit {
-    let is_help = [ErrorKind::DisplayHelp, ErrorKind::DisplayVersion].contains(&error.kind());
-    if is_help {
-        // `--help | head -1` ends quietly.
+    if error.kind() == ErrorKind::DisplayVersion {
         let _ = error.print();
-    } else {
-        tell(&args::problem(error), is_json, false);
+        return Exit::DONE;
     }
-    if is_help { Exit::DONE } else { Exit::USAGE }
+    tell(&args::problem(error), is_json, false);
+    Exit::USAGE
 }
 
 fn tell(problem: &Problem, is_json: bool, is_quiet: bool) {

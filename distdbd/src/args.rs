@@ -2,6 +2,7 @@
 
 use std::env;
 use std::ffi::OsStr;
+use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,47 +14,27 @@ use common::identity::NodeName;
 use common::modes::Mode;
 use common::sizes::SEGMENT_BYTES_MIN;
 
-const AFTER_HELP: &str = "\
-The data directory decides what happens at the start, so a unit file never has to change. If the
-directory has this node's data, the node continues, and --bootstrap and --join don't matter. If it
-is empty, the node needs --bootstrap (a new cluster) or --join (the address of any member). A
-directory that belongs to another node or is in use is refused.
+/// The flags that `-h` shows.
+const EVERYDAY: [&str; 6] = ["node", "listen", "bootstrap", "join", "advertise", "data_dir"];
 
-Examples:
-  distdbd --node node1 --listen 127.0.0.1:7101 --bootstrap
-  distdbd --node node2 --listen 127.0.0.1:7102 --join 127.0.0.1:7101
+const AFTER_HELP: &str = "--help shows all flags; 'distdbctl help distdbd' is the manual.";
 
-Files:
-  RUNTIME/NAME/control.sock   the socket for distdbctl; newline-delimited JSON
-  RUNTIME/NAME/peer.addr      the peer address in use, if --listen has port 0
-  DATA/node                   the identity of the node, and its peers
-  DATA/wal-*                  the log of raft and causal mode, in segments of --segment-size
-  DATA/snapshot-*, causal-*   snapshots, written after every --snapshot-every entries
-  DATA/LOCK                   held while the daemon runs; it also identifies copies of the directory
-  RUNTIME is --runtime-dir, else /run/distdb for root, else $XDG_RUNTIME_DIR/distdb.
+const AFTER_LONG_HELP: &str = "\
+Memory: keys and history are limited by --quota and --history-size. Deleted keys of broadcast mode \
+are kept as well, and snapshots need up to as much again while they are written. Apart from that, a \
+node takes at most 640 MiB, plus up to 32 KiB per client and 32 MiB per connected peer.
 
-Memory:
-  Keys and history are limited by --quota and --history-size. Deleted keys of broadcast mode are
-  kept as well, and snapshots need up to as much again while they are written. Apart from that, a
-  node takes at most 640 MiB, plus up to 32 KiB per client and 32 MiB per connected peer. If memory
-  gets short, long requests are refused (overloaded), and clients that don't read are disconnected.
+Descriptors: the daemon keeps 512 for itself, and needs one for each client.
 
-Descriptors:
-  The daemon keeps 512 for itself (three quarters if there are fewer than 683), and needs one for
-  each client (ulimit -n, LimitNOFILE=). The minimum is 64.
+Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 the system is not ready \
+yet, try again; 78 the configuration or the data directory is wrong.
 
-Signals:
-  SIGTERM, SIGINT   hand over leadership, answer open requests, tell the peers, exit 0;
-                    a second signal exits at once
-
-Exit codes:
-  0 stopped on request   70 disk failure, corruption or a bug
-  71 the system is not ready yet (address, port, name resolution): try again
-  78 the configuration or the data directory is wrong: somebody has to fix it";
+'distdbctl help distdbd' is the manual: examples, systemd, members, disks, backups, files.";
 
 /// The daemon of distdb, a replicated key-value store: one per node
 #[derive(Debug, Parser)]
-#[command(name = "distdbd", version, after_help = AFTER_HELP)]
+#[command(name = "distdbd", version, max_term_width = 100)]
+#[command(after_help = AFTER_HELP, after_long_help = AFTER_LONG_HELP)]
 pub(crate) struct Args {
     /// The node's name: a letter or digit, then up to 62 letters, digits, '.', '_' or '-'
     #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
@@ -300,10 +281,17 @@ impl Args {
     /// many of these.
     pub(crate) fn read() -> Result<Self, clap::Error> {
         let is_blank = |name: &OsStr| env::var_os(name).is_some_and(|value| value.is_empty());
-        let command = Self::command().mut_args(|arg| match arg.get_env() {
+        let mut command = Self::command().mut_args(|arg| match arg.get_env() {
             Some(name) if is_blank(name) => arg.env(None),
             Some(_) | None => arg,
         });
+        command = command.mut_args(|arg| {
+            let is_rare = !EVERYDAY.contains(&arg.get_id().as_str());
+            arg.hide_short_help(is_rare).hide_env_values(true)
+        });
+        if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
+            command = command.term_width(80);
+        }
         Self::from_arg_matches(&command.try_get_matches()?)
     }
 
@@ -329,65 +317,4 @@ impl Args {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::descriptors;
-
-    #[test]
-    fn the_command_line_is_sound() {
-        Args::command().debug_assert();
-    }
-
-    #[test]
-    fn help_names_the_bounds_of_a_node() {
-        let memory = format!("at most {} MiB", common::sizes::NODE_BYTES_MAX >> 20);
-        let descriptors = format!("keeps {} for itself", descriptors::RESERVED);
-        assert!(AFTER_HELP.contains(&memory), "{memory}");
-        assert!(AFTER_HELP.contains(&descriptors), "{descriptors}");
-    }
-
-    #[test]
-    fn a_switch_in_the_environment_is_on_or_off() {
-        assert_eq!([switch("YES"), switch("0")], [Ok(true), Ok(false)]);
-        assert!(switch("perhaps").is_err());
-    }
-
-    #[test]
-    fn a_size_may_have_a_unit() {
-        let sizes = ["64K", "1M", "1G", "65536"].map(segment_size);
-        assert_eq!(sizes, [Ok(65_536), Ok(1 << 20), Ok(1 << 30), Ok(65_536)]);
-    }
-
-    #[test]
-    fn a_duration_without_a_unit_is_of_seconds() {
-        assert_eq!(duration("2"), duration("2s"));
-        assert_eq!(age("3600"), age("1h"));
-    }
-
-    fn parse(flags: &[&str]) -> Result<Args, clap::Error> {
-        let always = ["distdbd", "--node", "node1", "--listen", "127.0.0.1:0"];
-        Args::try_parse_from(always.iter().chain(flags))
-    }
-
-    #[test]
-    fn what_can_not_be_meant_is_refused() {
-        for flags in [
-            ["--join=nowhere"].as_slice(),
-            &["--mode=paxos"],
-            &["--heartbeat-interval=0s"],
-            &["--socket-mode=0999"],
-            &["--advertise=:1"],
-            &["--advertise=0.0.0.0:7101"],
-            &["--advertise=[::]:7101"],
-            &["--snapshot-every=0"],
-            &["--segment-size=63K"],
-            &["--segment-size=2G"],
-            &["--segment-size=64 M"],
-            &["--fsync=sometimes"],
-        ] {
-            assert!(parse(flags).is_err(), "{flags:?}");
-        }
-        let args = parse(&["--election-timeout=200ms"]).expect("the flag alone is fine");
-        assert!(args.check().is_err());
-    }
-}
+mod tests;

@@ -119,11 +119,25 @@ prepare() {
 }
 
 @test "tables fit on a terminal" {
-    for command in status 'status --all' nodes members; do
+    for command in status 'status -v' 'status --all' nodes members; do
         script -qec "stty cols 80 rows 24; $bin/distdbctl $command" /dev/null </dev/null | tr -d '\r' >out
         grep -q node1 out
         [ "$(LC_ALL=C.UTF-8 wc -L <out)" -le 80 ]
     done
+}
+
+@test "status on a terminal says first whether all is well" {
+    shown() { script -qec "stty cols 80 rows 24; $bin/distdbctl $*" /dev/null </dev/null; }
+    start_node node2 --join "$(address node1)"
+    wait_for node1 members=2
+    expect 0 shown status --node node1
+    [[ ${lines[0]} == OK:* && ${#lines[@]} == 6 && $output != *state_hash* ]]
+    kill_node node2
+    eventually refute ctl --node node1 health
+    expect 7 shown status --node node1 -v
+    [[ ${lines[0]} == "DEGRADED: node2 is unreachable"* && $output == *state_hash* ]]
+    expect 7 shown status --all
+    [[ ${lines[0]} == DEGRADED:* ]]
 }
 
 @test "C16: help names every command, and completions are there for each shell" {
@@ -137,10 +151,4 @@ prepare() {
         [ -n "$(ctl completion "$shell")" ]
     done
     bash -n <(ctl completion bash)
-}
-
-@test "C16: the man pages are written" {
-    mkdir man
-    ctl man man
-    [ -n "$(ls man)" ]
 }

@@ -29,7 +29,7 @@ place() {
     kill_node node3
     expect 7 ctl trace --diagram
     [[ $stderr == *node3/control.sock* ]]
-    [[ $output == *node1*node2* && $output == *●*BecomeLeader* && $output == *"─▶●"* ]]
+    [[ $output == *node1*node2* && $output == *●*"became the leader of term"* && $output == *"─▶●"* ]]
     expect 68 ctl --node node3 trace
 }
 
@@ -40,7 +40,8 @@ place() {
     start_node node1 --trace node1.ndjson
     wait_for node1 leader
     ctl trace --limit 100000 node1.ndjson >events
-    [ "$(cut -f 4 events | grep -c '^Start$')" = 2 ]
+    [ "$(cut -f 4 events | grep -c '^started$')" = 2 ]
+    [ "$(ctl trace -v --limit 100000 node1.ndjson | cut -f 4 | grep -c '^Start$')" = 2 ]
     cut -f 1 events | sort -n -c
     expect 66 ctl trace nowhere
 }

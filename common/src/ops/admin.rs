@@ -102,6 +102,8 @@ pub enum Purpose {
     Write,
 }
 
+/// - `mode` (string): Required. `raft`, `causal` or `broadcast`.
+/// - `resolver` (string): In causal mode: `siblings`, `lww`, `max`, `min`, `counter` or `set`.
 impl Member for Rule {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let mode: Mode = from.require("mode")?;
@@ -116,7 +118,8 @@ impl Member for Rule {
     }
 }
 
-/// A key is given in its own member, or after the word.
+/// - `for` (string): Required. `leader`, `members=N`, `synced`, `revision>=N`, `key KEY` or `key`.
+/// - `key` (string): The key, if `for` is just `key`.
 impl Group for Condition {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let text: String = from.require("for")?;
@@ -131,7 +134,11 @@ impl Group for Condition {
     }
 }
 
-/// Without `set`, it lists the active faults.
+/// - `set` (string): `isolate`, `partition`, `drop`, `delay`, `duplicate`, `disk`, `clock` or `heal`.
+///   Without it, the active faults are listed.
+/// - `peers` (list of string): Their names; default: all.
+/// - `direction` (string): `both`, `in` or `out`.
+/// - `amount` (number): A probability for `drop` and `duplicate`, else milliseconds.
 impl Group for Option<Fault> {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let Some(set) = from.take::<String>("set")? else { return Ok(None) };

@@ -53,7 +53,7 @@ members! {
     Delete(selection: Selection) {
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// See [`Put`].
+        /// As for `put`.
         #[serde(skip)]
         context: Option<Context> = None,
         /// With a prefix, only `fence` is allowed.
@@ -136,7 +136,7 @@ members! {
 members! {
     /// Replaces siblings by one value.
     Resolve(key: Key, value: Value) {
-        /// The siblings that the client has seen, as for [`Put`].
+        /// The siblings that the client has seen, as for `put`.
         #[serde(skip)]
         context: Option<Context> = None,
     }
@@ -201,6 +201,8 @@ impl Selection {
     }
 }
 
+/// - `key` (string): One key. This or `prefix` is required.
+/// - `prefix` (string): All keys that begin with it.
 impl Member for Selection {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("key")?, from.take("prefix")?) {
@@ -228,6 +230,8 @@ pub enum Moment {
     UnixMs(u64),
 }
 
+/// - `revision` (number): In raft mode: reads the state after this revision.
+/// - `at_ms` (number): Or the state at this time, in milliseconds since 1970.
 impl Member for Moment {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("revision")?, from.take("at_ms")?) {
@@ -264,6 +268,8 @@ pub enum Compact {
     Older(u64),
 }
 
+/// - `revision` (number): The first revision to keep. This or `keep_ms` is required.
+/// - `keep_ms` (number): Keeps changes up to this age.
 impl Group for Compact {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         match (from.take("revision")?, from.take("keep_ms")?) {

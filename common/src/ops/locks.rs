@@ -80,6 +80,8 @@ pub enum Sharing {
     Slots(u32),
 }
 
+/// - `shared` (boolean): Others may hold it at the same time, if they ask for that, too.
+/// - `slots` (number): Or: up to this many may hold it.
 impl Member for Sharing {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("shared")?.unwrap_or(false), from.take("slots")?) {
@@ -108,6 +110,8 @@ pub enum Claimant {
     Lease(LeaseId),
 }
 
+/// - `token` (number): The claim's token. This or `lease` is required.
+/// - `lease` (string): The claim's lease.
 impl Member for Claimant {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("token")?, from.take("lease")?) {

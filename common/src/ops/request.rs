@@ -31,13 +31,21 @@ pub enum Kind {
     Own,
 }
 
-/// Defines [`Request`] and everything that needs a list of the operations.
+/// Defines [`Request`] and everything that needs a list of the operations. `make manual` writes
+/// the protocol's page from the rows, their examples, and the comments of the types that they name.
 macro_rules! operations {
-    ($($(#[$about:meta])* $name:literal $variant:ident $(($type:ty))?: $kind:ident,)*) => {
+    ($(
+        $(#[$about:meta])*
+        $name:literal $variant:ident $(($type:ty))? -> $answer:ty: $kind:ident,
+    )*) => {
         /// An operation and its arguments.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Request {
-            $($(#[$about])* $variant $(($type))?,)*
+            $(
+                $(#[$about])*
+                #[doc = concat!("is answered with [`crate::ops::", stringify!($answer), "`].")]
+                $variant $(($type))?,
+            )*
         }
 
         /// The operations of this version, by their names in lines.
@@ -83,105 +91,150 @@ macro_rules! bound {
 
 operations! {
     // Logs and peers store an operation as its position here, from 0 on. Add new ones at the end.
-    "put" Put(Put): Write,
-    "delete" Delete(Delete): Write,
+    /// Stores a value.
+    /// `{"op":"put","key":"name","value":"bob","previous":true}`
+    "put" Put(Put) -> reply::Written: Write,
+    /// Removes a key, or all keys with a prefix.
+    /// `{"op":"delete","key":"name"}`
+    "delete" Delete(Delete) -> reply::Delete: Write,
     /// Adds to a counter.
-    "incr" Incr(Incr): Write,
-    /// Does several operations at once.
-    "txn" Txn(Txn): Write,
-    "get" Get(Get): Read,
-    "list" List(Range): Read,
+    /// `{"op":"incr","key":"visits","delta":5}`
+    "incr" Incr(Incr) -> reply::Count: Write,
+    /// Does several operations at one revision: `put`, `delete`, `get`, `list` and `incr`.
+    /// `{"op":"txn","then":[{"op":"incr","key":"visits"}]}`
+    "txn" Txn(Txn) -> reply::TxnDone: Write,
+    /// Reads a key.
+    /// `{"op":"get","key":"name"}`
+    "get" Get(Get) -> reply::Get: Read,
+    /// Reads a page of keys, in the order of their bytes.
+    /// `{"op":"list","prefix":"config/","limit":100}`
+    "list" List(Range) -> reply::List: Read,
     /// Adds an element to a set.
-    "add" Add(Element): Write,
+    /// `{"op":"add","key":"tags/web1","value":"blue"}`
+    "add" Add(Element) -> reply::Written: Write,
     /// Removes an element from a set.
-    "remove" Remove(Element): Write,
+    /// `{"op":"remove","key":"tags/web1","value":"blue"}`
+    "remove" Remove(Element) -> reply::Delete: Write,
     /// Replaces siblings by one value.
-    "resolve" Resolve(Resolve): Write,
+    /// `{"op":"resolve","key":"presence/web1","value":"up"}`
+    "resolve" Resolve(Resolve) -> reply::Written: Write,
     /// Removes old history.
-    "compact" Compact(Compact): Write,
+    /// `{"op":"compact","keep_ms":600000}`
+    "compact" Compact(Compact) -> reply::Compacted: Write,
     /// Creates a lease.
-    "lease_grant" LeaseGrant(LeaseGrant): Write,
+    /// `{"op":"lease_grant","ttl_ms":600000,"lease":"2b"}`
+    "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write,
     /// Ends a lease, and removes its keys.
-    "lease_revoke" LeaseRevoke(NamedLease): Write,
+    /// `{"op":"lease_revoke","lease":"2b"}`
+    "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write,
     /// Renews a lease for its whole duration.
-    "lease_keep_alive" LeaseKeepAlive(NamedLease): Write,
+    /// `{"op":"lease_keep_alive","lease":"1a"}`
+    "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write,
     /// Claims a lock, and waits until it is free.
-    "lock" Lock(Lock): Write,
+    /// `{"op":"lock","name":"backup","lease":"1a"}`
+    "lock" Lock(Lock) -> reply::Claimed: Write,
     /// Claims leadership, and waits until it is free.
-    "elect" Elect(Lock): Write,
+    /// `{"op":"elect","name":"primary","lease":"1a","value":"web1"}`
+    "elect" Elect(Lock) -> reply::Claimed: Write,
     /// Releases a lock.
-    "unlock" Unlock(Unlock): Write,
+    /// `{"op":"unlock","name":"backup","lease":"1a"}`
+    "unlock" Unlock(Unlock) -> reply::Unlocked: Write,
     /// Gives up leadership.
-    "resign" Resign(Unlock): Write,
+    /// `{"op":"resign","name":"primary","lease":"1a"}`
+    "resign" Resign(Unlock) -> reply::Unlocked: Write,
     /// Sets the mode of all keys with a prefix.
-    "mode_set" ModeSet(ModeSet): Write,
+    /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
+    "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write,
     /// Removes a member from the cluster.
-    "member_remove" MemberRemove(OfMember): Lead,
+    /// `{"op":"member_remove","member":"node3","dry_run":true}`
+    "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead,
     /// Makes a learner a voter.
-    "member_promote" MemberPromote(OfMember): Lead,
+    /// `{"op":"member_promote","member":"node3","dry_run":true}`
+    "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead,
     /// Hands over the cluster's leadership.
-    "transfer_leader" TransferLeader(TransferLeader): Lead,
+    /// `{"op":"transfer_leader","member":"node2"}`
+    "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead,
     // The operations below are never in logs or sent to peers.
     /// Lists the versions of a key.
+    /// `{"op":"history","key":"name"}`
     #[serde(skip)]
-    "history" History(History): Read,
+    "history" History(History) -> reply::History: Read,
     /// Lists the keys that differ between two revisions.
+    /// `{"op":"diff","from":1}`
     #[serde(skip)]
-    "diff" Diff(Diff): Read,
+    "diff" Diff(Diff) -> reply::Diff: Read,
     /// Reads a lease.
+    /// `{"op":"lease_show","lease":"1a"}`
     #[serde(skip)]
-    "lease_show" LeaseShow(LeaseShow): Read,
+    "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read,
     /// Lists all leases.
+    /// `{"op":"lease_list"}`
     #[serde(skip)]
-    "lease_list" LeaseList(LeaseList): Read,
+    "lease_list" LeaseList(LeaseList) -> reply::Leases: Read,
     /// Reads who holds a lock or leads.
+    /// `{"op":"leader","name":"primary"}`
     #[serde(skip)]
-    "leader" Leader(Leader): Read,
+    "leader" Leader(Leader) -> reply::Holder: Read,
     /// Lists the keys with siblings.
+    /// `{"op":"conflicts","prefix":"presence/"}`
     #[serde(skip)]
-    "conflicts" Conflicts(Conflicts): Read,
+    "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read,
     /// Follows changes.
+    /// `{"op":"watch","id":7,"prefix":"config/"}`
     #[serde(skip)]
-    "watch" Watch(Watch): Own,
+    "watch" Watch(Watch) -> watching::WatchBegun: Own,
     /// Ends a watch or a wait.
+    /// `{"op":"cancel","target":7}`
     #[serde(skip)]
-    "cancel" Cancel(Cancel): Own,
+    "cancel" Cancel(Cancel) -> reply::Cancelled: Own,
     /// Waits for a condition.
+    /// `{"op":"wait","for":"members=3"}`
     #[serde(skip)]
-    "wait" Wait(Condition): Own,
+    "wait" Wait(Condition) -> reply::Waited: Own,
     /// Tells the node's identity, features and limits.
+    /// `{"op":"hello"}`
     #[serde(skip)]
-    "hello" Hello: Own,
+    "hello" Hello -> status::Hello: Own,
     /// Tells the state of the node and its peers.
+    /// `{"op":"status"}`
     #[serde(skip)]
-    "status" Status: Own,
+    "status" Status -> status::Status: Own,
     /// Lists the members of the cluster.
+    /// `{"op":"members"}`
     #[serde(skip)]
-    "members" Members: Own,
+    "members" Members -> status::Members: Own,
     /// Reads the mode table.
+    /// `{"op":"modes"}`
     #[serde(skip)]
-    "modes" Modes: Own,
+    "modes" Modes -> cluster::Modes: Own,
     /// Tells whether the process works at all.
+    /// `{"op":"live"}`
     #[serde(skip)]
-    "live" Live: Own,
+    "live" Live -> status::Check: Own,
     /// Tells whether the node is ready.
+    /// `{"op":"ready"}`
     #[serde(skip)]
-    "ready" Ready: Own,
+    "ready" Ready -> status::Check: Own,
     /// Tells whether node and cluster are healthy.
+    /// `{"op":"health"}`
     #[serde(skip)]
-    "health" Health: Own,
+    "health" Health -> status::Check: Own,
     /// Tells why reads or writes work, or why they don't.
+    /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
-    "explain" Explain(Explain): Own,
+    "explain" Explain(Explain) -> cluster::Explain: Own,
     /// Merges the state of every connected peer again.
+    /// `{"op":"sync","dry_run":true}`
     #[serde(skip)]
-    "sync" Sync(Sync): Own,
+    "sync" Sync(Sync) -> reply::Synced: Own,
     /// Sets, clears or lists the faults of this node's links, disk and clock.
+    /// `{"op":"fault","set":"delay","peers":["node2"],"amount":50}`
     #[serde(skip)]
-    "fault" Fault(Option<Fault>): Own,
+    "fault" Fault(Option<Fault>) -> fault::Faults: Own,
     /// Reads the node's recent events.
+    /// `{"op":"trace","limit":10}`
     #[serde(skip)]
-    "trace" Trace(Recent): Own,
+    "trace" Trace(Recent) -> trace::Trace: Own,
 }
 
 /// One line of a client, parsed and checked.

@@ -10,7 +10,7 @@ use crate::modes::ModeRow;
 /// The node's identity, features and limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`crate::ops::PROTOCOL`].
+    /// The version of this protocol.
     pub protocol: u32,
     /// The version of `distdbd`.
     pub version: String,

@@ -100,6 +100,10 @@ fn check_member(op: &Request) -> Result<(), Failure> {
     Err(Failure::bad_request(format!("in a txn, {} accepts only {takes}", op.name())))
 }
 
+/// - `key` (string): The key to look at.
+/// - `target` (string): `value`, `version`, `create`, `mod` or `lease`.
+/// - `is` (string): `=`, `!=`, `<` or `>`.
+/// - `to` (bytes or number): What to compare it with.
 impl Group for Compare {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let key: Key = from.require("key")?;

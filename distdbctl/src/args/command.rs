@@ -23,132 +23,123 @@ use crate::args::command::hold::{Elect, Leader, Lock};
 use crate::args::command::keys::{Conflicts, Delete, Elements, Freshness, Get, Incr, List, Put};
 use crate::args::command::watch::Watch;
 use crate::args::{duration, key_prefix, value_size};
-use crate::help;
 
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Store a value
-    #[command(after_help = help::AFTER_PUT)]
     Put(Put),
-    /// Print a value; exit 1 if the key does not exist, 5 if it has concurrent values
-    #[command(after_help = help::AFTER_READ)]
+    /// Print the value of a key
     Get(Get),
-    /// Delete a key, or all keys with a prefix; print their number; exit 1 if there were none
+    /// Delete a key, or all keys with a prefix
     #[command(visible_alias = "del")]
     Delete(Delete),
-    /// Print keys and values, in the order of the keys
-    #[command(visible_alias = "ls", after_help = help::AFTER_READ)]
+    /// Print keys and values
+    #[command(visible_alias = "ls")]
     List(List),
-    /// Add to a number, and print the result (raft and causal mode)
-    #[command(after_help = help::AFTER_INCR)]
+    /// Add to a number, and print the result
     Incr(Incr),
-    /// Print the changes of a key, the oldest first (raft mode)
-    #[command(after_help = help::AFTER_HISTORY)]
+    /// Print the changes of a key
     History(History),
-    /// Print the keys that differ between two revisions; exit 1 if there are any (raft mode)
-    #[command(after_help = help::AFTER_HISTORY)]
+    /// Print the keys that differ between two revisions
     Diff(Diff),
-    /// Restore an old value of a key; exit 3 if somebody writes the key at the same time, unless
-    /// there is --once (raft mode)
+    /// Restore an old value of a key
     Revert(Revert),
-    /// Delete old history, and print the first revision that is left (raft mode)
+    /// Delete old history
     Compact(Compact),
-    /// Do several operations as one; exit 3 if the condition is false (raft mode)
-    #[command(after_help = help::AFTER_TXN)]
+    /// Do several operations as one, if a condition holds
     Txn(Txn),
-    /// Manage leases: keys with a lease expire together unless it is renewed (raft mode)
+    /// Let keys expire together unless they are renewed
     #[command(subcommand)]
     Lease(Lease),
-    /// Print keys and values, one JSON object per line; in raft mode as of one revision
-    #[command(after_help = help::AFTER_EXPORT)]
+    /// Print keys and values as JSON
     Export(Export),
     /// Store the output of export
-    #[command(after_help = help::AFTER_EXPORT)]
     Import(Import),
     /// Add elements to a set (causal mode)
-    #[command(after_help = help::AFTER_SET)]
     Add(Elements),
     /// Remove elements from a set; exit 1 if it had none of them (causal mode)
-    #[command(after_help = help::AFTER_SET)]
     Remove(Elements),
     /// Show and resolve concurrent values (causal mode)
     #[command(subcommand)]
     Conflicts(Conflicts),
     /// Print changes as they happen, or run a command for each
-    #[command(after_help = help::AFTER_WATCH)]
     Watch(Watch),
     /// Hold a lock while a command runs
-    #[command(after_help = help::AFTER_LOCK)]
     Lock(Lock),
     /// Take part in an election, and run a command while leading
-    #[command(after_help = help::AFTER_ELECT)]
     Elect(Elect),
-    /// Print the value of the leader, or of the holder of a lock; exit 1 if there is none
+    /// Print who leads an election, or holds a lock
     Leader(Leader),
-    /// Wait for a condition
-    #[command(after_help = help::AFTER_WAIT)]
+    /// Wait for a key, a leader, or the members
     Wait(Wait),
-    /// Show the state of the node; exit 7 if it or a peer has a problem
+    /// Is it all right? Start here
     Status(Status),
-    /// List the members of the cluster; exit 7 if one is not up
+    /// Who is in the cluster, and who votes?
     Members,
-    /// Show the node and its links to its peers; exit 7 if one is not up
+    /// How are this node's links to its peers?
     Nodes,
-    /// Manage the members: list, remove, promote, transfer leadership
+    /// List, remove or promote members, or move the leader
     #[command(subcommand)]
     Member(Member),
-    /// Manage the replication modes of keys
+    /// Choose how the keys with a prefix are replicated
     #[command(subcommand)]
     Mode(Mode),
-    /// Explain why reads and writes work or fail, and what to do; exit 7 if they fail
+    /// Why do reads or writes fail, and what can I do?
     Explain(Explain),
-    /// Print recent events of all nodes, in causal order; exit 7 if a node does not answer
-    #[command(after_help = help::AFTER_TRACE)]
+    /// What has happened in the last seconds?
     Trace(Trace),
-    /// Check whether the daemon answers
+    /// For probes: does the daemon answer?
     Live,
-    /// Check whether the node serves clients; exit 7 if not
+    /// For probes: does this node serve clients?
     Ready,
-    /// Check whether the node and all other members are up; exit 7 if not
+    /// For alerts: are all members up, with disk space?
     Health,
-    /// Merge the keys of all connected peers into this node; print how many keys changed
+    /// Merge the keys of all peers into this node
     #[command(visible_alias = "repair")]
     Sync(Sync),
     /// Send a raw request, and print the answer
-    #[command(after_help = help::AFTER_CALL)]
     Call(Call),
     /// Run many commands over one connection
-    #[command(after_help = help::AFTER_BATCH)]
     Batch(Batch),
-    /// Inject faults into the node's links, disk or clock (daemons with --enable-faults)
+    /// Inject faults into a node's links, disk or clock
     #[command(subcommand)]
     Fault(Fault),
-    /// Test whether a live cluster keeps its promises; exit 7 if not, 69 if there is no result
+    /// Test whether a live cluster keeps its promises
     #[command(subcommand)]
     Check(Check),
     /// Measure throughput and latency
-    #[command(after_help = help::AFTER_BENCH)]
     Bench(Bench),
     /// Print a completion script
     Completion {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Show a page of the manual
+    Help(Help),
     /// Print the version
     Version,
     /// Write the manual pages
     #[command(hide = true)]
     Man {
-        /// The target directory
+        /// The directory that has man1, man7 and man8
         directory: PathBuf,
     },
+}
+
+/// `help`, and what `-h` and `--help` stand for.
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Help {
+    /// A command or a guide; default: the list of all
+    pub(crate) topic: Vec<String>,
+    #[arg(skip)]
+    pub(crate) is_short: bool,
 }
 
 /// `wait`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Wait {
-    /// The condition: see below
+    /// synced, leader, members=N, key KEY or 'revision>=N'
     #[arg(required = true, value_name = "CONDITION")]
     pub(crate) words: Vec<String>,
 }
@@ -177,7 +168,7 @@ pub(crate) struct Sync {
 pub(crate) struct Call {
     /// The operation
     pub(crate) op: String,
-    /// The other members, as a JSON object
+    /// The other fields, as a JSON object
     pub(crate) json: Option<String>,
 }
 

@@ -10,6 +10,7 @@ mod cluster;
 mod conflicts;
 mod export;
 mod fault;
+mod help;
 mod history;
 mod hold;
 mod import;
@@ -17,7 +18,6 @@ mod kv;
 mod leader;
 mod lease;
 mod merging;
-mod paper;
 mod pipeline;
 mod siblings;
 mod status;
@@ -66,14 +66,16 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Elect(elect) => hold::elect(globals, &elect, output),
         Command::Leader(leader) => leader::look(globals, &leader, output),
         Command::Status(Status { all: true }) => status::status_of_all(globals, output),
+        Command::Status(_) => status::status_of_one(&mut client()?, output),
         Command::Trace(args) => trace::trace(globals, &args, output),
         Command::Call(call) => call::call(&mut client()?, &call, output),
         Command::Batch(batch) => batch::batch(globals, &batch, output),
         Command::Check(check) => check::check(globals, &check, output),
         Command::Bench(bench) => bench::bench(globals, &bench, output),
-        Command::Completion { shell } => paper::completion(shell, output),
-        Command::Version => paper::version(output),
-        Command::Man { directory } => paper::manual(&directory),
+        Command::Completion { shell } => help::completion(shell, output),
+        Command::Version => help::version(output),
+        Command::Help(topic) => help::help(&topic, output),
+        Command::Man { directory } => help::man(&directory),
         command => {
             let ask = Ask::of(command)?;
             let client = &mut client()?;

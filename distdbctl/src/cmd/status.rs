@@ -1,5 +1,6 @@
 //! `status`, `members` and `nodes`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use common::identity::NodeName;
@@ -8,11 +9,12 @@ use common::ops::status::{MemberStatus, Members, PeerState, PeerStatus, Status, 
 
 use crate::answer::{Said, Text};
 use crate::args::Globals;
-use crate::client;
+use crate::client::{self, Client};
 use crate::cmd;
 use crate::cmd::ask::Ask;
+use crate::decode;
 use crate::exit::Exit;
-use crate::output::Output;
+use crate::output::{self, Output};
 use crate::place;
 use crate::problem::Problem;
 
@@ -42,6 +44,9 @@ const STATUS_COLUMNS: [&str; 22] = [
     "unacked",
 ];
 
+/// What a terminal shows of them without `-v`.
+const BRIEF_COLUMNS: [&str; 6] = ["node", "role", "leader", "revision", "keys", "peers_up"];
+
 const NODE_COLUMNS: [&str; 9] = [
     "name",
     "state",
@@ -58,26 +63,63 @@ pub(super) fn status() -> Ask {
     Ask::new(Request::Status, |status: Status| told(vec![status]))
 }
 
+pub(super) fn status_of_one(client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
+    show(vec![decode::result(&status().ask(client)?)?], &[], output)
+}
+
 /// Of all nodes that have a socket.
 pub(super) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
     let (names, sockets): (Vec<_>, Vec<_>) = place::all(globals)?.into_iter().unzip();
     let answers = client::ask_each::<Status>(&sockets, &Request::Status, globals.timeout);
-    let (mut found, mut silent) = (Vec::new(), 0);
+    let (mut found, mut troubles) = (Vec::new(), Vec::new());
     for (name, answer) in names.iter().zip(answers) {
         match answer {
             Ok(status) => found.push(status),
-            Err(problem) => {
-                silent += 1;
-                output.note(&format!("{name}: {problem}"));
-            }
+            Err(problem) => troubles.push(format!("{name}: {problem}")),
         }
     }
-    let difference = difference(&found);
-    let exit = output.answer(&told(found))?;
-    if let Some(difference) = &difference {
-        output.note(difference);
+    troubles.extend(difference(&found));
+    show(found, &troubles, output)
+}
+
+/// Scripts get all columns, people a verdict first. `troubles` are those that no status shows.
+fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<Exit, Problem> {
+    let is_well = troubles.is_empty() && found.iter().all(is_whole);
+    if output.is_for_people() {
+        let verdict = textwrap::fill(&verdict(&found, troubles), output::terminal().width);
+        output.line(verdict.as_bytes())?;
+    } else {
+        troubles.iter().for_each(|trouble| output.note(trouble));
     }
-    Ok(if silent == 0 && difference.is_none() { exit } else { Exit::FOUND_SOMETHING })
+    let table = if output.is_for_people() && !output.is_verbose() {
+        Said::each(Text::Table(&BRIEF_COLUMNS, found.iter().map(brief_row).collect()), found)
+    } else {
+        told(found)
+    };
+    output.answer(&table.if_well(is_well))
+}
+
+/// The answer to "is it all right?"
+fn verdict(found: &[Status], others: &[String]) -> String {
+    let all: BTreeSet<_> = found.iter().flat_map(troubles).chain(others.iter().cloned()).collect();
+    if let (true, Some(status)) = (all.is_empty(), found.first()) {
+        return format!("OK: {}", status.reason);
+    }
+    let word = if found.iter().any(|status| status.ready) { "DEGRADED" } else { "NOT READY" };
+    format!("{word}: {}. See distdbctl explain", Vec::from_iter(all).join("; "))
+}
+
+/// What is wrong, as one node sees it.
+fn troubles(status: &Status) -> Vec<String> {
+    let full = |name| format!("the disk of {name} is full");
+    let peers = status.peers.iter().map(|peer| match peer.state {
+        PeerState::Up => peer.disk_full.then(|| full(&peer.name)),
+        PeerState::Syncing => Some(format!("{} is catching up", peer.name)),
+        PeerState::Down => Some(format!("{} is unreachable", peer.name)),
+    });
+    let unready = (!status.ready).then(|| format!("{}: {}", status.node, status.reason));
+    let own = [unready, status.disk_full.then(|| full(&status.node))];
+    own.into_iter().chain(peers).flatten().collect()
 }
 
 /// What to say of nodes that hold different states. Nodes with logs are compared only where they
@@ -108,7 +150,7 @@ fn clock(status: &Status) -> Option<&str> {
 }
 
 fn is_whole(status: &Status) -> bool {
-    status.ready && !status.disk_full && status.peers.iter().all(|peer| peer.state == PeerState::Up)
+    troubles(status).is_empty()
 }
 
 /// What one node or several know.
@@ -116,6 +158,11 @@ fn told(found: Vec<Status>) -> Said<Status> {
     let text = Text::Table(&STATUS_COLUMNS, found.iter().map(status_row).collect());
     let is_well = found.iter().all(is_whole);
     Said::each(text, found).if_well(is_well)
+}
+
+fn brief_row(status: &Status) -> Vec<String> {
+    let cells = STATUS_COLUMNS.iter().zip(status_row(status));
+    cells.filter(|(column, _)| BRIEF_COLUMNS.contains(column)).map(|(_, cell)| cell).collect()
 }
 
 fn status_row(status: &Status) -> Vec<String> {

@@ -3,6 +3,7 @@
 
 mod diagram;
 mod event;
+mod words;
 
 use std::fs;
 use std::path::PathBuf;
@@ -39,19 +40,27 @@ pub(crate) fn trace(
     if !output.is_verbose() {
         event::leave_out_routine(&mut events);
     }
+    let is_plain = !output.is_verbose() && !output.is_json();
+    if is_plain {
+        events.retain(|event| words::sentence(&event.name, &event.line).is_some());
+    }
+    let say = |event: &Event| match names.sentence(event).filter(|_| is_plain) {
+        Some(sentence) => vec![sentence],
+        None => vec![event.name.clone(), names.members(event)],
+    };
     let told = &events[events.len().saturating_sub(trace.limit)..];
     let text = if trace.diagram {
-        Text::Plain(diagram::draw(told, &names).join("\n"))
+        Text::Plain(diagram::draw(told, &names, |event| say(event).join(" ")).join("\n"))
     } else {
-        Text::Cells(told.iter().map(|event| cells(event, &names)).collect())
+        Text::Cells(told.iter().map(|event| cells(event, say(event))).collect())
     };
     output.answer(&Said::each(text, told.iter().map(|event| &event.line).collect()))?;
     Ok(if all_told { Exit::DONE } else { Exit::FOUND_SOMETHING })
 }
 
-fn cells(event: &Event, names: &Names) -> Vec<Vec<u8>> {
-    let (lc, node, name) = (event.lc.to_string(), event.node.clone(), event.name.clone());
-    [lc, node, event.age(), name, names.members(event)].map(String::into_bytes).to_vec()
+fn cells(event: &Event, what: Vec<String>) -> Vec<Vec<u8>> {
+    let when = [event.lc.to_string(), event.node.clone(), event.age()];
+    when.into_iter().chain(what).map(String::into_bytes).collect()
 }
 
 /// Those that nodes tell. Tells as well whether all have answered.

@@ -7,13 +7,11 @@ use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 
 use crate::args::command::keys::Freshness;
 use crate::args::duration;
-use crate::help;
 
 /// `check`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Check {
     /// Check whether all answers fit a single order of operations (raft mode)
-    #[command(after_help = help::AFTER_CHECK)]
     Linearizable {
         #[command(flatten)]
         load: Load,
@@ -21,19 +19,16 @@ pub(crate) enum Check {
         freshness: Freshness,
     },
     /// Check that sessions see causes before effects, and that no confirmed write is lost (causal mode)
-    #[command(after_help = help::AFTER_CHECK)]
     Causal {
         #[command(flatten)]
         load: Load,
     },
     /// Check whether all nodes end up with the same keys
-    #[command(after_help = help::AFTER_CHECK)]
     Converge {
         #[command(flatten)]
         load: Load,
     },
     /// Check whether watches report each change once, and in order (raft mode)
-    #[command(after_help = help::AFTER_CHECK)]
     Watch {
         #[command(flatten)]
         load: Load,

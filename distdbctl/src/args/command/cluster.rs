@@ -9,7 +9,6 @@ use common::modes;
 use common::ops::admin::Purpose;
 
 use crate::args::duration;
-use crate::help;
 
 /// `member`.
 #[derive(Debug, Subcommand)]
@@ -18,7 +17,7 @@ pub(crate) enum Member {
     #[command(visible_alias = "ls")]
     List,
     /// Remove a member, and print the new quorum
-    #[command(visible_alias = "rm", after_help = help::AFTER_MEMBER_REMOVE)]
+    #[command(visible_alias = "rm")]
     Remove(Change),
     /// Make a learner a voter, and print the new quorum
     Promote(Change),

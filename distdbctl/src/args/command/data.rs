@@ -11,7 +11,6 @@ use common::ops::request::OnceId;
 
 use crate::args::command::keys::Freshness;
 use crate::args::duration;
-use crate::help;
 
 /// Under what a key is written, in raft mode.
 #[derive(Debug, Clone, Default, ClapArgs)]
@@ -192,7 +191,6 @@ pub(crate) enum Lease {
         id: LeaseId,
     },
     /// Keep a lease alive until this command is stopped; exit 6 if it is lost
-    #[command(after_help = help::AFTER_LEASE_KEEP)]
     Keep {
         /// Its id
         id: LeaseId,

@@ -10,7 +10,6 @@ use common::ops::keys::Read;
 
 use crate::args::command::data::{Guard, Once, PutGuard, When};
 use crate::args::dot;
-use crate::help;
 
 /// What every write takes.
 #[derive(Debug, Clone, Default, ClapArgs)]
@@ -189,7 +188,6 @@ pub(crate) enum Conflicts {
         key: OsString,
     },
     /// Replace all concurrent values by one
-    #[command(after_help = help::AFTER_RESOLVE)]
     Resolve(Resolve),
 }
 

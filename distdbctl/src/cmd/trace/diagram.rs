@@ -3,9 +3,9 @@
 //!
 //! ```text
 //!              node1      node2      node3
-//!   12 -1.204s ●          │          │          BecomeCandidate term=2
-//!   13 -1.203s ├─────────▶●          │          HandleRequestVote from=node1 granted=true
-//!   13 -1.203s ├──────────┼─────────▶●          HandleRequestVote from=node1 granted=true
+//!   12 -1.204s ●          │          │          started an election for term 2
+//!   13 -1.203s ├─────────▶●          │          voted for node1 in term 2
+//!   13 -1.203s ├──────────┼─────────▶●          voted for node1 in term 2
 //! ```
 
 use super::event::{Event, Names};
@@ -19,7 +19,7 @@ struct Row<'a> {
     more: usize,
 }
 
-pub(super) fn draw(events: &[Event], names: &Names) -> Vec<String> {
+pub(super) fn draw(events: &[Event], names: &Names, say: impl Fn(&Event) -> String) -> Vec<String> {
     let mut nodes: Vec<&str> = events.iter().map(|event| event.node.as_str()).collect();
     nodes.extend(events.iter().filter_map(|event| Some(names.name(event.sender()?))));
     nodes.sort_unstable();
@@ -33,14 +33,8 @@ pub(super) fn draw(events: &[Event], names: &Names) -> Vec<String> {
     lines.extend(rows.iter().map(|Row { event, more }| {
         let picture = picture(event, &nodes, names, width);
         let times = if *more > 0 { format!(" ×{}", more + 1) } else { String::new() };
-        let line = format!(
-            "{:>clock$} {:>age$} {picture} {}{times} {}",
-            event.lc,
-            event.age(),
-            event.name,
-            names.members(event),
-        );
-        line.trim_end().to_owned()
+        let what = say(event);
+        format!("{:>clock$} {:>age$} {picture} {}{times}", event.lc, event.age(), what.trim_end())
     }));
     lines
 }
@@ -110,7 +104,7 @@ mod tests {
         ];
         let names = Names::of(&[&events[..], &[event(0, 2, "Start", None)]].concat());
         assert_eq!(
-            draw(&events, &names),
+            draw(&events, &names, |event| format!("{} {}", event.name, names.members(event))),
             [
                 "             n1         n2         n3",
                 "   1 -1.499s ●          │          │           BecomeCandidate",

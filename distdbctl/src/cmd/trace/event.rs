@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+use super::words;
+
 /// One that a node has observed.
 #[derive(Debug, Clone)]
 pub(super) struct Event {
@@ -87,6 +89,16 @@ impl Names {
     /// The names of nodes that there are events of, or from.
     pub(super) fn name<'a>(&'a self, id: &'a str) -> &'a str {
         self.0.get(id).map_or(id, String::as_str)
+    }
+
+    /// What happened, in an operator's words.
+    pub(super) fn sentence(&self, event: &Event) -> Option<String> {
+        let parts = words::sentence(&event.name, &event.line)?.split(['{', '}']).enumerate();
+        let filled = |(at, part): (usize, &str)| match at % 2 {
+            0 => part.to_owned(),
+            _ => self.value(&event.line[part]),
+        };
+        Some(parts.map(filled).collect())
     }
 
     /// What there is to say of an event beside its name.

@@ -1,0 +1,75 @@
+//! What is known without a daemon: `help`, the man pages, `completion` and `version`.
+
+use std::fs;
+use std::path::Path;
+
+use clap::CommandFactory;
+use clap_complete::Shell;
+use common::ops::PROTOCOL;
+use common::ops::request::OPERATIONS;
+use serde::Serialize;
+
+use crate::answer::{Said, Text};
+use crate::args::Args;
+use crate::args::command::Help;
+use crate::exit::Exit;
+use crate::manual::{self, render};
+use crate::output::{self, Output};
+use crate::problem::{OwnCode, Problem};
+
+pub(crate) fn help(help: &Help, output: &mut Output) -> Result<Exit, Problem> {
+    let topic = help.topic.first().map_or("distdbctl", String::as_str);
+    let text = if help.is_short {
+        output::terminal().blocks(&manual::short(&help.topic))
+    } else {
+        let unknown = || {
+            Problem::usage(format!("there is no help on {topic:?}"))
+                .with_hint("distdbctl help lists all commands and guides")
+        };
+        output::terminal().page(&manual::page(topic).ok_or_else(unknown)?)
+    };
+    output.bytes(text.as_bytes()).map(|()| Exit::DONE)
+}
+
+/// Writes each page to `directory/manSECTION/NAME.SECTION`.
+pub(crate) fn man(directory: &Path) -> Result<Exit, Problem> {
+    for page in manual::pages() {
+        let section = directory.join(format!("man{}", page.section));
+        let file = section.join(format!("{}.{}", page.name, page.section));
+        let written =
+            fs::create_dir_all(&section).and_then(|()| fs::write(&file, render::roff(&page)));
+        let unwritable = |error| format!("can't write {}: {error}", file.display());
+        written.map_err(|error| Problem::new(OwnCode::Output, unwritable(error)))?;
+    }
+    Ok(Exit::DONE)
+}
+
+pub(crate) fn completion(shell: Shell, output: &mut Output) -> Result<Exit, Problem> {
+    // The shell offers these words; the commands themselves take others, too.
+    let topics: Vec<_> = manual::pages().leak().iter().map(manual::Page::topic).collect();
+    let offer = |id: &'static str, words: Vec<&'static str>| {
+        move |command: clap::Command| {
+            command
+                .mut_args(|it| if it.get_id() == id { it.value_parser(words.clone()) } else { it })
+        }
+    };
+    let mut command = Args::command()
+        .mut_subcommand("call", offer("op", OPERATIONS.to_vec()))
+        .mut_subcommand("help", offer("topic", topics));
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, "distdbctl", &mut script);
+    output.bytes(&script).map(|()| Exit::DONE)
+}
+
+/// What `version` prints as JSON.
+#[derive(Serialize)]
+struct Version {
+    version: &'static str,
+    protocol: u32,
+}
+
+pub(crate) fn version(output: &mut Output) -> Result<Exit, Problem> {
+    let version = Version { version: env!("CARGO_PKG_VERSION"), protocol: PROTOCOL };
+    let text = format!("distdbctl {} (protocol {PROTOCOL})", version.version);
+    output.answer(&Said::new(Text::Plain(text), version))
+}

@@ -1,0 +1,184 @@
+//! Writes the manual's list of operations from their definitions in `common::ops`: the rows of the
+//! table, the types that these name, and their comments. It reads the sources as rustfmt lays them
+//! out, so the programs carry no code for it. `manual.bats` holds the list against a real daemon.
+
+use std::fs;
+use std::path::Path;
+
+use common::ops::request::OPERATIONS;
+
+#[test]
+fn generated_operations_are_up_to_date() {
+    let common = Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/src");
+    let source = read(&common.join("ops")) + &read(&common.join("modes.rs"));
+    let objects = ["Header", "Failure", "WatchEvent"].map(str::to_owned).to_vec();
+    let mut reader = Reader { source: &source, objects };
+    let mut page = "<!-- `make manual` writes this from common/src/ops. -->\n".to_owned();
+    page += "\n## Operations\n";
+    let rows = items(reader.body("\noperations! {", "\n}").expect("the table"));
+    assert_eq!(rows.len(), OPERATIONS.len());
+    page.extend(rows.iter().map(|row| reader.operation(row)));
+    page += "\n## Objects\n";
+    let mut next = 0;
+    while let Some(name) = reader.objects.get(next).cloned() {
+        let rows = reader.by_hand(&name).unwrap_or_else(|| reader.answer(&name));
+        page += &format!("\n### {name}\n{TABLE}{rows}");
+        next += 1;
+    }
+    page += "\n## Error codes\n\n| code | meaning |\n|---|---|\n";
+    for code in items(reader.body("pub enum ErrorCode {", "\n}").expect("the codes")) {
+        page += &format!("| `{}` | {} |\n", snake_case(code.line), code.comment);
+    }
+    expect_test::expect_file!["../manual/generated/operations.md"].assert_eq(&page);
+}
+
+const TABLE: &str = "\n| field | meaning |\n|---|---|\n";
+
+fn read(path: &Path) -> String {
+    let Ok(folder) = fs::read_dir(path) else { return fs::read_to_string(path).expect("a source") };
+    let mut paths: Vec<_> = folder.map(|entry| entry.expect("an entry").path()).collect();
+    paths.sort();
+    paths.iter().map(|path| read(path)).collect()
+}
+
+/// A field, a variant or a row, with what stands above it.
+#[derive(Default)]
+struct Item<'a> {
+    comment: String,
+    attribute: &'a str,
+    line: &'a str,
+}
+
+fn items(body: &str) -> Vec<Item<'_>> {
+    let (mut items, mut item) = (Vec::new(), Item::default());
+    for line in body.lines().map(str::trim) {
+        if let Some(comment) = line.strip_prefix("///") {
+            let comment = comment.replace("`None`", "none");
+            item.comment = (item.comment + &comment).trim().to_owned();
+        } else if line.starts_with("#[") {
+            item.attribute = line;
+        } else if let Some(line) = line.strip_suffix(',') {
+            items.push(Item { line, ..std::mem::take(&mut item) });
+        }
+    }
+    items
+}
+
+struct Reader<'a> {
+    source: &'a str,
+    /// The structs that were named so far; each gets a section.
+    objects: Vec<String>,
+}
+
+impl<'a> Reader<'a> {
+    fn body(&self, begin: &str, end: &str) -> Option<&'a str> {
+        between(self.source, begin, end)
+    }
+
+    fn operation(&mut self, row: &Item<'_>) -> String {
+        let name = between(row.line, "\"", "\"").expect("a name");
+        let (about, example) = row.comment.rsplit_once(" `{").expect("an example");
+        let answer = self.kind(between(row.line, "::", ":").expect("an answer"));
+        let members = between(row.line, "(", ")").map(|it| self.request(it).expect("its members"));
+        let members = members.map_or(String::new(), |rows| format!("{TABLE}{rows}"));
+        let example = format!("```json\n{{{}\n```", example.trim_end_matches('`'));
+        format!("\n### {name}\n\n{about} Result: {answer}.\n\n{example}\n{members}")
+    }
+
+    /// The rows of a type that stands for several members of a request.
+    fn request(&mut self, name: &str) -> Option<String> {
+        let mut definitions = self.source.split("\nmembers! {").skip(1);
+        let definition = definitions.find_map(|rest| {
+            rest.split_once("\n}")?.0.split_once(&format!("\n    {name}("))?.1.split_once(") {")
+        });
+        let Some((required, optional)) = definition else { return self.by_hand(name) };
+        let required = required.split(", ").filter(|line| !line.is_empty());
+        let required =
+            required.map(|line| Item { comment: "Required.".into(), attribute: "", line });
+        let rows = required.chain(items(optional)).map(|Item { mut comment, line, .. }| {
+            let (field, rest) = line.split_once(": ").expect("a field");
+            let (kind, default) = rest.split_once(" = ").unwrap_or((rest, ""));
+            if default.parse::<i64>().is_ok() {
+                comment += &format!(" Default: {default}.");
+            }
+            let field = between(field, "\"", "\"").unwrap_or(field);
+            self.request(unwrapped(kind)).unwrap_or_else(|| row(field, &self.kind(kind), &comment))
+        });
+        Some(rows.collect())
+    }
+
+    /// The rows of a type with a reader of its own: the list in that reader's comment.
+    fn by_hand(&self, name: &str) -> Option<String> {
+        let head = |of| self.source.split_once(&format!("\nimpl {of} for {name} {{"));
+        let (before, reader) = head("Member").or(head("Group"))?;
+        let comment = before.rsplit_once("\n\n")?.1.replace("\n///  ", "");
+        let rows = comment.lines().map(|line| {
+            let (field, rest) = line.strip_prefix("/// - `")?.split_once("` (")?;
+            assert!(reader.contains(&format!("(\"{field}\")")), "{name} takes no {field}");
+            rest.split_once("): ").map(|(kind, comment)| row(field, kind, comment))
+        });
+        rows.collect()
+    }
+
+    /// The rows of a struct that serde writes.
+    fn answer(&mut self, name: &str) -> String {
+        let fields = items(self.body(&format!("pub struct {name} {{"), "\n}").expect(name));
+        let rows = fields.iter().map(|Item { comment, attribute, line }| {
+            let (field, kind) = line.trim_start_matches("pub ").split_once(": ").expect("a field");
+            if attribute.contains("flatten") {
+                return self.answer(unwrapped(kind));
+            }
+            row(between(attribute, "rename = \"", "\"").unwrap_or(field), &self.kind(kind), comment)
+        });
+        rows.collect()
+    }
+
+    /// What a type is in JSON.
+    fn kind(&mut self, name: &str) -> String {
+        let name = unwrapped(name);
+        let word = match name {
+            "bool" => "boolean",
+            "u32" | "u64" | "usize" | "i32" | "i64" | "f64" | "NonZeroU64" | "Duration" => "number",
+            "String" | "Box<str>" | "Key" | "Context" | "TextBytes" | "Base64Bytes" => "string",
+            "LeaseId" | "NodeId" | "ClusterId" | "NodeName" => "string",
+            "Id" => "string or number",
+            "Acks" => "number, `majority` or `all`",
+            "Value" => "bytes",
+            "Request" => "operations",
+            "OpDone" => "results, each with its `op`",
+            "ErrorCode" => "an error code",
+            "Vec<Value>" => "list of objects",
+            _ => "",
+        };
+        if !word.is_empty() {
+            word.to_owned()
+        } else if let Some(inner) = between(name, "Vec<", ">").or(between(name, "[", "]")) {
+            format!("list of {}", self.kind(inner))
+        } else if let Some(body) = self.body(&format!("pub enum {name} {{"), "\n}") {
+            let words = items(body).into_iter().map(|it| format!("`{}`", snake_case(it.line)));
+            format!("one of {}", words.collect::<Vec<_>>().join(", "))
+        } else {
+            if !self.objects.iter().any(|known| known == name) {
+                self.objects.push(name.to_owned());
+            }
+            format!("**{name}**")
+        }
+    }
+}
+
+fn row(field: &str, kind: &str, comment: &str) -> String {
+    format!("| `{field}` | {} |\n", format!("({kind}) {comment}").trim_end())
+}
+
+fn unwrapped(kind: &str) -> &str {
+    kind.strip_prefix("Option<").and_then(|inner| inner.strip_suffix('>')).unwrap_or(kind)
+}
+
+fn between<'a>(text: &'a str, begin: &str, end: &str) -> Option<&'a str> {
+    Some(text.split_once(begin)?.1.split_once(end)?.0)
+}
+
+fn snake_case(name: &str) -> String {
+    let part = |c: char| if c.is_uppercase() { format!("_{c}") } else { c.to_string() };
+    name.chars().map(part).collect::<String>().trim_start_matches('_').to_lowercase()
+}

@@ -1,0 +1,86 @@
+use super::*;
+use crate::descriptors;
+
+#[test]
+fn the_command_line_is_sound() {
+    Args::command().debug_assert();
+}
+
+#[test]
+fn help_names_the_bounds_of_a_node() {
+    let memory = format!("at most {} MiB", common::sizes::NODE_BYTES_MAX >> 20);
+    let descriptors = format!("keeps {} for itself", descriptors::RESERVED);
+    for text in [AFTER_LONG_HELP, include_str!("../../../distdbctl/manual/distdbd.md")] {
+        assert!(text.contains(&memory), "{memory}");
+        assert!(text.contains(&descriptors), "{descriptors}");
+    }
+}
+
+#[test]
+fn generated_flags_are_up_to_date() {
+    let mut page = "<!-- `make manual` writes this from distdbd/src/args.rs. -->\n\n".to_owned();
+    page += "| flag | meaning |\n|---|---|\n";
+    for arg in Args::command().get_arguments() {
+        let (mut label, mut text) = (
+            format!("`--{}`", arg.get_long().expect("a name")),
+            format!("{}.", arg.get_help().expect("help")),
+        );
+        if arg.get_action().takes_values() {
+            label += &format!(" {}", arg.get_value_names().expect("a name")[0]);
+            for value in arg.get_possible_values() {
+                text += &format!(" `{}`: {}.", value.get_name(), value.get_help().expect("help"));
+            }
+            for default in arg.get_default_values() {
+                text += &format!(" Default: {}.", default.display());
+            }
+        }
+        page += &format!("| {label} | {text} |\n");
+    }
+    expect_test::expect_file!["../../../distdbctl/manual/generated/distdbd-flags.md"]
+        .assert_eq(&page);
+}
+
+#[test]
+fn a_switch_in_the_environment_is_on_or_off() {
+    assert_eq!([switch("YES"), switch("0")], [Ok(true), Ok(false)]);
+    assert!(switch("perhaps").is_err());
+}
+
+#[test]
+fn a_size_may_have_a_unit() {
+    let sizes = ["64K", "1M", "1G", "65536"].map(segment_size);
+    assert_eq!(sizes, [Ok(65_536), Ok(1 << 20), Ok(1 << 30), Ok(65_536)]);
+}
+
+#[test]
+fn a_duration_without_a_unit_is_of_seconds() {
+    assert_eq!(duration("2"), duration("2s"));
+    assert_eq!(age("3600"), age("1h"));
+}
+
+fn parse(flags: &[&str]) -> Result<Args, clap::Error> {
+    let always = ["distdbd", "--node", "node1", "--listen", "127.0.0.1:0"];
+    Args::try_parse_from(always.iter().chain(flags))
+}
+
+#[test]
+fn what_can_not_be_meant_is_refused() {
+    for flags in [
+        ["--join=nowhere"].as_slice(),
+        &["--mode=paxos"],
+        &["--heartbeat-interval=0s"],
+        &["--socket-mode=0999"],
+        &["--advertise=:1"],
+        &["--advertise=0.0.0.0:7101"],
+        &["--advertise=[::]:7101"],
+        &["--snapshot-every=0"],
+        &["--segment-size=63K"],
+        &["--segment-size=2G"],
+        &["--segment-size=64 M"],
+        &["--fsync=sometimes"],
+    ] {
+        assert!(parse(flags).is_err(), "{flags:?}");
+    }
+    let args = parse(&["--election-timeout=200ms"]).expect("the flag alone is fine");
+    assert!(args.check().is_err());
+}

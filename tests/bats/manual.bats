@@ -1,0 +1,107 @@
+#!/usr/bin/env bats
+# C16: the README and the manual say what the programs do, and fit on a terminal.
+
+load common
+load examples
+
+mode=raft
+
+@test "the examples do what they say: part 1 of 6" {
+    run_examples 1 6
+}
+
+@test "the examples do what they say: part 2 of 6" {
+    run_examples 2 6
+}
+
+@test "the examples do what they say: part 3 of 6" {
+    run_examples 3 6
+}
+
+@test "the examples do what they say: part 4 of 6" {
+    run_examples 4 6
+}
+
+@test "the examples do what they say: part 5 of 6" {
+    run_examples 5 6
+}
+
+@test "the examples do what they say: part 6 of 6" {
+    run_examples 6 6
+}
+
+@test "an example that fails, or prints something else, is noticed" {
+    pages() { echo "$dir/page.md"; }
+    printf '## %s\n```%b\n```\n' right 'console\n$ distdbd -V\ndistdbd ...' \
+        differs 'console\n$ distdbd -V\netcd ...' fails 'sh\ndistdbd --rain\ntrue' \
+        'fails too' 'console\n$ distdbd --rain\n...' >page.md
+    extract_examples examples
+    refute refute run_example "$dir/examples/001"
+    for wrong in 002 003 004; do
+        refute run_example "$dir/examples/$wrong"
+    done
+}
+
+@test "no example is left out of the tests" {
+    pages | xargs -d '\n' awk '
+        /^```/ { fence = fence ? "" : $0 }
+        fence ~ /^```(sh|console)$/ || (fence == "```json" && FILENAME ~ /operations/) { next }
+        (fence && fence != "```text") || (!fence && /^(    | +```)/) || (fence && /^(\$|distdb[a-z]*) /) {
+            print FILENAME ":" FNR
+            wrong = 1
+        }
+        END { exit wrong }'
+}
+
+@test "each operation's example is answered with the fields that the manual lists" {
+    page=$root/distdbctl/manual/generated/operations.md
+    start_cluster 3 --enable-faults
+    export DISTDB_NODE=node1
+    ctl mode set tags/ causal --resolver set
+    ctl mode set presence/ causal
+    ctl lease grant 10m --id 1a
+    mapfile -t examples < <(grep '^{' "$page")
+    [ ${#examples[@]} -gt 40 ]
+    for example in "${examples[@]}"; do
+        ctl put name alice
+        # A watch goes on until it is cancelled.
+        printf '%s\n' "$example" '{"op":"cancel","target":7}' | say node1 >answers
+        # Learners get their vote by themselves, so there is none to promote.
+        [[ $example != *member_promote* ]] || ! grep "already a voter" answers || continue
+        head -n 1 answers | jq -e .ok || { cat answers && false; }
+        result=$(grep -B 3 -Fx "$example" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')
+        sed -n "/^### $result\$/,/^##/p" "$page" >members
+        for member in $(head -n 1 answers | jq -r '.result | keys[]'); do
+            grep -q "^| \`$member\`" members || { echo "$example: $member" && false; }
+        done
+    done
+}
+
+@test "man shows each page without a warning, within the width" {
+    export LC_ALL=C.UTF-8
+    ctl man .
+    ls man1/distdbctl{,-put}.1 man7/distdb{,-protocol,-scripts,-trouble}.7 man8/distdbd.8
+    for page in man?/*; do
+        MANWIDTH=80 man --warnings -l "$page" >shown 2>warnings
+        [ -s shown ] && [ ! -s warnings ] && [ "$(wc -L <shown)" -le 80 ] || { echo "$page" && false; }
+    done
+}
+
+@test "help fits on a terminal, and -h is short" {
+    for command in distdbctl 'distdbctl -h' 'distdbctl --help' 'distdbctl put -h' 'distdbctl lease grant -h' \
+        'distdbd -h' 'distdbd --help'; do
+        NO_COLOR=1 script -qc "stty cols 80 rows 24; $bin/$command" /dev/null </dev/null | tr -d '\r' >shown
+        [ "$(LC_ALL=C.UTF-8 wc -L <shown)" -le 80 ]
+        [[ $command == *--help ]] || [ "$(wc -l <shown)" -le 40 ]
+        grep -q distdb shown
+    done
+    [ "$(ctl --node put lease grant --help)" = "$(ctl help lease)" ]
+    expect 2 ctl help rain
+}
+
+@test "the README has at most 150 lines, and all links lead somewhere" {
+    [ "$(wc -l <"$root/README.md")" -le 150 ]
+    while IFS=: read -r page link; do
+        ls -d "$(dirname "$page")/$link"
+    done < <(pages | xargs -d '\n' grep -oP '\]\(\K(?!https:)[^)#]+')
+}
