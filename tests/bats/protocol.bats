@@ -159,11 +159,15 @@ error_code() {
     expect 0 ctl get key50
 }
 
-@test "P3: clients that die in the middle of a line leave nothing behind" {
+@test "P3: clients that die in the middle of a line or of a wait leave nothing behind" {
     descriptors() { find "/proc/${pids[node1]}/fd" | wc -l; }
     before=$(descriptors)
     for _ in {1..20}; do
         printf '{"op":"put","key":"k","va' | socat -t 0 - "UNIX-CONNECT:$(socket node1)" >/dev/null || true
+    done
+    waits='{"op":"wait","for":"key k","timeout_ms":600000}'
+    for line in '{"op":"watch","key":"k"}' "$waits" "$waits"$'\n'"$waits"; do
+        socat -t 0.2 - "UNIX-CONNECT:$(socket node1)" <<<"$line" >/dev/null
     done
     are_gone() { [ "$(descriptors)" -le "$before" ]; }
     eventually are_gone

@@ -254,9 +254,26 @@ impl Reader {
         Next::Read
     }
 
+    /// Every wait of the reader goes through here, so none outlasts the client.
     async fn until(&self, mut is_so: impl FnMut(&Flow) -> bool) {
         while !is_so(&self.flow) {
-            self.flow.written.notified().await;
+            tokio::select! {
+                biased;
+                () = self.flow.written.notified() => {}
+                () = self.hangup() => self.flow.broken.cancel(),
+            }
+        }
+    }
+
+    /// Returns when the client has closed both directions.
+    async fn hangup(&self) {
+        // Unlike `READABLE`, this waits for the end of the input even if lines are still unread.
+        let _ = self.stream.ready(Interest::PRIORITY).await;
+        loop {
+            tokio::time::sleep(HANGUP_POLL).await;
+            if self.stream.ready(Interest::WRITABLE).await.is_ok_and(Ready::is_write_closed) {
+                return;
+            }
         }
     }
 
@@ -278,16 +295,7 @@ impl Reader {
     /// The client has finished sending: its requests are answered, then the connection ends. A
     /// watch goes on as long as the client reads.
     async fn finish(&self) {
-        loop {
-            let all_written = self.until(|flow| flow.outstanding.load(Ordering::Relaxed) == 0);
-            if tokio::time::timeout(HANGUP_POLL, all_written).await.is_ok() {
-                return;
-            }
-            let ready = self.stream.ready(Interest::WRITABLE).await;
-            if ready.is_ok_and(Ready::is_write_closed) {
-                return;
-            }
-        }
+        self.until(|flow| flow.outstanding.load(Ordering::Relaxed) == 0).await;
     }
 
     /// Answers the earlier requests, but reads nothing more, and soon ends all watches. The client
