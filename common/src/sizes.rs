@@ -55,6 +55,10 @@ pub const ANSWER_BYTES_MAX: usize = LINE_BYTES_MAX + VALUE_BYTES_MAX;
 /// The id of a request, if it is a text. Each answer repeats it.
 pub const ID_BYTES_MAX: usize = 1_024;
 
+/// The most text in a field that has no limit of its own. Refusals quote such fields, and quoting a
+/// whole line would take the node half a second.
+pub const FIELD_BYTES_MAX: usize = 16 * KEY_BYTES_MAX;
+
 /// What a failure says. A longer text is cut.
 pub const MESSAGE_BYTES_MAX: usize = 2 * 1_024;
 

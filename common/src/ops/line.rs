@@ -33,13 +33,16 @@ impl Call {
         let closing = |message: &str| {
             Box::new(LineError { id: None, failure: Failure::bad_request(message), close: true })
         };
-        let members: Result<Members<'_>, _> = serde_json::from_slice(line);
-        let mut members = members.map_err(|_| closing("line is not a JSON object"))?;
+        // serde would quote a line that is one long string.
+        let object = Some(line).filter(|line| line.trim_ascii_start().starts_with(b"{"));
+        let members = object.and_then(|line| serde_json::from_slice::<Members<'_>>(line).ok());
+        let mut members = members.ok_or_else(|| closing("line is not a JSON object"))?;
         if members.nesting() > NESTING_MAX {
             return Err(closing("line is nested more than 16 levels deep"));
         }
         let failed = |id, failure| Box::new(LineError { id, failure, close: false });
-        let id: Option<Id> = members.take("id").map_err(|failure| failed(None, failure))?;
+        let id: Option<Id> =
+            members.read_long("id", "").map_err(|failure| failed(None, failure))?;
         if id.as_ref().is_some_and(Id::is_long) {
             let failure = Failure::bad_request("field `id` is longer than 1,024 bytes");
             return Err(failed(None, failure));
@@ -57,7 +60,7 @@ impl Call {
     }
 
     fn read(members: &mut Members<'_>) -> Result<Self, Failure> {
-        let op: Cow<'_, str> = members.read("op", "")?.ok_or_else(|| members.missing("op"))?;
+        let op: Cow<'_, str> = members.read_long("op", "")?.ok_or_else(|| members.missing("op"))?;
         if !OPERATIONS.contains(&&*op) {
             return Err(unknown(&op)); // Its members may mean something else.
         }

@@ -11,8 +11,9 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ops::failure::Failure;
+use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::members::json::Json;
+use crate::sizes::FIELD_BYTES_MAX;
 
 /// A type that fills one or more members of a JSON object.
 pub(crate) trait Member: Sized {
@@ -129,8 +130,17 @@ impl<'a> Members<'a> {
         Ok(Some(json))
     }
 
-    /// Takes a member that serde can read.
-    pub(crate) fn read<T: Deserialize<'a>>(
+    /// Takes a short member that serde can read.
+    pub(crate) fn read<T: Deserialize<'a>>(&mut self, name: &str) -> Result<Option<T>, Failure> {
+        let Some(json) = self.json(name, "")? else { return Ok(None) };
+        if json.text_bytes() > FIELD_BYTES_MAX {
+            return Err(Failure { code: ErrorCode::TooLarge, ..self.wrong(name, "far too long") });
+        }
+        T::deserialize(json).map(Some).map_err(|error| self.wrong(name, &error.to_string()))
+    }
+
+    /// Takes a member of any length. `T` must accept every text, or refuse it without quoting it.
+    pub(crate) fn read_long<T: Deserialize<'a>>(
         &mut self,
         name: &str,
         suffix: &str,

@@ -43,9 +43,11 @@ pub mod trace;
 pub mod txn;
 pub mod watching;
 
+use std::fmt;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::de::Visitor;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::sizes::ID_BYTES_MAX;
 
@@ -57,8 +59,8 @@ pub const PROTOCOL: u32 = 1;
 pub const OUTSTANDING_MAX: usize = 1_024;
 
 /// A request's id, chosen by the client and echoed in the reply.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(untagged, expecting = "a string or an integer below 2^64")]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(untagged)]
 pub enum Id {
     Unsigned(u64),
     Signed(i64),
@@ -69,5 +71,34 @@ impl Id {
     /// Whether it is too long to be repeated in each answer.
     pub fn is_long(&self) -> bool {
         matches!(self, Self::Text(text) if text.len() > ID_BYTES_MAX)
+    }
+}
+
+// A derived reader would try the numbers first, and quote the whole text in an error for each.
+impl<'de> Deserialize<'de> for Id {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(IdVisitor)
+    }
+}
+
+struct IdVisitor;
+
+impl Visitor<'_> for IdVisitor {
+    type Value = Id;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string or an integer below 2^64")
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Id, E> {
+        Ok(Id::Unsigned(number))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Id, E> {
+        Ok(u64::try_from(number).map_or(Id::Signed(number), Id::Unsigned))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Id, E> {
+        Ok(Id::Text(text.into()))
     }
 }

@@ -160,7 +160,7 @@ fn lease(from: &mut Members<'_>) -> Result<Option<LeaseId>, Failure> {
         Number(u64),
         Text(String),
     }
-    let text = match from.read("to", "")?.ok_or_else(|| from.missing("to"))? {
+    let text = match from.read("to")?.ok_or_else(|| from.missing("to"))? {
         Operand::Number(0) => return Ok(None),
         Operand::Number(_) => return Err(from.wrong("to", "expected a lease id as a string")),
         Operand::Text(text) if text.is_empty() => return Ok(None),

@@ -32,6 +32,16 @@ fn fail(line: &[u8]) -> LineError {
 }
 
 #[test]
+fn a_long_field_is_refused_without_being_quoted() {
+    for fields in [r#""member":"?""#, r#""timeout_ms":"?""#, r#""request":{"seq":"?"}"#] {
+        let fields = fields.replace('?', &"x".repeat(100_000));
+        let failure = fail(format!(r#"{{"op":"member_remove",{fields}}}"#).as_bytes()).failure;
+        assert_eq!(failure.code, ErrorCode::TooLarge);
+        assert!(!failure.message.contains("xx"), "{failure}");
+    }
+}
+
+#[test]
 fn a_put_may_carry_text_or_base64() {
     let text = parse(r#"{"op":"put","key":"k","value":"aä"}"#);
     let base64 = parse(r#"{"op":"put","key":"k","value_b64":"YcOk"}"#);

@@ -32,6 +32,16 @@ pub(super) enum Json<'a> {
 }
 
 impl Json<'_> {
+    /// The length of all its texts together.
+    pub(super) fn text_bytes(&self) -> usize {
+        match self {
+            Self::Text(text) => text.len(),
+            Self::List(all) => all.iter().map(Self::text_bytes).sum(),
+            Self::Object(it) => it.left.iter().map(|(name, it)| name.len() + it.text_bytes()).sum(),
+            _ => 0,
+        }
+    }
+
     pub(super) fn nesting(&self) -> usize {
         match self {
             Self::List(all) => 1 + all.iter().map(Self::nesting).max().unwrap_or(0),

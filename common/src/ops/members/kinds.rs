@@ -28,7 +28,7 @@ macro_rules! as_serde_has_it {
     ($($type:ty),*) => {$(
         impl Member for $type {
             fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-                from.read(name, "")
+                from.read(name)
             }
 
             fn put(&self, name: &str, to: &mut Object) {
@@ -45,7 +45,7 @@ as_serde_has_it! {
 
 impl Member for Context {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read::<Cow<'_, str>>(name, "")? else { return Ok(None) };
+        let Some(text) = from.read_long::<Cow<'_, str>>(name, "")? else { return Ok(None) };
         let context: Result<Self, _> = text.parse();
         context.map(Some).map_err(|error| from.wrong(name, &error.to_string()))
     }
@@ -70,7 +70,7 @@ impl Member for Acks {
             Nodes(NonZeroU32),
             Word(Word),
         }
-        Ok(from.read(name, "")?.map(|told| match told {
+        Ok(from.read(name)?.map(|told| match told {
             Told::Nodes(nodes) => Self::Nodes(nodes.get()),
             Told::Word(Word::Majority) => Self::Majority,
             Told::Word(Word::All) => Self::All,
@@ -110,7 +110,7 @@ impl<T: Group> Member for Vec<T> {
 /// In milliseconds.
 impl Member for Duration {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        from.read(name, "").map(|ms| ms.map(Self::from_millis))
+        from.read(name).map(|ms| ms.map(Self::from_millis))
     }
 
     fn put(&self, name: &str, to: &mut Object) {
@@ -120,7 +120,7 @@ impl Member for Duration {
 
 impl Member for Key {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read::<Cow<'_, str>>(name, "")? else { return Ok(None) };
+        let Some(text) = from.read_long::<Cow<'_, str>>(name, "")? else { return Ok(None) };
         Self::try_from(&*text)
             .map(Some)
             .map_err(|error| key_failure(from.wrong(name, &error.to_string()), error))
@@ -143,8 +143,8 @@ pub(in crate::ops) fn key_failure(failure: Failure, error: KeyError) -> Failure 
 /// The member has the given name if the value is text, else that name with `_b64`.
 impl Member for Value {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let text = from.read::<TextBytes>(name, "")?;
-        bytes::join(text, from.read::<Base64Bytes>(name, "_b64")?)
+        let text = from.read_long::<TextBytes>(name, "")?;
+        bytes::join(text, from.read_long::<Base64Bytes>(name, "_b64")?)
     }
 
     fn put(&self, name: &str, to: &mut Object) {
@@ -157,7 +157,7 @@ impl Member for Value {
 
 impl Member for LeaseId {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read::<Cow<'_, str>>(name, "")? else { return Ok(None) };
+        let Some(text) = from.read::<Cow<'_, str>>(name)? else { return Ok(None) };
         let wrong = format!("{text:?} is not a lease id; expected up to 16 hexadecimal digits");
         text.parse().map(Some).map_err(|_| from.wrong(name, &wrong))
     }
@@ -174,7 +174,7 @@ impl Member for LeaseId {
 
 impl Member for OnceId {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read::<Arc<str>>(name, "")? else { return Ok(None) };
+        let Some(text) = from.read::<Arc<str>>(name)? else { return Ok(None) };
         Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "expected 1 to 256 bytes"))
     }
 
