@@ -127,8 +127,9 @@ fn questions_and_answers_keep_their_bytes() {
             applied: Applied::No,
             message: "m".to_owned(),
             hint: None,
+            retry_after_ms: Some(20),
         }),
-        "0102ac02051400016d00",
+        "0102ac02051400016d000114",
     );
 }
 

@@ -55,7 +55,9 @@ impl Causal {
         let is_taken = !request.stores() && self.room.takes(taken as u64 + UPKEEP_BYTES);
         if self.room != Room::Free && !is_taken {
             let message = format!("the disk of {} is full", self.config.name);
-            return Err(disk_full(message, now.since(self.had_room)));
+            // Deletions of other nodes may wait behind puts that don't fit.
+            let hint = "delete keys at this node, or free disk space; writes then resume";
+            return Err(disk_full(message, now.since(self.had_room)).with_hint(hint));
         }
         if self.is_puller_full(true) {
             let message =

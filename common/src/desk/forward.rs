@@ -148,9 +148,10 @@ impl Desk {
                 self.succeed(id, Reply::Transferred(reply), way, effects);
             }
             Answered::NotLeader => self.on_passed_back(id),
-            Answered::Refused { code, applied, message, hint } => {
+            Answered::Refused { code, applied, message, hint, retry_after_ms } => {
                 let applied = Some(applied);
-                let failure = Failure { applied, hint, ..Failure::new(code, message) };
+                let failure =
+                    Failure { applied, hint, retry_after_ms, ..Failure::new(code, message) };
                 self.fail_try(id, failure, way, effects);
             }
             // Handled above; a leader forwards nothing.
@@ -161,6 +162,12 @@ impl Desk {
 
 /// A failure, in the form in which it is sent to the client's node.
 pub(super) fn refused(failure: Failure) -> Answered {
-    let Failure { code, applied, message, hint, .. } = failure;
-    Answered::Refused { code, applied: applied.unwrap_or(Applied::No), message, hint }
+    let Failure { code, applied, message, hint, retry_after_ms, .. } = failure;
+    Answered::Refused {
+        code,
+        applied: applied.unwrap_or(Applied::No),
+        message,
+        hint,
+        retry_after_ms,
+    }
 }

@@ -51,6 +51,7 @@ impl Desk {
         if target.is_some_and(|target| !self.raft.configuration().is_voter(target)) {
             return Err(Failure::bad_request("a learner can't become leader"));
         }
+        self.check_reserves(now, self.raft.configuration())?;
         let chosen = self.hand_over(now, target, effects)?;
         if target.is_some_and(|target| target != chosen) {
             let message = "leadership is already being transferred to another node";

@@ -12,7 +12,6 @@ use crate::ops::request::Request;
 use crate::ops::rules::unknown;
 use crate::raft::configuration::{Change, Configuration, Member};
 use crate::raft::{NotNow, Way};
-use crate::storage::UPKEEP_BYTES;
 use crate::time::Time;
 
 /// A learner that lacks more entries than this is not promoted, not even on request: it could not
@@ -86,7 +85,7 @@ impl Desk {
             return Ok(Some(Answered::Member(told)));
         }
         self.raft.check_change()?;
-        self.check_room_for_members(now, &next)?;
+        self.check_reserves(now, &next)?;
         if !told.safe {
             return Err(Failure::new(ErrorCode::NoQuorum, format!("refused: {}", told.summary)));
         }
@@ -105,13 +104,10 @@ impl Desk {
         Ok(None)
     }
 
-    /// A full disk still has room to remove a member that is lost, but not without end.
-    fn check_room_for_members(&self, now: Time, next: &Configuration) -> Result<(), Failure> {
-        match self.raft.check_disks(now) {
-            Err(_) if self.raft.has_reserve_for(now, next.bytes(), UPKEEP_BYTES) => Ok(()),
-            Err(message) => Err(disk_full(message, self.raft.full_for(now))),
-            Ok(()) => Ok(()),
-        }
+    /// Full disks still have room to remove a member or to move the leader, but not without end.
+    pub(super) fn check_reserves(&self, now: Time, voters: &Configuration) -> Result<(), Failure> {
+        let checked = self.raft.check_reserves(now, voters);
+        checked.map_err(|message| disk_full(message, self.raft.full_for(now)))
     }
 
     pub(super) fn member_called(&self, member: &str) -> Result<NodeId, Failure> {

@@ -72,6 +72,7 @@ pub enum Answered {
         message: String,
         /// What the user can do about it.
         hint: Option<Box<str>>,
+        retry_after_ms: Option<u64>,
     },
 }
 

@@ -17,11 +17,12 @@ use std::time::Duration;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::failure::SNAPSHOT_TIME;
+use crate::raft::configuration::Configuration;
 use crate::raft::log::{Entry, Log};
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role};
 use crate::sizes::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
-use crate::storage::Room;
+use crate::storage::{Room, UPKEEP_BYTES};
 use crate::term::Index;
 use crate::time::Time;
 
@@ -73,19 +74,25 @@ impl Raft {
 
     /// Whether the disks of this leader and of a majority have room for writes; if not, why.
     pub fn check_disks(&self, now: Time) -> Result<(), String> {
-        self.check_rooms(now, |room| room == Room::Free)
+        self.check_rooms(now, self.configuration(), |room| room == Room::Free)
     }
 
     /// Whether any of these disks has only its reserve left.
     pub fn is_any_full(&self, now: Time) -> bool {
-        self.check_rooms(now, |room| !room.is_full()).is_err()
+        self.check_rooms(now, self.configuration(), |room| !room.is_full()).is_err()
     }
 
     /// Whether an entry that stores nothing fits into the reserves of these disks, with `spare`
     /// bytes left afterwards.
     pub fn has_reserve_for(&self, now: Time, entry_bytes: usize, spare: u64) -> bool {
         let bytes = cost(entry_bytes) + spare;
-        self.check_rooms(now, |room| room.takes(bytes)).is_ok()
+        self.check_rooms(now, self.configuration(), |room| room.takes(bytes)).is_ok()
+    }
+
+    /// Whether this leader and a majority of `voters` have room to change the members or the
+    /// leader; if not, why.
+    pub fn check_reserves(&self, now: Time, voters: &Configuration) -> Result<(), String> {
+        self.check_rooms(now, voters, |room| room.takes(cost(voters.bytes()) + UPKEEP_BYTES))
     }
 
     /// How long the disks have been full, if this node leads.
@@ -98,18 +105,22 @@ impl Raft {
         }
     }
 
-    fn check_rooms(&self, now: Time, has_any: impl Fn(Room) -> bool) -> Result<(), String> {
+    fn check_rooms(
+        &self,
+        now: Time,
+        voters: &Configuration,
+        has_any: impl Fn(Room) -> bool,
+    ) -> Result<(), String> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         if !has_any(self.room) {
             return Err(format!("the disk of {}, the leader, is full", self.config.name));
         }
         let is_full = |voter| leader.progress.get(&voter).is_some_and(|it| !has_any(it.room));
-        if !self.configuration().voters().any(is_full) || self.is_yet_to_hear(now) {
+        if !voters.voters().any(is_full) || self.is_yet_to_hear(now) {
             return Ok(());
         }
         let is_there = |voter| self.is_heard(now, voter);
         let has_room = |voter| is_there(voter) && !is_full(voter);
-        let voters = self.configuration();
         if voters.is_majority(has_room) || !voters.is_majority(is_there) {
             return Ok(());
         }

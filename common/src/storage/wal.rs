@@ -229,13 +229,13 @@ impl Wal {
         let has_next = self.spare_bytes >= if fits { 1 } else { needed };
         let reserve = Room::Reserve(self.room() / 2);
         // Segments that snapshots cover go once there is a next one. So the log always gets a next
-        // segment for the last one, or a log without room could never be cut.
+        // segment for the last one, or a log without room could never be cut. Beyond the bound
+        // it is only a reserve: writes of peers would outgrow the room for the next snapshot.
         let kept = self.bytes() - self.covered_bytes();
-        let bytes_max = bytes_max.max(self.segment_bytes);
-        let free = bytes_max.saturating_sub(kept);
+        let free = bytes_max.max(self.segment_bytes).saturating_sub(kept);
         let room = match TIGHT_SEGMENTS * self.segment_bytes + 2 * frame_bytes {
             margin if free >= margin => Room::Free,
-            _ if bytes_max >= kept => Room::Tight,
+            _ if bytes_max >= kept.max(self.segment_bytes) => Room::Tight,
             _ => reserve,
         };
         if has_next || fits && self.offset + frame_bytes < last.bytes / 2 {

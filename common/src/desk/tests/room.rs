@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::kv::session::REMEMBERED;
+use crate::ops::admin::{OfMember, TransferLeader};
 use crate::ops::failure::{Applied, ErrorCode};
 use crate::ops::keys::Selection;
 use crate::storage::UPKEEP_BYTES;
@@ -183,4 +184,30 @@ fn what_ends_by_itself_has_room_whatever_clients_send() {
     cluster.now = cluster.now + REMEMBERED;
     (0..5).for_each(|_| cluster.beat(1));
     assert!(cluster.node(1).state.sessions.is_empty());
+}
+
+/// Each term takes some of the reserve. Without any, no leader could serve reads.
+#[test]
+fn moving_the_leader_leaves_room_for_elections() {
+    let mut cluster = Cluster::led(3);
+    (1..=3).for_each(|node| cluster.step(node, Input::Disk(Room::Reserve(UPKEEP_BYTES))));
+    let id = cluster.call(2, Call::new(Request::TransferLeader(TransferLeader::new())));
+    cluster.settle();
+    assert!(cluster.raft(1).leads());
+    let Some(Answer::Reply(_, Err(failure))) = cluster.answer(id) else { panic!("it is refused") };
+    assert!(failure.retry_after_ms.is_some(), "a follower passes on all of it: {failure:?}");
+}
+
+#[test]
+fn a_member_whose_disk_stops_all_writes_can_be_removed() {
+    let mut cluster = Cluster::led(2);
+    cluster.step(2, Input::Disk(Room::Reserve(0)));
+    cluster.beat(1);
+    let id = cluster.call(1, Call::new(Request::MemberRemove(OfMember::new("n2".into()))));
+    cluster.settle();
+    assert!(
+        matches!(cluster.answer(id), Some(Answer::Reply(_, Ok(_)))),
+        "{:?}",
+        cluster.answer(id)
+    );
 }

@@ -347,7 +347,8 @@ fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {
 fn d5_a_log_that_snapshots_cover_goes_on_whatever_its_bound() {
     let (mut disk, mut wal) = filled(1);
     for mark in 1..200 {
-        assert!(!wal.reserve(&mut disk, 100, 0).expect("no failure").is_full(), "{mark}");
+        let room = wal.reserve(&mut disk, 100, 0).expect("no failure");
+        assert!(room.is_full() && room.takes(100), "only for deletions: {room:?} at {mark}");
         wal.append(&mut disk, &vec![1_u8; 100], raft(mark)).expect("it was announced");
         wal.release(&mut disk, snapshot::Kind::Raft, mark).expect("no failure");
     }
