@@ -180,3 +180,21 @@ error_code() {
     [ "$(jq -r 'select(.events).events[0] | .type + .key + .value' replies)" = putkv ]
     [ "$(jq -r 'select(.end).id' replies)" = 1 ]
 }
+
+@test "cancel ends each kind of waiting request, and leaves no claim behind" {
+    mode=raft start_node other --bootstrap
+    export DISTDB_NODE=other
+    ctl mode set c/ causal
+    ctl lease grant 1h --id a
+    ctl lease grant 1h --id b
+    ctl call lock '{"name":"l","lease":"a"}'
+    for request in '"lock","name":"l","lease":"b"' '"leader","name":"e","token":0' \
+        '"get","key":"k","read":"session","min_revision":999' \
+        '"get","key":"c/k","context":"000000000000001a:7"'; do
+        printf '{"id":1,"timeout_ms":600000,"op":%s}\n{"id":2,"op":"cancel","target":1}\n' "$request" |
+            say other >replies
+        cat replies
+        jq -es 'sort_by(.id) | .[0].error.applied == "no" and .[1].result.cancelled' replies
+    done
+    ctl call leader '{"name":"l"}' | jq -e '.result.waiting == 0'
+}

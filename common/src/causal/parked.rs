@@ -7,6 +7,7 @@ use crate::causal::write::Write;
 use crate::causal::{Causal, Effects, Timer};
 use crate::clock::Dot;
 use crate::clock::context::Context;
+use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Read;
 use crate::ops::request::{Call, Request};
@@ -182,6 +183,16 @@ impl Causal {
         let Some(key) = request.key().filter(|_| request.is_write()) else { return 0 };
         let value_bytes = request.value().map_or(0, |value| value.as_bytes().len());
         Write::weight_of(key, value_bytes, self.store.get(key).len())
+    }
+
+    /// Ends a waiting request as its deadline would. Returns whether there is one of that name.
+    pub(crate) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
+        let found = self.parked.all.find(connection, |wait| wait.call.id.as_ref() == Some(name));
+        let Some((id, wait)) = found else { return false };
+        wait.deadline = now;
+        self.parked.all.postpone(id, now);
+        self.timers.set_by(Timer::Deadline, now);
+        true
     }
 
     /// Answers the waiting requests that have reached their deadline.

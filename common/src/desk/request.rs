@@ -19,13 +19,14 @@ use std::time::Duration;
 
 use crate::desk::query::Query;
 use crate::desk::read::Freshness;
-use crate::desk::turns::claim_of;
+use crate::desk::turns::{WITHDRAWAL, claim_of};
 use crate::desk::work::Work;
 use crate::desk::{Desk, Effects};
 use crate::identity::{LeaseId, NodeId};
 use crate::key::Key;
 use crate::kv::lock::Turn;
 use crate::kv::session;
+use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Served;
 use crate::ops::request::{Call, Request};
@@ -87,6 +88,10 @@ pub(super) struct Asked {
 
 #[derive(Debug)]
 pub(super) struct Pending {
+    /// What its client calls it.
+    name: Option<Id>,
+    /// For a claim: it is withdrawn as soon as it is in the log.
+    pub(super) is_cancelled: bool,
     pub(super) work: Work,
     /// For a session's read: the revision that the state must reach.
     pub(super) session: Option<u64>,
@@ -174,6 +179,7 @@ impl Desk {
         // Tags are no longer remembered then, and repeating a claim is harmless.
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
+        let name = call.id.clone();
         let (work, freshness) = Work::of(call);
         if let Err(failure) = work.check_size() {
             return self.refuse(id, failure, effects);
@@ -195,6 +201,8 @@ impl Desk {
             return;
         }
         let pending = Pending {
+            name,
+            is_cancelled: false,
             work,
             session,
             index: None,
@@ -214,6 +222,18 @@ impl Desk {
     fn refuse(&mut self, id: RequestId, failure: Failure, effects: &mut Effects) {
         let header = self.header(None);
         effects.answer_early(id, Answer::Reply(header, Err(failure)));
+    }
+
+    /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
+    pub(crate) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
+        let all = &mut self.requests.pending;
+        let waits = |it: &Pending| !it.is_cancelled && (it.lock.is_some() || !it.work.changes());
+        let found = all.find(connection, |it| it.name.as_ref() == Some(name) && waits(it));
+        let Some((id, pending)) = found else { return false };
+        pending.is_cancelled = true;
+        let is_under_way = matches!(pending.work, Work::Write { .. }) && pending.may_be_applied();
+        all.postpone(id, if is_under_way { now + WITHDRAWAL } else { now });
+        true
     }
 
     /// Answers requests that have reached their deadline.

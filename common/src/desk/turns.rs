@@ -24,7 +24,7 @@ use crate::raft::Way;
 use crate::time::Time;
 
 /// The timeout for withdrawing a claim.
-const WITHDRAWAL: Duration = Duration::from_secs(5);
+pub(super) const WITHDRAWAL: Duration = Duration::from_secs(5);
 
 impl Desk {
     /// A claim was applied. This node's state may be older or newer than that.
@@ -43,6 +43,9 @@ impl Desk {
         pending.given = None;
         pending.is_uncertain = true; // A failure must not say that nothing was done.
         pending.work = Work::Await(token);
+        if pending.is_cancelled {
+            self.requests.pending.postpone(id, self.clock.now);
+        }
         self.requests.at_turn.insert((token, id));
         self.look_at_turn(id, &name, token, way, effects);
     }
@@ -153,7 +156,7 @@ impl Desk {
         effects: &mut Effects,
     ) {
         if self.requests.pending.get(id).is_some_and(|pending| pending.is_withdrawn) {
-            let message = "timed out waiting for the lock; the claim was withdrawn";
+            let message = "gave up waiting for the lock; the claim was withdrawn";
             let failure = Failure::new(ErrorCode::Busy, message);
             self.fail(id, Failure { applied: Some(Applied::No), ..failure }, way, effects);
         } else {

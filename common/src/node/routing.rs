@@ -189,7 +189,9 @@ impl Node {
         Some(match call.request {
             Request::Hello => Ok(self.greet()),
             Request::Live => Ok(self.live()),
-            Request::Cancel(Cancel { target }) => Ok(self.cancel(id.connection, &target, effects)),
+            Request::Cancel(Cancel { target }) => {
+                Ok(self.cancel(now, id.connection, &target, effects))
+            }
             Request::Watch(Watch { selection, from, previous, progress }) => {
                 self.modes_watched(&selection).and_then(|modes| {
                     let watch = watch::Watch { id: call.id, selection, modes, previous, progress };

@@ -77,8 +77,7 @@ impl Waits {
 
     /// Ends the wait that the client of `connection` calls `id`.
     pub(super) fn cancel(&mut self, connection: u64, id: &Id) -> Option<RequestId> {
-        let found = self.all.of(connection).find(|(_, wait)| wait.id.as_ref() == Some(id));
-        let request = *found?.0;
+        let (request, _) = self.all.find(connection, |wait| wait.id.as_ref() == Some(id))?;
         self.forget(request);
         Some(request)
     }

@@ -176,6 +176,7 @@ impl Node {
 
     pub(super) fn cancel(
         &mut self,
+        now: Time,
         connection: u64,
         target: &Id,
         effects: &mut Effects<Self>,
@@ -189,7 +190,10 @@ impl Node {
             let failure = Failure::new(ErrorCode::Timeout, "the wait was cancelled");
             effects.answer(request, Answer::Reply(self.header(), Err(failure)));
         }
-        Reply::Cancel(Cancelled { cancelled: found.is_some() })
+        let cancelled = found.is_some()
+            || self.desk.as_mut().is_some_and(|desk| desk.cancel(now, connection, target))
+            || self.causal.as_mut().is_some_and(|causal| causal.cancel(now, connection, target));
+        Reply::Cancel(Cancelled { cancelled })
     }
 }
 

@@ -32,7 +32,7 @@ members! {
 }
 
 members! {
-    /// Ends a watch or a wait of the same connection.
+    /// Ends a watch or a waiting request of the same connection.
     Cancel(target: Id) {}
 }
 

@@ -315,7 +315,7 @@ pub struct List {
 /// The answer to `cancel`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cancelled {
-    /// Whether there was a watch or wait with this id.
+    /// Whether there was a watch or a waiting request with this id.
     pub cancelled: bool,
 }
 

@@ -183,7 +183,7 @@ operations! {
     /// `{"op":"watch","id":7,"prefix":"config/"}`
     #[serde(skip)]
     "watch" Watch(Watch) -> watching::WatchBegun: Own,
-    /// Ends a watch or a wait.
+    /// Ends a watch or a waiting request as its timeout would, but no write that is under way.
     /// `{"op":"cancel","target":7}`
     #[serde(skip)]
     "cancel" Cancel(Cancel) -> reply::Cancelled: Own,

@@ -56,6 +56,16 @@ impl<W> Waiting<W> {
         self.all.range(id(0)..=id(u64::MAX))
     }
 
+    /// The first request of a connection that fits.
+    pub(crate) fn find(
+        &mut self,
+        connection: u64,
+        fits: impl Fn(&W) -> bool,
+    ) -> Option<(RequestId, &mut W)> {
+        let (&request, _) = self.of(connection).find(|(_, wait)| fits(wait))?;
+        Some((request, self.get_mut(request)?))
+    }
+
     /// The earlier requests of the same connection.
     pub(crate) fn before(&self, request: RequestId) -> btree_map::Range<'_, RequestId, W> {
         self.all.range(RequestId { sequence: 0, ..request }..request)
