@@ -44,7 +44,9 @@ impl<T: Serialize> Object for T {
 pub(crate) enum Text {
     /// Lines of ours, as they are.
     Plain(String),
-    /// The same, for those alone who want to know more.
+    /// Sentences, which are wrapped on a terminal.
+    Prose(String),
+    /// Lines that only `-v` shows.
     Extra(String),
     /// Bytes that somebody has stored, as they are.
     Value(Vec<u8>),
@@ -67,7 +69,7 @@ impl Text {
 
     pub(crate) fn into_cells(self) -> Vec<Vec<u8>> {
         match self {
-            Self::Plain(text) | Self::Extra(text) => vec![text.into_bytes()],
+            Self::Plain(text) | Self::Prose(text) | Self::Extra(text) => vec![text.into_bytes()],
             Self::Value(value) => vec![value],
             Self::Previous(text, value) => [text.into_bytes()].into_iter().chain(value).collect(),
             Self::Set(elements, _) => elements,

@@ -209,7 +209,7 @@ pub(crate) fn problem(error: &clap::Error) -> Problem {
     let is_missing =
         [ErrorKind::MissingSubcommand, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
     if is_missing.contains(&error.kind()) {
-        return Problem::usage("a command is missing").with_hint("--help lists them");
+        return Problem::usage("a command is missing").with_hint("add -h to list them");
     }
     let text = error.render().to_string();
     let told = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));

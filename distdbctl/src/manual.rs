@@ -72,6 +72,12 @@ pub(crate) fn pages() -> Vec<Page> {
 /// The page about a topic or a command, by any of its names.
 pub(crate) fn page(word: &str) -> Option<Page> {
     let root = definition();
+    let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
+        "modes" => "distdb",
+        "exit-codes" => "scripts",
+        code if code.parse::<u8>().is_ok() => "scripts",
+        name => name,
+    };
     let word = root.find_subcommand(word).map_or(word, Command::get_name);
     pages().into_iter().find(|page| page.topic() == word || page.name == word)
 }
@@ -193,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_page_is_found_by_each_of_its_names() {
-        for word in ["delete", "del", "distdbctl-delete"] {
+        for word in ["delete", "del", "distdbctl-delete", "distdbctl-delete(1)"] {
             assert_eq!(page(word).expect(word).name, "distdbctl-delete");
         }
         assert_eq!(page("trouble").expect("a topic").name, "distdb-trouble");

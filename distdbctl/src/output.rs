@@ -120,7 +120,15 @@ impl Output {
         match answer.text()? {
             Text::Extra(_) if !self.is_verbose => {}
             Text::Plain(text) if text.ends_with('\n') => self.bytes(text.as_bytes())?,
-            Text::Plain(text) | Text::Extra(text) => self.line(text.as_bytes())?,
+            Text::Prose(text) if self.is_for_people() => {
+                let options =
+                    textwrap::Options::new(terminal().width).subsequent_indent("        ");
+                let mut lines = text.lines().flat_map(|line| textwrap::wrap(line, &options));
+                lines.try_for_each(|line| self.line(line.as_bytes()))?;
+            }
+            Text::Plain(text) | Text::Prose(text) | Text::Extra(text) => {
+                self.line(text.as_bytes())?;
+            }
             Text::Previous(_, None) => {}
             Text::Value(value) | Text::Previous(_, Some(value)) | Text::Set(_, value)
                 if self.format == Format::Raw =>

@@ -5,9 +5,11 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use common::identity::NodeName;
+use common::ops::failure::{ErrorCode, Failure};
 
 use crate::args::Globals;
 use crate::problem::{OwnCode, Problem};
@@ -85,9 +87,21 @@ fn only(runtime_dir: &Path) -> Result<PathBuf, Problem> {
 }
 
 fn no_socket(runtime_dir: &Path) -> Problem {
+    let is_denied = |dir: &Path| {
+        dir.join(SOCKET)
+            .symlink_metadata()
+            .is_err_and(|it| it.kind() == ErrorKind::PermissionDenied)
+    };
+    let nodes = fs::read_dir(runtime_dir).into_iter().flatten().flatten().map(|it| it.path());
+    if let Some(dir) = nodes.chain([runtime_dir.to_owned()]).find(|dir| is_denied(dir)) {
+        let message = format!("permission denied for {}", dir.display());
+        let hint = "join the group that owns it (under systemd: distdb), and log in again";
+        return Failure::new(ErrorCode::Denied, message).with_hint(hint).into();
+    }
     let message = format!("no daemon: no socket was found in {}", runtime_dir.display());
-    Problem::new(OwnCode::NoDaemon, message)
-        .with_hint("start distdbd, or point to it with --runtime-dir or --socket")
+    Problem::new(OwnCode::NoDaemon, message).with_hint(
+        "start distdbd, or point to it with --socket or --runtime-dir (systemd: /run/distdb)",
+    )
 }
 
 fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
@@ -125,7 +139,8 @@ fn runtime_dir_of(
     }
     of_session.filter(is_set).map(|dir| Path::new(&dir).join("distdb")).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";
-        Problem::new(OwnCode::NoDaemon, message).with_hint("set one, or use --runtime-dir")
+        Problem::new(OwnCode::Ambiguous, message)
+            .with_hint("set one, or use --runtime-dir (systemd: /run/distdb)")
     })
 }
 

@@ -66,7 +66,7 @@ pub(crate) enum OwnCode {
     /// Other nodes exist, but there is no trace of the named one.
     #[serde(rename = "no_daemon")]
     UnknownNode,
-    /// There are several, and none is named.
+    /// The command does not say which daemon it is for; waiting would not help.
     #[serde(rename = "no_daemon")]
     Ambiguous,
     /// The connection ended before the answer came.

@@ -143,3 +143,12 @@ prepare() {
         grep -qw "$code" help
     done
 }
+
+@test "77: a node that the user may not look at is not called missing" {
+    as=()
+    # Root is a user like any other without its capabilities.
+    [ "$(id -u)" != 0 ] || as=(setpriv --bounding-set=-all --inh-caps=-all)
+    chmod 0 run/node1
+    expect 77 "${as[@]}" "$bin/distdbctl" get key
+    chmod 700 run/node1
+}

@@ -53,3 +53,10 @@ place() {
     [[ $stderr == *"not a trace"* ]]
     [ "$(cat wrong.ndjson)" = '{"v":1}' ]
 }
+
+@test "trace sums up routine replication" {
+    start_single
+    for i in {1..30}; do ctl put k "$i"; done
+    expect 0 ctl trace
+    [[ ${#lines[@]} -lt 20 && ${lines[-1]} == *"applied the log up to"* ]]
+}

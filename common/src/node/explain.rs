@@ -33,7 +33,9 @@ impl Node {
                 ok: false,
                 verdict: format!("{subject} don't work"),
                 facts: vec![fact("node", &self.broadcast.readiness().reason, false)],
-                next: Some("distdbctl wait synced".to_owned()),
+                next: Some(
+                    "check --join and the firewall; the daemon's log has the error".to_owned(),
+                ),
             },
             (Ok(Mode::Raft), Some(desk)) => explain_raft(now, desk, &status, &subject, purpose),
             (Ok(Mode::Raft), None) | (Ok(Mode::Broadcast), _) => {
@@ -112,11 +114,13 @@ fn explain_raft(
     subject: &str,
     purpose: Option<Purpose>,
 ) -> Explain {
+    let only_lacks_leader =
+        status.leader.is_none() && status.role != "none" && desk.is_in_good_standing();
     let node = match desk.participation() {
-        Ok(_) => {
+        Err(reason) if !only_lacks_leader => fact("node", &reason, false),
+        Ok(_) | Err(_) => {
             fact("node", &format!("{}, {} in term {}", status.node, status.role, status.term), true)
         }
-        Err(reason) => fact("node", &reason, status.leader.is_none() && status.role != "none"),
     };
     let leader = match (&status.leader, status.leader_contact_ms) {
         (None, _) => fact("leader", "none is known", false),
@@ -146,7 +150,7 @@ fn explain_raft(
     let leads = status.role == "leader";
     let takes_part = desk.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
-    let next = next_step(desk, status, &quorum, serves);
+    let next = if ok { start_peers(status) } else { next_step(desk, status, &quorum, serves) };
     let mut facts = vec![fact("mode", "raft: a majority decides", true), node, leader];
     facts.extend([quorum, disk, room]);
     facts.extend(status.peers.iter().map(about_peer));
@@ -158,7 +162,7 @@ fn explain_raft(
             facts.iter().find(|fact| !fact.ok).map(|fact| format!(": {}: {}", fact.what, fact.is));
         format!("{subject} don't work{}", why.unwrap_or_default())
     };
-    Explain { ok, verdict, facts, next: if ok { None } else { next } }
+    Explain { ok, verdict, facts, next }
 }
 
 fn about_quorum(desk: &Desk, status: &Status) -> Fact {
@@ -189,9 +193,16 @@ fn about_peer(peer: &PeerStatus) -> Fact {
     fact(&format!("peer {}", peer.name), &is, peer.state == PeerState::Up && !peer.disk_full)
 }
 
-fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Option<String> {
+/// What to do about peers that are down, if there are any.
+fn start_peers(status: &Status) -> Option<String> {
     let down = |peer: &&PeerStatus| peer.state == PeerState::Down;
     let down: Vec<_> = status.peers.iter().filter(down).map(|peer| peer.name.to_string()).collect();
+    let it = if down.len() == 1 { "it" } else { "them" };
+    (!down.is_empty())
+        .then(|| format!("start {}, or check the network connection to {it}", down.join(", ")))
+}
+
+fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Option<String> {
     if !desk.is_in_good_standing() {
         return Some(
             "stop this node, back up its data, and rejoin with an empty data directory".to_owned(),
@@ -206,8 +217,7 @@ fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Opt
         return Some("check the leader's log, then run distdbctl wait synced".to_owned());
     }
     if !quorum.ok {
-        let it = if down.len() == 1 { "it" } else { "them" };
-        return Some(format!("start {}, or check the network connection to {it}", down.join(", ")));
+        return start_peers(status);
     }
     if !has_room {
         return Some("delete keys or free disk space; writes resume automatically".to_owned());

@@ -62,7 +62,7 @@ pub(super) fn explain(explain: &Explain) -> Result<Ask, Problem> {
     let purpose = explain.purpose.map(Into::into);
     let see = |reply: cluster::Explain| {
         let is_well = reply.ok;
-        Said::new(Text::Plain(screen(&reply)), reply).if_well(is_well)
+        Said::new(Text::Prose(screen(&reply)), reply).if_well(is_well)
     };
     Ok(Ask::new(Request::Explain(admin::Explain { key, purpose }), see))
 }

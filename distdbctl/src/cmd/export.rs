@@ -49,7 +49,9 @@ pub(crate) fn export(
         );
     }
     if leased > 0 {
-        output.note(&format!("{leased} keys are attached to leases; the leases are not exported"));
+        output.note(&format!(
+            "leases are not exported: keys with a TTL ({leased}) won't expire after an import"
+        ));
     }
     Ok(Exit::DONE)
 }

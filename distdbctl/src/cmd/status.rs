@@ -14,7 +14,7 @@ use crate::cmd;
 use crate::cmd::ask::Ask;
 use crate::decode;
 use crate::exit::Exit;
-use crate::output::{self, Output};
+use crate::output::Output;
 use crate::place;
 use crate::problem::Problem;
 
@@ -86,8 +86,7 @@ pub(super) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Ex
 fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<Exit, Problem> {
     let is_well = troubles.is_empty() && found.iter().all(is_whole);
     if output.is_for_people() {
-        let verdict = textwrap::fill(&verdict(&found, troubles), output::terminal().width);
-        output.line(verdict.as_bytes())?;
+        output.answer(&Said::new(Text::Prose(verdict(&found, troubles)), ()))?;
     } else {
         troubles.iter().for_each(|trouble| output.note(trouble));
     }

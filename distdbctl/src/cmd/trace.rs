@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use common::ops::admin::Recent;
 use common::ops::request::Request;
+use common::ops::status::Members;
 use common::ops::trace;
 use serde_json::Value;
 
@@ -36,13 +37,21 @@ pub(crate) fn trace(
     };
     // Lamport's order; concurrent events go by the node's name, those of a node by their own order.
     events.sort_by(|one, other| (one.lc, &one.node).cmp(&(other.lc, &other.node)));
-    let names = Names::of(&events);
+    let mut names = Names::of(&events);
+    if trace.files.is_empty() && all_told {
+        let sockets = place::named_or_all(globals)?;
+        let lists = client::ask_each::<Members>(&sockets, &Request::Members, globals.timeout);
+        lists.into_iter().flatten().for_each(|list| names.add(&list));
+    }
     if !output.is_verbose() {
         event::leave_out_routine(&mut events);
     }
     let is_plain = !output.is_verbose() && !output.is_json();
     if is_plain {
         events.retain(|event| words::sentence(&event.name, &event.line).is_some());
+    }
+    if is_plain && !trace.diagram {
+        event::sum_up_replication(&mut events);
     }
     let say = |event: &Event| match names.sentence(event).filter(|_| is_plain) {
         Some(sentence) => vec![sentence],

@@ -1,7 +1,8 @@
 //! An event, and how it is put into words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use common::ops::status::Members;
 use serde_json::{Map, Value};
 
 use super::words;
@@ -68,6 +69,22 @@ pub(super) fn leave_out_routine(events: &mut Vec<Event>) {
     });
 }
 
+/// Of the replication between two other events, leaves only how far each node has got.
+pub(super) fn sum_up_replication(events: &mut Vec<Event>) {
+    let mut applied_later = BTreeSet::new();
+    events.reverse();
+    events.retain(|event| match event.name.as_str() {
+        "Propose" | "HandleAppend" | "HandleAppended" | "AdvanceCommit" => false,
+        "BeginRead" | "ServeRead" => false,
+        "Apply" => applied_later.insert(event.node.clone()),
+        _ => {
+            applied_later.remove(&event.node);
+            true
+        }
+    });
+    events.reverse();
+}
+
 /// What the ids are called.
 #[derive(Debug, Default)]
 pub(super) struct Names(BTreeMap<String, String>);
@@ -84,6 +101,10 @@ impl Names {
             }
         }
         Self(names)
+    }
+
+    pub(super) fn add(&mut self, list: &Members) {
+        self.0.extend(list.members.iter().map(|it| (it.id.to_string(), it.name.to_string())));
     }
 
     /// The names of nodes that there are events of, or from.
