@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use common::modes::Mode;
+use common::ops::acks::Acks;
 use common::ops::admin::{self, TransferLeader};
 use common::ops::cluster::{Explain, Transferred};
 use common::ops::failure::{Applied, ErrorCode};
-use common::ops::keys::{Compact, Read};
-use common::ops::reply::{Compacted, Get};
+use common::ops::keys::{Compact, Put, Read};
+use common::ops::reply::{Compacted, Get, Written};
 use common::ops::request::Request;
-use tests::cluster::client::{Outcome, key};
+use tests::cluster::client::{Outcome, key, text};
 use tests::cluster::load::Load;
 use tests::cluster::mount::Mount;
 use tests::cluster::{LocalCluster, eventually};
@@ -244,6 +245,22 @@ fn a_node_with_a_damaged_log_does_not_speak() {
         cluster.wait_voters(3);
     });
     load.judge(&cluster);
+}
+
+/// D4: a peer's write that fitted into the log, but not into the next snapshot, filled it for good.
+#[test]
+fn a_large_causal_write_of_a_peer_leaves_room_for_deletions() {
+    let Some(disk) = Mount::small(16 * 1024) else { return };
+    let mut cluster = LocalCluster::start(1, Mode::Causal);
+    let small = cluster.add_at(disk.path().join("data"), &[]);
+    cluster.wait_formed();
+    let mut client = cluster.client(0);
+    for (n, bytes) in [50_000; 146].into_iter().chain([1_000_000]).enumerate() {
+        let put = Put::new(key(&n.to_string()), text(&"x".repeat(bytes)));
+        // The small disk may refuse the last one; then it times out.
+        let _: Outcome<Written> = client.ask(Request::Put(Put { acks: Acks::All, ..put }));
+    }
+    eventually("the full node deletes a key", || cluster.client(small).delete("0").is_ok());
 }
 
 /// D3: a last frame of which sectors never reached the disk is cut, and the node says so.

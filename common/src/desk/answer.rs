@@ -38,6 +38,9 @@ impl Desk {
             let failure = Failure::new(ErrorCode::Timeout, message);
             return Failure { applied: Some(Applied::Unknown), ..failure };
         }
+        if pending.is_cancelled {
+            return Failure::new(ErrorCode::Timeout, "the request was cancelled");
+        }
         if self.is_at_holder(id, &pending.work) {
             return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
         }

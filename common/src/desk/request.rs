@@ -90,7 +90,7 @@ pub(super) struct Asked {
 pub(super) struct Pending {
     /// What its client calls it.
     name: Option<Id>,
-    /// For a claim: it is withdrawn as soon as it is in the log.
+    /// A cancelled claim is withdrawn as soon as it is in the log.
     pub(super) is_cancelled: bool,
     pub(super) work: Work,
     /// For a session's read: the revision that the state must reach.

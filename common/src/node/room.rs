@@ -37,7 +37,7 @@ impl Node {
         // Entries that the leader sends again count only once.
         let sent = self.raft().map_or(0, Raft::lacked_bytes).max(bytes as u64);
         let needed = unsaved + sent + self.lacked as u64;
-        let log_bytes_max = self.log_bytes_max(now, storage)?;
+        let log_bytes_max = self.log_bytes_max(now, storage, bytes as u64)?;
         let room = match storage.reserve(needed, log_bytes_max)? {
             room @ (Room::Free | Room::Tight) => room,
             // Inputs accepted before the disk was full need their room, too.
@@ -53,7 +53,12 @@ impl Node {
 
     /// The most bytes for the log. There must be room for the next snapshots beside the newest, or
     /// the log could never be cut; and then for the ones after them.
-    fn log_bytes_max<D: Disk>(&mut self, now: Time, storage: &Storage<D>) -> io::Result<u64> {
+    fn log_bytes_max<D: Disk>(
+        &mut self,
+        now: Time,
+        storage: &Storage<D>,
+        input: u64,
+    ) -> io::Result<u64> {
         let known = self.capacity.filter(|(asked, _)| now.since(*asked) < CAPACITY_AGE);
         let (asked, capacity) = match known {
             Some(known) => known,
@@ -62,7 +67,9 @@ impl Node {
         self.capacity = Some((asked, capacity));
         let raft = self.desk.as_ref().map_or(0, Desk::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        let next = raft + causal;
+        // A leader asks for room before it proposes. Causal writes of peers come unasked.
+        let has_causal_keys = self.causal.as_ref().is_some_and(|it| it.store().keys() > 0);
+        let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))
     }
 }
