@@ -190,6 +190,10 @@ impl Search<'_> {
             let last = self.lines[self.at].place("base")?;
             self.steps.push(Unsung::InstallSnapshot(last));
             self.node.log = self.target.log[..length(last.index)?].to_vec();
+            // A snapshot brings the term of its last entry, as in TraceInstallSnapshot.
+            if last.term > self.node.term {
+                (self.node.term, self.node.voted, self.node.leads) = (last.term, None, false);
+            }
         }
         self.receive(|term, target| term < target)?;
         self.vote();
