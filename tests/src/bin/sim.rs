@@ -91,12 +91,15 @@ fn try_many(lab: Lab, first: u64, seeds: u64) -> bool {
                 return Ok(statistics);
             }
             RUNNING.set(seed);
-            statistics += report::examine(lab, seed).inspect_err(|_| {
+            let outcome = panic::catch_unwind(|| report::examine(lab, seed));
+            let outcome = outcome.unwrap_or_else(|_| Err(report::replay(lab, seed)));
+            statistics += outcome.map_err(|told| {
                 next.store(end, Ordering::Relaxed);
+                (seed, told)
             })?;
         }
     };
-    let outcomes: Vec<Result<Statistics, String>> = thread::scope(|scope| {
+    let outcomes: Vec<Result<Statistics, (u64, String)>> = thread::scope(|scope| {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let workers: Vec<_> = (0..processors).map(|_| scope.spawn(work)).collect();
         let end = |worker: thread::ScopedJoinHandle<'_, _>| {
@@ -104,16 +107,13 @@ fn try_many(lab: Lab, first: u64, seeds: u64) -> bool {
         };
         workers.into_iter().map(end).collect()
     });
-    let mut statistics = Statistics::default();
-    for outcome in outcomes {
-        match outcome {
-            Ok(some) => statistics += some,
-            Err(told) => {
-                println!("{told}");
-                return false;
-            }
-        }
+    // The lowest seed, so that it does not matter which processor was faster.
+    if let Some((_, told)) = outcomes.iter().filter_map(|it| it.as_ref().err()).min() {
+        println!("{told}");
+        return false;
     }
+    let mut statistics = Statistics::default();
+    outcomes.into_iter().flatten().for_each(|some| statistics += some);
     let seconds = begun.elapsed().as_secs_f64();
     println!("{seeds} seeds, {statistics}, {seconds:.1} s");
     true
