@@ -39,8 +39,9 @@ test: ## run the Rust tests and the shell tests
 	@.ci/tools cargo cc bats parallel socat jq script man
 	cargo build --locked --workspace
 	@status=0; \
+	export DISTDB_BIN=$(BUILT)/debug; \
 	cargo test --locked --workspace --no-fail-fast || status=$$?; \
-	DISTDB_BIN=$(BUILT)/debug bats --jobs $(JOBS) tests/bats || status=$$?; \
+	bats --jobs $(JOBS) tests/bats || status=$$?; \
 	exit $$status
 
 cluster: build ## start N=3 nodes under ./run, and say how to use them
@@ -127,7 +128,8 @@ compare-etcd: ## ask distdb and a real etcd the same OPS=20000 random things, fr
 	cargo run --release --locked --quiet -p tests --bin compare_etcd -- $(or $(SEED),1) $(OPS)
 
 mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2
-	cargo run --locked --quiet -p tests --bin mutants -- $(if $(SAMPLE),--sample $(SAMPLE),$(MUTANTS))
+	cargo build --locked --quiet --workspace --bin mutants
+	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE),$(MUTANTS))
 
 bench: build ## measure a cluster of three on this machine
 	@DISTDB_BIN=$(RELEASE) tests/cluster.sh bench
