@@ -31,6 +31,19 @@ fn a_vote_is_kept_over_a_restart() {
     assert_eq!(granted(&cluster.take(1, 2)), [true]);
 }
 
+/// Usually the new term has to be saved anyway, and takes the vote with it (R1).
+#[test]
+fn a_vote_in_a_term_that_is_saved_already_is_saved_too() {
+    let mut cluster = Cluster::with_logs(&[&[1, 2], &[1], &[1]]);
+    cluster.receive(3, 1, request_vote(5, (1, 1)));
+    cluster.receive(2, 1, request_vote(5, (2, 2)));
+    assert_eq!(granted(&cluster.take(1, 3)), [false]);
+    assert_eq!(granted(&cluster.take(1, 2)), [true]);
+    cluster.restart(1);
+    cluster.receive(3, 1, request_vote(5, (2, 2)));
+    assert_eq!(granted(&cluster.take(1, 3)), [false]);
+}
+
 /// "If the logs have last entries with different terms, then the log with the later term is more
 /// up-to-date. If the logs end with the same term, then whichever log is longer is more
 /// up-to-date" (§5.4.1; R5).
