@@ -121,6 +121,7 @@ use crate::key::Key;
 use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
 use crate::observe::CausalEvent;
+use crate::ops::failure::Refusals;
 use crate::protocol::{Input, Protocol};
 use crate::storage::Room;
 use crate::storage::snapshot::Kind;
@@ -183,6 +184,7 @@ pub struct Causal {
     room: Room,
     /// When the disk last had room.
     had_room: Time,
+    refusals: Refusals,
     /// The number of heartbeats sent.
     beats: u64,
     /// When writes were last sent.

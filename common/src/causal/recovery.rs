@@ -132,6 +132,7 @@ impl Causal {
             timers: Timers::default(),
             room: Room::Free,
             had_room: Time::default(),
+            refusals: Default::default(),
             beats: 0,
             pumped: Time::default(),
             is_pump_due: false,

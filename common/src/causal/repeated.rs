@@ -7,7 +7,7 @@ use crate::key::Key;
 use crate::kv::outcome::Outcome;
 use crate::kv::session::{Known, forgotten, too_many_clients};
 use crate::modes::Resolver;
-use crate::ops::failure::{Applied, ErrorCode, Failure, disk_full};
+use crate::ops::failure::{Applied, ErrorCode, Failure, Refusals, disk_full};
 use crate::ops::reply::{Count, Delete, Reply, Written};
 use crate::ops::request::Request;
 use crate::storage::{Room, UPKEEP_BYTES};
@@ -30,7 +30,7 @@ impl Causal {
     /// Returns the outcome if the request was already carried out. If not, checks that this node
     /// may write.
     pub(super) fn check_write(
-        &self,
+        &mut self,
         now: Time,
         job: &Job,
         request: &Request,
@@ -57,8 +57,10 @@ impl Causal {
             let message = format!("the disk of {} is full", self.config.name);
             // Deletions of other nodes may wait behind puts that don't fit.
             let hint = "delete keys at this node, or free disk space; writes then resume";
-            return Err(disk_full(message, now.since(self.had_room)).with_hint(hint));
+            let lacking = now.since(self.had_room).max(self.refusals.add(now));
+            return Err(disk_full(message, lacking).with_hint(hint));
         }
+        self.refusals = Refusals::default();
         if self.is_puller_full(true) {
             let message =
                 "this node is syncing from a peer and can't buffer more writes until that is done";

@@ -62,6 +62,7 @@ use crate::desk::snapshot::Snapshot;
 use crate::desk::upkeep::Upkeep;
 use crate::identity::NodeId;
 use crate::kv::state::State;
+use crate::ops::failure::Refusals;
 use crate::protocol::{self, Input, Protocol};
 use crate::raft::record::Record;
 use crate::raft::{self, Raft, RecoverError, Standing, Way};
@@ -85,6 +86,7 @@ pub struct Desk {
     reads: Reads,
     handover: Handover,
     upkeep: Upkeep,
+    refusals: Refusals,
     /// The term and the leader that the requests were last told of.
     led: (u64, Option<NodeId>),
     /// When this node last reported whether it holds keys that change their mode.
@@ -198,6 +200,7 @@ impl Desk {
             reads: Reads::default(),
             handover: Handover::default(),
             upkeep: Upkeep::default(),
+            refusals: Refusals::default(),
             led: (0, None),
             holds_told: None,
         };

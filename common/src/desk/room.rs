@@ -6,7 +6,7 @@ use crate::desk::Desk;
 use crate::desk::request::RETRY_AFTER_MS;
 use crate::desk::upkeep::grows;
 use crate::desk::work::check_size;
-use crate::ops::failure::{ErrorCode, Failure, disk_full};
+use crate::ops::failure::{ErrorCode, Failure, Refusals, disk_full};
 use crate::raft::log::Entry;
 use crate::sizes::UNCOMMITTED_BYTES_MAX;
 use crate::storage::UPKEEP_BYTES;
@@ -15,7 +15,7 @@ use crate::time::Time;
 
 impl Desk {
     /// Checks whether this leader can accept a write.
-    pub(super) fn check_proposal(&self, command: &Bytes) -> Result<(), Failure> {
+    pub(super) fn check_proposal(&mut self, command: &Bytes) -> Result<(), Failure> {
         check_size(command)?;
         let log = self.raft.log();
         let uncommitted = log.bytes_behind(Index(self.raft.commit_index()));
@@ -24,19 +24,23 @@ impl Desk {
             let failure = Failure::new(ErrorCode::Overloaded, message);
             return Err(failure.retry_after_ms(RETRY_AFTER_MS));
         }
-        self.check_room_for(command, UPKEEP_BYTES)?;
+        if let Err(message) = self.check_room_for(command, UPKEEP_BYTES) {
+            let now = self.clock.now;
+            return Err(disk_full(message, self.raft.full_for(now).max(self.refusals.add(now))));
+        }
+        self.refusals = Refusals::default();
         self.check_quota(command)
     }
 
     /// Whether the disks have room for a write, with `spare` bytes left afterwards.
-    pub(super) fn check_room_for(&self, command: &Bytes, spare: u64) -> Result<(), Failure> {
+    pub(super) fn check_room_for(&self, command: &Bytes, spare: u64) -> Result<(), String> {
         let now = self.clock.now;
         let Err(message) = self.raft.check_disks(now) else { return Ok(()) };
         if !grows(command) && self.raft.has_reserve_for(now, Entry::OVERHEAD + command.len(), spare)
         {
             return Ok(());
         }
-        Err(disk_full(message, self.raft.full_for(now)))
+        Err(message)
     }
 
     /// Whether the cluster accepts writes, as far as this node knows; if not, why.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
 use crate::sizes::MESSAGE_BYTES_MAX;
+use crate::time::Time;
 
 /// A full disk may be just a snapshot being written, if it has been full for less than this.
 pub(crate) const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
@@ -20,6 +21,21 @@ pub(crate) fn disk_full(message: String, lacking: Duration) -> Failure {
     Failure::new(ErrorCode::Quota, message)
         .with_hint("delete keys or free disk space; writes resume automatically")
         .retry_after_ms(1_000)
+}
+
+/// The first and the last time that a write found no room, since one was accepted. Between two
+/// tries a disk counts as free if it has room for shorter writes.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals(Option<(Time, Time)>);
+
+impl Refusals {
+    /// Counts one more. Returns how long they have gone on without a pause.
+    pub(crate) fn add(&mut self, now: Time) -> Duration {
+        let recent = self.0.filter(|(_, last)| now.since(*last) <= SNAPSHOT_TIME);
+        let first = recent.map_or(now, |(first, _)| first);
+        self.0 = Some((first, now));
+        now.since(first)
+    }
 }
 
 /// Why a request failed. The list is closed; each code has one exit code in `distdbctl`.

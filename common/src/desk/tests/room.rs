@@ -211,3 +211,18 @@ fn a_member_whose_disk_stops_all_writes_can_be_removed() {
         cluster.answer(id)
     );
 }
+
+/// It was `overloaded` for ever, since the disk had room again between two tries.
+#[test]
+fn a_put_that_never_fits_is_told_that_the_disk_is_full() {
+    let mut cluster = Cluster::led(3);
+    let mut codes = Vec::new();
+    for _ in 0..20 {
+        cluster.step(1, Input::Disk(Room::Tight));
+        let put = cluster.put(1, "v", None);
+        codes.push(refusal(&cluster, put).0);
+        cluster.step(1, Input::Disk(Room::Free));
+        all_live(&mut cluster);
+    }
+    assert_eq!((codes[0], codes[19]), (ErrorCode::Overloaded, ErrorCode::Quota));
+}
