@@ -1,6 +1,8 @@
 //! The end of every run in raft mode: faults stop, and what the protocol promises for then is
 //! called in.
 
+use std::cell::Cell;
+
 use common::desk::Desk;
 use common::identity::NodeId;
 use common::key::Key;
@@ -93,8 +95,10 @@ impl World {
         up.iter().for_each(|index| self.machines[*index].host.disk_mut().leave_room(0));
         let key = Key::try_from("r/last").expect("a short text");
         // Each value is written once, so that it can be told who wrote what.
+        let last_ns = Cell::new(0);
         let put = |now: Time| {
-            let value = format!("{}{}", now.0.as_nanos(), "-".repeat(4000)).into_bytes();
+            last_ns.set(now.0.as_nanos().max(last_ns.get() + 1));
+            let value = format!("{}{}", last_ns.get(), "-".repeat(4000)).into_bytes();
             Request::put(key.clone(), Value::try_from(value).expect("short"))
         };
         let is_refused = |answer: &Answer| {
@@ -138,7 +142,20 @@ impl World {
     }
 
     /// All nodes hold what was committed, and clients were told so.
-    pub(super) fn judge_logs(&self) -> Result<(), Violation> {
+    pub(super) fn judge_logs(&mut self) -> Result<(), Violation> {
+        // A commit may be under way just now, or a watch may be catching up. What is wrong stays so.
+        let until = self.now + self.profile.pace.election_timeout;
+        loop {
+            match self.compare_logs() {
+                Err(_) if self.now < until => {
+                    self.run(self.now + self.profile.pace.heartbeat_interval, |_| false)?;
+                }
+                verdict => return verdict,
+            }
+        }
+    }
+
+    fn compare_logs(&self) -> Result<(), Violation> {
         let checks = self.judge.of_raft().expect("there is a log");
         let desks = self.ours().filter_map(|m| m.host.node()?.desk());
         checks.judge(desks, &self.callers.said, self.followers.stretches())
