@@ -152,7 +152,9 @@ fn write(source: &mut Source<'_>) -> (Files, History) {
         if kind & 3 != 0 {
             records.push(history.raft(source));
         }
-        if kind & 3 != 1 {
+        // No snapshot covers a causal record here, so the first one keeps all later files. Otherwise
+        // the log would rightly drop those that have only old votes and replaced entries.
+        if kind & 3 != 1 || history.commits.is_empty() {
             records.push(history.causal(source));
         }
         if kind & 4 != 0 {
@@ -191,10 +193,8 @@ fn intact(whole: &Contents, damaged: &Contents, history: &History) -> usize {
     begun.saturating_sub(1)
 }
 
-/// The name of a log's first file.
-const OLDEST: &str = "wal-0000000000000001";
-
 fn damage(files: &Files, source: &mut Source<'_>) {
+    let oldest = files.all().into_keys().find(|name| name.starts_with("wal-")).expect("a log");
     for _ in 0..4 {
         let Some(kind) = source.next() else { return };
         let mut all = files.all();
@@ -229,7 +229,7 @@ fn damage(files: &Files, source: &mut Source<'_>) {
         }
         // Where the oldest file is gone, a snapshot may have taken its place, for all that the log
         // knows.
-        if kind & 8 == 0 || file == OLDEST {
+        if kind & 8 == 0 || *file == oldest {
             all.insert(file.clone(), bytes);
         }
         files.set(all);
