@@ -106,13 +106,20 @@ first_running() {
 }
 
 start() {
-    local count=$1 name first all started=0
+    local count=$1 name first token all known=() started=0
     mapfile -t all < <(names "$count")
+    # Those with data come first: an invitation needs their majority.
     for name in "${all[@]}"; do
+        [ ! -e "$run/$name/data/node" ] || known+=("$name")
+    done
+    for name in "${known[@]}" "${all[@]}"; do
         ! is_running "$name" || continue
         first=$(first_running "${all[@]}")
-        if [ -n "$first" ]; then
-            launch "$name" --join "$(cat "$run/$first/peer.addr")"
+        if [ -e "$run/$name/data/node" ]; then
+            launch "$name"
+        elif [ -n "$first" ]; then
+            token=$(ctl "$first" --timeout ${START_SECONDS_MAX}s member invite --name "$name")
+            DISTDB_JOIN=$token launch "$name"
         else
             launch "$name" --bootstrap
         fi

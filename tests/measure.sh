@@ -79,15 +79,11 @@ stop() {
     unset "pids[$1]"
 }
 
-address() {
-    cat "$dir/run/$1/peer.addr"
-}
-
 start_three() {
     local name
     start node1 --bootstrap
     for name in node2 node3; do
-        start "$name" --join "$(address node1)"
+        start "$name" --join "$(ctl --node node1 member invite)"
     done
     eventually has_voters 3
 }
@@ -259,7 +255,7 @@ many_keys() {
     spawn "$name"
     row "  a follower that missed $MISSED writes: start to all" "$(time_until has_all "$name")"
 
-    spawn node4 --join "$(address node1)"
+    spawn node4 --join "$(ctl --node node1 member invite)"
     row '  an empty new node: start to voter with all' "$(time_until votes_with_all node4)"
 }
 
@@ -270,7 +266,7 @@ snapshots() {
     bench "$(leader)" --op put --clients 64 --keys "$KEYS" \
         --duration "$((3 * BENCH_SECONDS))s" >"$dir/report" &
     pid=$!
-    spawn node5 --join "$(address node1)"
+    spawn node5 --join "$(ctl --node node1 member invite)"
     wait "$pid" || die "bench failed: $(tail -n 1 "$dir/bench.log")"
     eventually votes_with_all node5
     row '  longest gap of writes, snapshots written and sent' \

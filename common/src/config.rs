@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::identity::{NodeId, NodeName};
+use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::modes::Mode;
 
 /// The part of a daemon's flags that its core needs.
@@ -11,6 +11,8 @@ pub struct Config {
     /// The node's id: of its data directory, or a fresh one.
     pub node: NodeId,
     pub name: NodeName,
+    /// The key that it starts with. Once it is a member, its entry says which one it uses.
+    pub key: PublicKey,
     /// Where its peers reach it, `host:port`.
     pub address: String,
     /// How often peers hear from this node, at least.

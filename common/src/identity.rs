@@ -1,9 +1,11 @@
-//! Names and ids of nodes, clusters and leases, and how often a node has started.
+//! Names, ids and keys of nodes, clusters and leases, and how often a node has started.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -127,6 +129,47 @@ random_id! {
 random_id! {
     /// A lease. When it ends, its keys are removed.
     LeaseId
+}
+
+random_id! {
+    /// An invitation. Knowing it lets nobody in.
+    InvitationId
+}
+
+/// The public half of a node's Ed25519 key. The daemon checks that a peer has the other half.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PublicKey(pub [u8; 32]);
+
+impl fmt::Display for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&STANDARD_NO_PAD.encode(self.0))
+    }
+}
+
+impl fmt::Debug for PublicKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// The keys by which a member is known.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Keys {
+    pub current: PublicKey,
+    /// The key that it uses as soon as all members have heard of it.
+    pub next: Option<PublicKey>,
+}
+
+impl Keys {
+    /// A single key.
+    pub fn of(current: PublicKey) -> Self {
+        Self { current, next: None }
+    }
+
+    /// Whether `key` is one of them.
+    pub fn contains(&self, key: PublicKey) -> bool {
+        self.current == key || self.next == Some(key)
+    }
 }
 
 impl LeaseId {

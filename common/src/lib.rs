@@ -15,11 +15,12 @@
 //! raft: consensus on a log whose commands it does not read
 //! kv: the state that raft mode replicates: keys and their history, leases, locks, watches
 //! protocol: the common interface of the labs: inputs, effects, what may leave before a commit
-//! cluster: the members and their addresses, the handshake, the failure detector
+//! cluster: the members, their addresses and keys, the handshake, the failure detector
 //! storage, peer, observe, check: log and snapshots; frames; events; checkers of histories
 //! ops: the control protocol: every request and its answer
 //! config: the settings of a node's core
 //! clock, modes, history: which writes were seen; the mode of each key; what clients did
+//! invitation: who may join
 //! key, value, term, time: basic types
 //! identity, sizes: names and ids; all limits in bytes
 //! ```
@@ -53,6 +54,7 @@ pub mod config;
 pub mod desk;
 pub mod history;
 pub mod identity;
+pub mod invitation;
 pub mod key;
 pub mod kv;
 pub mod modes;

@@ -16,7 +16,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::cluster::joining::Reception;
-use crate::identity::NodeId;
+use crate::identity::{NodeId, PublicKey};
 use crate::key::Key;
 use crate::observe::{Event, Observed};
 use crate::ops::failure::Failure;
@@ -117,9 +117,11 @@ pub enum Task<S> {
     WriteSnapshot(S),
     /// Send the snapshot on the disk to a connected peer. Answered by [`Input::SnapshotSent`].
     SendSnapshot(NodeId),
-    /// Check whether the node answers at this address. Answered by [`Input::Verified`].
-    Verify(NodeId, String),
-    /// Answer a node that has asked to join.
+    /// Check whether the node with this key is at this address. Answered by [`Input::Verified`].
+    Verify(NodeId, PublicKey, String),
+    /// Store a new key beside the one in use. Answered by [`Input::KeyMade`].
+    MakeKey,
+    /// Answer a node that has asked to join. They are answered in the order of their requests.
     Receive(NodeId, Reception),
     /// The log up to here is covered by this kind of snapshot, and can be deleted.
     Release(Kind, u64),

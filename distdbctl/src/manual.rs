@@ -17,8 +17,8 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 6] =
-    files!["distdb", "distdbctl", "distdbd", "scripts", "trouble", "protocol"];
+const TOPICS: [&str; 7] =
+    files!["distdb", "distdbctl", "distdbd", "scripts", "security", "trouble", "protocol"];
 
 /// Each file is a group of commands, with a section `## COMMAND` for each.
 const GROUPS: [&str; 7] = files![

@@ -95,7 +95,8 @@ impl<'a> Reader<'a> {
         let required = required.split(", ").filter(|line| !line.is_empty());
         let required =
             required.map(|line| Item { comment: "Required.".into(), attribute: "", line });
-        let rows = required.chain(items(optional)).map(|Item { mut comment, line, .. }| {
+        let optional = items(optional).into_iter().filter(|it| it.attribute != "#[doc(hidden)]");
+        let rows = required.chain(optional).map(|Item { mut comment, line, .. }| {
             let (field, rest) = line.split_once(": ").expect("a field");
             let (kind, default) = rest.split_once(" = ").unwrap_or((rest, ""));
             if default.parse::<i64>().is_ok() {
@@ -140,7 +141,7 @@ impl<'a> Reader<'a> {
             "bool" => "boolean",
             "u32" | "u64" | "usize" | "i32" | "i64" | "f64" | "NonZeroU64" | "Duration" => "number",
             "String" | "Box<str>" | "Key" | "Context" | "TextBytes" | "Base64Bytes" => "string",
-            "LeaseId" | "NodeId" | "ClusterId" | "NodeName" => "string",
+            "InvitationId" | "LeaseId" | "NodeId" | "ClusterId" | "NodeName" => "string",
             "Id" => "string or number",
             "Acks" => "number, `majority` or `all`",
             "Value" => "bytes",

@@ -49,11 +49,14 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_BOOTSTRAP", value_parser = switch)]
     pub(crate) bootstrap: bool,
 
-    /// Join the cluster of one of these nodes, if the data directory is empty; repeated until one
-    /// accepts. A node with data also asks them if members are missing, as their addresses may have
-    /// changed
-    #[arg(long, env = "DISTDB_JOIN", value_name = "ADDR", value_delimiter = ',', value_parser = address)]
+    /// Join a cluster, if the data directory is empty; 'distdbctl member invite' prints the token.
+    /// TOKEN,HOST:PORT adds an address of a member
+    #[arg(long, env = "DISTDB_JOIN", value_name = "TOKEN")]
     pub(crate) join: Vec<String>,
+
+    /// Read the token from this file, where other users can't see it
+    #[arg(long, env = "DISTDB_JOIN_FILE", value_name = "FILE")]
+    pub(crate) join_file: Option<PathBuf>,
 
     /// The address that peers connect to, if it is not --listen
     #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = reachable)]

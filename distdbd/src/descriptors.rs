@@ -6,13 +6,13 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 /// The most connections before their handshake is complete.
 const HANDSHAKES_MAX: u64 = 64;
 
-/// The most addresses of joining nodes that are dialled at a time. Anybody can name an address, and
-/// each one that does not answer takes a descriptor for seconds.
+/// The most addresses of joining nodes that are dialled at a time. Each one that does not answer
+/// takes a descriptor for seconds.
 const PROBES_MAX: u64 = 32;
 
-/// The descriptors that clients can't use: for a link to each member, for handshakes and checks of
+/// The descriptors that clients can't use: for a link and a dial to each member, for handshakes and checks of
 /// addresses, for snapshots to members, files, and listeners.
-pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
+pub(crate) const RESERVED: u64 = 2 * MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
 /// With fewer descriptors, busy clients or strangers could keep a node from opening its log.
 const MIN: u64 = 64;

@@ -7,14 +7,14 @@
 mod additions;
 mod delivery;
 mod ending;
+mod inviting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use common::cluster::joining::Reception;
-use common::identity::NodeId;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
 use common::ops::reply::Reply;
@@ -31,6 +31,7 @@ use crate::control::ClientInput;
 use crate::control::clients::Clients;
 use crate::control::socket::Socket;
 use crate::disk::DataDir;
+use crate::disk::keyring::Keyring;
 use crate::driver::delivery::ROOM_INTERVAL;
 use crate::fault::Faults;
 use crate::peers::{PeerInput, Peers, View};
@@ -62,6 +63,7 @@ const FED_MAX: usize = 4;
 pub(crate) struct Driver {
     pub(crate) node: Node,
     pub(crate) storage: Storage<DataDir>,
+    pub(crate) keyring: Keyring,
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) upkeep: Upkeep,
@@ -75,7 +77,9 @@ pub(crate) struct Driver {
     pub(crate) peers: Peers,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
     /// Nodes that have asked to join, and wait for the answer.
-    pub(crate) newcomers: BTreeMap<NodeId, oneshot::Sender<Reception>>,
+    pub(crate) newcomers: VecDeque<oneshot::Sender<Reception>>,
+    /// The secrets of the invitations that are being made.
+    pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
     pub(crate) drained: Arc<Notify>,
     pub(crate) view: watch::Sender<View>,
     pub(crate) faults: Faults,
@@ -126,7 +130,7 @@ impl Driver {
         self.node.step(self.now(), Input::Start, &mut effects);
         self.commit(effects)?;
         self.supervisor.ready();
-        self.report();
+        self.report()?;
         loop {
             if self.clients.has_more() {
                 // The tasks of connections come first.
@@ -159,7 +163,7 @@ impl Driver {
                 self.node.step(self.now(), Input::Tick, &mut effects);
             }
             if self.commit(effects)? || is_due {
-                self.report();
+                self.report()?;
             }
             if self.may_end() {
                 return self.end(signals).await;
@@ -258,7 +262,7 @@ impl Driver {
         let now = self.now();
         match input {
             PeerInput::Up { hello, link } => {
-                // Ids can be copied, so a link that is still heard is kept. If it has ended, that
+                // Keys can be copied, so a link that is still heard is kept. If it has ended, that
                 // is noticed within an election timeout, and its node tries again until then.
                 if self.node.is_connected(hello.node) {
                     return Ok(());
@@ -282,14 +286,15 @@ impl Driver {
                     self.node.step(now, Input::PeerDown(from), effects);
                 }
             }
-            PeerInput::Newcomer { hello, answer } => {
-                self.newcomers.insert(hello.node, answer);
-                self.node.step(now, Input::Newcomer(hello), effects);
+            PeerInput::Newcomer { hello, ticket, answer } => {
+                self.newcomers.push_back(answer);
+                self.node.step(now, Input::Newcomer(hello, ticket), effects);
             }
             PeerInput::Reception(reception) => {
                 self.node.step(now, Input::Reception(reception), effects);
             }
-            PeerInput::Removed { by } => self.node.step(now, Input::Removed { by }, effects),
+            PeerInput::Removed => self.node.step(now, Input::Removed, effects),
+            PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);
             }
@@ -309,7 +314,9 @@ impl Driver {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
             ClientInput::Request { id, mut call, taken } => {
                 call.uid = self.clients.uid(id.connection);
+                let secret = inviting::draw_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
+                    self.secrets.extend(secret.map(|secret| (id, secret)));
                     self.on_request(id, call, effects);
                 }
             }
@@ -318,6 +325,7 @@ impl Driver {
             ClientInput::Closed { .. } if self.ending.is_some() => {}
             ClientInput::Closed { connection } => {
                 for request in self.clients.on_closed(connection) {
+                    self.secrets.remove(&request);
                     self.node.step(self.now(), Input::Abandoned(request), effects);
                 }
             }
@@ -340,13 +348,17 @@ impl Driver {
     }
 
     /// Tells the tasks of links, and systemd, the new state of the node.
-    fn report(&mut self) {
-        let current = View::of(&self.node);
+    fn report(&mut self) -> io::Result<()> {
+        if self.node.cluster().is_some() {
+            self.keyring.settle(self.node.hello().keys.current)?;
+        }
+        let current = View::of(&self.node, &self.keyring.used);
         self.view.send_if_modified(|view| {
             let is_other = *view != current;
             *view = current;
             is_other
         });
         self.supervisor.status(self.node.summary());
+        Ok(())
     }
 }

@@ -4,6 +4,8 @@
 //! - [`driver`] is the loop around the core. Everything else sends it inputs through limited
 //!   channels, and carries out the results.
 //! - [`control`] is the Unix socket for clients, [`peers`] the TCP port and the links.
+//! - [`tls`] encrypts the links and shows who is at their ends; [`proof`] shows who is invited.
+//! - [`start`] decides between resuming, founding and joining.
 //! - [`disk`] has the files of a node, [`upkeep`] writes snapshots in the background, and [`place`]
 //!   finds the directories.
 //! - [`process`] deals with systemd and shells, [`witness`] with logs and traces, and [`fault`]
@@ -22,27 +24,27 @@ mod fault;
 mod peers;
 mod place;
 mod process;
+mod proof;
 mod recorder;
+mod start;
+mod tls;
 mod trace;
 mod upkeep;
 mod witness;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::panic::{self, AssertUnwindSafe};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::{fs, io};
 
 use anyhow::{Context, anyhow};
-use common::broadcast;
 use common::config::Config;
-use common::identity::{ClusterId, NodeId};
-use common::node::files::Storage;
-use common::node::{Found, Identity, Node};
-use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
+use common::node::{Identity, Node};
+use common::sizes::LOG_KEPT_BYTES;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -54,13 +56,14 @@ use crate::control::Control;
 use crate::control::clients::Clients;
 use crate::control::socket::{self, Access, Socket};
 use crate::descriptors::Descriptors;
-use crate::disk::DataDir;
 use crate::driver::Driver;
 use crate::fault::Faults;
 use crate::peers::dial::Dialler;
+use crate::peers::join::Seeds;
 use crate::peers::{Peers, Shared, View, accept};
 use crate::place::SocketDir;
 use crate::process::{EndSignals, Failure, Supervisor};
+use crate::start::Start;
 use crate::upkeep::{Files, Upkeep};
 use crate::witness::Witness;
 
@@ -116,10 +119,11 @@ fn run(args: &Args) -> Result<(), Failure> {
     let access = Access::new(args.socket_mode, args.socket_group.as_deref());
     let access = access.map_err(Failure::Configuration)?;
     let descriptors = Descriptors::take().map_err(Failure::Configuration)?;
+    let seeds = start::seeds(args, &data_dir).map_err(Failure::Configuration)?;
     if args.check_config {
         return Ok(());
     }
-    let (storage, found) = open_storage(args, data_dir)?;
+    let start = start::open(args, &data_dir, &seeds)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -127,76 +131,17 @@ fn run(args: &Args) -> Result<(), Failure> {
         .map_err(Failure::Broken)?;
     let outcome = runtime.block_on(async {
         let socket_dir = SocketDir::open(socket_dir).map_err(Failure::at_start)?;
-        let peer_port = PeerPort::open(args, found.identity.as_ref(), &socket_dir.path).await;
+        let peer_port = PeerPort::open(args, start.found.identity.as_ref(), &socket_dir.path).await;
         let peer_port = peer_port.map_err(Failure::at_start)?;
         // The control socket comes last, so that a client that finds it gets answers.
         let socket = Socket::bind(socket_path, &access).map_err(Failure::at_start)?;
-        let ended = serve(args, storage, found, peer_port, socket, descriptors).await;
+        let ended = serve(args, start, seeds, peer_port, socket, descriptors).await;
         drop(socket_dir);
         ended
     });
     // Do not wait for a snapshot that is being written or sent.
     runtime.shutdown_background();
     outcome
-}
-
-/// Opens the data directory, and reads the node's files.
-fn open_storage(args: &Args, path: PathBuf) -> Result<(Storage<DataDir>, Found), Failure> {
-    let sync = args.fsync == Fsync::Always;
-    if !sync {
-        tracing::warn!(
-            "--fsync never is for tests only: a system crash may lose acknowledged writes and let \
-             this node vote twice in a term"
-        );
-    }
-    let disk = DataDir::open(path.clone(), sync, args.moved)?;
-    let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
-    let opened = Storage::open(disk, &args.node, segment_bytes);
-    let (storage, mut found, warnings) =
-        opened.map_err(|error| disk::failure(&path, &args.node, error))?;
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
-    match &found.identity {
-        Some(identity) if founded_alone(identity) && !args.join.is_empty() => tracing::warn!(
-            "--join is ignored: this node is the only member of a cluster that it created. To \
-             join another, stop it and start it with an empty data directory; its data stays in {}",
-            path.display(),
-        ),
-        Some(_) => {}
-        None => found.identity = first_identity(args).map_err(Failure::Configuration)?,
-    }
-    Ok((storage, found))
-}
-
-/// Whether this node founded the cluster and is still alone. If others have joined, `--join` only
-/// names addresses where they may be found.
-fn founded_alone(identity: &Identity) -> bool {
-    identity.founder && identity.broadcast.members.len() <= 1
-}
-
-/// The identity of a node without files: the first one of a new cluster, or `None` until it joins.
-fn first_identity(args: &Args) -> anyhow::Result<Option<Identity>> {
-    let node = &args.node;
-    match (args.bootstrap, args.join.as_slice()) {
-        (true, [_, ..]) => {
-            Err(anyhow!("--bootstrap creates a cluster and --join joins one; use only one of them"))
-        }
-        (true, []) => {
-            let (id, cluster) = (NodeId(rand::random()), ClusterId(rand::random()));
-            let broadcast = broadcast::Record::bootstrap(id, node.clone(), cluster);
-            Ok(Some(Identity { broadcast, mode: args.mode.into(), founder: true }))
-        }
-        (false, [_, ..]) => Ok(None),
-        (false, []) => {
-            let listen = &args.listen;
-            Err(anyhow!(
-                "the data directory is empty; create a cluster or join one:\n  \
-                 distdbd --node {node} --listen {listen} --bootstrap\n  \
-                 distdbd --node {node} --listen {listen} --join HOST:PORT"
-            ))
-        }
-    }
 }
 
 /// The port for peers, and the address that they are told.
@@ -242,13 +187,14 @@ fn advertised(args: &Args, bound: SocketAddr) -> String {
     args.advertise.clone().unwrap_or_else(|| bound.to_string())
 }
 
-fn config(args: &Args, found: &Found, address: String, disk_bytes: u64) -> Config {
-    let known = found.identity.as_ref().map(|identity| identity.broadcast.node);
-    let keeping = args.keeping().on(disk_bytes);
+fn config(args: &Args, start: &Start, address: String) -> Config {
+    let known = start.found.identity.as_ref().map(|identity| identity.broadcast.node);
+    let keeping = args.keeping().on(start.storage.disk().total_bytes());
     let log_kept_bytes = usize::try_from(keeping.log_bytes)
         .map_or(LOG_KEPT_BYTES, |bytes| bytes.min(LOG_KEPT_BYTES));
     Config {
-        node: known.unwrap_or_else(|| NodeId(rand::random())),
+        node: known.unwrap_or(start.keyring.first_id()),
+        key: start.keyring.used.public,
         name: args.node.clone(),
         address,
         heartbeat_interval: args.heartbeat_interval,
@@ -265,13 +211,14 @@ fn config(args: &Args, found: &Found, address: String, disk_bytes: u64) -> Confi
 
 async fn serve(
     args: &Args,
-    storage: Storage<DataDir>,
-    found: Found,
+    start: Start,
+    seeds: Seeds,
     peer_port: PeerPort,
     (socket, clients_listener): (Socket, tokio::net::UnixListener),
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
-    let config = config(args, &found, peer_port.address, storage.disk().total_bytes());
+    let config = config(args, &start, peer_port.address);
+    let Start { storage, found, keyring } = start;
     let signals =
         EndSignals::listen().context("can't install signal handlers").map_err(Failure::Broken)?;
     let witness = Witness::new(args.node.clone(), config.node, args.trace.as_deref())
@@ -282,14 +229,14 @@ async fn serve(
         .map_err(Failure::Broken)?;
     node.hear(witness.clock());
     let faults = Faults::new(args.enable_faults);
-    let (view, view_receiver) = watch::channel(View::of(&node));
+    let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
     let path = Arc::from(storage.disk().path());
     let files = Files { path, sync: args.fsync == Fsync::Always };
     let (upkeep, written) = Upkeep::start(files.clone());
     let (shared, peer_inputs, dial_events) =
         Shared::new(view_receiver, faults.clone(), files, descriptors.probes);
     tokio::spawn(accept::accept(peer_port.listener, shared.clone(), descriptors.handshakes));
-    tokio::spawn(Dialler::new(shared.clone(), args.join.clone(), dial_events).run());
+    let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     let (stop, client_writers) = (CancellationToken::new(), TaskTracker::new());
     let room = Arc::<control::room::Room>::default();
@@ -305,6 +252,7 @@ async fn serve(
     let driver = Driver {
         node,
         storage,
+        keyring,
         full_since: None,
         upkeep,
         written,
@@ -315,7 +263,8 @@ async fn serve(
         drained: shared.drained.clone(),
         peers: Peers::new(shared),
         peer_inputs,
-        newcomers: BTreeMap::new(),
+        newcomers: VecDeque::new(),
+        secrets: BTreeMap::new(),
         view,
         faults,
         socket: Some(socket),
@@ -325,9 +274,19 @@ async fn serve(
         witness,
         ending: None,
     };
+    drive(driver, dialler, signals).await
+}
+
+/// Runs until the node stops, or its invitation is denied.
+async fn drive(driver: Driver, dialler: Dialler, signals: EndSignals) -> Result<(), Failure> {
     // As a normal task, the driver runs after the tasks of connections that have input, so that
     // their requests share a commit. The future that the runtime blocks on has no such order.
-    let ended = tokio::spawn(driver.run(signals)).await;
+    let ended = tokio::select! {
+        ended = tokio::spawn(driver.run(signals)) => ended,
+        Ok(Some(reason)) = tokio::spawn(dialler.run()) => {
+            return Err(Failure::Configuration(anyhow!("can't join: {reason}")));
+        }
+    };
     let ended = ended.unwrap_or_else(|error| panic::resume_unwind(error.into_panic()));
     ended.map_err(Failure::of_write)
 }

@@ -154,7 +154,8 @@ mod tests {
 
     fn raft(index: u64) -> Snapshot {
         let last = EntryId { term: Term(1), index: Index(index) };
-        let configuration = Configuration::alone(NodeId(2), "node2".parse().expect("a name"));
+        let configuration =
+            Configuration::alone(NodeId(2), "node2".parse().expect("a name"), Default::default());
         let state = State::new(Mode::Raft);
         Snapshot::Raft(Box::new(desk::snapshot::Snapshot { last, configuration, state }))
     }

@@ -65,7 +65,7 @@ trusts() {
 @test "S8: a node that joins serves when it has what the others have" {
     start_cluster 1
     seq -f 'put key%05.0f value' 1 2000 | ctl --node node1 batch >/dev/null
-    spawn_node node2 --join "$(address node1)"
+    spawn_node node2 --join "$(invite node1 --name node2)"
     # From its first answer on: either it says that it has not got it, or it has.
     has_come() {
         run --separate-stderr ctl --node node2 --timeout 100ms -o json get key02000
@@ -244,14 +244,14 @@ EVENTS
 
 # bats test_tags=traced:causal
 @test "L6: a node that has lost its disk is another one, and takes nothing back" {
-    start_cluster 2
+    start_cluster 3
     ctl --node node2 put k one --acks all
     ctl --node node2 delete k --acks all
     ctl --node node2 put kept two --acks all
     id=$(of node2 status id)
     kill_node node2
     rm -r data-node2
-    start_node node2 --join "$(address node1)"
+    start_node node2 --join "$(invite node1 --name node2)"
     wait_for node2 synced
     [ "$(of node2 status id)" != "$id" ]
     ctl --node node2 put k three --acks all

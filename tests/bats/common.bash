@@ -16,6 +16,9 @@ export BATS_TEST_TIMEOUT=120
 # Of everything that is awaited. Machines may be slow and tests run side by side.
 WAIT_SECONDS_MAX=30
 
+# A token of a cluster at 127.0.0.1:1.
+export NOWHERE=distdb1_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAQABCzEyNy4wLjAuMToxum-GTw
+
 setup() {
     local name
     # No variable of the caller's must reach the nodes.
@@ -138,6 +141,10 @@ address() {
     cat "$DISTDB_RUNTIME_DIR/$1/peer.addr"
 }
 
+invite() {
+    ctl --node "$1" member invite "${@:2}"
+}
+
 socket() {
     echo "$DISTDB_RUNTIME_DIR/$1/control.sock"
 }
@@ -167,7 +174,7 @@ start_cluster() {
     shift
     start_node node1 --bootstrap "$@"
     for ((i = 2; i <= count; i++)); do
-        spawn_node "node$i" --join "$(address node1)" "$@"
+        spawn_node "node$i" --join "$(invite node1)" "$@"
     done
     for ((i = 1; i <= count; i++)); do
         eventually answers "node$i"

@@ -31,7 +31,7 @@ prepare() {
 }
 
 @test "7: a check found something" {
-    spawn_node node2 --join 127.0.0.1:1
+    spawn_node node2 --join "$NOWHERE"
     eventually answers node2
     expect 7 ctl --node node2 ready
     expect 7 ctl --node node2 health
@@ -40,7 +40,7 @@ prepare() {
 }
 
 @test "7: status and health of a cluster that lacks a member" {
-    start_node node2 --join "$(address node1)"
+    start_node node2 --join "$(invite node1 --name node2)"
     wait_for node1 members=2
     expect 0 ctl --node node1 health
     expect 0 ctl --node node1 status
@@ -79,7 +79,7 @@ prepare() {
 }
 
 @test "69: unavailable, surely not applied" {
-    spawn_node node2 --join 127.0.0.1:1
+    spawn_node node2 --join "$NOWHERE"
     eventually answers node2
     # It is asked again until then.
     expect 69 ctl --node node2 --timeout 300ms -o json put key value

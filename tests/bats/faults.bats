@@ -204,9 +204,10 @@ sees_down() {
 @test "P15: a node that is told to join itself waits, and another can let it in" {
     start_single
     port=$(address node1)
+    token=$(invite node1)
     kill_node node1
     rm -r data-node1
-    listen=$port spawn_node node1 --join "$port"
+    listen=$port spawn_node node1 --join "$token"
     eventually answers node1
     expect 124 ctl --node node1 wait synced --timeout 500ms
     expect 0 ctl --node node1 live
@@ -214,10 +215,11 @@ sees_down() {
 
 @test "P15: two nodes of one name do not both join" {
     start_cluster 2
+    token=$(invite node1 --name node1)
     export DISTDB_RUNTIME_DIR=$dir/elsewhere
     mkdir "$DISTDB_RUNTIME_DIR"
     "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir other \
-        --join "$(cat run/node1/peer.addr)" >twin.log 2>&1 3>&- 4>&- </dev/null &
+        --join "$token" >twin.log 2>&1 3>&- 4>&- </dev/null &
     pids[twin]=$!
     eventually answers node1
     expect 124 ctl --node node1 wait synced --timeout 500ms
@@ -228,7 +230,7 @@ sees_down() {
 
 @test "P15: a node that can't be dialled back says so" {
     start_single
-    start_node node2 --join "$(address node1)" --advertise 127.0.0.1:1
+    start_node node2 --join "$(invite node1 --name node2)" --advertise 127.0.0.1:1
     # The one with the smaller id dials, and needs no address.
     is_linked_or_told() {
         [ "$(of node2 status 'peers[0].state')" = up ] ||

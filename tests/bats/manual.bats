@@ -62,14 +62,16 @@ mode=raft
     ctl lease grant 10m --id 1a
     mapfile -t examples < <(grep '^{' "$page")
     [ ${#examples[@]} -gt 40 ]
-    for example in "${examples[@]}"; do
+    invitation=$(ctl member invite -o json | jq -r .invitation)
+    for written in "${examples[@]}"; do
         ctl put name alice
+        example=${written/5f0c93e1a7b2d648/$invitation}
         # A watch goes on until it is cancelled.
         printf '%s\n' "$example" '{"op":"cancel","target":7}' | say node1 >answers
         # Learners get their vote by themselves, so there is none to promote.
         [[ $example != *member_promote* ]] || ! grep "already a voter" answers || continue
         head -n 1 answers | jq -e .ok || { cat answers && false; }
-        result=$(grep -B 3 -Fx "$example" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')
+        result=$(grep -B 3 -Fx "$written" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')
         sed -n "/^### $result\$/,/^##/p" "$page" >members
         for member in $(head -n 1 answers | jq -r '.result | keys[]'); do
             grep -q "^| \`$member\`" members || { echo "$example: $member" && false; }

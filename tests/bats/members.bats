@@ -40,10 +40,10 @@ is_led_by_other_than() {
 @test "a cluster grows from one to three without a pause in writing" {
     start_single
     ctl put before 1
-    start_node node2 --join "$(address node1)"
+    start_node node2 --join "$(invite node1 --name node2)"
     eventually has_voters node1 2
     ctl --node node2 put between 2
-    start_node node3 --join "$(address node2)"
+    start_node node3 --join "$(invite node2 --name node3)"
     eventually has_voters node1 3
     for key in before between; do
         expect 0 ctl --node node3 get $key
@@ -106,7 +106,7 @@ is_led_by_other_than() {
     ctl --node "$stays" member remove "$gone"
     reap "$gone"
     rm -r "data-$gone"
-    start_node "$gone" --join "$(address "$stays")"
+    start_node "$gone" --join "$(invite "$stays" --name "$gone")"
     eventually has_voters "$stays" 3
     [ "$(of "$gone" status id)" != "$id" ]
     ctl --node "$stays" put key value
@@ -176,25 +176,25 @@ is_led_by_other_than() {
     done
 }
 
-@test "nodes that are told of two clusters join one each, and link neither to the other" {
+@test "nodes that are also told of another cluster join that of their token" {
     start_single
     start_node other --bootstrap
     for node in node2 node3 node4; do
-        spawn_node $node --join "$(address node1),$(address other)"
+        spawn_node $node --join "$(invite node1),$(address other)"
     done
     for node in node2 node3 node4; do
         eventually answers $node
         wait_for $node synced
     done
     members() { of "$1" members 'members | length'; }
-    [ "$(($(members node1) + $(members other)))" = 5 ]
+    [ "$(members node1) $(members other)" = '4 1' ]
 }
 
 @test "M4: who was replaced while it was away is told so when it is back, and ends" {
     start_cluster 3
     kill_node node3
     mv data-node3 before
-    start_node node3 --join "$(address node1)"
+    start_node node3 --join "$(invite node1 --name node3)"
     eventually has_voters node1 3
     mkdir elsewhere
     expect 0 timeout 20 "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir before \

@@ -128,7 +128,7 @@ prepare() {
 
 @test "status on a terminal says first whether all is well" {
     shown() { script -qec "stty cols 80 rows 24; $bin/distdbctl $*" /dev/null </dev/null; }
-    start_node node2 --join "$(address node1)"
+    start_node node2 --join "$(invite node1 --name node2)"
     wait_for node1 members=2
     expect 0 shown status --node node1
     [[ ${lines[0]} == OK:* && ${#lines[@]} == 6 && $output != *state_hash* ]]

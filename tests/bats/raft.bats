@@ -115,7 +115,7 @@ status_of() {
     done
     # shellcheck disable=SC2086
     start_node node3 $flags
-    start_node node4 --join "$(address node1)"
+    start_node node4 --join "$(invite node1 --name node4)"
     eventually has_voters node1 4
     eventually have_one_state node1 node2 node3 node4
     for node in node3 node4; do
@@ -127,7 +127,7 @@ status_of() {
 # bats test_tags=traced:raft
 @test "M3: a second node at a wrong address stops no write, and can be removed" {
     start_single
-    start_node node2 --join "$(address node1)" --advertise 127.0.0.1:1
+    start_node node2 --join "$(invite node1 --name node2)" --advertise 127.0.0.1:1
     for i in {1..20}; do
         expect 0 ctl --node node1 put key "$i"
     done

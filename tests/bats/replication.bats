@@ -45,10 +45,10 @@ load common
 # bats test_tags=traced:broadcast
 @test "a cluster forms from --join to any one member" {
     start_node node1 --bootstrap
-    start_node node2 --join "$(address node1)"
+    start_node node2 --join "$(invite node1 --name node2)"
     wait_for node2 members=2
-    start_node node3 --join "127.0.0.1:1,$(address node2)"
-    start_node node4 --join "$(address node3)"
+    start_node node3 --join "127.0.0.1:1,$(invite node2)"
+    start_node node4 --join "$(invite node3 --name node4)"
     for node in node1 node2 node3 node4; do
         wait_for "$node" members=4
     done
@@ -61,9 +61,9 @@ load common
 @test "a node keeps trying to join until somebody is there" {
     start_node node1 --bootstrap
     port=$(address node1)
+    token=$(invite node1)
     kill_node node1
-    rm -r data-node1
-    spawn_node node2 --join "$port"
+    spawn_node node2 --join "$token"
     eventually answers node2
     expect 124 ctl --node node2 wait synced --timeout 300ms
     listen=$port start_node node1 --bootstrap
@@ -76,7 +76,7 @@ load common
     start_cluster 2
     for _ in 1 2; do
         kill_node node2
-        start_node node2 --join "$(address node1)"
+        start_node node2 --join "$(invite node1 --name node2)"
         wait_for node2 synced
     done
     wait_for node1 members=2
@@ -84,7 +84,7 @@ load common
 }
 
 @test "S8: a node that has not synced says not_ready, and not 'not found'" {
-    spawn_node node2 --join 127.0.0.1:1
+    spawn_node node2 --join "$NOWHERE"
     eventually answers node2
     for command in 'get key' 'put key value' 'delete key' 'list' 'sync'; do
         # shellcheck disable=SC2086  # Words of a command line.
@@ -153,7 +153,7 @@ load common
     start_cluster 2
     ctl --node node1 put doomed x
     ctl --node node1 delete doomed
-    start_node node3 --join "$(address node1)"
+    start_node node3 --join "$(invite node1 --name node3)"
     wait_for node3 synced
     eventually have_one_state node1 node3
     [ "$(of node3 status tombstones)" = 1 ]
@@ -165,7 +165,7 @@ load common
     eventually have_one_state node1 node2 node3
     background eval 'for i in {1..400}; do echo "put during$i $i"; done | ctl --node node2 batch >/dev/null'
     writer=$helper
-    start_node node4 --join "$(address node3)"
+    start_node node4 --join "$(invite node3 --name node4)"
     ctl --node node1 put meanwhile here
     wait_for node4 synced
     [ "$(ctl --node node4 list key --count)" = 10000 ]
@@ -180,7 +180,7 @@ load common
     for i in {1..8}; do
         head -c 1048576 /dev/urandom | tee "value$i" | ctl --node node1 put "big$i"
     done
-    start_node node2 --join "$(address node1)"
+    start_node node2 --join "$(invite node1 --name node2)"
     wait_for node2 synced
     for i in {1..8}; do
         ctl --node node2 get "big$i" -o raw | cmp - "value$i"
@@ -200,7 +200,7 @@ load common
     start_cluster 3
     fill node1 5000
     eventually have_one_state node1 node2 node3
-    spawn_node node4 --join "$(address node1),$(address node2),$(address node3)"
+    spawn_node node4 --join "$(invite node1)"
     kill_node node3
     eventually answers node4
     wait_for node4 synced
@@ -224,7 +224,7 @@ load common
     start_cluster 3
     kill_node node3
     mv data-node3 before
-    start_node node3 --join "$(address node1)"
+    start_node node3 --join "$(invite node1 --name node3)"
     wait_for node3 members=3
     mkdir elsewhere
     expect 0 timeout 20 "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir before \

@@ -77,7 +77,7 @@ two_nodes() {
         background "$bin/distdbd" --runtime-dir "$dir/run"
     eventually answers node5
     [ -d "$dir/data/node5" ]
-    DISTDB_NODE=node5 DISTDB_LISTEN=nowhere DISTDB_JOIN="$(address node5)" \
+    DISTDB_NODE=node5 DISTDB_LISTEN=nowhere DISTDB_JOIN="$(invite node5)" \
         background "$bin/distdbd" --node node6 --listen 127.0.0.1:0 --data-dir "$dir/data-node6"
     eventually answers node6
     wait_for node6 members=2
@@ -88,7 +88,7 @@ two_nodes() {
         expect 0 env DISTDB_BOOTSTRAP=$yes "$bin/distdbd" --node n --listen 127.0.0.1:0 --check-config
     done
     for no in 0 false no ''; do
-        expect 0 env DISTDB_BOOTSTRAP=$no DISTDB_JOIN=127.0.0.1:1 "$bin/distdbd" --node n \
+        expect 0 env DISTDB_BOOTSTRAP=$no DISTDB_JOIN="$NOWHERE" "$bin/distdbd" --node n \
             --listen 127.0.0.1:0 --check-config
     done
 }

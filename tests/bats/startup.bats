@@ -12,7 +12,7 @@ files_of() {
 @test "an empty data directory needs --bootstrap or --join, and both are shown" {
     refused --node node1 --listen 127.0.0.1:0 --data-dir data
     [[ $stderr == *--bootstrap* && $stderr == *--join* ]]
-    refused --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap --join 127.0.0.1:1
+    refused --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap --join "$NOWHERE"
 }
 
 @test "a node resumes, whatever the flags say" {
@@ -22,7 +22,7 @@ files_of() {
     start_node node1
     [ "$(of node1 status id)" = "$id" ]
     kill_node node1
-    start_node node1 --join 127.0.0.1:1
+    start_node node1 --join "$NOWHERE"
     [ "$(of node1 status id)" = "$id" ]
     wait_for node1 synced
     kill_node node1
@@ -34,7 +34,7 @@ files_of() {
     start_single
     refute grep -q 'is ignored' node1.log
     kill_node node1
-    start_node node1 --join 127.0.0.1:1
+    start_node node1 --join "$NOWHERE"
     grep -q -- '--join is ignored.*empty data directory' node1.log
 }
 
@@ -225,7 +225,7 @@ files_of() {
     background socat -u UNIX-RECV:notify.sock OPEN:told,creat,append
     has_socket() { [ -S notify.sock ]; }
     eventually has_socket
-    NOTIFY_SOCKET=$dir/notify.sock spawn_node node1 --join 127.0.0.1:1
+    NOTIFY_SOCKET=$dir/notify.sock spawn_node node1 --join "$NOWHERE"
     is_ready() { grep -qs READY=1 told; }
     eventually is_ready
     expect 0 ctl live

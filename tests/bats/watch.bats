@@ -46,7 +46,7 @@ watch_once() {
 }
 
 @test "what a peer writes is seen" {
-    start_node node2 --join "$(address node1)"
+    start_node node2 --join "$(invite node1 --name node2)"
     wait_for node2 members=2
     export DISTDB_NODE=node1
     begin_watch

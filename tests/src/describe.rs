@@ -87,14 +87,17 @@ impl Names {
             }
             Input::Room { connection } => format!("client {connection} has read what it was told"),
             Input::Wall(unix_ms) => format!("the wall clock is {unix_ms}"),
-            Input::Newcomer(hello) => format!("{} wants to join", self.of(hello.node)),
+            Input::Newcomer(hello, ticket) => {
+                format!("{} wants to join: {ticket:?}", self.of(hello.node))
+            }
+            Input::KeyMade(key) => format!("has the new key {key}"),
             Input::Reception(Reception::Welcome(welcome)) => {
                 format!("welcome by {}", welcome.host.name)
             }
             Input::Reception(Reception::Wait) => "told to wait".to_owned(),
             Input::Reception(Reception::Removed) => "told that it was removed".to_owned(),
-            Input::Reception(Reception::Refused { reason }) => format!("not taken in: {reason}"),
-            Input::Removed { by } => format!("removed, says {}", self.of(*by)),
+            Input::Reception(Reception::Refused(it)) => format!("not taken in: {}", it.reason),
+            Input::Removed => "removed, says a member".to_owned(),
             Input::Verified { node, outcome } => {
                 format!("{} answers at its address: {}", self.of(*node), outcome.is_ok())
             }
@@ -128,6 +131,7 @@ impl Names {
                 format!("SyncRequest {session}.{chunk}")
             }
             message::Message::SyncChunk(chunk) => self.chunk(chunk),
+            message::Message::RotateKey => "RotateKey".to_owned(),
             message::Message::SyncRefused { session } => format!("SyncRefused {session}"),
         }
     }

@@ -2,7 +2,6 @@
 //! nothing counts twice.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use common::ops::acks::Acks;
 use common::ops::failure::ErrorCode;
@@ -102,7 +101,7 @@ fn a_wiped_node_is_a_new_one() {
     let written = write_during(sockets, CLIENTS, 1, |progress| {
         progress.wait_for(A_FEW);
         cluster.kill(wiped);
-        fs::remove_dir_all(cluster.data_dir(wiped)).expect("it is ours");
+        cluster.wipe(wiped);
         progress.wait_for(2 * A_FEW);
         cluster.restart(wiped);
         // S8: as long as it has not got all, it says so.

@@ -240,7 +240,7 @@ fn a_node_with_a_damaged_log_does_not_speak() {
         assert!(said.contains(name) && said.contains("damaged at byte"), "{said}");
         assert!(before == contents(cluster.data_dir(damaged)), "files were touched");
         progress.wait_for(A_FEW);
-        fs::remove_dir_all(cluster.data_dir(damaged)).expect("it is there");
+        cluster.wipe(damaged);
         cluster.restart(damaged);
         cluster.wait_voters(3);
     });

@@ -1,7 +1,6 @@
 //! Real daemons in raft mode that come and go: clusters of one to five nodes, nodes that come back
 //! late or as somebody else, and nodes that never come.
 
-use std::fs;
 use std::time::Duration;
 
 use common::modes::Mode;
@@ -87,7 +86,7 @@ fn a_wiped_node_votes_again_under_its_name() {
         progress.wait_for(A_FEW);
         let id = cluster.client(2).status().id;
         cluster.kill(2);
-        fs::remove_dir_all(cluster.data_dir(2)).expect("it is there");
+        cluster.wipe(2);
         cluster.restart(2);
         cluster.wait(2, Condition::Synced);
         cluster.wait_voters(3);

@@ -1,6 +1,5 @@
 //! Real daemons: what a write, a crash and a partition do to the copies of others.
 
-use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -208,7 +207,7 @@ fn a_wiped_node_joins_again_under_its_name() {
     cluster.client(0).put("name", "alice").expect("ready");
     let id = cluster.client(2).status().id;
     cluster.kill(2);
-    fs::remove_dir_all(cluster.data_dir(2)).expect("it is there");
+    cluster.wipe(2);
     cluster.restart(2);
     cluster.wait(2, Condition::Synced);
     assert_ne!(cluster.client(2).status().id, id, "an id is never used again");

@@ -48,7 +48,13 @@ fn write(value: Option<&'static [u8]>) -> Write {
 
 fn member(id: u64, name: &str, epoch: u64) -> Member {
     let address = format!("{name}:7101");
-    Member { id: NodeId(id), name: name.parse().expect("a name"), address, epoch }
+    Member {
+        id: NodeId(id),
+        name: name.parse().expect("a name"),
+        address,
+        epoch,
+        keys: Default::default(),
+    }
 }
 
 #[test]
@@ -84,8 +90,11 @@ fn members_keep_their_bytes() {
     members.remove(NodeId(3));
     assert_wire(
         message::Message::Members(members),
-        "2f000000 40761021 0102 0002 02 0161 01 0161 06613a37313031 01 \
-         0162 ffffffffffffffffff01 0162 06623a37313031 02 01 0301",
+        &format!(
+            "72000000 bf235793 0102 0002 02 0161 01 0161 06613a37313031 01 {key} 00 \
+             0162 ffffffffffffffffff01 0162 06623a37313031 02 {key} 00 01 0301 00",
+            key = "00".repeat(32)
+        ),
     );
 }
 
@@ -126,6 +135,7 @@ fn a_hello_keeps_its_text() {
     let hello = Hello {
         protocol_min: 1,
         protocol_max: 1,
+        keys: Default::default(),
         cluster: Some(ClusterId(0xc1)),
         node: NodeId(7),
         name: "a".parse().expect("a name"),
@@ -144,7 +154,9 @@ fn a_hello_keeps_its_text() {
         std::str::from_utf8(frame.payload),
         Ok(concat!(
             r#"{"protocol_min":1,"protocol_max":1,"cluster":"00000000000000c1","#,
-            r#""node":"0000000000000007","name":"a","address":"a:7101","incarnation":2,"epoch":3,"#,
+            r#""node":"0000000000000007","name":"a","keys":{"current":["#,
+            "0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0",
+            r#"],"next":null},"address":"a:7101","incarnation":2,"epoch":3,"#,
             r#""mode":"raft","purpose":"snapshot","heartbeat":{"secs":0,"nanos":100000000},"clock":9}"#,
         ))
     );
@@ -158,15 +170,6 @@ fn a_clock_keeps_its_bytes() {
     assert_eq!(bytes[8..], [1, Kind::Clock as u8, 0xac, 0x02]);
     let frame = frame::decode(&bytes, FRAME_BYTES_MAX).expect("sound").expect("whole");
     assert_eq!((frame.kind, frame.message()), (Kind::Clock, Ok(300_u64)));
-}
-
-/// A node that knows but broadcast mode says nothing of modes.
-#[test]
-fn an_older_hello_is_of_broadcast_mode() {
-    let older = r#"{"protocol_min":1,"protocol_max":1,"cluster":null,"node":"0000000000000007",
-        "name":"a","address":"a:7101","incarnation":2,"epoch":3}"#;
-    let hello: Hello = serde_json::from_str(older).expect("a hello");
-    assert_eq!((hello.mode, hello.purpose), (Mode::Broadcast, Purpose::Messages));
 }
 
 fn keys() -> impl Strategy<Value = Key> {

@@ -3,8 +3,10 @@
 
 use bytes::Bytes;
 
-use common::desk::message::{Answered, Ask, Message as DeskMessage};
-use common::identity::{NodeId, NodeName};
+use common::cluster::joining::Refusal;
+use common::desk::message::{Answered, Ask, Message as DeskMessage, Newcomer};
+use common::identity::{InvitationId, NodeId, NodeName};
+use common::invitation::Ticket;
 use common::kv::outcome::{Outcome, Refused};
 use common::modes::Mode;
 use common::node::Message as NodeMessage;
@@ -13,14 +15,15 @@ use common::ops::failure::{Applied, ErrorCode};
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
-use common::raft::message::{Append, Appended, Message, Newcomer};
+use common::raft::message::{Append, Appended, Message};
 use common::raft::record::{Record, Tail};
 use common::storage::Room;
 use common::term::{Ballot, EntryId, Index, Match, Stamp, Term};
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
     let bytes = postcard::to_stdvec(value).expect("no unsized part");
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    hex.replace(&"00".repeat(32), "KEY")
 }
 
 /// The bytes are these, and these are read as the message.
@@ -40,7 +43,7 @@ fn name() -> NodeName {
 }
 
 fn entries() -> Vec<Entry> {
-    let configuration = Configuration::alone(NodeId(7), name());
+    let configuration = Configuration::alone(NodeId(7), name(), Default::default());
     let payloads = [
         Payload::Noop,
         Payload::Configuration(Box::new(configuration)),
@@ -73,7 +76,7 @@ fn replication_keeps_its_bytes() {
             round: 9,
             has_room: true,
         }),
-        "01000202010403020002010107026e310100020200000163040901",
+        "01000202010403020002010107026e3101 KEY 00020200000163040901",
     );
     let appended = |outcome, checkpoint, room| {
         Message::Appended(Appended { term, round: 9, outcome, checkpoint, room })
@@ -87,14 +90,14 @@ fn replication_keeps_its_bytes() {
 #[test]
 fn membership_keeps_its_bytes() {
     let (name, address) = (name(), "n1:7101".to_owned());
-    let node = NodeId(7);
-    assert_message(
-        Message::Join(Newcomer { node, name, address }),
-        "01000507026e31076e313a37313031",
-    );
-    assert_message(Message::JoinRefused { node, reason: "r".to_owned() }, "010006070172");
-    assert_message(Message::Removed, "010007");
-    assert_message(Message::Diverged { index: Index(8) }, "01000808");
+    let ticket = Ticket { invitation: InvitationId(5), index: 6, is_proven: true };
+    let who = Newcomer { node: NodeId(7), name, key: Default::default(), address, ticket };
+    let bytes = "07026e31 KEY 076e313a37313031 050601";
+    assert_message(DeskMessage::Join(who.clone()), &format!("0103 {bytes}"));
+    let refused = DeskMessage::JoinRefused(Box::new(who), Refusal::for_now("r"));
+    assert_message(refused, &format!("0104 {bytes} 0172 00"));
+    assert_message(Message::Removed, "010005");
+    assert_message(Message::Diverged { index: Index(8) }, "01000608");
 }
 
 #[test]
@@ -137,7 +140,10 @@ fn questions_and_answers_keep_their_bytes() {
 fn a_frame_of_the_log_keeps_its_bytes() {
     let tail = Some(Tail { prev: id(1, 4), entries: entries() });
     let record = Record { term: Term(2), voted_for: Some(NodeId(7)), commit_index: Index(4), tail };
-    assert_eq!(hex(&record), "0201070401010403020002010107026e310100020200000163".replace(' ', ""));
+    assert_eq!(
+        hex(&record),
+        "0201070401010403020002010107026e3101 KEY 00020200000163".replace(' ', "")
+    );
     let bytes = postcard::to_stdvec(&record).expect("no unsized part");
     assert_eq!(postcard::from_bytes(&bytes), Ok(record));
 }

@@ -106,6 +106,7 @@ mod tests {
         let name: crate::identity::NodeName = "n1".parse().expect("a name");
         let config = Config {
             node: NodeId(1),
+            key: Default::default(),
             name: name.clone(),
             address: "n1:7101".to_owned(),
             heartbeat_interval: std::time::Duration::from_millis(100),

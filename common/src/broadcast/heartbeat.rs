@@ -22,6 +22,7 @@ impl Broadcast {
             effects.disconnect(peer);
             self.on_peer_down(now, peer, "no contact for an election timeout", effects);
         }
+        self.consider_rotation(effects);
         self.send_heartbeat(effects);
         self.consider_doubt(now, effects);
         self.timers.set(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));

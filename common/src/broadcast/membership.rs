@@ -6,7 +6,8 @@ use crate::broadcast::{Broadcast, Effects, Record};
 use crate::cluster::hello::{self, Hello, Purpose};
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::{Member, Members};
-use crate::identity::{ClusterId, NodeId};
+use crate::identity::{ClusterId, Keys, NodeId};
+use crate::invitation::{Invitation, Invitations};
 use crate::observe::Event;
 use crate::time::Time;
 
@@ -19,6 +20,7 @@ impl Broadcast {
             cluster: self.cluster,
             node: self.config.node,
             name: self.config.name.clone(),
+            keys: self.keys(),
             address: self.config.address.clone(),
             incarnation: self.incarnation,
             epoch: self.members.named(&self.config.name).map_or(0, |member| member.epoch),
@@ -44,9 +46,26 @@ impl Broadcast {
         self.links.get(peer).map(|link| link.address.as_str())
     }
 
-    /// Whether `node` is a member, as far as this node has heard.
-    pub fn has_member(&self, node: NodeId) -> bool {
-        self.members.iter().any(|member| member.id == node)
+    /// The connected peers.
+    pub fn peers(&self) -> &[NodeId] {
+        self.links.all()
+    }
+
+    /// The entry of `node`, if this node has heard of it.
+    pub fn member(&self, node: NodeId) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == node)
+    }
+
+    /// The invitations of a cluster without a log.
+    pub fn invitations(&self) -> &Invitations {
+        &self.members.invitations
+    }
+
+    /// Tells all members of an invitation, or of its withdrawal.
+    pub fn spread(&mut self, invitation: Invitation, effects: &mut Effects) {
+        if self.members.invitations.merge(invitation) {
+            self.tell_members(effects);
+        }
     }
 
     /// The entry of this node in the list of members.
@@ -61,11 +80,15 @@ impl Broadcast {
 
     /// Updates the entry of this node with its current start and address.
     pub(super) fn announce_self(&mut self) {
+        self.members.merge(self.next_record(self.keys()));
+        self.is_unsaved = true;
+    }
+
+    pub(super) fn next_record(&self, keys: Keys) -> Member {
         let name = self.config.name.clone();
         let epoch = self.members.named(&name).map_or(1, |known| known.epoch + 1);
         let address = self.config.address.clone();
-        self.members.merge(Member { id: self.config.node, name, address, epoch });
-        self.is_unsaved = true;
+        Member { id: self.config.node, name, address, epoch, keys }
     }
 
     /// Writes changed records, at most once for each commit. Cluster and members must be in one
@@ -144,10 +167,14 @@ impl Broadcast {
     pub fn admit(&mut self, hello: Hello, effects: &mut Effects) {
         let after_holder = match self.members.named(&hello.name) {
             Some(known) if known.id != hello.node => known.epoch + 1,
+            // It has restarted elsewhere before it heard that it had joined.
+            Some(known) if hello.cluster.is_none() && known.address != hello.address => {
+                known.epoch + 1
+            }
             Some(_) | None => 1,
         };
-        let Hello { node: id, name, address, epoch, .. } = hello;
-        let member = Member { id, name, address, epoch: epoch.max(after_holder) };
+        let Hello { node: id, name, address, epoch, keys, .. } = hello;
+        let member = Member { id, name, address, epoch: epoch.max(after_holder), keys };
         self.learn_of(member, effects);
     }
 
@@ -160,6 +187,9 @@ impl Broadcast {
     /// Merges members, and passes on any changes. Returns whether there were any.
     fn learn(&mut self, members: &Members, effects: &mut Effects) -> bool {
         let mut is_news = self.members.remove_all_of(members);
+        for invitation in members.invitations.iter() {
+            is_news |= self.members.invitations.merge(invitation.clone());
+        }
         for member in members.iter() {
             is_news |= self.merge_member(member, effects);
         }
@@ -169,7 +199,7 @@ impl Broadcast {
         is_news
     }
 
-    fn learn_of(&mut self, member: Member, effects: &mut Effects) {
+    pub(super) fn learn_of(&mut self, member: Member, effects: &mut Effects) {
         if self.merge_member(&member, effects) {
             self.tell_members(effects);
         }
@@ -273,6 +303,7 @@ mod tests {
         let second = Duration::from_secs(1);
         let config = Config {
             node: NodeId(2),
+            key: Default::default(),
             name: "b".parse().expect("a name"),
             address: "b:7101".to_owned(),
             heartbeat_interval: second,
@@ -288,7 +319,13 @@ mod tests {
         let mut joiner = Broadcast::recover(config, None);
         joiner.step(now, Input::Start, effects);
         let address = "a:7101".to_owned();
-        let host = Member { id: NodeId(1), name: "a".parse().expect("a name"), address, epoch: 1 };
+        let host = Member {
+            id: NodeId(1),
+            name: "a".parse().expect("a name"),
+            address,
+            epoch: 1,
+            keys: Keys::default(),
+        };
         let welcome = Welcome { cluster: ClusterId(7), mode: Mode::Broadcast, host };
         joiner.join(now, welcome, effects);
         joiner

@@ -42,6 +42,8 @@ pub enum Message {
         /// That of the request.
         session: u64,
     },
+    /// An operator wants the receiver to replace its key.
+    RotateKey,
 }
 
 /// The state of the sender.
@@ -108,7 +110,7 @@ impl Message {
                     && chunk.entries.iter().all(is_plausible)
             }
             Self::Members(members) => members.is_plausible(),
-            Self::SyncRequest { .. } | Self::SyncRefused { .. } => true,
+            Self::SyncRequest { .. } | Self::SyncRefused { .. } | Self::RotateKey => true,
         }
     }
 }

@@ -67,6 +67,7 @@ mod read;
 mod removal;
 mod repair;
 mod report;
+mod rotation;
 pub mod store;
 mod sync;
 mod traced;
@@ -180,10 +181,11 @@ impl Protocol for Broadcast {
             // The node itself handles clients' connections.
             Input::Abandoned(_) => {}
             Input::Disk(room) => self.disk_full = room != Room::Free,
-            Input::Removed { .. } => self.on_removed(effects),
+            Input::KeyMade(key) => self.on_key_made(key, effects),
+            Input::Removed => self.on_removed(effects),
             Input::Verified { node, outcome } => self.on_verified(node, outcome, effects),
             // The state is only in memory, and there is no leader.
-            Input::Newcomer(_)
+            Input::Newcomer(..)
             | Input::Reception(_)
             | Input::SnapshotWritten(_)
             | Input::CausalWritten(_)
@@ -296,6 +298,7 @@ impl Broadcast {
             Message::SyncRequest { session, chunk, after } => {
                 self.serve_sync(from, session, chunk, after.as_ref(), effects);
             }
+            Message::RotateKey => self.on_rotate_key(effects),
             Message::SyncChunk(chunk) => self.on_sync_chunk(now, from, chunk, effects),
             Message::SyncRefused { session } => {
                 self.on_sync_refused(now, from, session, effects);
@@ -317,6 +320,7 @@ impl Broadcast {
             Request::Get(get) => Some(self.get(&get.key)),
             Request::List(range) => Some(self.list(&range)),
             Request::MemberRemove(it) => Some(self.remove_member(&it.member, it.dry_run, effects)),
+            Request::MemberRotateKey(it) => Some(self.rotate_key(it.member.as_deref(), effects)),
             Request::Sync(_) => self.repair(now, id, effects),
             other => Some(Err(unknown(other.name()))),
         };

@@ -60,7 +60,9 @@ impl Broadcast {
         match self.newcomer.take_if(|(known, _)| known.node == hello.node) {
             Some((_, Some(reason))) => return Err(reason),
             Some((_, None)) => {}
-            None => effects.task(Task::Verify(hello.node, hello.address.clone())),
+            None => {
+                effects.task(Task::Verify(hello.node, hello.keys.current, hello.address.clone()))
+            }
         }
         self.newcomer = Some((hello.clone(), None));
         Ok(true)
@@ -85,6 +87,14 @@ impl Broadcast {
         }
     }
 
+    pub(super) fn member_called(&self, member: &str) -> Result<&Member, Failure> {
+        let is_it = |it: &&Member| it.name.as_str() == member || it.id.to_string() == member;
+        self.members.iter().find(is_it).ok_or_else(|| {
+            Failure::new(ErrorCode::NotFound, format!("no member is named {member:?}"))
+                .with_hint("see distdbctl member list")
+        })
+    }
+
     /// Removes a member at the request of a client.
     pub(super) fn remove_member(
         &mut self,
@@ -92,14 +102,7 @@ impl Broadcast {
         dry_run: bool,
         effects: &mut Effects,
     ) -> Result<Reply, Failure> {
-        let is_it =
-            |known: &&Member| known.name.as_str() == member || known.id.to_string() == member;
-        let Some(Member { id, name, .. }) = self.members.iter().find(is_it).cloned() else {
-            let message = format!("no member is named {member:?}");
-            return Err(
-                Failure::new(ErrorCode::NotFound, message).with_hint("see distdbctl member list")
-            );
-        };
+        let Member { id, name, .. } = self.member_called(member)?.clone();
         if id == self.config.node && self.links.all().is_empty() {
             let message =
                 format!("can't remove {name}: no other member is connected to record the removal");

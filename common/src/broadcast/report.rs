@@ -89,6 +89,8 @@ impl Broadcast {
             address: member.address.clone(),
             role: ROLE.to_owned(),
             state: state(member.id),
+            key: member.keys.current.to_string(),
+            next_key: member.keys.next.map(|key| key.to_string()),
         });
         Members { members: members.collect() }
     }

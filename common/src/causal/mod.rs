@@ -242,9 +242,10 @@ impl Protocol for Causal {
             Input::SnapshotReceived(_)
             | Input::SnapshotSent { .. }
             | Input::Verified { .. }
-            | Input::Newcomer(_)
+            | Input::Newcomer(..)
+            | Input::KeyMade(_)
             | Input::Reception(_)
-            | Input::Removed { .. }
+            | Input::Removed
             | Input::Room { .. }
             | Input::Retire => {}
             Input::Stop => {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{ClusterId, Incarnation, NodeId, NodeName};
+use crate::identity::{ClusterId, Incarnation, Keys, NodeId, NodeName, PublicKey};
 use crate::modes::Mode;
 
 /// The version of the peer protocol that this node speaks, and the only one.
@@ -27,26 +27,20 @@ pub struct Hello {
     pub cluster: Option<ClusterId>,
     pub node: NodeId,
     pub name: NodeName,
+    /// The daemon checks that the sender has used the current one for this connection.
+    pub keys: Keys,
     /// Where the sender can be dialled.
     pub address: String,
     pub incarnation: Incarnation,
     /// Counts starts and changes of address; see [`crate::cluster::members::Member::epoch`].
     pub epoch: u64,
-    /// The mode in which the cluster was founded. Nodes that know only broadcast mode leave it out.
-    #[serde(default = "broadcast")]
+    /// The mode in which the cluster was founded.
     pub mode: Mode,
-    #[serde(default)]
     pub purpose: Purpose,
     /// The sender's heartbeat interval: peers wait for several of these before they give it up.
-    #[serde(default)]
     pub heartbeat: Duration,
     /// The sender's Lamport clock at that time.
-    #[serde(default)]
     pub clock: u64,
-}
-
-fn broadcast() -> Mode {
-    Mode::Broadcast
 }
 
 /// The purpose of a connection.
@@ -67,11 +61,18 @@ pub enum Purpose {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Relation {
     /// A member of the same cluster.
-    Member,
+    Member(Keys),
     /// A former member, which can never come back.
     Removed,
     /// Any other node. It may ask to join, and nothing more.
     Stranger,
+}
+
+impl Relation {
+    /// Whether it is a member, and this is its key.
+    pub fn has_key(&self, key: PublicKey) -> bool {
+        matches!(self, Self::Member(keys) if keys.contains(key))
+    }
 }
 
 /// Answers a hello that is not accepted.
@@ -79,19 +80,8 @@ pub enum Relation {
 pub struct Refused {
     /// For the log of the other side.
     pub reason: String,
-    /// Set if the node was removed.
-    #[serde(default)]
-    pub removed: Option<Removed>,
-}
-
-/// Tells a node that it was removed from its cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Removed {
-    /// The cluster that the node has named itself.
-    pub cluster: ClusterId,
-    pub node: NodeId,
-    /// The id of the member that sends this. Another process at the same address would not know it.
-    pub by: NodeId,
+    /// Whether the node was removed from the cluster.
+    pub is_removed: bool,
 }
 
 /// Confirms that a complete snapshot has arrived, and is on the disk.
@@ -116,12 +106,12 @@ pub enum HelloError {
     /// It names another cluster. It is not told the name of this one.
     #[error("it belongs to another cluster, {0}")]
     Cluster(ClusterId),
-    /// It names this cluster, but is not a member.
+    /// It names this cluster, but is not a member, or lacks that member's key.
     #[error("it is not a member and has to join first")]
     Stranger,
     /// It was removed.
     #[error("it was removed from the cluster")]
-    Removed(Removed),
+    Removed,
     /// Neither node has a cluster.
     #[error("neither node has joined a cluster")]
     NoCluster,
@@ -147,6 +137,7 @@ impl Hello {
         if theirs.protocol_min > PROTOCOL || theirs.protocol_max < PROTOCOL {
             return Err(HelloError::Version(theirs.protocol_min, theirs.protocol_max));
         }
+        self.check_relation(theirs, relation)?;
         if theirs.node == self.node {
             return Err(HelloError::Itself);
         }
@@ -156,15 +147,20 @@ impl Hello {
         if !is_address(&theirs.address) {
             return Err(HelloError::Address(theirs.address.chars().take(80).collect()));
         }
+        Ok(())
+    }
+
+    fn check_relation(&self, theirs: &Self, relation: Relation) -> Result<(), HelloError> {
+        let is_member = relation.has_key(theirs.keys.current);
         let wants_in = theirs.purpose == Purpose::Join;
         match (self.cluster, theirs.cluster) {
             (None, _) if wants_in => Err(HelloError::NoCluster),
             (Some(ours), Some(theirs)) if ours != theirs => Err(HelloError::Cluster(theirs)),
-            (Some(cluster), Some(_)) if relation == Relation::Removed => {
-                Err(HelloError::Removed(Removed { cluster, node: theirs.node, by: self.node }))
+            (Some(_), Some(_)) if relation == Relation::Removed => Err(HelloError::Removed),
+            (Some(_), _) if wants_in && (is_member || !matches!(relation, Relation::Member(_))) => {
+                Ok(())
             }
-            (Some(_), _) if wants_in => Ok(()),
-            (Some(_), Some(_)) if relation == Relation::Member => Ok(()),
+            (Some(_), Some(_)) if is_member => Ok(()),
             (_, _) => Err(HelloError::Stranger),
         }
     }
@@ -206,6 +202,7 @@ mod tests {
             node: NodeId(node),
             name: name.parse().expect("a name"),
             address: "127.0.0.1:7101".to_owned(),
+            keys: Keys::default(),
             incarnation: Incarnation(1),
             epoch: 1,
             mode: Mode::Raft,
@@ -219,12 +216,19 @@ mod tests {
     #[test]
     fn only_nodes_of_the_same_cluster_or_of_none_are_welcome() {
         let ours = hello(1, "a", Some(7));
-        let check = |theirs| ours.check(&theirs, Relation::Member);
+        let check = |theirs| ours.check(&theirs, Relation::Member(Keys::default()));
         assert_eq!(check(hello(2, "b", Some(7))), Ok(()));
         assert_eq!(check(hello(2, "b", None)), Err(HelloError::Stranger));
+        let impostor = Hello { keys: Keys::of(PublicKey([1; 32])), ..hello(2, "b", Some(7)) };
+        for purpose in [Purpose::Messages, Purpose::Snapshot, Purpose::Join] {
+            assert_eq!(check(Hello { purpose, ..impostor.clone() }), Err(HelloError::Stranger));
+        }
         assert_eq!(check(hello(1, "a", Some(7))), Err(HelloError::Itself));
         assert!(matches!(check(hello(2, "a", Some(7))), Err(HelloError::SameName(_))));
-        assert_eq!(check(hello(2, "b", Some(8))), Err(HelloError::Cluster(ClusterId(8))));
+        for purpose in [Purpose::Messages, Purpose::Join] {
+            let other = Hello { purpose, ..hello(2, "b", Some(8)) };
+            assert_eq!(check(other), Err(HelloError::Cluster(ClusterId(8))));
+        }
     }
 
     #[test]
@@ -242,10 +246,9 @@ mod tests {
         for cluster in [None, Some(7)] {
             assert_eq!(check(Purpose::Join, cluster, Relation::Stranger), Ok(()));
         }
-        let removed = Removed { cluster: ClusterId(7), node: NodeId(2), by: NodeId(1) };
         for purpose in [Purpose::Messages, Purpose::Snapshot, Purpose::Join] {
             let told = check(purpose, Some(7), Relation::Removed);
-            assert_eq!(told, Err(HelloError::Removed(removed)));
+            assert_eq!(told, Err(HelloError::Removed));
         }
         let joining = hello(1, "a", None);
         let other = Hello { purpose: Purpose::Join, ..hello(2, "b", None) };
@@ -256,7 +259,7 @@ mod tests {
     fn a_later_protocol_is_refused_before_anything_else_is_read() {
         let (next, last) = (PROTOCOL + 1, PROTOCOL + 2);
         let later = Hello { protocol_min: next, protocol_max: last, ..hello(2, "b", Some(7)) };
-        let refused = hello(1, "a", Some(7)).check(&later, Relation::Member);
+        let refused = hello(1, "a", Some(7)).check(&later, Relation::Member(Keys::default()));
         assert_eq!(refused, Err(HelloError::Version(next, last)));
     }
 

@@ -14,19 +14,15 @@
 //! cluster; from then on the node is a member, and has links like all others. A member that has
 //! lost contact to all others does the same, and is welcomed at once.
 //!
-//! A node that has to wait for long tries another address, which may belong to another cluster. So
-//! that the first cluster does not add it as well, a request does not count if its connection was
-//! closed before it was read, and a node that has a cluster with a leader does not answer probes.
-//!
-//! # Not done
-//!
-//! - Every node that reaches the port is accepted: there is no shared secret, and ids can't be
-//!   proven.
+//! On each of these connections, both sides prove that they know the invitation
+//! ([`crate::invitation`]). A member needs none: its key is known.
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::hello::Hello;
 use crate::cluster::members::Member;
-use crate::identity::{ClusterId, NodeId};
+use crate::identity::{ClusterId, InvitationId};
+use crate::invitation::Denial;
 use crate::modes::Mode;
 
 /// The answer to a node that wants to join.
@@ -37,8 +33,7 @@ pub enum Reception {
     Welcome(Box<Welcome>),
     /// It is being checked, and should ask again soon.
     Wait,
-    /// It can't join while this reason lasts.
-    Refused { reason: String },
+    Refused(Refusal),
     /// It was a member, and was removed, maybe before it heard that it was one.
     Removed,
 }
@@ -53,10 +48,48 @@ pub struct Welcome {
     pub host: Member,
 }
 
-/// Asks whether this node can be reached at an address; the answer is the same message. It does not
-/// say who asks, since the address may be anybody's.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Probe {
-    /// The node that should be there.
-    pub node: NodeId,
+/// Why a node may not join.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    pub reason: String,
+    /// Whether it needs another invitation. If not, it keeps asking.
+    pub is_final: bool,
+}
+
+impl Refusal {
+    /// One that may pass.
+    pub fn for_now(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), is_final: false }
+    }
+}
+
+impl From<Denial> for Refusal {
+    fn from(denial: Denial) -> Self {
+        Self { reason: denial.to_string(), is_final: true }
+    }
+}
+
+/// The first frame of a node that wants to join.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Application {
+    pub hello: Hello,
+    pub claim: Option<Claim>,
+}
+
+/// What a newcomer shows of its token.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    pub cluster: ClusterId,
+    pub invitation: InvitationId,
+    pub index: u64,
+    /// Valid only on this connection, and for the newcomer's key.
+    pub proof: [u8; 32],
+}
+
+/// The answer to an [`Application`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decision {
+    pub reception: Reception,
+    /// The member's own proof, if the newcomer's was right.
+    pub proof: Option<[u8; 32]>,
 }

@@ -5,17 +5,19 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::{ADDRESS_BYTES_MAX, is_address};
-use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName};
+use crate::identity::{Keys, NAME_BYTES_MAX, NodeId, NodeName};
+use crate::invitation::Invitations;
 
 /// More members than anybody needs. It keeps a faulty peer from filling our memory.
-pub const MEMBERS_MAX: usize = 256;
+pub const MEMBERS_MAX: usize = 128;
 
 /// The most ids of removed members that are remembered; then the oldest are forgotten. They are
 /// only needed to tell these nodes that they were removed.
 pub const REMOVED_MAX: usize = 1_024;
 
-/// The most bytes that a member takes in a record: name, address and numbers, with their lengths.
-pub const MEMBER_BYTES_MAX: usize = 2 * (NAME_BYTES_MAX + 2) + ADDRESS_BYTES_MAX + 2 + 2 * 10;
+/// The most bytes that a member takes in a record: name, address, numbers and keys, with their lengths.
+pub const MEMBER_BYTES_MAX: usize =
+    2 * (NAME_BYTES_MAX + 2) + ADDRESS_BYTES_MAX + 2 + 2 * 10 + size_of::<Keys>();
 
 /// The most bytes that a removed member takes: two numbers.
 pub const REMOVED_BYTES_MAX: usize = 2 * 10;
@@ -34,6 +36,8 @@ pub struct Member {
     /// increases it at each start. A node that takes over the name of an absent member begins with
     /// the next one.
     pub epoch: u64,
+    /// A peer that has none of these is not this member.
+    pub keys: Keys,
 }
 
 impl Member {
@@ -52,6 +56,8 @@ pub struct Members {
     by_name: BTreeMap<NodeName, Member>,
     /// Former members, which can never come back. Later removals have higher numbers.
     removed: BTreeMap<NodeId, u64>,
+    /// Only in a cluster without a log.
+    pub invitations: Invitations,
 }
 
 impl Members {
@@ -78,6 +84,7 @@ impl Members {
     /// Whether its values are within bounds.
     pub fn is_plausible(&self) -> bool {
         self.iter().all(Member::is_plausible)
+            && self.invitations.iter().all(|it| it.used_by.is_empty())
             && self.removed.values().all(|number| *number < EPOCH_MAX)
     }
 
@@ -140,8 +147,8 @@ impl Members {
     }
 }
 
-fn rank(member: &Member) -> (u64, NodeId, &str) {
-    (member.epoch, member.id, &member.address)
+fn rank(member: &Member) -> (u64, NodeId, &str, Keys) {
+    (member.epoch, member.id, &member.address, member.keys)
 }
 
 #[cfg(test)]
@@ -150,7 +157,13 @@ mod tests {
 
     fn member(name: &str, id: u64, epoch: u64) -> Member {
         let name = name.parse().expect("a name");
-        Member { id: NodeId(id), name, address: format!("h:{}", id + 1), epoch }
+        Member {
+            id: NodeId(id),
+            name,
+            address: format!("h:{}", id + 1),
+            epoch,
+            keys: Keys::default(),
+        }
     }
 
     #[test]

@@ -17,7 +17,9 @@ use crate::ops::locks::{Leader, LeaseList, LeaseShow};
 use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
 use crate::ops::request::Request;
 use crate::ops::rules::unknown;
+use crate::ops::trust::OpenInvitations;
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
+use crate::term::Stamp;
 
 impl Desk {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the node answers all others")]
@@ -57,6 +59,10 @@ impl Desk {
                 Reply::Leases(Leases { leases: page, more: next.is_some(), next })
             }
             Request::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
+            Request::Invitations => {
+                let now = Stamp { log_ms: state.log_ms, ..self.clock.stamp() };
+                Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))
+            }
             other => return Err(unknown(other.name())),
         })
     }

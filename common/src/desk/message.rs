@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::identity::NodeName;
+use crate::cluster::hello::is_address;
+use crate::cluster::joining::Refusal;
+use crate::identity::{NodeId, NodeName, PublicKey};
+use crate::invitation::Ticket;
 use crate::kv::outcome::Outcome;
 use crate::ops::cluster::MemberChanged;
 use crate::ops::failure::{Applied, ErrorCode};
@@ -11,6 +14,9 @@ use crate::ops::request::Request;
 use crate::raft;
 use crate::raft::message::NUMBER_MAX;
 use crate::term::{Index, Term};
+
+/// The longest reason that is sent.
+const REASON_BYTES_MAX: usize = 1_024;
 
 /// A message. Add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +37,21 @@ pub enum Message {
         ask: u64,
         outcome: Answered,
     },
+    /// A node has asked the sender to join the cluster.
+    Join(Newcomer),
+    /// The leader refuses a node that has asked the receiver to join.
+    JoinRefused(Box<Newcomer>, Refusal),
+}
+
+/// A node that wants to join.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Newcomer {
+    pub node: NodeId,
+    pub name: NodeName,
+    pub key: PublicKey,
+    /// Where its peers reach it, `host:port`.
+    pub address: String,
+    pub ticket: Ticket,
 }
 
 /// A request that only the leader can do.
@@ -88,7 +109,7 @@ impl Message {
         match self {
             Self::Raft(message) => message.is_believable(term),
             Self::Ask { term: theirs, .. } => theirs.is_believable(term),
-            Self::Answer { .. } => true,
+            Self::Answer { .. } | Self::Join(_) | Self::JoinRefused(..) => true,
         }
     }
 
@@ -99,6 +120,10 @@ impl Message {
             Self::Ask { term, .. } => term.0 < NUMBER_MAX,
             Self::Answer { outcome: Answered::ReadAt(index), .. } => index.0 < NUMBER_MAX,
             Self::Answer { .. } => true,
+            Self::Join(who) => is_address(&who.address),
+            Self::JoinRefused(who, why) => {
+                is_address(&who.address) && why.reason.len() <= REASON_BYTES_MAX
+            }
         }
     }
 }

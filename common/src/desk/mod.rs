@@ -8,7 +8,7 @@
 //!   is executed once, however often it is sent (Raft §8).
 //! - **Reads** are linearizable on every node (`read`, `query`, `look_up`).
 //! - **Locks** are waited for at the node that was asked (`turns`).
-//! - **Members and leaders** change at the leader (`members`, `handover`).
+//! - **Members and leaders** change at the leader (`joining`, `members`, `handover`).
 //! - **Upkeep** are the leader's own proposals: the time, and the end of old history (`upkeep`).
 //!
 //! ```text
@@ -23,6 +23,7 @@ mod apply;
 mod clock;
 mod forward;
 mod handover;
+mod joining;
 mod look_up;
 mod members;
 pub mod message;
@@ -44,6 +45,7 @@ mod work;
 pub use answer::has_keys;
 pub(crate) use look_up::compacted;
 pub use modes::awaits;
+pub(crate) use outcome::refused;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -55,6 +57,7 @@ use crate::config::Config;
 use crate::desk::apply::Proposed;
 use crate::desk::clock::Clock;
 use crate::desk::handover::Handover;
+use crate::desk::joining::Joining;
 use crate::desk::message::Message;
 use crate::desk::read::Reads;
 use crate::desk::request::Requests;
@@ -85,6 +88,7 @@ pub struct Desk {
     proposed: Proposed,
     reads: Reads,
     handover: Handover,
+    joining: Joining,
     upkeep: Upkeep,
     refusals: Refusals,
     /// The term and the leader that the requests were last told of.
@@ -118,6 +122,7 @@ impl Protocol for Desk {
             Input::Abandoned(request) => drop(self.requests.take(request)),
             Input::Wall(unix_ms) => self.clock.tell(now, unix_ms),
             Input::SnapshotReceived(snapshot) => self.on_snapshot(now, *snapshot, effects),
+            Input::Verified { node, outcome } => self.on_verified(now, node, outcome, effects),
             Input::Stop => self.on_stop(effects),
             Input::Start => {
                 self.timers.set(Timer::Upkeep, now.next_beat(self.config.heartbeat_interval));
@@ -199,6 +204,7 @@ impl Desk {
             proposed: Proposed::default(),
             reads: Reads::default(),
             handover: Handover::default(),
+            joining: Joining::default(),
             upkeep: Upkeep::default(),
             refusals: Refusals::default(),
             led: (0, None),
@@ -289,6 +295,8 @@ impl Desk {
             }
             // It may tell a client that this node was removed, as requested.
             Message::Answer { ask, outcome } => self.on_answer(ask, outcome, effects),
+            Message::Join(newcomer) => self.on_join(from, newcomer, effects),
+            Message::JoinRefused(newcomer, refusal) => self.joining.on_refused(*newcomer, refusal),
             // Consensus tells the peer that it was removed.
             Message::Ask { .. }
                 if self.raft.standing() == Standing::Removed || self.raft.has_removed(from) => {}

@@ -45,7 +45,7 @@ impl Desk {
 }
 
 /// The failure for a command that was refused.
-pub(super) fn refused(why: Refused) -> Failure {
+pub(crate) fn refused(why: Refused) -> Failure {
     let condition_failed = |message: &str| Failure::new(ErrorCode::ConditionFailed, message);
     match why {
         Refused::HasKeys => has_keys("the cluster"),
@@ -106,6 +106,12 @@ pub(super) fn refused(why: Refused) -> Failure {
             let message = "a transaction can delete at most 10,000 keys by prefix";
             Failure::new(ErrorCode::TooLarge, message)
                 .with_hint("delete the prefix outside the transaction")
+        }
+        Refused::NoInvitation => Failure::new(ErrorCode::NotFound, "no such invitation")
+            .with_hint("see distdbctl member invitations"),
+        Refused::TooManyInvitations => {
+            Failure::new(ErrorCode::Quota, "too many invitations are open")
+                .with_hint("close some with distdbctl member withdraw")
         }
         Refused::OtherChange => {
             let message = "a mode change of another prefix is in progress";

@@ -2,25 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::desk::{Desk, Effects};
+use crate::desk::Desk;
 use crate::identity::NodeId;
 use crate::modes::Mode;
 use crate::ops::status::{RaftStatus, Status};
 use crate::raft::Standing;
-use crate::raft::message::Newcomer;
 use crate::storage::Room;
 use crate::time::{Time, millis};
 
 impl Desk {
-    /// A node asks this member to join the cluster.
-    ///
-    /// # Errors
-    ///
-    /// The reason why its last request was refused, or why this one can't be accepted.
-    pub fn receive(&mut self, newcomer: Newcomer, effects: &mut Effects) -> Result<(), String> {
-        self.with_raft(effects, |raft, inner| raft.receive(newcomer, inner))
-    }
-
     /// The former members, if there are new ones since the last call.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         self.raft.take_removed()

@@ -119,7 +119,7 @@ mod tests {
         let author = Author::default();
         state.store.put(&key, Writing { value: b"value", lease: None, revision: 1, author });
         let (last, name) = (EntryId::default(), "n1".parse().expect("a name"));
-        let configuration = Configuration::alone(NodeId(1), name);
+        let configuration = Configuration::alone(NodeId(1), name, Default::default());
         let read = |times| {
             let (configuration, head) = (configuration.clone(), state.head());
             let key = || state.parts().filter(|part| matches!(part, Part::Key(..)));

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::identity::NodeId;
+use crate::identity::{InvitationId, NodeId, PublicKey};
 use crate::key::Key;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
@@ -40,6 +40,8 @@ pub enum Command {
     /// Removes values from remembered outcomes, the oldest first, until all outcomes take at most
     /// so many bytes.
     ForgetValues(u64),
+    /// A node joins with this invitation.
+    Redeem { invitation: InvitationId, node: NodeId, key: PublicKey },
 }
 
 /// A client's number for one of its writes, by which a retry is recognised.

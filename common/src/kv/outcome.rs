@@ -5,13 +5,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Dot;
-use crate::identity::LeaseId;
+use crate::identity::{InvitationId, LeaseId};
 use crate::key::Key;
 use crate::kv::page::ITEM_LINE_BYTES;
 use crate::kv::store::Item;
 use crate::modes::Mode;
 use crate::ops::bytes;
 use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
+use crate::ops::trust::{Invited, Withdrawn};
 use crate::sizes::{ANSWER_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
@@ -99,6 +100,9 @@ pub enum Outcome {
         /// The log entry that asked for the change.
         change: u64,
     },
+    /// An invitation was made by the entry at this index.
+    Invited(InvitationId, u64),
+    Withdrawn(InvitationId),
 }
 
 /// The outcome of an operation in a transaction.
@@ -165,6 +169,10 @@ impl Outcome {
             Self::Revoked { deleted, revision } => {
                 Reply::Revoked(Revoked { deleted, revision, duplicate })
             }
+            Self::Invited(invitation, index) => {
+                Reply::Invited(Invited { token: String::new(), invitation, index })
+            }
+            Self::Withdrawn(invitation) => Reply::Withdrawn(Withdrawn { invitation }),
             Self::ModeSet
             | Self::ModeAwaited { .. }
             | Self::Refused(_)
@@ -327,6 +335,8 @@ pub enum Refused {
     Untold,
     /// The same, for a command that changed nothing.
     UntoldUnchanged,
+    NoInvitation,
+    TooManyInvitations,
 }
 
 #[cfg(test)]

@@ -7,16 +7,18 @@
 //! The leader writes two clocks into its entries. Leases and `once` use `log_ms`. A new leader
 //! continues it from its last value, so it is never faster than real time, stands still while
 //! nothing is written, and never goes back. `unix_ms` is the wall clock of the leader, and may go
-//! back. It is for people who look things up by time; nothing else depends on it.
+//! back. It is for people who look things up by time, and it also ends invitations.
 
 mod leases;
 mod locks;
 pub mod part;
+mod trust;
 mod txn;
 mod write;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::invitation::Invitations;
 use crate::kv::command::{Command, Proposal};
 use crate::kv::history::History;
 use crate::kv::lease::Leases;
@@ -52,6 +54,7 @@ pub struct State {
     pub once: Once,
     pub sessions: Sessions,
     pub modes: ModeTable,
+    pub invitations: Invitations,
     /// The latest revision. A new cluster begins at 1, so that 0 always means none.
     pub revision: u64,
     /// The log's clock: see the module's description.
@@ -88,6 +91,7 @@ impl State {
             once: Once::default(),
             sessions: Sessions::default(),
             modes: ModeTable::new(mode),
+            invitations: Invitations::default(),
             revision: 1,
             log_ms: 0,
         }
@@ -233,6 +237,10 @@ impl State {
                 self.modes.hear(*change, *node, *has_keys);
                 Ok(Outcome::Ticked)
             }
+            Command::Redeem { invitation, node, key } => {
+                self.invitations.redeem(*invitation, (*node, *key));
+                Ok(Outcome::Ticked)
+            }
             Command::Agreed { change } => {
                 self.revision += u64::from(self.modes.finish(*change));
                 Ok(Outcome::Ticked)
@@ -264,6 +272,8 @@ impl State {
                 Ok(self.unlock(name, *by, step))
             }
             Request::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule, step),
+            Request::MemberInvite(invite) => self.invite(invite, step),
+            Request::MemberWithdraw(it) => self.close_invitation(it.invitation),
             _ => Err(Refused::Unreadable),
         }
     }
@@ -334,7 +344,7 @@ impl State {
     pub fn bytes(&self) -> u64 {
         let stored = self.store.bytes() + self.store.keys() * ITEM_BYTES;
         let users = [stored, self.history.bytes(), self.leases.bytes(), self.locks.bytes()];
-        users.into_iter().sum::<u64>() + self.passing_bytes()
+        users.into_iter().sum::<u64>() + self.trust_bytes() + self.passing_bytes()
     }
 
     /// The approximate size of a snapshot, in bytes.
@@ -367,6 +377,7 @@ impl State {
             self.leases.len() as u64,
             self.locks.claims(),
             self.once.len() as u64,
+            self.invitations.iter().len() as u64,
             self.log_ms,
         ];
         xxh3_64(&parts.map(u64::to_le_bytes).concat())

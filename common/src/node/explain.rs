@@ -34,7 +34,7 @@ impl Node {
                 verdict: format!("{subject} don't work"),
                 facts: vec![fact("node", &self.broadcast.readiness().reason, false)],
                 next: Some(
-                    "check --join and the firewall; the daemon's log has the error".to_owned(),
+                    "check the firewall and the members' --advertise; the daemon's log has the error".to_owned(),
                 ),
             },
             (Ok(Mode::Raft), Some(desk)) => explain_raft(now, desk, &status, &subject, purpose),

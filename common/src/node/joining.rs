@@ -8,26 +8,38 @@ use std::collections::BTreeMap;
 use crate::broadcast::Broadcast;
 use crate::causal::Causal;
 use crate::cluster::hello::{Hello, HelloError, Relation};
-use crate::cluster::joining::{Reception, Welcome};
+use crate::cluster::joining::{Reception, Refusal, Welcome};
 use crate::desk::Desk;
-use crate::identity::NodeId;
+use crate::desk::message::Newcomer;
+use crate::identity::{Keys, NodeId, NodeName};
+use crate::invitation::{Denial, Ticket};
 use crate::node::Node;
 use crate::observe::Event;
 use crate::protocol::{Effects, Input, Task};
-use crate::raft::message::Newcomer;
 use crate::time::Time;
 
 impl Node {
     /// What another node is to this one. Members tell each other of new ones before the log does.
     pub fn relation(&self, node: NodeId) -> Relation {
-        if self.is_in_log(node) {
-            Relation::Member
-        } else if self.has_removed(node) {
-            Relation::Removed
-        } else if self.broadcast.has_member(node) {
-            Relation::Member
-        } else {
-            Relation::Stranger
+        let told = self.broadcast.member(node).map(|member| member.keys);
+        match self.raft().and_then(|raft| raft.configuration().get(node)) {
+            Some(joined) => Relation::Member(told.unwrap_or(Keys::of(joined.key))),
+            None if self.has_removed(node) => Relation::Removed,
+            None => told.map_or(Relation::Stranger, Relation::Member),
+        }
+    }
+
+    /// Whether another node is a member.
+    pub fn is_member(&self, node: NodeId) -> bool {
+        matches!(self.relation(node), Relation::Member(_))
+    }
+
+    /// Closes the links of removed members, even if they are silent.
+    pub(super) fn drop_removed(&mut self, now: Time, effects: &mut Effects<Self>) {
+        let removed = self.broadcast.peers().iter().filter(|peer| !self.is_member(**peer));
+        for peer in removed.copied().collect::<Vec<_>>() {
+            effects.disconnect(peer);
+            self.step_broadcast(now, Input::PeerDown(peer), effects);
         }
     }
 
@@ -36,22 +48,14 @@ impl Node {
         self.desk.as_ref().map_or_else(|| self.broadcast.has_removed(node), has_removed)
     }
 
-    fn is_in_log(&self, node: NodeId) -> bool {
-        self.desk.as_ref().is_some_and(|desk| desk.raft().configuration().get(node).is_some())
-    }
-
     /// All members and removed ones.
     pub fn relations(&self) -> BTreeMap<NodeId, Relation> {
-        let told = self.broadcast.other_members().map(|member| (member.id, Relation::Member));
-        let mut relations: BTreeMap<_, _> = told.collect();
-        let Some(desk) = &self.desk else {
-            relations.extend(self.broadcast.removed().map(|id| (id, Relation::Removed)));
-            return relations;
-        };
-        relations.extend(desk.raft().removed().iter().map(|id| (*id, Relation::Removed)));
-        let members = desk.raft().configuration().members();
-        relations.extend(members.map(|(id, _)| (id, Relation::Member)));
-        relations
+        let removed = self.raft().map(|raft| raft.removed().to_vec());
+        let removed = removed.unwrap_or_else(|| self.broadcast.removed().collect());
+        let logged = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
+        let members = logged.map(|(id, _)| id).chain(self.other_members().map(|it| it.id));
+        let removed = removed.into_iter().map(|id| (id, Relation::Removed));
+        removed.chain(members.map(|id| (id, self.relation(id)))).collect()
     }
 
     /// Whether this node accepts a peer with the hello `theirs`.
@@ -64,47 +68,75 @@ impl Node {
     }
 
     /// A node wants to join, or is a member that has lost contact to all others.
-    pub(super) fn on_newcomer(&mut self, hello: Hello, effects: &mut Effects<Self>) {
+    pub(super) fn on_newcomer(
+        &mut self,
+        now: Time,
+        hello: Hello,
+        ticket: Option<Ticket>,
+        effects: &mut Effects<Self>,
+    ) {
         let node = hello.node;
-        let reception = match self.receive(hello, effects) {
-            Ok(reception) => reception,
-            Err(reason) => Reception::Refused { reason },
-        };
-        effects.task(Task::Receive(node, reception));
+        let reception = self.receive(now, hello, ticket, effects);
+        effects.task(Task::Receive(node, reception.unwrap_or_else(Reception::Refused)));
     }
 
-    fn receive(&mut self, hello: Hello, effects: &mut Effects<Self>) -> Result<Reception, String> {
-        self.check(&hello).map_err(|error| error.to_string())?;
-        let Hello { node, name, address, .. } = hello.clone();
+    fn receive(
+        &mut self,
+        now: Time,
+        hello: Hello,
+        ticket: Option<Ticket>,
+        effects: &mut Effects<Self>,
+    ) -> Result<Reception, Refusal> {
+        let Hello { node, name, address, keys, .. } = hello.clone();
         if self.relation(node) == Relation::Removed {
             return Ok(Reception::Removed);
         }
+        self.check(&hello).map_err(Refusal::for_now)?;
         if self.is_connected(node) {
-            return Err("it is already connected".to_owned());
+            return Err(Refusal::for_now("it is already connected"));
         }
-        if !self.desk.as_ref().is_none_or(|desk| desk.raft().has_taken_in(node)) {
-            let newcomer = Newcomer { node, name, address };
-            let outcome = self.with_desk(effects, |desk, inner| desk.receive(newcomer, inner));
+        if let Some(joined) = self.name_of(node) {
+            if *joined != name {
+                return Err(Denial::OtherName(joined.clone()).into());
+            }
+        } else if self.desk.is_some() {
+            let ticket = ticket.ok_or(Denial::Unknown)?;
+            let newcomer = Newcomer { node, name, key: keys.current, address, ticket };
+            let outcome = self.with_desk(effects, |desk, inner| desk.receive(now, newcomer, inner));
             return outcome.unwrap_or(Ok(())).map(|()| Reception::Wait);
+        } else if !self.is_invited(now, &hello, ticket.ok_or(Denial::Unknown)?)? {
+            return Ok(Reception::Wait);
         }
+        self.welcome(hello, effects)
+    }
+
+    /// The name of a node that has joined for good.
+    fn name_of(&self, node: NodeId) -> Option<&NodeName> {
+        let raft = self.raft().filter(|raft| raft.has_taken_in(node));
+        let logged = raft.and_then(|raft| raft.configuration().get(node));
+        logged.map(|it| &it.name).or(self.broadcast.member(node).map(|it| &it.name))
+    }
+
+    fn welcome(&mut self, hello: Hello, effects: &mut Effects<Self>) -> Result<Reception, Refusal> {
         if self.broadcast.is_name_in_use(&hello) {
-            return Err(format!("a running member is already named {name}"));
+            let name = hello.name;
+            return Err(Refusal::for_now(format!("a running member is already named {name}")));
         }
         if self.desk.is_none() {
             let look = |broadcast: &mut Broadcast, inner: &mut _| broadcast.look_at(&hello, inner);
-            if self.with_broadcast(effects, look)? {
+            if self.with_broadcast(effects, look).map_err(Refusal::for_now)? {
                 return Ok(Reception::Wait);
             }
         }
         self.with_broadcast(effects, |broadcast, inner| broadcast.admit(hello, inner));
         let (cluster, mode) = (self.cluster(), self.config.mode);
         let welcome = cluster.zip(self.broadcast.own_record().cloned());
-        let (cluster, host) = welcome.ok_or("it has not joined a cluster itself")?;
+        let (cluster, host) =
+            welcome.ok_or_else(|| Refusal::for_now("the contacted node was removed"))?;
         Ok(Reception::Welcome(Box::new(Welcome { cluster, mode, host })))
     }
 
-    /// A member has answered this node's request to join. The node stays with the first cluster
-    /// that accepts it.
+    /// A member has answered this node's request to join.
     pub(super) fn on_reception(
         &mut self,
         now: Time,
@@ -114,15 +146,8 @@ impl Node {
         let welcome = match reception {
             Reception::Welcome(welcome) => *welcome,
             Reception::Wait => return,
-            // Its id can't be used any more: the operator has to start it with an empty directory.
-            Reception::Removed => {
-                if self.cluster().is_none() {
-                    effects.observe(Event::Removed);
-                    effects.task(Task::Retire);
-                }
-                return;
-            }
-            Reception::Refused { reason } => {
+            Reception::Removed => return self.on_removed(now, effects),
+            Reception::Refused(Refusal { reason, .. }) => {
                 if self.cluster().is_none() && self.broadcast.set_refusal(&reason) {
                     effects.observe(Event::JoinRefused { reason });
                 }
@@ -156,18 +181,15 @@ impl Node {
         self.step_causal(now, Input::Start, effects);
     }
 
-    /// The node at a dialled address says that this node was removed. A node that does not know any
-    /// members yet believes this from anybody: it has nothing to lose.
-    pub(super) fn on_removed(&mut self, now: Time, by: NodeId, effects: &mut Effects<Self>) {
-        let knows_members =
-            self.desk.as_ref().is_none_or(|it| !it.raft().configuration().is_empty());
-        if knows_members && self.relation(by) != Relation::Member {
-            return;
-        }
-        if self.desk.is_some() {
-            self.step_desk(now, Input::Removed { by }, effects);
+    /// A member says that this node was removed. It can only come back with an empty directory.
+    pub(super) fn on_removed(&mut self, now: Time, effects: &mut Effects<Self>) {
+        if self.cluster().is_none() {
+            effects.observe(Event::Removed);
+            effects.task(Task::Retire);
+        } else if self.desk.is_some() {
+            self.step_desk(now, Input::Removed, effects);
         } else {
-            self.step_broadcast(now, Input::Removed { by }, effects);
+            self.step_broadcast(now, Input::Removed, effects);
         }
     }
 }

@@ -220,6 +220,7 @@ pub(super) mod tests {
         let name = || "n1".parse().expect("a name");
         let config = Config {
             node: NodeId(1),
+            key: Default::default(),
             name: name(),
             address: "n1:1".to_owned(),
             heartbeat_interval: Duration::from_millis(100),

@@ -10,6 +10,7 @@
 
 mod explain;
 pub mod files;
+mod inviting;
 mod joining;
 mod mismatch;
 mod mixed;
@@ -155,9 +156,9 @@ impl Protocol for Node {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Tick => self.on_tick(now, effects),
             Input::PeerUp(hello) => self.on_peer_up(now, hello, effects),
-            Input::Newcomer(hello) => self.on_newcomer(*hello, effects),
+            Input::Newcomer(hello, ticket) => self.on_newcomer(now, *hello, ticket, effects),
             Input::Reception(reception) => self.on_reception(now, reception, effects),
-            Input::Removed { by } => self.on_removed(now, by, effects),
+            Input::Removed => self.on_removed(now, effects),
             Input::Room { connection } => self.on_room(connection, effects),
             Input::Stop => self.on_stop(now, effects),
             Input::SnapshotReceived(Snapshot::Causal(_)) => {} // These are never sent to peers.
@@ -179,6 +180,7 @@ impl Protocol for Node {
             }
             Input::Start
             | Input::PeerDown(_)
+            | Input::KeyMade(_)
             | Input::Disk(_)
             | Input::SnapshotWritten(_)
             | Input::CausalWritten(_)
@@ -325,6 +327,7 @@ impl Node {
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects<Self>) {
+        self.drop_removed(now, effects);
         self.step_broadcast(now, protocol::Input::Tick, effects);
         self.step_desk(now, protocol::Input::Tick, effects);
         self.answer_change(effects);

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 
 use crate::broadcast::{self, Broadcast};
 use crate::causal::{self, Causal};
-use crate::cluster::hello::Relation;
 use crate::desk::{self, Desk};
 use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
@@ -26,7 +25,7 @@ impl Node {
         if !self.is_connected(from) {
             return; // It was sent before we disconnected.
         }
-        if self.relation(from) != Relation::Member {
+        if !self.is_member(from) {
             effects.disconnect(from);
             self.step_broadcast(now, Input::PeerDown(from), effects);
             return;

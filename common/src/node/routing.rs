@@ -45,6 +45,12 @@ impl Node {
             Request::MemberRemove(_) if self.desk.is_none() && self.cluster().is_some() => {
                 Ok(Mode::Broadcast)
             }
+            Request::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
+            Request::MemberInvite(_) | Request::MemberWithdraw(_) | Request::Invitations
+                if self.desk.is_some() || self.cluster().is_none() =>
+            {
+                self.check_joined().map(|()| Mode::Raft)
+            }
             Request::MemberRemove(_)
             | Request::MemberPromote(_)
             | Request::TransferLeader(_)
@@ -188,6 +194,9 @@ impl Node {
     ) -> Option<Result<Reply, Failure>> {
         Some(match call.request {
             Request::Hello => Ok(self.greet()),
+            Request::MemberInvite(invite) => self.invite(now, &invite, effects),
+            Request::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
+            Request::Invitations => Ok(self.open_invitations(now)),
             Request::Live => Ok(self.live()),
             Request::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))

@@ -40,6 +40,7 @@ pub mod request;
 pub(crate) mod rules;
 pub mod status;
 pub mod trace;
+pub mod trust;
 pub mod txn;
 pub mod watching;
 

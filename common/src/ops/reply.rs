@@ -20,6 +20,7 @@ use crate::ops::failure::Failure;
 use crate::ops::fault::Faults;
 use crate::ops::status::{Check, Hello, Members, Status};
 use crate::ops::trace::Trace;
+use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
 use crate::ops::watching::WatchBegun;
 use crate::value::Value;
 
@@ -151,6 +152,10 @@ pub enum Reply {
     Unlocked(Unlocked),
     /// For `leader`.
     Holder(Holder),
+    Invited(Invited),
+    Withdrawn(Withdrawn),
+    Invitations(OpenInvitations),
+    Rotating(Rotating),
 }
 
 impl Reply {

@@ -15,6 +15,7 @@ use crate::ops::keys::{
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::members::{Group, Members, Object};
 use crate::ops::rules::unknown;
+use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::txn::Txn;
 
 /// Where and how an operation is done.
@@ -154,7 +155,21 @@ operations! {
     /// Hands over the cluster's leadership.
     /// `{"op":"transfer_leader","member":"node2"}`
     "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead,
+    /// Makes a token with which a node can join. A repeated request makes another one.
+    /// `{"op":"member_invite","name":"node4","ttl_ms":600000}`
+    "member_invite" MemberInvite(Invite) -> trust::Invited: Write,
+    /// Closes an invitation.
+    /// `{"op":"member_withdraw","invitation":"5f0c93e1a7b2d648"}`
+    "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write,
     // The operations below are never in logs or sent to peers.
+    /// Lists the open invitations.
+    /// `{"op":"invitations"}`
+    #[serde(skip)]
+    "invitations" Invitations -> trust::OpenInvitations: Read,
+    /// Tells a member to replace its key.
+    /// `{"op":"member_rotate_key","member":"node2"}`
+    #[serde(skip)]
+    "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own,
     /// Lists the versions of a key.
     /// `{"op":"history","key":"name"}`
     #[serde(skip)]

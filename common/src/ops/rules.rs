@@ -45,7 +45,8 @@ impl Request {
 
     /// Whether it may have changed something if its answer was lost.
     pub fn may_change(&self) -> bool {
-        let is_own = matches!(self, Self::Fault(Some(_)) | Self::Sync(_));
+        let is_own =
+            matches!(self, Self::Fault(Some(_)) | Self::Sync(_) | Self::MemberRotateKey(_));
         !self.is_rehearsal() && (matches!(self.kind(), Kind::Write | Kind::Lead) || is_own)
     }
 
@@ -280,6 +281,7 @@ impl Request {
             Self::Put(put) => put.check(),
             Self::Delete(delete) => delete.check(),
             Self::Txn(txn) => txn.check(),
+            Self::MemberInvite(invite) => invite.check(),
             Self::LeaseGrant(LeaseGrant { ttl_ms, .. }) => check_ttl(*ttl_ms),
             Self::Elect(lock) if lock.sharing != Sharing::Exclusive => Err(Failure::bad_request(
                 "an election has a single winner; it can't be shared or have slots",

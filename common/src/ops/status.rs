@@ -241,6 +241,11 @@ pub struct MemberStatus {
     /// `leader`, `follower` or `learner`; `none` in a cluster founded in broadcast mode.
     pub role: String,
     pub state: PeerState,
+    /// Its public key.
+    pub key: String,
+    /// The key that replaces it once all members have heard of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_key: Option<String>,
 }
 
 /// The answer of `live`, `ready` and `health`.

@@ -27,10 +27,10 @@ pub enum Kind {
     Received = 3,
     /// The sender's Lamport clock at the time of the next messages, in postcard.
     Clock = 4,
-    /// [`crate::cluster::joining::Reception`], in JSON.
-    Reception = 5,
-    /// [`crate::cluster::joining::Probe`], in JSON.
-    Probe = 6,
+    /// [`crate::cluster::joining::Decision`], in JSON.
+    Decision = 5,
+    /// [`crate::cluster::joining::Application`], in JSON.
+    Application = 6,
 }
 
 /// An invalid frame. The connection can't be used any more.
@@ -126,8 +126,8 @@ pub fn decode(buffer: &[u8], bytes_max: usize) -> Result<Option<Frame<'_>>, Fram
         2 => Kind::Message,
         3 => Kind::Received,
         4 => Kind::Clock,
-        5 => Kind::Reception,
-        6 => Kind::Probe,
+        5 => Kind::Decision,
+        6 => Kind::Application,
         other => return Err(FrameError::Kind(*other)),
     };
     Ok(Some(Frame { kind, payload, length: LENGTH_BYTES + length }))

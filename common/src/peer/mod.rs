@@ -1,4 +1,4 @@
-//! The peer protocol over TCP: each side sends a [`hello`](crate::cluster::hello), then [`frame`]s.
+//! The peer protocol over TLS: each side sends a [`hello`](crate::cluster::hello), then [`frame`]s.
 //!
 //! Two members have one connection, which the one with the smaller id dials. If the other one needs
 //! it, for example after a start, it dials as well, and is dialled back at the address in its

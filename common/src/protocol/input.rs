@@ -2,7 +2,8 @@
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Reception;
-use crate::identity::NodeId;
+use crate::identity::{NodeId, PublicKey};
+use crate::invitation::Ticket;
 use crate::ops::request::Call;
 use crate::protocol::RequestId;
 use crate::storage::Room;
@@ -47,11 +48,13 @@ pub enum Input<M, S> {
         index: Option<u64>,
     },
     /// A node that may not be a member yet asks to join.
-    Newcomer(Box<Hello>),
-    /// A member's answer to this node's request to join.
+    Newcomer(Box<Hello>, Option<Ticket>),
+    /// A new key of this node is on the disk.
+    KeyMade(PublicKey),
+    /// The answer to this node's request to join. Only a refusal may come from a non-member.
     Reception(Reception),
     /// A member says that this node was removed.
-    Removed { by: NodeId },
+    Removed,
     /// Whether a node answers at the address that it gave; if not, why.
     Verified { node: NodeId, outcome: Result<(), String> },
     /// The node is about to stop: it hands over its leadership, and takes no more requests.
@@ -79,9 +82,10 @@ impl<M, S> Input<M, S> {
             Self::Room { connection } => Input::Room { connection },
             Self::Wall(unix_ms) => Input::Wall(unix_ms),
             Self::SnapshotSent { to, index } => Input::SnapshotSent { to, index },
-            Self::Newcomer(hello) => Input::Newcomer(hello),
+            Self::Newcomer(hello, ticket) => Input::Newcomer(hello, ticket),
+            Self::KeyMade(key) => Input::KeyMade(key),
             Self::Reception(reception) => Input::Reception(reception),
-            Self::Removed { by } => Input::Removed { by },
+            Self::Removed => Input::Removed,
             Self::Verified { node, outcome } => Input::Verified { node, outcome },
             Self::Retire => Input::Retire,
             Self::Stop => Input::Stop,

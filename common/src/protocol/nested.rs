@@ -39,7 +39,8 @@ impl<S> Task<S> {
         match self {
             Self::WriteSnapshot(it) => Task::WriteSnapshot(snapshot(it)),
             Self::SendSnapshot(to) => Task::SendSnapshot(to),
-            Self::Verify(node, address) => Task::Verify(node, address),
+            Self::Verify(node, key, address) => Task::Verify(node, key, address),
+            Self::MakeKey => Task::MakeKey,
             Self::Receive(node, reception) => Task::Receive(node, reception),
             Self::Release(kind, mark) => Task::Release(kind, mark),
             Self::Retire => Task::Retire,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::members::REMOVED_MAX;
-use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName};
+use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::term::Index;
 
 /// The most members of a cluster, voters and learners: more than anybody needs.
@@ -20,6 +20,8 @@ pub struct Member {
     /// Whether it votes. If not, it is a learner: it gets the log, but does not count for
     /// majorities (thesis §4.2.1).
     pub votes: bool,
+    /// The key that it joined with. It tells the members later ones itself, like its address.
+    pub key: PublicKey,
 }
 
 /// The members of the cluster. Two consecutive configurations differ by at most one voter, so that
@@ -36,7 +38,7 @@ pub struct Configuration {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a node as a learner.
-    Add { node: NodeId, name: NodeName },
+    Add { node: NodeId, name: NodeName, key: PublicKey },
     /// Makes a learner a voter.
     Promote(NodeId),
     /// Removes a member.
@@ -45,8 +47,8 @@ pub enum Change {
 
 impl Configuration {
     /// The first configuration of a new cluster.
-    pub fn alone(node: NodeId, name: NodeName) -> Self {
-        let member = Member { name, votes: true };
+    pub fn alone(node: NodeId, name: NodeName, key: PublicKey) -> Self {
+        let member = Member { name, votes: true, key };
         Self { members: BTreeMap::from([(node, member)]), removed: Vec::new() }
     }
 
@@ -58,7 +60,8 @@ impl Configuration {
     /// The most bytes that it takes in a message.
     pub fn bytes(&self) -> usize {
         const ID_BYTES: usize = 10;
-        (ID_BYTES + NAME_BYTES_MAX + 2) * self.len() + ID_BYTES * self.removed.len()
+        (ID_BYTES + NAME_BYTES_MAX + 2 + size_of::<PublicKey>()) * self.len()
+            + ID_BYTES * self.removed.len()
     }
 
     /// Whether there are no members, as on a node that has not joined yet.
@@ -128,12 +131,12 @@ impl Configuration {
     pub fn after(&self, change: &Change) -> Option<Self> {
         let mut next = self.clone();
         match change {
-            Change::Add { node, name } => {
+            Change::Add { node, name, key } => {
                 let is_known = self.members.contains_key(node) || self.removed.contains(node);
                 if is_known || self.named(name).is_some() || self.len() >= MEMBERS_MAX {
                     return None;
                 }
-                next.members.insert(*node, Member { name: name.clone(), votes: false });
+                next.members.insert(*node, Member { name: name.clone(), votes: false, key: *key });
             }
             Change::Promote(node) => {
                 let member = next.members.get_mut(node).filter(|member| !member.votes)?;
@@ -215,9 +218,9 @@ mod tests {
 
     fn of(voters: u64) -> Configuration {
         let name = |n: u64| format!("n{n}").parse().expect("a name");
-        let mut all = Configuration::alone(NodeId(1), name(1));
+        let mut all = Configuration::alone(NodeId(1), name(1), PublicKey::default());
         for n in 2..=voters {
-            let add = Change::Add { node: NodeId(n), name: name(n) };
+            let add = Change::Add { node: NodeId(n), name: name(n), key: PublicKey::default() };
             all = all.after(&add).and_then(|c| c.after(&Change::Promote(NodeId(n)))).expect("new");
         }
         all
@@ -243,7 +246,7 @@ mod tests {
         let without = of(3).after(&Change::Remove(NodeId(2))).expect("a member");
         assert_eq!((without.majority(), without.is_removed(NodeId(2))), (2, true));
         let name = "n2".parse().expect("a name");
-        let again = Change::Add { node: NodeId(2), name };
+        let again = Change::Add { node: NodeId(2), name, key: PublicKey::default() };
         assert_eq!(without.after(&again), None);
     }
 
@@ -254,7 +257,9 @@ mod tests {
         let ids = (1..=REMOVED_MAX as u64 + 1).rev().map(|n| NodeId(n + 1));
         for node in ids.clone() {
             let name = "n".parse().expect("a name");
-            all = all.after(&Change::Add { node, name }).expect("a new one");
+            all = all
+                .after(&Change::Add { node, name, key: PublicKey::default() })
+                .expect("a new one");
             all = all.after(&Change::Remove(node)).expect("a member");
         }
         let known: Vec<_> = ids.map(|node| all.is_removed(node)).collect();

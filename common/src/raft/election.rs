@@ -213,7 +213,6 @@ impl Raft {
             first: last.next(),
             progress,
             rounds: Rounds::default(),
-            verifying: BTreeMap::new(),
             transfer: None,
             is_notice_due: false,
             agreement: BTreeMap::new(),

@@ -1,6 +1,6 @@
 //! Changes of the members (thesis §4: one server at a time).
 //!
-//! A new node is first a learner ([`super::joining`]), and becomes a voter once it has caught up.
+//! A new node is first a learner ([`crate::cluster::joining`]), and becomes a voter once it has caught up.
 
 use crate::identity::NodeId;
 use crate::observe::Event;
@@ -27,6 +27,11 @@ pub enum NotNow {
 }
 
 impl Raft {
+    /// Whether the membership of `node` is committed.
+    pub fn has_taken_in(&self, node: NodeId) -> bool {
+        self.configurations.at(self.commit_index).get(node).is_some()
+    }
+
     /// Whether the members may change now.
     ///
     /// # Errors
@@ -95,7 +100,7 @@ impl Raft {
             && self.configuration().voters().any(is_unheard)
     }
 
-    pub(super) fn has_quorum(&self, now: Time, configuration: &Configuration) -> bool {
+    pub(crate) fn has_quorum(&self, now: Time, configuration: &Configuration) -> bool {
         configuration.voters().next().is_some()
             && configuration.is_majority(|voter| self.is_heard(now, voter))
     }

@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::identity::{NodeId, NodeName};
 use crate::raft::log::Entry;
 use crate::sizes::ENTRY_BYTES_MAX;
 use crate::storage::Room;
@@ -10,9 +9,6 @@ use crate::term::{Ballot, EntryId, Index, Match, Term};
 
 /// Higher numbers come only from faulty peers: no cluster gets this far (R25).
 pub const NUMBER_MAX: u64 = 1 << 53;
-
-/// The longest reason that is sent.
-const REASON_BYTES_MAX: usize = 1_024;
 
 /// A message. Add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,10 +40,6 @@ pub enum Message {
         /// The leader's.
         term: Term,
     },
-    /// A node has asked the sender to join the cluster.
-    Join(Newcomer),
-    /// The leader refuses a node that has asked the receiver to join.
-    JoinRefused { node: NodeId, reason: String },
     /// The receiver was removed from the cluster.
     Removed,
     /// The receiver's state at `index` differs from that of the others.
@@ -55,15 +47,6 @@ pub enum Message {
         /// The index at which the hashes differ.
         index: Index,
     },
-}
-
-/// A node that wants to join.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Newcomer {
-    pub node: NodeId,
-    pub name: NodeName,
-    /// Where its peers reach it, `host:port`.
-    pub address: String,
 }
 
 /// The content of AppendEntries.
@@ -118,7 +101,7 @@ impl Message {
             Self::Append(append) => append.term,
             Self::Appended(appended) => appended.term,
             Self::TimeoutNow { term } => *term,
-            Self::Join(_) | Self::JoinRefused { .. } | Self::Removed | Self::Diverged { .. } => {
+            Self::Removed | Self::Diverged { .. } => {
                 return true;
             }
         };
@@ -152,8 +135,6 @@ impl Message {
                 appended.term.0 < NUMBER_MAX && outcome
             }
             Self::Diverged { index } => index.0 < NUMBER_MAX,
-            Self::Join(newcomer) => crate::cluster::hello::is_address(&newcomer.address),
-            Self::JoinRefused { reason, .. } => reason.len() <= REASON_BYTES_MAX,
             Self::Removed => true,
         }
     }

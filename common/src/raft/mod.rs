@@ -67,7 +67,6 @@ mod append;
 mod compaction;
 pub mod configuration;
 mod election;
-mod joining;
 pub mod log;
 mod membership;
 pub mod message;
@@ -103,7 +102,6 @@ use crate::raft::agreement::{Checkpoints, Compared};
 use crate::raft::append::Acknowledgement;
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::Configurations;
-use crate::raft::joining::Verifying;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
@@ -156,8 +154,6 @@ pub struct Raft {
     /// The node is about to stop: it won't become leader.
     is_retiring: bool,
     leader_heard: Time,
-    /// Nodes that have asked this one to join the cluster, with the leader's reason to refuse them.
-    refused: BTreeMap<NodeId, String>,
     /// The last removed member that the other protocols were told of.
     removed_told: Option<NodeId>,
 }
@@ -179,7 +175,6 @@ struct Leader {
     /// For each other member.
     progress: BTreeMap<NodeId, Progress>,
     rounds: Rounds,
-    verifying: Verifying,
     transfer: Option<Transfer>,
     /// Whether to send the commit index even without other messages.
     is_notice_due: bool,
@@ -225,8 +220,7 @@ impl Protocol for Raft {
             Input::CausalWritten(_) => self.on_causal_written(),
             Input::SnapshotLacking(Kind::Raft) => self.on_snapshot_lacking(),
             Input::SnapshotSent { to, index } => self.on_snapshot_sent(now, to, index.map(Index)),
-            Input::Removed { .. } => self.on_removed(effects),
-            Input::Verified { node, outcome } => self.on_verified(now, node, outcome, effects),
+            Input::Removed => self.on_removed(effects),
             Input::Retire => self.on_retire(now, effects),
             Input::SnapshotReceived(none) => match none {},
             // These concern clients, or other protocols.
@@ -235,7 +229,9 @@ impl Protocol for Raft {
             | Input::SnapshotLacking(Kind::Causal)
             | Input::Room { .. }
             | Input::Wall(_)
-            | Input::Newcomer(_)
+            | Input::Newcomer(..)
+            | Input::KeyMade(_)
+            | Input::Verified { .. }
             | Input::Reception(_)
             | Input::Stop => {}
         }
@@ -331,8 +327,6 @@ impl Raft {
             Message::Append(append) => self.on_append(now, from, append, effects),
             Message::Appended(appended) => self.on_appended(now, from, appended, effects),
             Message::TimeoutNow { term } => self.on_timeout_now(now, from, term, effects),
-            Message::Join(newcomer) => self.on_join(from, newcomer, effects),
-            Message::JoinRefused { node, reason } => self.on_join_refused(node, reason),
             Message::Removed => self.on_removed(effects),
             Message::Diverged { index } => self.on_diverged(now, index, effects),
         }

@@ -107,14 +107,14 @@ impl Raft {
             leader_commit: Index(0),
             is_retiring: false,
             leader_heard: Time::default(),
-            refused: BTreeMap::new(),
             removed_told: None,
         }
     }
 
     /// Writes the first configuration of a new cluster, which needs no votes.
     fn found(&mut self) {
-        let configuration = Configuration::alone(self.config.node, self.config.name.clone());
+        let configuration =
+            Configuration::alone(self.config.node, self.config.name.clone(), self.config.key);
         self.term = Term(1);
         let payload = Payload::Configuration(Box::new(configuration.clone()));
         let index = self.log.append(Entry { term: self.term, payload });

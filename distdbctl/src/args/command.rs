@@ -79,7 +79,7 @@ pub(crate) enum Command {
     Members,
     /// How are this node's links to its peers?
     Nodes,
-    /// List, remove or promote members, or move the leader
+    /// Invite or remove members, move the leader, rotate keys
     #[command(subcommand)]
     Member(Member),
     /// Choose how the keys with a prefix are replicated

@@ -79,7 +79,7 @@ impl Ask {
             Command::Status(status) if !status.all => Ok(status::status()),
             Command::Members => Ok(status::members()),
             Command::Nodes => Ok(status::nodes()),
-            Command::Member(member) => Ok(cluster::member(member)),
+            Command::Member(member) => cluster::member(member),
             Command::Mode(mode) => cluster::mode(mode),
             Command::Explain(explain) => cluster::explain(&explain),
             Command::Live => Ok(cluster::check(Request::Live)),

@@ -17,17 +17,23 @@ use crate::args::command::{Sync, Wait};
 use crate::client::Client;
 use crate::cmd;
 use crate::cmd::ask::Ask;
-use crate::cmd::status;
+use crate::cmd::{status, trust};
 use crate::problem::{Code, OwnCode, Problem};
 
-pub(super) fn member(member: Member) -> Ask {
+pub(super) fn member(member: Member) -> Result<Ask, Problem> {
     let change = |request: fn(OfMember) -> Request, Change { member, dry_run }: Change| {
         Ask::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
             let is_well = !dry_run || reply.safe;
             Said::new(Text::plain(&reply.summary), reply).if_well(is_well)
         })
     };
-    match member {
+    Ok(match member {
+        Member::Invite { name, uses, ttl } => trust::invite(name, uses, ttl),
+        Member::Invitations => trust::invitations(),
+        Member::Withdraw { invitation } => trust::withdraw(&invitation)?,
+        Member::RotateKey { .. } => {
+            return Err(Problem::usage("rotate-key is not allowed in a batch"));
+        }
         Member::List => status::members(),
         Member::Remove(it) => change(Request::MemberRemove, it),
         Member::Promote(it) => change(Request::MemberPromote, it),
@@ -35,7 +41,7 @@ pub(super) fn member(member: Member) -> Ask {
             let see = |reply: Transferred| Said::new(Text::plain(&reply.leader), reply);
             Ask::new(Request::TransferLeader(TransferLeader { member }), see)
         }
-    }
+    })
 }
 
 pub(super) fn mode(mode: Mode) -> Result<Ask, Problem> {

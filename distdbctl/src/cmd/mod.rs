@@ -22,6 +22,7 @@ mod pipeline;
 mod siblings;
 mod status;
 mod trace;
+mod trust;
 mod txn;
 mod watch;
 
@@ -31,6 +32,7 @@ use common::key::{Key, KeyError, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
 
 use crate::args::Args;
+use crate::args::command::cluster::Member;
 use crate::args::command::data::{History, Lease};
 use crate::args::command::keys::{Conflicts, Resolve};
 use crate::args::command::{Command, Status};
@@ -67,6 +69,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Leader(leader) => leader::look(globals, &leader, output),
         Command::Status(Status { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(&mut client()?, output),
+        Command::Member(Member::RotateKey { member, all }) => {
+            trust::rotate_keys(&mut client()?, member, all, output)
+        }
         Command::Trace(args) => trace::trace(globals, &args, output),
         Command::Call(call) => call::call(&mut client()?, &call, output),
         Command::Batch(batch) => batch::batch(globals, &batch, output),

@@ -66,8 +66,7 @@ fn parse(flags: &[&str]) -> Result<Args, clap::Error> {
 #[test]
 fn what_can_not_be_meant_is_refused() {
     for flags in [
-        ["--join=nowhere"].as_slice(),
-        &["--mode=paxos"],
+        ["--mode=paxos"].as_slice(),
         &["--heartbeat-interval=0s"],
         &["--socket-mode=0999"],
         &["--advertise=:1"],

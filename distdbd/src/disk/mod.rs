@@ -4,6 +4,7 @@
 //! the next time. The process ends, and its next start reads what is really there.
 
 mod copied;
+pub(crate) mod keyring;
 pub(crate) mod snapshot;
 pub(crate) mod temporary;
 #[cfg(test)]

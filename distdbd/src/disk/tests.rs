@@ -59,7 +59,11 @@ fn snapshot_at(index: u64) -> Snapshot {
         state.store.put(&key, writing);
     }
     let last = EntryId { term: Term(1), index: Index(index) };
-    Snapshot { last, configuration: Configuration::alone(OWNER.node, name()), state }
+    Snapshot {
+        last,
+        configuration: Configuration::alone(OWNER.node, name(), Default::default()),
+        state,
+    }
 }
 
 fn names(path: &Path) -> Vec<String> {

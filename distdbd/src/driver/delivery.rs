@@ -7,14 +7,15 @@ use common::identity::NodeId;
 use common::node::files::Storage;
 use common::node::{Node, Record};
 use common::node::{Snapshot, Task};
+use common::ops::reply::Reply;
 use common::protocol::{Answer, Effects, Input, Outbox, Protocol, RequestId};
 use common::storage::Save;
 use tokio::time::Instant;
 
 use crate::disk::DataDir;
-use crate::driver::Driver;
 use crate::driver::additions::Additions;
-use crate::peers::{snapshot, verify};
+use crate::driver::{Driver, inviting};
+use crate::peers::{PeerInput, snapshot, verify};
 
 /// How often to check whether a full disk has room again.
 pub(super) const ROOM_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,6 +51,8 @@ impl Driver {
         let Outbox { messages, disconnects, answers, tasks, events } = outbox;
         // The trace must have the events before their effects can be seen elsewhere.
         let is_news = self.witness.observe(self.origin.elapsed(), events)?;
+        // A token may be used at once, so the peer port must know its invitation.
+        let is_news = is_news || !self.secrets.is_empty();
         self.peers.send(self.node.clock(), messages);
         for peer in disconnects {
             self.peers.disconnect(peer);
@@ -65,6 +68,11 @@ impl Driver {
     }
 
     fn answer(&mut self, request: RequestId, mut answer: Answer) {
+        if let Some(secret) = self.secrets.remove(&request)
+            && let Answer::Reply(_, Ok(Reply::Invited(invited))) = &mut answer
+        {
+            inviting::add_token(invited, secret, &self.node);
+        }
         if let Answer::Reply(_, Ok(reply)) = &mut answer {
             let shared = self.peers.shared();
             let trouble = |name: &str| {
@@ -89,11 +97,18 @@ impl Driver {
                 let address = self.address_of(peer).unwrap_or_default();
                 snapshot::send(peer, address, self.peers.shared().clone());
             }
-            Task::Verify(node, address) => {
-                verify::start(node, address, self.peers.shared().clone());
+            Task::Verify(node, key, address) => {
+                verify::start(node, key, address, self.peers.shared().clone());
             }
-            Task::Receive(node, reception) => {
-                if let Some(answer) = self.newcomers.remove(&node) {
+            Task::MakeKey => match self.keyring.make_next() {
+                Ok(key) => {
+                    let inputs = self.peers.shared().inputs.clone();
+                    tokio::spawn(async move { inputs.send(PeerInput::KeyMade(key)).await });
+                }
+                Err(error) => tracing::error!(%error, "can't store a new key; keeping the old one"),
+            },
+            Task::Receive(_, reception) => {
+                if let Some(answer) = self.newcomers.pop_front() {
                     let _ = answer.send(reception); // Its connection may be gone.
                 }
             }

@@ -1,18 +1,19 @@
 //! The peer port: accepts connections from other nodes.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use common::cluster::hello::{Hello, Purpose};
+use common::cluster::hello::{Hello, HelloError, Purpose};
+use common::cluster::joining::Application;
+use common::peer::frame::{Frame, Kind};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::peers::dial::DialEvent;
-use crate::peers::handshake::{self, Caller, HandshakeError};
-use crate::peers::{Shared, View, join, link, snapshot};
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::{Shared, join, link, snapshot};
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -20,12 +21,13 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Refusals are logged at most once in this time, since anybody may connect as often as they like.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Accepts until the process ends. The number of connections without a complete handshake is
-/// limited. If there is one more, the oldest is closed, so silent connections can't shut out
-/// others.
+/// In that time, so many denied invitations are logged as well: an operator waits for each.
+const DENIALS_LOGGED_MAX: u32 = 16;
+
+/// Accepts until the process ends.
 pub(crate) async fn accept(listener: TcpListener, shared: Shared, handshakes_max: usize) {
-    let mut handshakes: VecDeque<JoinHandle<()>> = VecDeque::new();
-    let refusals = Arc::new(std::sync::Mutex::new(Refusals::default()));
+    let mut handshakes: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
+    let refusals = Arc::new(Mutex::new(Refusals::default()));
     loop {
         let (stream, from) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -35,65 +37,114 @@ pub(crate) async fn accept(listener: TcpListener, shared: Shared, handshakes_max
                 continue;
             }
         };
-        handshakes.retain(|handshake| !handshake.is_finished());
-        if handshakes.len() == handshakes_max
-            && let Some(oldest) = handshakes.pop_front()
-        {
+        handshakes.retain(|(_, handshake)| !handshake.is_finished());
+        if let Some(at) = one_too_many(&handshakes, from.ip(), handshakes_max) {
+            let (_, oldest) = handshakes.remove(at);
             oldest.abort();
             let _ = oldest.await; // Its descriptor is free then.
         }
         let (shared, refusals) = (shared.clone(), Arc::clone(&refusals));
-        handshakes.push_back(tokio::spawn(async move {
+        let handshake = tokio::spawn(async move {
             if let Err(error) = receive(stream, &shared).await {
                 refusals.lock().expect("no holder panics").log(from, &error);
             }
-        }));
+        });
+        handshakes.push((from.ip(), handshake));
+        // A handshake takes as long as dozens of requests, which get their turn in between.
+        tokio::task::yield_now().await;
     }
 }
 
-async fn receive(mut stream: TcpStream, shared: &Shared) -> Result<(), HandshakeError> {
+/// The unfinished handshake that has to make room for one from `source`: the oldest of the address
+/// with the most. No address gets more than half of the places.
+fn one_too_many<T>(open: &[(IpAddr, T)], source: IpAddr, places: usize) -> Option<usize> {
+    let count = |of: &IpAddr| open.iter().filter(|(source, _)| source == of).count();
+    let greedy = match count(&source) {
+        own if own >= places / 2 => source,
+        _ if open.len() >= places => open.iter().rev().map(|it| it.0).max_by_key(count)?,
+        _ => return None,
+    };
+    open.iter().position(|(source, _)| *source == greedy)
+}
+
+async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeError> {
+    let mut channel = Channel::open(stream, shared.key().accept()?).await?;
+    let read = |frame: &Frame<'_>| {
+        if frame.kind == Kind::Application {
+            return frame.json();
+        }
+        frame.json_of(Kind::Hello).map(|hello| Application { hello, claim: None })
+    };
+    let first: Application = match channel.hear(read).await {
+        Err(HandshakeError::Ended) => return Ok(()), // It only wanted to see this node's key.
+        heard => heard?,
+    };
     let ours = shared.view();
-    let caller = handshake::receive(&mut stream, &ours).await?;
-    let (Caller::Member(theirs, _) | Caller::Newcomer(theirs)) = &caller else { return Ok(()) };
-    if shared.faults.is_cut_off(&theirs.name) {
+    if first.hello.keys.current != channel.peer {
+        return channel.refuse(HelloError::Stranger).await;
+    }
+    if shared.faults.is_cut_off(&first.hello.name) {
         return Err(HandshakeError::Fault);
     }
-    match caller {
-        Caller::Prober => {}
-        Caller::Newcomer(theirs) => join::receive(stream, theirs, shared).await?,
-        Caller::Member(theirs, rest) if theirs.purpose == Purpose::Snapshot => {
-            snapshot::receive(stream, &theirs, rest, &ours, shared)?;
-        }
-        Caller::Member(theirs, rest) => keep(stream, theirs, rest, &ours, shared).await,
+    if first.hello.purpose == Purpose::Join {
+        return join::receive(channel, first, &ours, shared).await;
+    }
+    let theirs = first.hello;
+    if let Err(error) = ours.check(&theirs) {
+        // A new member is dialled by others before it has heard of them.
+        let is_early = error == HelloError::Stranger && ours.is_new;
+        return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
+    }
+    channel.say(Kind::Hello, &ours.hello).await?;
+    if theirs.purpose == Purpose::Snapshot {
+        snapshot::receive(channel, &theirs, &ours, shared)?;
+    } else if ours.hello.is_dialler_to(theirs.node) {
+        // A node with a larger id only wants to be dialled back.
+        let Hello { node, incarnation, address, .. } = theirs;
+        let _ = shared.dial.send(DialEvent::Knocked { node, incarnation, address });
+    } else {
+        link::start(channel, theirs, shared).await;
     }
     Ok(())
-}
-
-/// A node with a smaller id keeps this connection. One with a larger id only wants to be dialled
-/// back.
-async fn keep(stream: TcpStream, theirs: Hello, rest: BytesMut, ours: &View, shared: &Shared) {
-    if ours.hello.is_dialler_to(theirs.node) {
-        let Hello { node, incarnation, address, .. } = theirs;
-        let knocked = DialEvent::Knocked { node, incarnation, address };
-        let _ = shared.dial.send(knocked);
-    } else {
-        link::start(stream, theirs, rest, shared).await;
-    }
 }
 
 #[derive(Default)]
 struct Refusals {
     logged_at: Option<Instant>,
     since: u64,
+    denials: u32,
 }
 
 impl Refusals {
-    fn log(&mut self, from: std::net::SocketAddr, error: &HandshakeError) {
+    fn log(&mut self, from: SocketAddr, error: &HandshakeError) {
         self.since += 1;
         if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
-            tracing::warn!(%from, %error, refused = self.since, "refused a connection");
-            self.logged_at = Some(Instant::now());
-            self.since = 0;
+            (self.logged_at, self.denials) = (Some(Instant::now()), 0);
+        } else if matches!(error, HandshakeError::Denied(_)) && self.denials < DENIALS_LOGGED_MAX {
+            self.denials += 1;
+        } else {
+            return;
         }
+        let (error, refused) = (error.to_string(), std::mem::take(&mut self.since));
+        tracing::warn!(%from, error, refused, "refused a connection");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_displaces_only_its_own_handshakes() {
+        let host = |last| IpAddr::from([127, 0, 0, last]);
+        let mut open = vec![(host(1), ())];
+        for source in [2, 3, 4].into_iter().flat_map(|last| [host(last); 100]) {
+            if let Some(at) = one_too_many(&open, source, 64) {
+                open.remove(at);
+            }
+            open.push((source, ()));
+            assert!(open.iter().filter(|it| it.0 == source).count() <= 32 && open.len() <= 64);
+        }
+        assert_eq!(open[0].0, host(1));
     }
 }

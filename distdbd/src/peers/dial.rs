@@ -5,6 +5,7 @@
 //! often, while another member is missing: all members may have new addresses (M8).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use common::identity::{Incarnation, NodeId};
@@ -12,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::peers::handshake::{self, HandshakeError};
+use crate::peers::join::Seeds;
 use crate::peers::{PeerInput, Shared, join, link};
 
 /// The pause after the first failure; it doubles with each further one.
@@ -69,7 +71,7 @@ enum Phase {
 /// Keeps this node connected to all members until the process ends.
 pub(crate) struct Dialler {
     shared: Shared,
-    seeds: Vec<String>,
+    seeds: Arc<Seeds>,
     events: mpsc::UnboundedReceiver<DialEvent>,
     targets: BTreeMap<Target, State>,
     linked: BTreeMap<NodeId, Incarnation>,
@@ -78,13 +80,20 @@ pub(crate) struct Dialler {
 impl Dialler {
     pub(crate) fn new(
         shared: Shared,
-        seeds: Vec<String>,
+        seeds: Seeds,
         events: mpsc::UnboundedReceiver<DialEvent>,
     ) -> Self {
-        Self { shared, seeds, events, targets: BTreeMap::new(), linked: BTreeMap::new() }
+        Self {
+            shared,
+            seeds: Arc::new(seeds),
+            events,
+            targets: BTreeMap::new(),
+            linked: BTreeMap::new(),
+        }
     }
 
-    pub(crate) async fn run(mut self) {
+    /// Returns the reason if this node is denied for good.
+    pub(crate) async fn run(mut self) -> Option<String> {
         self.reconcile();
         loop {
             let due = self.targets.values().filter_map(State::due).min();
@@ -95,17 +104,19 @@ impl Dialler {
                 }
             };
             tokio::select! {
-                changed = self.shared.view.changed() => match changed {
-                    Ok(()) => self.reconcile(),
-                    Err(_) => return,
-                },
-                event = self.events.recv() => match event {
-                    Some(event) => self.on_event(event),
-                    None => return,
+                changed = self.shared.view.changed() => changed.ok().map(|()| self.reconcile())?,
+                event = self.events.recv() => match event? {
+                    DialEvent::Tried(_, Err(HandshakeError::Denied(reason)))
+                        if !self.has_joined() => return Some(reason),
+                    event => self.on_event(event),
                 },
                 () = wait => self.try_due(),
             }
         }
+    }
+
+    fn has_joined(&self) -> bool {
+        self.shared.view.borrow().hello.cluster.is_some()
     }
 
     /// Updates the list of members to dial.
@@ -119,7 +130,9 @@ impl Dialler {
             wanted.extend(members.map(|(id, member)| (Target::Member(id), member.address)));
         }
         if !has_joined || !is_whole {
-            wanted.extend(self.seeds.iter().map(|seed| (Target::Seed(seed.clone()), seed.clone())));
+            wanted.extend(
+                self.seeds.addresses.iter().map(|seed| (Target::Seed(seed.clone()), seed.clone())),
+            );
         }
         self.targets.retain(|target, state| {
             state.is_wanted = wanted.contains_key(target);
@@ -174,6 +187,7 @@ impl Dialler {
     }
 
     fn on_tried(&mut self, target: Target, outcome: Result<(), HandshakeError>) {
+        let has_joined = self.has_joined();
         let Some(state) = self.targets.get_mut(&target) else { return };
         // A member has answered but is not linked yet: the one with the smaller id has to dial
         // back.
@@ -188,7 +202,7 @@ impl Dialler {
             outcome
         };
         let has_failed = outcome.is_err();
-        state.on_tried(&target, outcome);
+        state.on_tried(&target, outcome, has_joined);
         if let Some(peer) = awaited
             && has_failed
         {
@@ -230,14 +244,14 @@ impl Dialler {
     }
 
     fn spawn(&self, target: Target, address: String) {
-        let shared = self.shared.clone();
+        let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
         tokio::spawn(async move {
             let outcome = match target {
-                Target::Seed(_) => join::ask(&address, &shared).await,
+                Target::Seed(_) => join::ask(&address, seeds.token.as_ref(), &shared).await,
                 Target::Member(node) => attempt(node, &address, &shared).await,
             };
-            if let Err(HandshakeError::Removed { by }) = outcome {
-                let _ = shared.inputs.send(PeerInput::Removed { by }).await;
+            if let Err(HandshakeError::Removed) = outcome {
+                let _ = shared.inputs.send(PeerInput::Removed).await;
             }
             let _ = shared.dial.send(DialEvent::Tried(target, outcome));
         });
@@ -289,9 +303,17 @@ impl State {
 
     /// Tries again later. If the attempt has led to a link, the driver reports that separately,
     /// before or after this.
-    fn on_tried(&mut self, target: &Target, outcome: Result<(), HandshakeError>) {
+    fn on_tried(&mut self, target: &Target, outcome: Result<(), HandshakeError>, has_joined: bool) {
         let trouble = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-        if !trouble.is_empty() && trouble != self.trouble {
+        let is_news = !trouble.is_empty() && trouble != self.trouble;
+        if is_news && !has_joined {
+            tracing::warn!(
+                address = self.address,
+                trouble,
+                "can't join there, and keep trying. Check that the member runs, and the firewall; \
+                 if it has another address, use --join TOKEN,HOST:PORT"
+            );
+        } else if is_news {
             tracing::info!(?target, address = self.address, trouble, "can't connect");
         }
         self.trouble = trouble;
@@ -305,12 +327,12 @@ impl State {
 /// asks to be dialled back.
 async fn attempt(node: NodeId, address: &str, shared: &Shared) -> Result<(), HandshakeError> {
     let ours = shared.view();
-    let (stream, theirs, rest) = handshake::dial(node, address, &ours).await?;
+    let (channel, theirs) = handshake::dial(node, address, &ours).await?;
     if shared.faults.is_cut_off(&theirs.name) {
         return Err(HandshakeError::Fault);
     }
     if ours.hello.is_dialler_to(theirs.node) {
-        link::start(stream, theirs, rest, shared).await;
+        link::start(channel, theirs, shared).await;
     }
     Ok(())
 }

@@ -1,19 +1,19 @@
 //! Joining a cluster, on the side of the new node and of the member it asks: see
 //! [`common::cluster::joining`].
 
-use std::io;
-use std::os::fd::AsFd;
 use std::time::Duration;
 
-use common::cluster::hello::Hello;
-use common::cluster::joining::Reception;
+use common::cluster::hello::{HelloError, Purpose};
+use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal};
+use common::invitation::Ticket;
+use common::invitation::token::Token;
 use common::peer::frame::Kind;
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::peers::handshake::{self, HANDSHAKE_TIME_MAX, HandshakeError};
-use crate::peers::{PeerInput, Shared};
+use crate::peers::handshake::{Channel, HANDSHAKE_TIME_MAX, HandshakeError};
+use crate::peers::{PeerInput, Shared, View};
+use crate::proof;
 
 /// The pause before asking again.
 const ASK_PAUSE: Duration = Duration::from_millis(20);
@@ -21,51 +21,113 @@ const ASK_PAUSE: Duration = Duration::from_millis(20);
 /// How long to ask at one address before trying another one.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Asks at an address until there is an answer. Only one address is asked at a time: otherwise two
-/// clusters could both accept this node.
-pub(super) async fn ask(address: &str, shared: &Shared) -> Result<(), HandshakeError> {
+/// Where a node asks to join, and with what.
+#[derive(Default)]
+pub(crate) struct Seeds {
+    pub(crate) token: Option<Token>,
+    pub(crate) addresses: Vec<String>,
+}
+
+/// Asks at an address until there is an answer. Only one address is asked at a time.
+pub(super) async fn ask(
+    address: &str,
+    token: Option<&Token>,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
     let _turn = shared.joining.lock().await;
     let begun = Instant::now();
     while begun.elapsed() < PATIENCE {
-        let reception = handshake::ask(address, &shared.view()).await?;
-        let (waits, is_welcome) = match reception {
-            Reception::Wait => (true, false),
-            Reception::Welcome(_) => (false, true),
-            Reception::Refused { .. } | Reception::Removed => (false, false),
+        let ours = shared.view().with_purpose(Purpose::Join);
+        let reception = match apply(address, token, &ours).await? {
+            Reception::Wait => {
+                tokio::time::sleep(ASK_PAUSE).await;
+                continue;
+            }
+            Reception::Refused(Refusal { reason, is_final: true }) => {
+                return Err(HandshakeError::Denied(reason));
+            }
+            it @ (Reception::Welcome(_) | Reception::Refused(_) | Reception::Removed) => it,
         };
+        let is_welcome = matches!(reception, Reception::Welcome(_));
         let _ = shared.inputs.send(PeerInput::Reception(reception)).await;
         if is_welcome {
             // The hello to the next address must name this cluster.
-            let has_joined = |view: &super::View| view.hello.cluster.is_some();
-            let mut views = shared.views();
+            let (mut views, has_joined) = (shared.views(), |it: &View| it.hello.cluster.is_some());
             let _ = tokio::time::timeout(HANDSHAKE_TIME_MAX, views.wait_for(has_joined)).await;
         }
-        if !waits {
-            break;
-        }
-        tokio::time::sleep(ASK_PAUSE).await;
+        return Ok(());
     }
-    Ok(())
+    Err(HandshakeError::Undecided)
 }
 
-/// Lets the core answer a node that wants to join.
+/// Asks once. Only a refusal is believed without a proof, or a key that this node knows.
+async fn apply(
+    address: &str,
+    token: Option<&Token>,
+    ours: &View,
+) -> Result<Reception, HandshakeError> {
+    let mut channel = Channel::connect(address, &ours.key).await?;
+    let binding = channel.tls.binding(ours.key.public)?;
+    let token = token.filter(|token| ours.hello.cluster.is_none_or(|ours| ours == token.cluster));
+    let claim = token.map(|&Token { secret, cluster, invitation, index, .. }| Claim {
+        cluster,
+        invitation,
+        index,
+        proof: proof::of_newcomer(&secret, &binding),
+    });
+    channel.say(Kind::Application, &Application { hello: ours.hello.clone(), claim }).await?;
+    let Decision { reception, proof } = channel.hear(|it| it.json_of(Kind::Decision)).await?;
+    let is_proven = token
+        .zip(proof)
+        .is_some_and(|(token, proof)| proof::is_of_member(&token.secret, &proof, &binding));
+    let is_known = ours.relations.values().any(|relation| relation.has_key(channel.peer));
+    let is_believed = match &reception {
+        Reception::Welcome(_) | Reception::Removed => is_proven || is_known,
+        Reception::Wait => true,
+        Reception::Refused(refusal) => !refusal.reason.contains(char::is_control),
+    };
+    if is_believed { Ok(reception) } else { Err(HandshakeError::Unproven) }
+}
+
+/// Checks the proof of a node that wants to join, and lets the core answer.
 pub(super) async fn receive(
-    mut stream: TcpStream,
-    hello: Hello,
+    mut channel: Channel,
+    Application { hello, claim }: Application,
+    ours: &View,
     shared: &Shared,
 ) -> Result<(), HandshakeError> {
-    if has_hung_up(&stream)? {
-        return Ok(()); // It may have joined another cluster meanwhile.
+    // Whoever can't even name the cluster does not get as far as the core.
+    match (ours.hello.cluster, hello.cluster.or(claim.as_ref().map(|it| it.cluster))) {
+        (None, _) => return channel.refuse(HelloError::NoCluster).await,
+        (_, None) => return channel.refuse(HelloError::Stranger).await,
+        (Some(ours), Some(theirs)) if ours != theirs => {
+            return channel.refuse(HelloError::Cluster(theirs)).await;
+        }
+        (Some(_), Some(_)) => {}
     }
-    let (answer, answered) = oneshot::channel();
-    let _ = shared.inputs.send(PeerInput::Newcomer { hello: Box::new(hello), answer }).await;
+    let (binding, mut proof) = (channel.tls.binding(channel.peer)?, None);
+    let ticket = claim.and_then(|Claim { invitation, index, proof: theirs, .. }| {
+        if let Some(known) = ours.invitations.get(invitation) {
+            proof = Some(proof::of_member(&known.verifier, &theirs, &binding)?);
+        }
+        Some(Ticket { invitation, index, is_proven: proof.is_some() })
+    });
+    let (name, is_new, (answer, answered)) =
+        (hello.name.clone(), hello.cluster.is_none(), oneshot::channel());
+    let _ =
+        shared.inputs.send(PeerInput::Newcomer { hello: Box::new(hello), ticket, answer }).await;
     let reception = tokio::time::timeout(HANDSHAKE_TIME_MAX, answered).await;
     let reception = reception.ok().and_then(Result::ok).ok_or(HandshakeError::Silent)?;
-    Ok(handshake::say(&mut stream, Kind::Reception, &reception).await?)
-}
-
-/// Asks the kernel, since tokio notices it only later.
-fn has_hung_up(stream: &TcpStream) -> io::Result<bool> {
-    let twin = std::net::TcpStream::from(stream.as_fd().try_clone_to_owned()?);
-    Ok(matches!(twin.peek(&mut [0]), Ok(0)))
+    let decision = Decision { reception, proof };
+    channel.say(Kind::Decision, &decision).await?;
+    match (decision.reception, ticket.filter(|_| is_new)) {
+        (Reception::Refused(Refusal { reason, is_final: true }), _) => {
+            return Err(HandshakeError::Denied(format!("{name}: {reason}")));
+        }
+        (Reception::Welcome(_), Some(Ticket { invitation, .. })) => {
+            tracing::info!(%name, %invitation, key = %channel.peer, "a node has joined");
+        }
+        (_, _) => {}
+    }
+    Ok(())
 }

@@ -1,7 +1,8 @@
 //! One TCP connection to a peer, after the handshake.
 //!
 //! The driver itself writes what fits into the socket: a separate task would wake up only after the
-//! driver's next sync. The rest waits in a queue, whose writer waits for the socket.
+//! driver's next sync. The rest waits in a queue, whose writer waits for the socket. Bytes are
+//! encrypted before that choice, so records leave in the order in which they were sealed.
 
 use std::io;
 use std::sync::Arc;
@@ -15,14 +16,15 @@ use common::node::Message;
 use common::peer::frame::{self, FrameError, Kind};
 use common::sizes::FRAME_BYTES_MAX;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::fault::{Faults, Heading};
+use crate::peers::handshake::Channel;
 use crate::peers::{PIECE_BYTES_MAX, PeerInput, Shared, Stamped};
+use crate::tls::Tls;
 
 /// Below this many bytes, a congested link has room again.
 const QUEUED_BYTES_LOW: usize = 1024 * 1024;
@@ -36,6 +38,7 @@ pub(crate) struct Link {
     pub(crate) name: NodeName,
     /// Unique among all links of the process.
     pub(crate) serial: u64,
+    tls: Tls,
     stream: Arc<OwnedWriteHalf>,
     queue: mpsc::UnboundedSender<Piece>,
     /// The bytes in the queue, and those that its writer is sending.
@@ -52,7 +55,8 @@ struct Piece {
 
 impl Link {
     /// Writes as much as the socket accepts, unless earlier messages are waiting.
-    pub(crate) fn send(&self, mut bytes: Bytes, delay: Duration) {
+    pub(crate) fn send(&self, plain: &[u8], delay: Duration) {
+        let mut bytes = Bytes::from(self.tls.seal(plain));
         if delay.is_zero() && self.queued_bytes() == 0 {
             // If the socket is broken or not ready, the queue's writer will notice.
             let sent = self.stream.try_write(&bytes).unwrap_or(0);
@@ -81,7 +85,11 @@ impl Link {
 }
 
 /// Starts the two tasks of a connection, and reports it to the driver.
-pub(crate) async fn start(stream: TcpStream, hello: Hello, rest: BytesMut, shared: &Shared) {
+pub(super) async fn start(
+    Channel { stream, tls, rest, .. }: Channel,
+    hello: Hello,
+    shared: &Shared,
+) {
     static SERIALS: AtomicU64 = AtomicU64::new(1);
     let serial = SERIALS.fetch_add(1, Ordering::Relaxed);
     let (from, name) = (hello.node, hello.name.clone());
@@ -93,6 +101,7 @@ pub(crate) async fn start(stream: TcpStream, hello: Hello, rest: BytesMut, share
     let link = Link {
         name: name.clone(),
         serial,
+        tls: tls.clone(),
         stream: Arc::clone(&write_half),
         queue,
         queued_bytes: Arc::clone(&queued_bytes),
@@ -112,7 +121,7 @@ pub(crate) async fn start(stream: TcpStream, hello: Hello, rest: BytesMut, share
     });
     let faults = shared.faults.clone();
     let long_frames = Arc::clone(&shared.long_frames);
-    let reader = Reader { stream: read_half, from, serial, name, faults, long_frames };
+    let reader = Reader { stream: read_half, tls, from, serial, name, faults, long_frames };
     let inputs = shared.inputs.clone();
     tokio::spawn(async move {
         tokio::select! {
@@ -164,6 +173,7 @@ impl Writer {
 
 struct Reader {
     stream: OwnedReadHalf,
+    tls: Tls,
     from: NodeId,
     serial: u64,
     name: NodeName,
@@ -174,6 +184,7 @@ struct Reader {
 impl Reader {
     /// Runs until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
+        let mut sealed = Vec::with_capacity(READ_BYTES);
         loop {
             let before = buffer.len();
             let mut stamped = match take_messages(&mut buffer) {
@@ -195,8 +206,9 @@ impl Reader {
                     return;
                 }
             }
-            buffer.reserve(READ_BYTES);
-            match self.stream.read_buf(&mut buffer).await {
+            sealed.clear();
+            let read = self.stream.read_buf(&mut sealed).await;
+            match self.tls.open(&sealed, &mut buffer).and(read) {
                 Ok(0) => return,
                 Ok(_) => {}
                 Err(error) => {
@@ -232,7 +244,7 @@ fn take_messages(buffer: &mut BytesMut) -> Result<Stamped, FrameError> {
         match frame.kind {
             Kind::Message => stamped.messages.push(frame.message()?),
             Kind::Clock => stamped.clock = stamped.clock.max(frame.message()?),
-            Kind::Hello | Kind::Refused | Kind::Received | Kind::Reception | Kind::Probe => {
+            Kind::Hello | Kind::Refused | Kind::Received | Kind::Decision | Kind::Application => {
                 return Err(FrameError::Kind(frame.kind as u8));
             }
         }

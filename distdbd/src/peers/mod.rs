@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  dial.rs ──┐ handshake.rs                 ┌─▶ reader ──▶ PeerInput ──▶ driver
-//!            ├──────────────▶ link.rs (TCP) ┤
+//!            ├──────────────▶ link.rs (TLS) ┤
 //!  accept.rs ┘                              └─◀ socket ◀── Bytes ◀────── Peers::send
 //! ```
 //!
@@ -11,7 +11,7 @@
 pub(crate) mod accept;
 pub(crate) mod dial;
 mod handshake;
-mod join;
+pub(crate) mod join;
 pub(crate) mod link;
 pub(crate) mod snapshot;
 pub(crate) mod verify;
@@ -20,12 +20,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
 use common::desk::snapshot::Snapshot;
-use common::identity::{NodeId, NodeName};
+use common::identity::{NodeId, NodeName, PublicKey};
+use common::invitation::{Invitations, Ticket};
 use common::node::{Message, Node};
 use common::peer::frame;
 use common::protocol::{Envelope, Recipients};
@@ -37,6 +37,7 @@ use tokio_util::task::TaskTracker;
 use crate::fault::{Faults, Heading};
 use crate::peers::dial::DialEvent;
 use crate::peers::link::Link;
+use crate::tls::NodeKey;
 use crate::upkeep::Files;
 
 /// If more bytes than this are waiting for one peer, clients are not read: it is better that they
@@ -58,11 +59,13 @@ pub(crate) enum PeerInput {
     /// Its connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
-    Newcomer { hello: Box<Hello>, answer: oneshot::Sender<Reception> },
+    Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: oneshot::Sender<Reception> },
     /// A member has answered this node's request to join.
     Reception(Reception),
     /// A member that was dialled says that this node was removed.
-    Removed { by: NodeId },
+    Removed,
+    /// A new key of this node is on the disk.
+    KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
     Verified { node: NodeId, outcome: Result<(), String> },
     /// The transfer of a snapshot has ended. It covers the log up to `index`; `None` if it failed.
@@ -90,7 +93,8 @@ impl PeerInput {
             | Self::Down { .. }
             | Self::Newcomer { .. }
             | Self::Reception(_)
-            | Self::Removed { .. }
+            | Self::Removed
+            | Self::KeyMade(_)
             | Self::Verified { .. }
             | Self::SnapshotSent { .. }
             | Self::SnapshotReceived { .. } => 0,
@@ -99,7 +103,7 @@ impl PeerInput {
 }
 
 /// The part of the node's state that the tasks of links need. Published again when it changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct View {
     /// How this node introduces itself.
     pub(crate) hello: Hello,
@@ -108,6 +112,10 @@ pub(crate) struct View {
     /// What other nodes are to this one. Strangers are not in it.
     pub(crate) relations: BTreeMap<NodeId, Relation>,
     pub(crate) leader: Option<NodeId>,
+    key: NodeKey,
+    invitations: Invitations,
+    /// Whether it is still joining.
+    is_new: bool,
 }
 
 /// What these tasks need to know of another member.
@@ -121,7 +129,7 @@ pub(crate) struct MemberView {
 
 impl View {
     /// The current view of `node`.
-    pub(crate) fn of(node: &Node) -> Self {
+    pub(crate) fn of(node: &Node, key: &NodeKey) -> Self {
         let member_view = |member: &Member| MemberView {
             name: member.name.clone(),
             address: member.address.clone(),
@@ -129,8 +137,12 @@ impl View {
         };
         let members = node.other_members().map(|member| (member.id, member_view(member)));
         let leader = node.raft().and_then(Raft::leader);
+        let hello = node.hello();
         Self {
-            hello: node.hello(),
+            is_new: hello.incarnation.0 == 1 && !node.is_ready(),
+            hello,
+            key: key.clone(),
+            invitations: node.invitations().clone(),
             members: members.collect(),
             relations: node.relations(),
             leader,
@@ -141,6 +153,11 @@ impl View {
     pub(crate) fn with_purpose(&self, purpose: Purpose) -> Self {
         let hello = Hello { purpose, ..self.hello.clone() };
         Self { hello, ..self.clone() }
+    }
+
+    /// Whether `node` is a member, and this is its key.
+    fn knows(&self, node: NodeId, key: PublicKey) -> bool {
+        self.relations.get(&node).is_some_and(|relation| relation.has_key(key))
     }
 
     /// Whether this node accepts a peer with the hello `theirs`.
@@ -236,6 +253,10 @@ impl Shared {
         view
     }
 
+    fn key(&self) -> NodeKey {
+        self.view.borrow().key.clone()
+    }
+
     /// A receiver that is notified when the view changes.
     pub(crate) fn views(&self) -> watch::Receiver<View> {
         self.view.clone()
@@ -296,17 +317,18 @@ impl Peers {
             frame::encode(&message, &mut piece);
             let goes_on = messages.peek().is_some_and(|next| next.to == to);
             if one_by_one || !goes_on || piece.len() >= PIECE_BYTES_MAX {
-                self.send_piece(&to, Bytes::from(std::mem::take(&mut piece)));
+                self.send_piece(&to, &piece);
+                piece.clear();
             }
         }
     }
 
-    fn send_piece(&self, to: &Recipients, piece: Bytes) {
+    fn send_piece(&self, to: &Recipients, piece: &[u8]) {
         for peer in to.as_slice() {
             let Some(link) = self.links.get(peer) else { continue };
             let fate = self.shared.faults.fate(&link.name, Heading::Out);
             for _ in 0..fate.copies {
-                link.send(piece.clone(), fate.delay);
+                link.send(piece, fate.delay);
             }
         }
     }

@@ -17,17 +17,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use common::cluster::hello::{Hello, Purpose, Received};
-use common::identity::{NodeId, NodeName};
+use common::cluster::hello::{Hello, Purpose, Received, Relation};
+use common::identity::NodeId;
 use common::peer::frame::{self, Kind};
 use common::storage::Owner;
 use common::storage::snapshot::SnapshotError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::disk::snapshot::{self, Incoming};
-use crate::fault::Faults;
-use crate::peers::handshake::{self, HandshakeError};
+use crate::peers::handshake::{self, Channel, HandshakeError};
 use crate::peers::{PeerInput, Shared, View};
+use crate::tls::Tls;
 
 /// A transfer without progress for this long has failed; the core then begins another one.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(10);
@@ -52,8 +52,8 @@ enum TransferError {
     Snapshot(#[from] SnapshotError),
     #[error("there is no snapshot")]
     None,
-    #[error("an injected fault cuts the peer off")]
-    Fault,
+    #[error("the peer was removed, or an injected fault cuts it off")]
+    CutOff,
     #[error("the receiver's answer is invalid")]
     Answer,
     #[error("the receiver disconnected or reads too slowly")]
@@ -78,15 +78,15 @@ pub(crate) fn send(to: NodeId, address: String, shared: Shared) {
 
 async fn dial_and_send(to: NodeId, address: &str, shared: &Shared) -> Result<u64, TransferError> {
     let ours = shared.view().with_purpose(Purpose::Snapshot);
-    let (stream, theirs, rest) = handshake::dial(to, address, &ours).await?;
-    let link = Transfer::new(stream, theirs.name, shared.faults.clone())?;
+    let (channel, theirs) = handshake::dial(to, address, &ours).await?;
+    let link = Transfer::new(channel, &theirs, shared)?;
     let (files, cluster) = (shared.files.clone(), ours.hello.cluster);
     let owner = Owner { cluster: cluster.ok_or(TransferError::None)?, node: ours.hello.node };
     let view = shared.views();
     let is_there = move || view.borrow().members.get(&to).is_some_and(|it| it.linked_at.is_some());
     let sending = tokio::task::spawn_blocking(move || {
         let index = files.newest_snapshot()?.ok_or(TransferError::None)?;
-        link.send(index, snapshot::frames(&files.path, owner, index)?, rest, is_there)?;
+        link.send(index, snapshot::frames(&files.path, owner, index)?, is_there)?;
         Ok(index)
     });
     sending.await.unwrap_or(Err(TransferError::Ended))
@@ -94,9 +94,8 @@ async fn dial_and_send(to: NodeId, address: &str, shared: &Shared) -> Result<u64
 
 /// Receives a snapshot from the leader, unless another one is being received.
 pub(super) fn receive(
-    stream: tokio::net::TcpStream,
+    channel: Channel,
     theirs: &Hello,
-    rest: BytesMut,
     ours: &View,
     shared: &Shared,
 ) -> Result<(), HandshakeError> {
@@ -106,8 +105,8 @@ pub(super) fn receive(
     let permit = Arc::clone(&shared.receiving).try_acquire_owned();
     let permit = permit.map_err(|_| HandshakeError::Busy)?;
     let owner = Owner { cluster, node: ours.hello.node };
-    let link = Transfer::new(stream, theirs.name.clone(), shared.faults.clone())?;
-    tokio::spawn(take(link, (theirs.clock, rest), owner, permit, shared.clone()));
+    let link = Transfer::new(channel, theirs, shared)?;
+    tokio::spawn(take(link, theirs.clone(), owner, permit, shared.clone()));
     Ok(())
 }
 
@@ -118,16 +117,15 @@ pub(super) fn receiving() -> Arc<Semaphore> {
 
 async fn take(
     mut link: Transfer,
-    (clock, rest): (u64, BytesMut),
+    Hello { name, clock, .. }: Hello,
     owner: Owner,
     permit: OwnedSemaphorePermit,
     shared: Shared,
 ) {
-    let name = link.peer.clone();
     let files = shared.files.clone();
     let receiving = tokio::task::spawn_blocking(move || {
         let mut incoming = Incoming::begin(&files.path, owner, files.sync)?;
-        link.receive(&rest, &mut incoming)?;
+        link.receive(&mut incoming)?;
         Ok::<_, TransferError>((incoming.finish()?, link))
     });
     let outcome = match receiving.await.unwrap_or(Err(TransferError::Ended)) {
@@ -148,21 +146,32 @@ async fn take(
 /// The connection of a transfer. Its operations block, so it needs its own thread.
 struct Transfer {
     stream: TcpStream,
-    peer: NodeName,
-    faults: Faults,
+    tls: Tls,
+    /// What was decrypted, but not taken yet.
+    rest: BytesMut,
+    is_cut_off: Box<dyn Fn() -> bool + Send>,
 }
 
 impl Transfer {
-    fn new(stream: tokio::net::TcpStream, peer: NodeName, faults: Faults) -> io::Result<Self> {
+    fn new(
+        Channel { stream, tls, rest, .. }: Channel,
+        peer: &Hello,
+        shared: &Shared,
+    ) -> io::Result<Self> {
         let stream = stream.into_std()?;
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(PROGRESS_TIME_MAX))?;
         stream.set_write_timeout(Some(PROGRESS_TIME_MAX))?;
-        Ok(Self { stream, peer, faults })
+        let (node, name, shared) = (peer.node, peer.name.clone(), shared.clone());
+        let is_cut_off = Box::new(move || {
+            shared.faults.is_cut_off(&name)
+                || shared.view.borrow().relations.get(&node) == Some(&Relation::Removed)
+        });
+        Ok(Self { stream, tls, rest, is_cut_off })
     }
 
-    fn check_faults(&self) -> Result<(), TransferError> {
-        if self.faults.is_cut_off(&self.peer) { Err(TransferError::Fault) } else { Ok(()) }
+    fn check_peer(&self) -> Result<(), TransferError> {
+        if (self.is_cut_off)() { Err(TransferError::CutOff) } else { Ok(()) }
     }
 
     /// Sends the frames of `file`, which may be removed meanwhile. Then waits for the answer as
@@ -171,7 +180,6 @@ impl Transfer {
         mut self,
         index: u64,
         mut file: File,
-        answer: BytesMut,
         is_there: impl Fn() -> bool,
     ) -> Result<(), TransferError> {
         let mut piece = vec![0; PIECE_BYTES];
@@ -180,25 +188,20 @@ impl Transfer {
             if length == 0 {
                 break;
             }
-            self.check_faults()?;
-            self.stream.write_all(&piece[..length])?;
+            self.check_peer()?;
+            self.stream.write_all(&self.tls.seal(&piece[..length]))?;
         }
         self.stream.shutdown(Shutdown::Write)?;
-        self.hear(index, answer, is_there)
+        self.hear(index, is_there)
     }
 
-    fn hear(
-        mut self,
-        index: u64,
-        mut answer: BytesMut,
-        is_there: impl Fn() -> bool,
-    ) -> Result<(), TransferError> {
+    fn hear(mut self, index: u64, is_there: impl Fn() -> bool) -> Result<(), TransferError> {
         self.stream.set_read_timeout(Some(ANSWER_POLL))?;
         let begun = Instant::now();
         let mut piece = [0; ANSWER_BYTES_MAX];
         while begun.elapsed() < READ_TIME_MAX && is_there() {
-            self.check_faults()?;
-            let frame = frame::decode(&answer, ANSWER_BYTES_MAX);
+            self.check_peer()?;
+            let frame = frame::decode(&self.rest, ANSWER_BYTES_MAX);
             if let Some(frame) = frame.map_err(|_| TransferError::Answer)? {
                 let is_it = frame.kind == Kind::Received
                     && frame.json::<Received>() == Ok(Received { index });
@@ -206,7 +209,7 @@ impl Transfer {
             }
             match self.stream.read(&mut piece) {
                 Ok(0) => return Err(TransferError::Answer),
-                Ok(length) => answer.extend_from_slice(&piece[..length]),
+                Ok(length) => self.tls.open(&piece[..length], &mut self.rest)?,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error.into()),
             }
@@ -215,16 +218,17 @@ impl Transfer {
     }
 
     /// Writes received bytes to `incoming`, beginning with those that came after the hello.
-    fn receive(&mut self, rest: &[u8], incoming: &mut Incoming) -> Result<(), TransferError> {
-        incoming.write(rest)?;
+    fn receive(&mut self, incoming: &mut Incoming) -> Result<(), TransferError> {
         let mut piece = vec![0; PIECE_BYTES];
         loop {
+            incoming.write(&self.rest)?;
+            self.rest.clear();
             let length = self.stream.read(&mut piece)?;
             if length == 0 {
                 return Ok(());
             }
-            self.check_faults()?;
-            incoming.write(&piece[..length])?;
+            self.check_peer()?;
+            self.tls.open(&piece[..length], &mut self.rest)?;
         }
     }
 
@@ -232,7 +236,7 @@ impl Transfer {
         let mut bytes = Vec::new();
         frame::encode_json(Kind::Received, &Received { index }, &mut bytes);
         // This is short enough for the socket's buffer.
-        Ok(self.stream.write_all(&bytes)?)
+        Ok(self.stream.write_all(&self.tls.seal(&bytes))?)
     }
 }
 
@@ -246,7 +250,7 @@ mod tests {
     use std::thread;
 
     use common::desk::snapshot::Snapshot;
-    use common::identity::ClusterId;
+    use common::identity::{ClusterId, NodeName};
     use common::key::Key;
     use common::kv::state::State;
     use common::kv::store::{Author, Writing};
@@ -255,6 +259,7 @@ mod tests {
     use common::term::{EntryId, Index, Term};
 
     use super::*;
+    use crate::tls::tests::{key, pair};
 
     const OWNER: Owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
     const RECEIVER: Owner = Owner { node: NodeId(3), ..OWNER };
@@ -273,8 +278,11 @@ mod tests {
             state.store.put(&key, writing);
         }
         let last = EntryId { term: Term(1), index: Index(7) };
-        let snapshot =
-            Snapshot { last, configuration: Configuration::alone(NodeId(2), name()), state };
+        let snapshot = Snapshot {
+            last,
+            configuration: Configuration::alone(NodeId(2), name(), key().public),
+            state,
+        };
         snapshot::write(dir, OWNER, &snapshot, false).expect("room");
         snapshot
     }
@@ -282,10 +290,16 @@ mod tests {
     fn connected() -> (Transfer, Transfer) {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
-        let transfer = |stream| Transfer { stream, peer: name(), faults: Faults::new(false) };
+        let (client, server) = pair(&key(), &key()).expect("a handshake");
+        let transfer = |stream, tls| Transfer {
+            stream,
+            tls,
+            rest: BytesMut::new(),
+            is_cut_off: Box::new(|| false),
+        };
         let dialler = TcpStream::connect(address).expect("it listens");
         let (accepted, _) = listener.accept().expect("it was dialled");
-        (transfer(dialler), transfer(accepted))
+        (transfer(dialler, client), transfer(accepted, server))
     }
 
     /// R18: a snapshot is acknowledged only when it is complete, and on the receiver's disk.
@@ -298,9 +312,9 @@ mod tests {
         let sent = written(&from);
         let (sender, mut receiver) = connected();
         let file = snapshot::frames(&from, OWNER, 7).expect("its own");
-        let sending = thread::spawn(move || sender.send(7, file, BytesMut::new(), || true));
+        let sending = thread::spawn(move || sender.send(7, file, || true));
         let mut incoming = Incoming::begin(&to, RECEIVER, false).expect("room");
-        receiver.receive(&[], &mut incoming).expect("it comes");
+        receiver.receive(&mut incoming).expect("it comes");
         let received = incoming.finish().expect("whole");
         assert_eq!((received.last, received.state), (sent.last, sent.state));
         assert!(!sending.is_finished(), "it has not been acknowledged");
@@ -313,10 +327,10 @@ mod tests {
     fn s3_a_snapshot_that_breaks_off_is_neither_kept_nor_acknowledged() {
         let dir = tempfile::tempdir().expect("a directory");
         let (mut sender, mut receiver) = connected();
-        sender.stream.write_all(b"not all").expect("room in the socket");
+        sender.stream.write_all(&sender.tls.seal(b"not all")).expect("room in the socket");
         drop(sender);
         let mut incoming = Incoming::begin(dir.path(), RECEIVER, false).expect("room");
-        receiver.receive(&[], &mut incoming).expect("it comes");
+        receiver.receive(&mut incoming).expect("it comes");
         assert!(incoming.finish().is_err());
         assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
     }

@@ -2,23 +2,31 @@
 
 use std::sync::Arc;
 
-use common::identity::NodeId;
+use common::identity::{NodeId, PublicKey};
 
-use crate::peers::{PeerInput, Shared, handshake};
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::{PeerInput, Shared};
 
 /// Dials the address, and reports the result to the driver. Nothing is changed on either side.
-pub(crate) fn start(node: NodeId, address: String, shared: Shared) {
+pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Shared) {
     let place = Arc::clone(&shared.probes).try_acquire_owned();
     tokio::spawn(async move {
         let outcome = match place {
-            Ok(_place) => handshake::probe(&address, node).await.map_err(|error| {
+            Ok(_place) => probe(&address, key, &shared).await.map_err(|error| {
                 tracing::debug!(id = %node, address, %error, "can't reach a joining node");
                 // The details of a failure are kept secret: whoever gave the address may want to
                 // explore the network.
-                format!("the leader can't reach it at {address}")
+                format!(
+                    "the leader can't reach it at {address}; check --advertise and the firewall"
+                )
             }),
             Err(_) => Err("too many nodes are joining at once".to_owned()),
         };
         let _ = shared.inputs.send(PeerInput::Verified { node, outcome }).await;
     });
+}
+
+async fn probe(address: &str, key: PublicKey, shared: &Shared) -> Result<(), HandshakeError> {
+    let channel = Channel::connect(address, &shared.key()).await?;
+    if channel.peer == key { Ok(()) } else { Err(HandshakeError::Another) }
 }

@@ -7,12 +7,13 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::host::{Host, Pace, Setup};
+use crate::host::{Host, Pace, Setup, key_of};
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
 use common::desk;
-use common::identity::{ClusterId, Incarnation, NodeId};
+use common::identity::{ClusterId, Incarnation, InvitationId, NodeId};
+use common::invitation::Ticket;
 use common::modes::Mode;
 use common::node::{Message, Node, Snapshot, Task};
 use common::ops::reply::ReplyLine;
@@ -142,15 +143,19 @@ impl Life {
     }
 
     fn greet(&mut self, theirs: Hello) {
-        let (Hello { node: id, name, address, epoch, mode, .. }, cluster) =
+        let (Hello { node: id, name, address, epoch, mode, keys, .. }, cluster) =
             (theirs.clone(), CLUSTER);
         let input = match theirs.purpose {
             _ if self.node().cluster().is_none() => {
-                let host = Member { id, name, address, epoch };
+                let host = Member { id, name, address, epoch, keys };
                 let welcome = Welcome { cluster, mode, host };
                 Input::Reception(Reception::Welcome(Box::new(welcome)))
             }
-            Purpose::Join => Input::Newcomer(Box::new(theirs)),
+            Purpose::Join => {
+                self.ask(br#"{"op":"member_invite","uses":9}"#);
+                let ticket = Ticket { invitation: InvitationId(0), index: 0, is_proven: true };
+                Input::Newcomer(Box::new(theirs), Some(ticket))
+            }
             Purpose::Messages | Purpose::Snapshot => Input::PeerUp(Box::new(theirs)),
         };
         self.inbox.push(input);
@@ -210,7 +215,8 @@ impl Life {
                 let index = self.host.newest_snapshot().map(|(index, _)| index);
                 self.inbox.push(Input::SnapshotSent { to, index });
             }
-            Task::Verify(node, _) => self.inbox.push(Input::Verified { node, outcome: Ok(()) }),
+            Task::MakeKey => self.inbox.push(Input::KeyMade(key_of(self.requests))),
+            Task::Verify(node, ..) => self.inbox.push(Input::Verified { node, outcome: Ok(()) }),
             Task::Receive(node, reception) if node == self.own => {
                 self.inbox.push(Input::Reception(reception));
             }
@@ -234,6 +240,7 @@ fn hello_of(peer: u64, source: &mut Source<'_>) -> Hello {
     Hello {
         protocol_min: PROTOCOL,
         protocol_max: PROTOCOL,
+        keys: Default::default(),
         cluster: (kind & 1 == 0).then_some(CLUSTER),
         node: NodeId(peer),
         name: format!("n{peer}").parse().expect("a name"),

@@ -1,7 +1,7 @@
 //! What comes from a peer: frames, and what is in them.
 
 use common::cluster::hello::{HELLO_BYTES_MAX, Hello, Received, Refused, Relation};
-use common::cluster::joining::{Probe, Reception};
+use common::cluster::joining::{Application, Decision};
 use common::node::Message;
 use common::peer::frame::{self, Frame, FrameError, Kind};
 use common::sizes::FRAME_BYTES_MAX;
@@ -32,8 +32,8 @@ fn stream(mut bytes: &[u8], bytes_max: usize) {
             Kind::Hello => hello(&frame, budget),
             Kind::Refused => json::<Refused>(&frame, budget),
             Kind::Received => json::<Received>(&frame, budget),
-            Kind::Reception => json::<Reception>(&frame, budget),
-            Kind::Probe => json::<Probe>(&frame, budget),
+            Kind::Decision => json::<Decision>(&frame, budget),
+            Kind::Application => json::<Application>(&frame, budget),
             Kind::Clock => drop(allocation::within(budget, || frame.message::<u64>())),
         }
         bytes = rest;
@@ -53,7 +53,7 @@ fn message(frame: &Frame<'_>, budget: usize) {
 
 fn hello(frame: &Frame<'_>, budget: usize) {
     if let Ok(hello) = allocation::within(budget, || frame.json::<Hello>()) {
-        let _ = hello.check(&hello, Relation::Member);
+        let _ = hello.check(&hello, Relation::Member(hello.keys));
         let mut bytes = Vec::new();
         frame::encode_json(Kind::Hello, &hello, &mut bytes);
         assert_eq!(json_of::<Hello>(&bytes), Ok(hello));

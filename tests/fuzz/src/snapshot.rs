@@ -90,6 +90,7 @@ fn check<C: Content>(snapshot: &C) {
 fn config() -> Config {
     Config {
         node: NodeId(1),
+        key: Default::default(),
         name: "n1".parse().expect("a name"),
         address: "n1:7101".to_owned(),
         heartbeat_interval: Duration::from_millis(50),

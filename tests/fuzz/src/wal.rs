@@ -347,6 +347,7 @@ impl Opened {
 fn config() -> Config {
     Config {
         node: NodeId(1),
+        key: Default::default(),
         name: name(),
         address: "n1:7101".to_owned(),
         heartbeat_interval: Duration::from_millis(50),

@@ -9,6 +9,7 @@ mod raft;
 
 use std::time::Duration;
 
+use common::identity::InvitationId;
 use common::identity::NodeId;
 use common::key::Key;
 use common::modes::{Resolver, Rule};
@@ -17,6 +18,7 @@ use common::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, Trans
 use common::ops::condition::Condition;
 use common::ops::keys::{Read, Selection};
 use common::ops::request::{Call, OPERATIONS, OnceId, Request, RequestTag};
+use common::ops::trust::{Invite, RotateKey, Withdraw};
 use common::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use common::value::Value;
 
@@ -91,6 +93,14 @@ impl Bounds<'_> {
                 rule: self.dice.pick(&[Rule::Raft, Rule::Broadcast, Rule::Causal(Resolver::Set)]),
                 dry_run: self.dice.chance(0.9),
             }),
+            "member_invite" => {
+                Request::MemberInvite(Invite { ttl_ms: self.number(), ..Invite::new() })
+            }
+            "member_withdraw" => {
+                Request::MemberWithdraw(Withdraw::new(InvitationId(self.number())))
+            }
+            "member_rotate_key" => Request::MemberRotateKey(RotateKey::new()),
+            "invitations" => Request::Invitations,
             "hello" => Request::Hello,
             "status" => Request::Status,
             "members" => Request::Members,

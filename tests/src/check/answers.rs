@@ -73,7 +73,7 @@ impl AnsweredOnce {
             | Input::CausalWritten(_)
             | Input::SnapshotLacking(_)
             | Input::SnapshotReceived(_) => {}
-            Input::Newcomer(_) | Input::Reception(_) | Input::Removed { .. } => {}
+            Input::Newcomer(..) | Input::KeyMade(_) | Input::Reception(_) | Input::Removed => {}
             Input::SnapshotSent { .. } | Input::Verified { .. } | Input::Room { .. } => {}
         }
     }

@@ -103,7 +103,8 @@ impl Delivery {
                 }
                 None
             }
-            message::Message::Members(_)
+            message::Message::RotateKey
+            | message::Message::Members(_)
             | message::Message::SyncRequest { .. }
             | message::Message::SyncRefused { .. } => None,
         }

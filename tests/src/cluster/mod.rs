@@ -15,6 +15,7 @@ pub mod mount;
 pub mod recorder;
 pub mod session;
 pub mod transfers;
+mod trust;
 pub mod voters;
 pub mod workload;
 pub mod writer;
@@ -105,7 +106,9 @@ impl LocalCluster {
         let node = self.daemons.len();
         let founding = match self.running().next() {
             None => vec!["--bootstrap".to_owned()],
-            Some(other) => vec!["--join".to_owned(), self.address(other)],
+            Some(other) => {
+                vec!["--join".to_owned(), self.invite(other, &format!("node{}", node + 1))]
+            }
         };
         self.daemons.push(Daemon {
             name: format!("node{}", node + 1),
@@ -125,9 +128,9 @@ impl LocalCluster {
     /// that runs.
     pub fn wipe(&mut self, node: usize) {
         let other = self.running().next().expect("one runs");
-        let address = self.address(other);
+        let token = self.invite(other, self.name(node));
         let daemon = &mut self.daemons[node];
-        daemon.founding = vec!["--join".to_owned(), address];
+        daemon.founding = vec!["--join".to_owned(), token];
         // Not the directory itself: another file system may be mounted on it.
         for entry in fs::read_dir(&daemon.data_dir).expect("it has run") {
             fs::remove_file(entry.expect("it can be read").path()).expect("it keeps only files");

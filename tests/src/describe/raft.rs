@@ -19,6 +19,8 @@ pub(super) fn message(message: &desk::Message) -> String {
         desk::Message::Ask { ask, what, .. } => {
             format!("Ask #{} {}", ask % 1_000_000, asked(what))
         }
+        desk::Message::Join(who) => format!("Join {}", who.name),
+        desk::Message::JoinRefused(_, why) => format!("JoinRefused: {}", why.reason),
         desk::Message::Answer { ask, outcome } => {
             format!("Answer #{} {}", ask % 1_000_000, outcome_of(outcome))
         }
@@ -89,8 +91,6 @@ fn consensus(message: &Message) -> String {
         Message::Append(append) => told(append),
         Message::Appended(appended) => answered(appended),
         Message::TimeoutNow { term } => format!("TimeoutNow term {}", term.0),
-        Message::Join(newcomer) => format!("Join {}", newcomer.name),
-        Message::JoinRefused { reason, .. } => format!("JoinRefused: {reason}"),
         Message::Removed => "Removed".to_owned(),
         Message::Diverged { index } => format!("Diverged at {}", index.0),
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use common::broadcast;
 use common::config::{Config, Keeping};
-use common::identity::{ClusterId, NodeId, NodeName};
+use common::identity::{ClusterId, NodeId, NodeName, PublicKey};
 use common::modes::Mode;
 use common::node::files::Storage;
 use common::node::{Identity, Node};
@@ -48,6 +48,11 @@ enum State {
 struct Process {
     node: Node,
     storage: Storage<SimulatedDisk>,
+}
+
+/// A key for each number.
+pub fn key_of(number: u64) -> PublicKey {
+    PublicKey(std::array::from_fn(|at| number.to_be_bytes()[at % 8]))
 }
 
 /// What an input takes on its way to a node.
@@ -211,6 +216,7 @@ impl Host {
         let keeping = Keeping { age: HISTORY_AGE, events: HISTORY_EVENTS, ..Keeping::default() };
         let config = Config {
             node: self.id,
+            key: key_of(self.id.0),
             name: self.name.clone(),
             address: self.address.clone(),
             heartbeat_interval: pace.heartbeat_interval,

@@ -29,7 +29,7 @@ impl Model {
                 self.modes.hear(*change, *node, *has_keys);
                 Ok(Outcome::Ticked)
             }
-            Command::ForgetValues(_) => Ok(Outcome::Ticked),
+            Command::ForgetValues(_) | Command::Redeem { .. } => Ok(Outcome::Ticked),
             Command::Agreed { change } => {
                 if self.modes.finish(*change) {
                     self.keep();
@@ -62,6 +62,7 @@ impl Model {
                 self.unlock(name, *by)
             }
             Request::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule),
+            Request::MemberInvite(it) => Ok(Outcome::Invited(it.verifier.id(), self.index)),
             _ => Err(Refused::Unreadable),
         }
     }

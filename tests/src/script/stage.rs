@@ -320,7 +320,7 @@ impl Stage {
         for task in outbox.tasks {
             if let Task::Receive(_, reception) = task {
                 self.reception = Some(reception);
-            } else if let Task::Verify(node, _) = task {
+            } else if let Task::Verify(node, ..) = task {
                 self.verifying = Some(node);
             }
         }

@@ -103,6 +103,7 @@ impl World {
         let machine = &self.machines[index];
         let node = machine.host.node().expect("it has just run");
         if !machine.is_stranger {
+            self.trust.judge(node, &outbox)?;
             self.judge.on_commit(machine.host.id(), &inputs, &outbox, node)?;
         }
         self.deliver(index, outbox)?;
@@ -178,7 +179,9 @@ impl World {
         }
         for (id, answer) in outbox.answers {
             self.judge_answer(&answer)?;
-            self.on_answer(index, id, answer)?;
+            if !self.trust.hear(id, &answer) {
+                self.on_answer(index, id, answer)?;
+            }
         }
         for task in outbox.tasks {
             if self.machines[index].is_up() {

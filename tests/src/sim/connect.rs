@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::cluster::hello::{Hello, HelloError, Purpose, Removed};
+use common::cluster::hello::{Hello, HelloError, Purpose};
 use common::cluster::joining::Reception;
 use common::identity::NodeId;
 use common::protocol::Input;
@@ -47,6 +47,7 @@ impl World {
                 seeds.extend((0..self.machines.len()).filter(is_other));
             }
         }
+        self.provide_token(index, &seeds);
         for seed in seeds {
             self.ask_to_join(index, seed);
         }
@@ -65,23 +66,18 @@ impl World {
         let Some(hello) = self.machines[from].hello.clone() else { return };
         let hello = Hello { purpose: Purpose::Join, ..hello };
         if self.can_talk(from, to) && self.machines[to].has_begun() {
-            let member = &self.machines[to];
-            let check = |ours: &Hello| ours.check(&hello, member.relation(hello.node));
-            if let Some(Err(HelloError::Removed(Removed { by, .. }))) =
-                member.hello.as_ref().map(check)
-            {
-                self.give(from, Input::Removed { by });
-                return;
-            }
             let delay = self.dice.between(self.profile.delay_max / 4, self.profile.delay_max);
-            self.give_later(to, delay, Input::Newcomer(Box::new(hello)));
+            self.give_later(to, delay, Input::Newcomer(Box::new(hello), self.ticket(from, to)));
         }
     }
 
     /// A node that has asked is answered.
     pub(super) fn receive(&mut self, by: usize, node: NodeId, reception: Reception) {
         let asker = self.machines.iter().position(|machine| machine.host.id() == node);
-        if let Some(asker) = asker.filter(|asker| self.can_talk(by, *asker)) {
+        let is_believed =
+            |asker| self.knows(asker, by) || self.ticket(asker, by).is_some_and(|it| it.is_proven);
+        if let Some(asker) = asker.filter(|asker| self.can_talk(by, *asker) && is_believed(*asker))
+        {
             let delay = self.dice.between(self.profile.delay_max / 4, self.profile.delay_max);
             self.give_later(asker, delay, Input::Reception(reception));
         }
@@ -117,16 +113,16 @@ impl World {
         if self.machines[from].life != life || !self.machines[from].is_up() {
             return;
         }
-        let Some(ours) = self.machines[to].hello.clone().filter(|_| !self.machines[to].is_paused)
-        else {
+        let shows_its_key = !self.machines[to].is_paused && self.knows(from, to);
+        let Some(ours) = self.machines[to].hello.clone().filter(|_| shows_its_key) else {
             self.machines[from].dialling.remove(&to);
             return;
         };
         let relation = self.machines[to].relation(theirs.node);
         if let Err(error) = ours.check(&theirs, relation) {
             self.machines[from].dialling.remove(&to);
-            if matches!(error, HelloError::Removed(_)) {
-                self.give(from, Input::Removed { by: ours.node });
+            if error == HelloError::Removed {
+                self.give(from, Input::Removed);
             }
             let name = self.machines[to].host.name();
             self.recorder.note(self.now, format_args!("{name} refuses {}: {error}", theirs.name));

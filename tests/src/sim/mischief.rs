@@ -28,6 +28,8 @@ pub(super) enum Mischief {
     RemoveMember,
     Transfer,
     RetireDaemon,
+    Intrude,
+    RotateKey,
 }
 
 impl World {
@@ -43,6 +45,8 @@ impl World {
             Mischief::RemoveMember,
             Mischief::Transfer,
             Mischief::RetireDaemon,
+            Mischief::Intrude,
+            Mischief::RotateKey,
         ] {
             self.plan(mischief);
         }
@@ -61,6 +65,10 @@ impl World {
             Mischief::RemoveMember => self.profile.removals,
             Mischief::Transfer => self.profile.transfers,
             Mischief::RetireDaemon => self.profile.retirements,
+            // The specifications that traces are held against know neither.
+            Mischief::Intrude | Mischief::RotateKey if self.recorder.is_tracing() => None,
+            Mischief::Intrude => Some(self.profile.pace.election_timeout / 2),
+            Mischief::RotateKey => Some(self.profile.pace.election_timeout * 4),
             Mischief::Reunite | Mischief::Resume(_) | Mischief::MakeRoom(_) => None,
         };
         if let Some(period) = period {
@@ -97,6 +105,8 @@ impl World {
             Mischief::RemoveMember => self.remove_member(victim),
             Mischief::Transfer => self.transfer(victim),
             Mischief::RetireDaemon => self.retire_daemon(victim),
+            Mischief::Intrude => self.intrude(victim),
+            Mischief::RotateKey => self.rotate_key(victim),
         }
         self.plan(mischief);
     }

@@ -60,6 +60,7 @@ mod sessions;
 pub mod statistics;
 mod storm;
 mod tasks;
+mod trust;
 mod world;
 
 use common::check::Violation;

@@ -10,7 +10,9 @@ use common::storage::is_full;
 use common::storage::snapshot::Content;
 
 use super::network::Packet;
+use super::trust::HIDEOUT;
 use super::world::{Happening, World};
+use crate::host::key_of;
 
 /// Something beside a loop that is done, or has come to its next stage. It was begun by one
 /// process, and is lost with it.
@@ -42,7 +44,11 @@ impl World {
                 let after = self.dice.between(Duration::ZERO, pause);
                 self.later(index, after, Work::Send(to));
             }
-            Task::Verify(node, address) => {
+            Task::MakeKey => {
+                let key = key_of(self.dice.draw());
+                self.give(index, Input::KeyMade(key));
+            }
+            Task::Verify(node, _, address) => {
                 let after = self.dice.between(Duration::ZERO, pause);
                 self.later(index, after, Work::Verify(node, address));
             }
@@ -90,11 +96,12 @@ impl World {
             }
             Work::Tell(input) => self.give(index, *input),
             Work::Verify(node, address) => {
-                let answers = self.machine_at(&address).is_some_and(|at| {
-                    let there = &self.machines[at];
-                    let is_it = there.awake().is_some() && there.host.id() == node;
-                    is_it && self.can_talk(index, at)
-                });
+                let answers = address == HIDEOUT
+                    || self.machine_at(&address).is_some_and(|at| {
+                        let there = &self.machines[at];
+                        let is_it = there.awake().is_some() && there.host.id() == node;
+                        is_it && self.can_talk(index, at)
+                    });
                 let outcome = if answers { Ok(()) } else { Err("nobody answers".to_owned()) };
                 self.give(index, Input::Verified { node, outcome });
             }
@@ -172,6 +179,7 @@ impl World {
         let name = self.machines[index].host.name();
         self.recorder.note(self.now, format_args!("{name} is no longer needed"));
         self.machines[index].is_retired = true;
+        self.trust.removed.clone_from(&self.machines[index].hello);
         self.statistics.retired += 1;
         self.end(index);
     }

@@ -28,6 +28,7 @@ use super::sessions::Sessions;
 use super::statistics::Statistics;
 use super::storm;
 use super::tasks::Work;
+use super::trust::Trust;
 
 /// Where peers reach a machine at first.
 const PORT: u64 = 7_101;
@@ -53,6 +54,7 @@ pub(super) struct World {
     pub(super) followers: Followers,
     /// Those of causal mode.
     pub(super) sessions: Sessions,
+    pub(super) trust: Trust,
     /// Faults happen and clients ask.
     pub(super) is_chaos: bool,
     /// What was asked after the chaos, and has not been answered.
@@ -127,6 +129,7 @@ impl World {
             callers: Callers::default(),
             followers: Followers::default(),
             sessions: Sessions::default(),
+            trust: Trust::default(),
             is_chaos: true,
             inquiries: BTreeMap::new(),
             findings: Vec::new(),

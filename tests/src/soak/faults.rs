@@ -92,7 +92,7 @@ impl Kind {
             Self::Duplicate => "frames twice",
             Self::SlowDisk => "slow disk",
             Self::Clock => "wall clock off",
-            Self::Hostile => "hostile bytes",
+            Self::Hostile => "strangers",
             Self::FullDisk => "full disk",
             Self::PowerCut => "power cut",
             Self::Rot => "damaged log",
@@ -219,6 +219,7 @@ impl<'a> Mischief<'a> {
             Kind::Hostile => {
                 let address = scene.machines.cluster.address(victim);
                 hostile::write(&address, self.dice);
+                scene.machines.cluster.intrude(victim);
             }
             Kind::FullDisk => return self.fill(scene),
             Kind::PowerCut => return self.cut_power(scene),
@@ -351,6 +352,7 @@ impl<'a> Mischief<'a> {
         let machines = &mut *scene.machines;
         if kind == Kind::Replace {
             machines.remove(victim);
+            machines.cluster.come_back(victim);
         } else {
             machines.cluster.kill(victim);
         }

@@ -14,15 +14,16 @@ use common::causal::write::Write as CausalWrite;
 use common::clock::version::Version;
 use common::clock::{Dot, VectorClock};
 use common::cluster::members::{Member, Members};
-use common::desk::message::{Answered, Ask, Message as Desk};
-use common::identity::{Incarnation, NodeId};
+use common::desk::message::{Answered, Ask, Message as Desk, Newcomer};
+use common::identity::{Incarnation, InvitationId, NodeId};
+use common::invitation::{Denial, Ticket};
 use common::key::Key;
 use common::kv::command::{Command, Origin};
 use common::node::Message;
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry as LogEntry, Payload};
-use common::raft::message::{Append, Appended, Message as Raft, Newcomer};
+use common::raft::message::{Append, Appended, Message as Raft};
 use common::storage::Room;
 use common::term::{Ballot, EntryId, Index, Match, Term};
 use common::value::Value;
@@ -51,7 +52,13 @@ fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {
         Broadcast::Write { .. } => {
             let (name, address) = ("stranger".parse().expect("a name"), "127.0.0.1:1".to_owned());
             let mut members = Members::default();
-            members.merge(Member { id: STRANGER, name, address, epoch: HIGH });
+            members.merge(Member {
+                id: STRANGER,
+                name,
+                address,
+                epoch: HIGH,
+                keys: Default::default(),
+            });
             Broadcast::Members(members)
         }
         Broadcast::Members(_) => Broadcast::SyncRequest { session: 1, chunk: 0, after: None },
@@ -65,7 +72,8 @@ fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {
             done: true,
         }),
         Broadcast::SyncChunk(_) => Broadcast::SyncRefused { session: 1 },
-        Broadcast::SyncRefused { .. } => return None,
+        Broadcast::SyncRefused { .. } => Broadcast::RotateKey,
+        Broadcast::RotateKey => return None,
     })
 }
 
@@ -80,7 +88,15 @@ fn after_desk(kind: &Desk) -> Option<Desk> {
             }
         },
         Desk::Ask { .. } => Desk::Answer { ask: 1, outcome: Answered::NotLeader },
-        Desk::Answer { .. } => return None,
+        Desk::Answer { .. } => Desk::Join(Newcomer {
+            node: STRANGER,
+            name: "stranger".parse().expect("a name"),
+            key: Default::default(),
+            address: "127.0.0.1:1".to_owned(),
+            ticket: Ticket { invitation: InvitationId(1), index: 0, is_proven: true },
+        }),
+        Desk::Join(who) => Desk::JoinRefused(Box::new(who.clone()), Denial::Used.into()),
+        Desk::JoinRefused(..) => return None,
     })
 }
 
@@ -91,7 +107,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         Raft::Removed => Raft::RequestVote { term, last, ballot: Ballot::Transfer },
         Raft::RequestVote { .. } => Raft::Vote { term, ballot: Ballot::Real, granted: false },
         Raft::Vote { .. } => {
-            let alone = Configuration::alone(node, name());
+            let alone = Configuration::alone(node, name(), Default::default());
             let payload = Payload::Configuration(Box::new(alone));
             let entries = vec![LogEntry { term, payload }];
             let (prev, commit) = (EntryId::default(), Index(1));
@@ -102,12 +118,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
             Raft::Appended(Appended { term, round: HIGH, outcome, checkpoint, room })
         }
         Raft::Appended(_) => Raft::TimeoutNow { term },
-        Raft::TimeoutNow { .. } => {
-            let address = "127.0.0.1:1".to_owned();
-            Raft::Join(Newcomer { node, name: name(), address })
-        }
-        Raft::Join(_) => Raft::JoinRefused { node, reason: "no".to_owned() },
-        Raft::JoinRefused { .. } => Raft::Diverged { index: Index(1) },
+        Raft::TimeoutNow { .. } => Raft::Diverged { index: Index(1) },
         Raft::Diverged { .. } => return None,
     })
 }

@@ -2,25 +2,35 @@
 //! else.
 
 mod kinds;
+#[path = "../../../distdbd/src/tls.rs"]
+#[expect(dead_code, reason = "a stranger has no secret to prove")]
+mod tls;
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use common::cluster::hello::{Hello, PROTOCOL, Purpose, Refused};
-use common::cluster::joining::{Probe, Reception};
-use common::identity::{ClusterId, Incarnation, NodeId};
+use common::cluster::joining::{Application, Claim, Decision, Reception, Welcome};
+use common::cluster::members::Member;
+use common::identity::{ClusterId, Incarnation, InvitationId, Keys};
+use common::invitation::token::Token;
 use common::modes::Mode;
 use common::ops::request::Request;
 use common::ops::status::{Members, Status};
 use common::peer::frame::{self, Kind};
 use common::sizes::FRAME_BYTES_MAX;
-use tests::cluster::LocalCluster;
+use tests::cluster::{LocalCluster, eventually};
 
 use kinds::STRANGER;
+use tls::{NodeKey, Tls};
+
+static KEY: LazyLock<NodeKey> = LazyLock::new(tls::tests::key);
 
 fn hello(cluster: Option<ClusterId>, purpose: Purpose) -> Hello {
     Hello {
@@ -28,6 +38,7 @@ fn hello(cluster: Option<ClusterId>, purpose: Purpose) -> Hello {
         protocol_max: PROTOCOL,
         cluster,
         node: STRANGER,
+        keys: Keys::of(KEY.public),
         name: "stranger".parse().expect("a name"),
         address: "127.0.0.1:1".to_owned(),
         incarnation: Incarnation(1),
@@ -47,12 +58,17 @@ fn json(kind: Kind, what: &impl serde::Serialize) -> Vec<u8> {
 
 /// Says all that, and hears until the other side hangs up.
 fn tell(address: &str, bytes: &[u8]) -> Vec<u8> {
-    let mut stream = TcpStream::connect(address).expect("it listens");
-    // It may hang up amid this, and then what it said before may be lost as well.
-    let _ = stream.write_all(bytes);
-    let mut answer = Vec::new();
-    let _ = stream.read_to_end(&mut answer);
-    answer
+    talk(TcpStream::connect(address).expect("it listens"), &KEY.dial().expect("a key"), bytes)
+}
+
+fn talk(mut stream: TcpStream, tls: &Tls, mut bytes: &[u8]) -> Vec<u8> {
+    let (mut answer, mut sealed) = (BytesMut::new(), [0; 4_096]);
+    loop {
+        // It may hang up amid this, and then what it said before may be lost as well.
+        let _ = stream.write_all(&tls.seal(std::mem::take(&mut bytes)));
+        let Ok(length @ 1..) = stream.read(&mut sealed) else { return answer.to_vec() };
+        tls.open(&sealed[..length], &mut answer).expect("it speaks TLS");
+    }
 }
 
 /// What a node is that nobody has done anything to.
@@ -92,7 +108,6 @@ fn a_stranger_changes_nothing_and_is_told_nothing() {
             frame::encode(message, &mut bytes);
             assert!(tell(&address, &bytes).is_empty(), "without a hello: {message:?}");
         }
-        assert!(tell(&address, &json(Kind::Probe, &Probe { node: STRANGER })).is_empty());
         assert_eq!(cluster.ended_unasked(0), None);
         assert_eq!(looks(&cluster, 0), before, "{mode:?}");
     }
@@ -107,76 +122,76 @@ fn expect_refusal(answer: &[u8], to: &common::node::Message) {
     assert_eq!((frame.kind, frame.length), (Kind::Refused, answer.len()), "{to:?}");
     let refused: Refused = frame.json().expect("a refusal");
     let reason = "it is not a member and has to join first".to_owned();
-    assert_eq!(refused, Refused { reason, removed: None });
+    assert_eq!(refused, Refused { reason, is_removed: false });
 }
 
-/// Who asks to join, and can't be reached where he says, learns nothing of the cluster; and what he
-/// says beside it is not heard.
+/// Even who knows all of a token but its secret.
 #[test]
-fn who_asks_to_join_is_told_of_the_cluster_when_he_is_a_member() {
-    let cluster = LocalCluster::start(1, Mode::Raft);
-    let before = looks(&cluster, 0);
-    for message in kinds::all() {
-        let mut bytes = json(Kind::Hello, &hello(None, Purpose::Join));
-        frame::encode(&message, &mut bytes);
-        let answer = tell(&cluster.address(0), &bytes);
-        if answer.is_empty() {
-            continue; // The rest of what was sent has cut it off.
+fn who_asks_to_join_without_the_secret_is_not_dialled() {
+    for mode in [Mode::Raft, Mode::Broadcast] {
+        let cluster = LocalCluster::start(1, mode);
+        let token: Token = cluster.invite(0, "stranger").parse().expect("a token");
+        let before = looks(&cluster, 0);
+        let named = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = named.local_addr().expect("bound").to_string();
+        let hello = Hello { address, ..hello(Some(token.cluster), Purpose::Join) };
+        for id in [None, Some(token.invitation), Some(InvitationId(1))].repeat(10) {
+            let (hello, Token { index, .. }) = (hello.clone(), token.clone());
+            let claim = id.map(|invitation| Claim {
+                cluster: token.cluster,
+                invitation,
+                index,
+                proof: [0; 32],
+            });
+            let answer =
+                tell(&cluster.address(0), &json(Kind::Application, &Application { hello, claim }));
+            let frame = frame::decode(&answer, FRAME_BYTES_MAX).expect("sound").expect("whole");
+            let Decision { reception, proof } = frame.json().expect("a decision");
+            assert!(
+                matches!(reception, Reception::Wait | Reception::Refused(_)) && proof.is_none()
+            );
         }
-        let frame = frame::decode(&answer, FRAME_BYTES_MAX).expect("sound").expect("whole");
-        assert_eq!(frame.length, answer.len(), "one answer");
-        match frame.json_of(Kind::Reception).expect("an answer to who wants to join") {
-            Reception::Wait | Reception::Refused { .. } | Reception::Removed => {}
-            Reception::Welcome(welcome) => panic!("nobody is at that address: {welcome:?}"),
-        }
+        assert_eq!(looks(&cluster, 0), before);
+        named.set_nonblocking(true).expect("a socket");
+        assert!(named.accept().is_err(), "it was dialled");
     }
-    assert_eq!(looks(&cluster, 0), before);
 }
 
-/// He may have joined another cluster meanwhile.
+/// Ids, names, addresses and public keys can be copied.
 #[test]
-fn who_has_hung_up_before_he_was_heard_does_not_join() {
-    let mut cluster = LocalCluster::start(1, Mode::Broadcast);
-    let (address, before) = (cluster.address(0), looks(&cluster, 0));
-    cluster.pause(0);
-    let mut stream = TcpStream::connect(&address).expect("the kernel answers");
-    stream.write_all(&json(Kind::Hello, &hello(None, Purpose::Join))).expect("it is short");
-    drop(stream);
-    cluster.resume(0);
-    // Who comes later is heard later.
-    tell(&address, &json(Kind::Hello, &hello(None, Purpose::Messages)));
-    assert_eq!(looks(&cluster, 0), before);
-}
-
-/// Whoever looks at it is late: it has joined another cluster than his.
-#[test]
-fn who_has_a_cluster_does_not_say_that_he_wants_to_join() {
-    let cluster = LocalCluster::start(1, Mode::Raft);
-    let node = cluster.client(0).status().id;
-    assert!(tell(&cluster.address(0), &json(Kind::Probe, &Probe { node })).is_empty());
-}
-
-/// Ids can be copied. The member lives, so it keeps its link and its address.
-#[test]
-fn who_takes_the_id_of_a_living_member_does_not_end_its_link() {
-    let cluster = LocalCluster::start(2, Mode::Raft);
-    let id = Some(cluster_id(&cluster));
-    let ids: Vec<NodeId> = (0..2).map(|node| cluster.client(node).status().id).collect();
-    // The one with the smaller id is who dials: a link in its name is taken at once.
-    let (smaller, larger) = if ids[0] < ids[1] { (0, 1) } else { (1, 0) };
-    let before = (looks(&cluster, larger), links_lost(&cluster, larger));
-    for purpose in [Purpose::Messages, Purpose::Join] {
-        let name = cluster.name(smaller).parse().expect("a name");
-        let twin = Hello { node: ids[smaller], name, epoch: 1 << 20, ..hello(id, purpose) };
-        let mut bytes = json(Kind::Hello, &twin);
-        frame::encode(&kinds::all()[0], &mut bytes);
-        tell(&cluster.address(larger), &bytes);
+fn nobody_stands_in_for_a_member_that_is_down() {
+    let mut cluster = LocalCluster::start(2, Mode::Broadcast);
+    let Status { id, node: name, address, cluster: known, .. } = cluster.client(1).status();
+    let key = std::fs::read(cluster.data_dir(1).join("key")).expect("it has one");
+    cluster.kill(1);
+    let listener = TcpListener::bind(&address).expect("it is free");
+    let (dialled, _) = listener.accept().expect("the other looks for it");
+    assert_eq!(talk(dialled, &KEY.accept().expect("a key"), &[]), [0; 0], "not even a hello");
+    for key in [KEY.public, NodeKey::read(&key).expect("a key").public] {
+        let (name, keys) = (name.clone(), Keys::of(key));
+        let twin = Hello { node: id, name, keys, ..hello(known, Purpose::Messages) };
+        let answer = tell(&cluster.address(0), &json(Kind::Hello, &twin));
+        assert!(!answer.is_empty());
+        expect_refusal(&answer, &kinds::all()[0]);
     }
-    assert_eq!((looks(&cluster, larger), links_lost(&cluster, larger)), before);
 }
 
-fn links_lost(cluster: &LocalCluster, node: usize) -> usize {
-    cluster.logged(node).matches("connection lost").count()
+#[test]
+fn a_newcomer_does_not_join_whoever_sits_at_the_address() {
+    let mut cluster = LocalCluster::start(1, Mode::Raft);
+    let token: Token = cluster.invite(0, "node2").parse().expect("a token");
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let addresses = vec![listener.local_addr().expect("bound").to_string()];
+    let Hello { node: id, name, address, keys, epoch, mode, .. } = hello(None, Purpose::Join);
+    let host = Member { id, name, address, epoch, keys };
+    let reception = Reception::Welcome(Box::new(Welcome { cluster: token.cluster, mode, host }));
+    let node = cluster.add_stranger();
+    let flags = vec!["--join".to_owned(), Token { addresses, ..token }.to_string()];
+    cluster.launch_at(node, "127.0.0.1:0".to_owned(), flags);
+    let welcome = json(Kind::Decision, &Decision { reception, proof: Some([0; 32]) });
+    talk(listener.accept().expect("it asks").0, &KEY.accept().expect("a key"), &welcome);
+    eventually("it says why", || cluster.logged(node).contains("can't prove"));
+    assert_eq!(cluster.client(node).status().cluster, None);
 }
 
 /// Connections that say nothing have a bound, and the oldest of them makes room.

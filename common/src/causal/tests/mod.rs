@@ -102,6 +102,7 @@ impl Cluster {
         self.starts += 1;
         let config = Config {
             node: NodeId(node),
+            key: Default::default(),
             name: name(node),
             address: format!("n{node}:7101"),
             heartbeat_interval: HEARTBEAT,
@@ -290,6 +291,7 @@ fn hello(peer: u64) -> Hello {
     Hello {
         protocol_min: PROTOCOL,
         protocol_max: PROTOCOL,
+        keys: Default::default(),
         cluster: Some(ClusterId(7)),
         node: NodeId(peer),
         name: name(peer),

@@ -1,10 +1,11 @@
 //! Membership: thesis §4.
 
+use super::joining::{invited, join};
 use super::*;
 use crate::desk::message::Ask;
 use crate::ops::admin::OfMember;
 use crate::ops::failure::ErrorCode;
-use crate::raft::message::Newcomer;
+use crate::ops::trust::Invite;
 
 fn remove(cluster: &mut Cluster, at: u64, member: &str) -> RequestId {
     let request = Request::MemberRemove(OfMember::new(member.to_owned()));
@@ -62,9 +63,9 @@ fn who_was_removed_is_told_and_ends() {
 #[test]
 fn who_joins_is_a_member_once_that_is_committed() {
     let mut cluster = Cluster::led(3);
-    let newcomer = Newcomer { node: NodeId(4), name: name(4), address: "n4:7101".to_owned() };
-    cluster.receive(2, 1, Consensus::Join(newcomer));
-    let is_verified = |task: &(u64, Task<_>)| matches!(task, (1, Task::Verify(NodeId(4), _)));
+    let newcomer = invited(&mut cluster, 4, Invite::new());
+    cluster.receive(2, 1, Message::Join(newcomer));
+    let is_verified = |task: &(u64, Task<_>)| matches!(task, (1, Task::Verify(NodeId(4), ..)));
     assert!(cluster.tasks.iter().any(is_verified), "the leader looks at its address");
     cluster.step(1, Input::Verified { node: NodeId(4), outcome: Ok(()) });
     assert!(cluster.raft(1).configuration().get(NodeId(4)).is_some());
@@ -78,11 +79,10 @@ fn who_joins_is_a_member_once_that_is_committed() {
 #[test]
 fn nobody_joins_a_leader_without_room() {
     let mut cluster = Cluster::led(3);
+    let newcomer = invited(&mut cluster, 4, Invite::new());
     cluster.step(1, Input::Disk(Room::Reserve(100_000)));
-    let newcomer = Newcomer { node: NodeId(4), name: name(4), address: "n4:7101".to_owned() };
-    cluster.receive(2, 1, Consensus::Join(newcomer));
-    cluster.step(1, Input::Verified { node: NodeId(4), outcome: Ok(()) });
-    let refused = |message: &Message| matches!(message, Message::Raft(Consensus::JoinRefused { reason, .. }) if reason.contains("full"));
+    join(&mut cluster, &newcomer);
+    let refused = |message: &Message| matches!(message, Message::JoinRefused(_, why) if why.reason.contains("full"));
     assert!(cluster.take(1, 2).iter().any(refused));
     assert!(cluster.raft(1).configuration().get(NodeId(4)).is_none());
 }
@@ -125,10 +125,9 @@ fn a_removal_is_durable_before_it_is_told() {
 /// A cluster with one voter and one learner.
 fn of_a_voter_and_a_learner() -> Cluster {
     let mut cluster = Cluster::of(1);
+    let newcomer = invited(&mut cluster, 2, Invite::new());
     cluster.connect(1, 2);
-    let newcomer = Newcomer { node: NodeId(2), name: name(2), address: "n2:7101".to_owned() };
-    cluster.receive(2, 1, Consensus::Join(newcomer));
-    cluster.step(1, Input::Verified { node: NodeId(2), outcome: Ok(()) });
+    join(&mut cluster, &newcomer);
     assert_eq!(cluster.raft(1).configuration().voters().count(), 1);
     cluster
 }

@@ -2,6 +2,7 @@
 //! delivered by hand.
 
 mod data;
+mod joining;
 mod leases;
 mod locks;
 mod members;

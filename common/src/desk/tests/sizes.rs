@@ -123,7 +123,9 @@ fn an_entry_takes_no_more_than_it_says() {
     let command = |bytes: usize| Payload::Written { stamp, command: vec![7; bytes].into() };
     let ids = (0..60).map(|n| (u64::MAX - n, format!("{n:063}").parse().expect("a name")));
     let grown = ids.fold(voters_up_to(3), |before, (id, name)| {
-        before.after(&Change::Add { node: NodeId(id), name }).expect("it is new")
+        before
+            .after(&Change::Add { node: NodeId(id), name, key: Default::default() })
+            .expect("it is new")
     });
     let shrunk = (0..30).fold(grown.clone(), |before, n| {
         before.after(&Change::Remove(NodeId(u64::MAX - n))).expect("it is there")

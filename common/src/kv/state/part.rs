@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::invitation::Invitation;
 use crate::key::Key;
 use crate::kv::history::{History, Kept};
 use crate::kv::state::State;
@@ -40,6 +41,7 @@ pub enum Part {
     Session(session::Row),
     /// The last change of modes that needed the members' consent.
     ModeChange(ModeChange),
+    Invitation(Invitation),
 }
 
 /// A state that is being restored from its items.
@@ -79,6 +81,7 @@ impl State {
             .chain(self.once.rows().map(|(id, done)| Part::Once(id, done)))
             .chain(self.sessions.rows().map(Part::Session))
             .chain(self.modes.change().cloned().map(Part::ModeChange))
+            .chain(self.invitations.iter().cloned().map(Part::Invitation))
     }
 }
 
@@ -104,6 +107,7 @@ impl Assembly {
             Part::Once(id, done) => state.once.load(id, done),
             Part::Session(row) => state.sessions.load(row),
             Part::ModeChange(change) => self.mode_change.replace(change).is_none(),
+            Part::Invitation(invitation) => state.invitations.merge(invitation),
             Part::Lock(row) => {
                 let has_lease = match &row {
                     lock::Row::Claim(name, token, claim) => {

@@ -49,7 +49,7 @@ use crate::storage::wal::{self, Wal};
 use crate::storage::{Capacity, Disk, Owner, Room, TEMPORARY};
 
 /// The name of the record's file.
-const RECORD: &str = "node";
+pub const RECORD: &str = "node";
 
 /// The content of the record's file.
 #[derive(Debug, Serialize, Deserialize)]

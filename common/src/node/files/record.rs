@@ -8,21 +8,25 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cluster::members::{MEMBER_BYTES_MAX, MEMBERS_MAX, REMOVED_BYTES_MAX, REMOVED_MAX};
+use crate::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
 use crate::storage::Wrong;
 
 const MAGIC: [u8; 7] = *b"distdb\0";
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
 /// The room for a copy: the most members possible, with the longest names and addresses, and the
-/// most removed members.
+/// most removed members and invitations.
 const COPY_BYTES: usize = 128 * 1024;
 
 /// The offsets of the copies.
 pub(super) const COPIES: [u64; 2] = [0, COPY_BYTES as u64];
 
 const _: () = assert!(
-    HEADER_BYTES + (MEMBERS_MAX + 1) * MEMBER_BYTES_MAX + REMOVED_MAX * REMOVED_BYTES_MAX
+    HEADER_BYTES
+        + (MEMBERS_MAX + 1) * MEMBER_BYTES_MAX
+        + REMOVED_MAX * REMOVED_BYTES_MAX
+        + INVITATIONS_MAX * INVITATION_BYTES_MAX
         <= COPY_BYTES
 );
 

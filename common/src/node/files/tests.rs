@@ -69,7 +69,11 @@ fn snapshot(index: u64) -> Snapshot {
     }
     state.revision = index;
     let last = EntryId { term: Term(1), index: Index(index) };
-    Snapshot { last, configuration: Configuration::alone(NodeId(2), name()), state }
+    Snapshot {
+        last,
+        configuration: Configuration::alone(NodeId(2), name(), Default::default()),
+        state,
+    }
 }
 
 fn write_snapshot<C: Content>(storage: &mut Storage<MemoryDisk>, content: &C) {

@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::clock::context::Context;
-use crate::identity::LeaseId;
+use crate::identity::{InvitationId, LeaseId, NodeName};
+use crate::invitation::Verifier;
 use crate::key::{Key, KeyError};
 use crate::modes::{Mode, Resolver};
 use crate::ops::Id;
@@ -40,8 +41,23 @@ macro_rules! as_serde_has_it {
 
 as_serde_has_it! {
     bool, u32, u64, usize, i64, f64, String, Vec<String>, Id, Mode, Resolver, Direction, Read, Purpose,
-    RequestTag, Relation
+    RequestTag, Relation, NodeName, InvitationId
 }
+
+/// Types that the node adds to a request. No line has them; their fields are `#[doc(hidden)]`.
+macro_rules! added_by_the_node {
+    ($($type:ty),*) => {$(
+        impl Member for $type {
+            fn take(_: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+                Ok(None)
+            }
+
+            fn put(&self, _: &str, _: &mut Object) {}
+        }
+    )*};
+}
+
+added_by_the_node!(Verifier);
 
 impl Member for Context {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {

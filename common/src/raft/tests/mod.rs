@@ -154,6 +154,7 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
         let hello = Hello {
             protocol_min: PROTOCOL,
             protocol_max: PROTOCOL,
+            keys: Default::default(),
             cluster: Some(ClusterId(7)),
             node: NodeId(peer),
             name: name(peer),
@@ -347,6 +348,7 @@ impl Cluster {
 fn config(node: u64) -> Config {
     Config {
         node: NodeId(node),
+        key: Default::default(),
         name: name(node),
         address: format!("n{node}:7101"),
         heartbeat_interval: HEARTBEAT,
@@ -371,9 +373,9 @@ pub(crate) fn name(node: u64) -> NodeName {
 }
 
 pub(crate) fn voters_up_to(voters: u64) -> Configuration {
-    let alone = Configuration::alone(NodeId(1), name(1));
+    let alone = Configuration::alone(NodeId(1), name(1), Default::default());
     (2..=voters).fold(alone, |configuration, n| {
-        let add = Change::Add { node: NodeId(n), name: name(n) };
+        let add = Change::Add { node: NodeId(n), name: name(n), key: Default::default() };
         let learning = configuration.after(&add).expect("it is new");
         learning.after(&Change::Promote(NodeId(n))).expect("it learns")
     })

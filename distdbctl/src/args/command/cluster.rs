@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
+use common::identity::NodeName;
 use common::modes;
 use common::ops::admin::Purpose;
 
@@ -16,6 +17,34 @@ pub(crate) enum Member {
     /// List the members, like the command members; exit 7 if one is not up
     #[command(visible_alias = "ls")]
     List,
+    /// Print a token with which a new node can join
+    Invite {
+        /// Only for a node of this name; needed to replace a member that has lost its disk
+        #[arg(long)]
+        name: Option<NodeName>,
+        /// How many nodes may join with it
+        #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+        uses: u32,
+        /// How long it is valid
+        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
+        ttl: Duration,
+    },
+    /// List the open invitations
+    Invitations,
+    /// Close an invitation
+    Withdraw {
+        /// Its id, or its token
+        invitation: String,
+    },
+    /// Give members new keys, and print them
+    RotateKey {
+        /// The member's name or id; default: this node
+        #[arg(value_name = "NAME")]
+        member: Option<String>,
+        /// All members
+        #[arg(long, conflicts_with = "member")]
+        all: bool,
+    },
     /// Remove a member, and print the new quorum
     #[command(visible_alias = "rm")]
     Remove(Change),

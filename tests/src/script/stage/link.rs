@@ -2,7 +2,10 @@
 
 use std::collections::VecDeque;
 
-use common::cluster::hello::{Hello, HelloError, Purpose, Relation, Removed};
+use common::cluster::hello::{Hello, HelloError, Purpose};
+use common::invitation::{Ticket, Verifier};
+use common::ops::request::Request;
+use common::ops::trust::Invite;
 use common::protocol::Input;
 
 use super::{Stage, Telling, Told, pair};
@@ -13,7 +16,7 @@ impl Stage {
         for (host, guest) in [(one, other), (other, one)] {
             let (is_host, hello) =
                 (self.node(host)?.cluster().is_some(), self.node(guest)?.hello());
-            if is_host && self.node(host)?.relation(hello.node) != Relation::Member {
+            if is_host && !self.node(host)?.is_member(hello.node) {
                 told += &self.let_in(host, guest, hello)?;
             }
         }
@@ -21,8 +24,8 @@ impl Stage {
         for (host, guest, hello) in [(one, other, &theirs), (other, one, &ours)] {
             if let Err(error) = self.node(host)?.check(hello) {
                 told += &format!("{host} refuses {guest}: {error}\n");
-                if let HelloError::Removed(Removed { by, .. }) = error {
-                    told += &self.step(guest, vec![Input::Removed { by }], Telling::All)?;
+                if error == HelloError::Removed {
+                    told += &self.step(guest, vec![Input::Removed], Telling::All)?;
                 }
                 return Ok(told);
             }
@@ -37,7 +40,13 @@ impl Stage {
     /// A node asks to join, and hears the answer.
     fn let_in(&mut self, host: &str, guest: &str, hello: Hello) -> Told {
         let hello = Hello { purpose: Purpose::Join, ..hello };
-        let asks = || Input::Newcomer(Box::new(hello.clone()));
+        let (name, verifier) = (Some(hello.name.clone()), Verifier(hello.keys.current.0));
+        // Scripts are not about invitations, so this one is neither told nor sent.
+        let streams = std::mem::take(&mut self.streams);
+        self.ask(host, Request::MemberInvite(Invite { name, verifier, ..Invite::new() }))?;
+        self.streams = streams;
+        let ticket = Ticket { invitation: verifier.id(), index: 0, is_proven: true };
+        let asks = || Input::Newcomer(Box::new(hello.clone()), Some(ticket));
         let mut told = self.step(host, vec![asks()], Telling::All)?;
         if let Some(node) = self.verifying.take() {
             let answers = Input::Verified { node, outcome: Ok(()) };

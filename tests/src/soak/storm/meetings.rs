@@ -62,14 +62,22 @@ pub(super) fn meet(dir: &Path, dice: &mut Dice) {
     let _silent = TcpListener::bind(host(SILENT)).expect("all of 127.0.0.0/8 is this machine");
     let mut cluster = LocalCluster::strangers_in(dir.to_owned());
     let first = dice.below(PLACES);
-    let mut frozen = None;
+    let (mut frozen, mut tokens) = (None, Vec::new());
     for node in 0..NODES {
         cluster.add_stranger();
         let founding = match node {
             0 | 1 => found(dice.pick(&[Mode::Raft, Mode::Causal, Mode::Broadcast])),
-            _ => join(&[first + dice.below(node), first + dice.below(node)], dice),
+            _ => {
+                let mut flags = join(&[first + dice.below(node), first + dice.below(node)], dice);
+                flags.extend(["--join".to_owned(), tokens.remove(0)]);
+                flags
+            }
         };
         cluster.launch_at(node, address(first + node), founding);
+        if node == 1 {
+            let invite = |number| cluster.invite(dice.below(2), &format!("node{number}"));
+            tokens = (3..=NODES).map(invite).collect();
+        }
         if node == 1 && dice.chance(0.5) {
             frozen = Some(freeze(&mut cluster, dice.below(2)));
         }

@@ -43,7 +43,7 @@ fn what_both_have_saved_is_found_again_in_order() {
     assert_eq!(found.causal_records, (1..=21).map(written).collect::<Vec<_>>());
 }
 
-/// Format 1, as whole files; `tests/tests/wire*.rs` spell out the records in them. If the same
+/// Format 2, as whole files; `tests/tests/wire*.rs` spell out the records in them. If the same
 /// content gets another checksum here, older data directories need a new number of format.
 #[test]
 fn files_keep_their_bytes() {
@@ -58,8 +58,8 @@ fn files_keep_their_bytes() {
     let files: Vec<_> = storage.disk().files().expect("names").iter().map(describe).collect();
     let pinned = [
         "causal-0000000000000004 754 78cb507fe381e01e",
-        "node 262144 4bd0aee77c05d6aa",
-        "snapshot-0000000000000002 352 14953a582547fb64",
+        "node 262144 8f03c8a29f87d5ec",
+        "snapshot-0000000000000002 384 59bb08dc414e3ab3",
         "wal-0000000000000001 4096 89d369005369f7ec",
     ];
     assert_eq!(files, pinned);

@@ -21,6 +21,7 @@ use crate::value::Value;
 fn config(mode: Mode) -> Config {
     Config {
         node: NodeId(2),
+        key: Default::default(),
         name: name(),
         address: "node1:7101".to_owned(),
         heartbeat_interval: Duration::from_millis(100),
@@ -81,7 +82,11 @@ impl Daemon {
                 self.storage.release(kind, mark).expect("removed");
                 None
             }
-            Task::SendSnapshot(_) | Task::Verify(..) | Task::Receive(..) | Task::Retire => {
+            Task::SendSnapshot(_)
+            | Task::Verify(..)
+            | Task::Receive(..)
+            | Task::MakeKey
+            | Task::Retire => {
                 unreachable!("it is alone")
             }
         }

@@ -1,0 +1,74 @@
+//! Tokens: an invitation as one word that an operator can paste.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+
+use crate::identity::{ClusterId, InvitationId};
+
+/// Names the format, and lets scanners for leaked secrets find a token.
+const PREFIX: &str = "distdb1_";
+
+/// All that a new node needs. It has no `Debug`, so that it gets into no log.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Token {
+    pub secret: [u8; 32],
+    pub cluster: ClusterId,
+    pub invitation: InvitationId,
+    /// See [`super::Ticket::index`].
+    pub index: u64,
+    /// Where members were when it was made.
+    pub addresses: Vec<String>,
+}
+
+/// A word that is no token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the token is mistyped or incomplete; copy the whole word that distdbctl member invite \
+     prints ({PREFIX}...)"
+)]
+pub struct TokenError;
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut bytes = postcard::to_stdvec(self).expect("a token has no unsized part");
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+impl FromStr for Token {
+    type Err = TokenError;
+
+    fn from_str(text: &str) -> Result<Self, TokenError> {
+        let text = text.strip_prefix(PREFIX).ok_or(TokenError)?;
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError)?;
+        match bytes.split_last_chunk() {
+            Some((body, crc)) if crc32fast::hash(body).to_le_bytes() == *crc => {
+                postcard::from_bytes(body).map_err(|_| TokenError)
+            }
+            Some(_) | None => Err(TokenError),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_typo_and_every_missing_end_is_noticed() {
+        let (cluster, invitation, addresses) = (ClusterId(1), InvitationId(2), vec!["a:1".into()]);
+        let token = Token { secret: [7; 32], cluster, invitation, index: 3, addresses };
+        let text = token.to_string();
+        assert!(text.parse() == Ok(token));
+        for at in 0..text.len() {
+            let other = if text[at..].starts_with('A') { 'B' } else { 'A' };
+            let typo = format!("{}{other}{}", &text[..at], &text[at + 1..]);
+            assert!(typo.parse::<Token>().is_err() && text[..at].parse::<Token>().is_err(), "{at}");
+        }
+    }
+}

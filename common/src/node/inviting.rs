@@ -1,0 +1,80 @@
+//! Invitations in a cluster without a log. Gossip spreads them, and each member judges by its own
+//! clock. Uses can't be counted.
+
+use crate::cluster::hello::Hello;
+use crate::cluster::joining::Refusal;
+use crate::desk::refused;
+use crate::invitation::{Invitation, Invitations, Ticket};
+use crate::kv::outcome::Refused;
+use crate::node::Node;
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::reply::Reply;
+use crate::ops::trust::{Invite, Invited, OpenInvitations, Withdraw, Withdrawn};
+use crate::protocol::Effects;
+use crate::term::Stamp;
+use crate::time::{Time, millis};
+
+impl Node {
+    /// The invitations that this node has heard of, with or without a log.
+    pub fn invitations(&self) -> &Invitations {
+        self.desk.as_ref().map_or(self.broadcast.invitations(), |desk| &desk.state().invitations)
+    }
+
+    fn stamp(&self, now: Time) -> Stamp {
+        let (at, unix_ms) = self.wall.unwrap_or_default();
+        Stamp { log_ms: 0, unix_ms: unix_ms.saturating_add(millis(now.since(at))) }
+    }
+
+    pub(super) fn invite(
+        &mut self,
+        now: Time,
+        invite: &Invite,
+        effects: &mut Effects<Self>,
+    ) -> Result<Reply, Failure> {
+        let (now, all) = (self.stamp(now), self.invitations());
+        if let Some(oldest) = all.next_dropped().filter(|it| it.closed(now, None).is_none()) {
+            let hint = format!("distdbctl member withdraw {}", oldest.verifier.id());
+            let message = "the table of invitations is full, and the oldest is still open";
+            return Err(Failure::new(ErrorCode::Quota, message).with_hint(hint));
+        }
+        let number = all.iter().map(|it| it.number).max().unwrap_or(0).saturating_add(1);
+        let made = invite.made(number, now);
+        self.with_broadcast(effects, |broadcast, inner| broadcast.spread(made, inner));
+        let invitation = invite.verifier.id();
+        Ok(Reply::Invited(Invited { token: String::new(), invitation, index: 0 }))
+    }
+
+    pub(super) fn withdraw(
+        &mut self,
+        Withdraw { invitation }: Withdraw,
+        effects: &mut Effects<Self>,
+    ) -> Result<Reply, Failure> {
+        let known = self.invitations().get(invitation).ok_or(Refused::NoInvitation);
+        let closed = Invitation { is_withdrawn: true, ..known.map_err(refused)?.clone() };
+        self.with_broadcast(effects, |broadcast, inner| broadcast.spread(closed, inner));
+        Ok(Reply::Withdrawn(Withdrawn { invitation }))
+    }
+
+    pub(super) fn open_invitations(&self, now: Time) -> Reply {
+        Reply::Invitations(OpenInvitations::of(self.invitations(), self.stamp(now), false))
+    }
+
+    /// Whether a newcomer is invited; false if it has to prove that again.
+    pub(super) fn is_invited(
+        &self,
+        now: Time,
+        hello: &Hello,
+        ticket: Ticket,
+    ) -> Result<bool, Refusal> {
+        let unknown = "the invitation is unknown to the contacted node; if that lasts, get a new \
+                       one with distdbctl member invite";
+        let invitation = self.invitations().get(ticket.invitation);
+        let invitation = invitation.ok_or_else(|| Refusal::for_now(unknown))?;
+        if ticket.is_proven {
+            let replaces = self.other_members().any(|member| member.name == hello.name);
+            let node = (hello.node, hello.keys.current);
+            invitation.check(self.stamp(now), node, &hello.name, replaces)?;
+        }
+        Ok(ticket.is_proven)
+    }
+}

@@ -1,0 +1,124 @@
+//! Operations on invitations and on the members' keys, with their answers.
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::{InvitationId, NodeName};
+use crate::invitation::{Invitation, Invitations, Verifier};
+use crate::ops::failure::Failure;
+use crate::ops::locks::check_ttl;
+use crate::ops::members::members;
+use crate::term::Stamp;
+
+/// The most nodes that one invitation lets in: each of them is remembered.
+const USES_MAX: u32 = 1_000;
+
+members! {
+    /// Makes an invitation.
+    Invite() {
+        /// Only a node of this name may join. It may replace an absent member of this name.
+        name: Option<NodeName> = None,
+        /// How many nodes may join. A cluster founded in broadcast mode can't count them.
+        uses: u32 = 1,
+        /// How long it is valid.
+        ttl_ms: u64 = 3600000,
+        #[doc(hidden)]
+        verifier: Verifier = Verifier::default(),
+    }
+}
+
+impl Default for Invite {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Invite {
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if !(1..=USES_MAX).contains(&self.uses) {
+            return Err(Failure::bad_request(format!("field `uses`: expected 1 to {USES_MAX}")));
+        }
+        check_ttl(self.ttl_ms)
+    }
+
+    /// The invitation, if it is made at this time.
+    pub fn made(&self, number: u64, now: Stamp) -> Invitation {
+        let Self { name, uses, ttl_ms, verifier } = self.clone();
+        let [log_ms, unix_ms] = [now.log_ms, now.unix_ms].map(|ms| ms.saturating_add(ttl_ms));
+        let (expires, used_by) = (Stamp { log_ms, unix_ms }, Vec::new());
+        Invitation { verifier, number, name, expires, uses, used_by, is_withdrawn: false }
+    }
+}
+
+members! {
+    /// Closes an invitation.
+    Withdraw(invitation: InvitationId) {}
+}
+
+members! {
+    /// Tells a member to replace its key.
+    #[derive(Default)]
+    RotateKey() {
+        /// By name or id; `None` means this node.
+        member: Option<String> = None,
+    }
+}
+
+/// An invitation was made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invited {
+    /// For `distdbd --join`. The cluster does not keep it.
+    pub token: String,
+    /// The invitation's id, which is no secret.
+    pub invitation: InvitationId,
+    /// The log entry that made it; 0 without a log.
+    pub index: u64,
+}
+
+/// An invitation was closed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Withdrawn {
+    pub invitation: InvitationId,
+}
+
+/// The invitations that still let a node in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenInvitations {
+    /// The first to expire comes first.
+    pub invitations: Vec<OpenInvitation>,
+}
+
+/// An invitation, without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenInvitation {
+    pub invitation: InvitationId,
+    /// The name that it is for.
+    pub name: Option<NodeName>,
+    /// How many more nodes may join; `None` if they are not counted.
+    pub uses_left: Option<usize>,
+    /// When it expires, in milliseconds since 1970.
+    pub expires_ms: u64,
+}
+
+impl OpenInvitations {
+    /// Those of a table.
+    pub fn of(all: &Invitations, now: Stamp, are_counted: bool) -> Self {
+        let open = all.iter().filter(|it| it.closed(now, None).is_none());
+        let row = |it: &Invitation| OpenInvitation {
+            invitation: it.verifier.id(),
+            name: it.name.clone(),
+            uses_left: are_counted.then(|| it.uses as usize - it.used_by.len()),
+            expires_ms: it.expires.unix_ms,
+        };
+        let mut invitations: Vec<_> = open.map(row).collect();
+        invitations.sort_by_key(|it| it.expires_ms);
+        Self { invitations }
+    }
+}
+
+/// A member was told to replace its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rotating {
+    pub member: NodeName,
+    /// Its old key. It is done when `members` shows another one.
+    pub key: String,
+}

@@ -1,0 +1,98 @@
+//! `member invite`, `invitations`, `withdraw` and `rotate-key`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use common::identity::{InvitationId, NodeName};
+use common::invitation::token::Token;
+use common::ops::request::Request;
+use common::ops::status::{MemberStatus, Members, PeerState};
+use common::ops::trust::{
+    Invite, Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn,
+};
+use common::time::millis;
+
+use crate::answer::{Said, Text};
+use crate::client::Client;
+use crate::cmd::ask::Ask;
+use crate::cmd::or_dash;
+use crate::connection;
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::problem::{OwnCode, Problem};
+
+/// How often to look whether the keys have changed: that takes two heartbeats.
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+
+pub(super) fn invite(name: Option<NodeName>, uses: u32, ttl: Duration) -> Ask {
+    let request =
+        Request::MemberInvite(Invite { name, uses, ttl_ms: millis(ttl), ..Invite::new() });
+    Ask::new(request, |reply: Invited| Said::new(Text::plain(&reply.token), reply))
+}
+
+pub(super) fn invitations() -> Ask {
+    Ask::new(Request::Invitations, |OpenInvitations { invitations }| {
+        let rows = invitations.iter().map(|it| {
+            let expires = UNIX_EPOCH + Duration::from_millis(it.expires_ms);
+            let expires = humantime::format_rfc3339_seconds(expires).to_string();
+            vec![
+                it.invitation.to_string(),
+                or_dash(it.name.as_ref()),
+                or_dash(it.uses_left),
+                expires,
+            ]
+        });
+        Said::each(
+            Text::Table(&["id", "name", "uses_left", "expires"], rows.collect()),
+            invitations,
+        )
+    })
+}
+
+pub(super) fn withdraw(word: &str) -> Result<Ask, Problem> {
+    let by_id = u64::from_str_radix(word, 16).map(InvitationId);
+    let id = by_id.or_else(|_| word.parse().map(|token: Token| token.invitation));
+    let wrong = "expected a whole token, or an id from distdbctl member invitations";
+    let request = Request::MemberWithdraw(Withdraw::new(id.map_err(|_| Problem::usage(wrong))?));
+    Ok(Ask::new(request, |reply: Withdrawn| Said::new(Text::NOTHING, reply)))
+}
+
+/// Waits until the new keys are in use or, if a member is down, until they are announced.
+pub(super) fn rotate_keys(
+    client: &mut Client,
+    member: Option<String>,
+    all: bool,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let Members { members } = client.ask(&Request::Members)?;
+    let (down, up): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.state == PeerState::Down);
+    let names =
+        if all { up.iter().map(|it| Some(it.name.to_string())).collect() } else { vec![member] };
+    let ask = |member| client.ask(&Request::MemberRotateKey(RotateKey { member }));
+    let begun: Vec<Rotating> = names.into_iter().map(ask).collect::<Result<_, _>>()?;
+    let has_new_key = |it: &MemberStatus| {
+        let is_announced = it.next_key.is_some() && !down.is_empty();
+        begun.iter().any(|old| old.member == it.name && (old.key != it.key || is_announced))
+    };
+    let deadline = client.deadline();
+    let changed = loop {
+        let Members { mut members } = client.ask(&Request::Members)?;
+        members.retain(has_new_key);
+        if members.len() == begun.len() {
+            break members;
+        }
+        if deadline.remaining().is_zero() || connection::pause(LOOK_PAUSE).is_err() {
+            return Err(Problem::new(OwnCode::WaitedInVain, "not all keys have changed yet")
+                .with_hint("see distdbctl members -o json, and the members' logs"));
+        }
+    };
+    for MemberStatus { name, .. } in &down {
+        output.note(&format!(
+            "{name} is down and keeps its key; old keys stay valid until it is back or removed"
+        ));
+    }
+    let line = |it: &MemberStatus| {
+        vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
+    };
+    let text = Text::Cells(changed.iter().map(line).collect());
+    output.answer(&Said::each(text, changed).if_well(!all || down.is_empty()))
+}

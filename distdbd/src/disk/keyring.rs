@@ -1,0 +1,118 @@
+//! The node's private keys: `key`, and `key.next` until the cluster has accepted it.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow};
+use common::identity::{Keys, NodeId, PublicKey};
+
+use crate::disk::temporary::Temporary;
+use crate::process::Failure;
+use crate::tls::NodeKey;
+
+const CURRENT: &str = "key";
+const NEXT: &str = "key.next";
+
+/// The keys in a data directory.
+#[derive(Debug)]
+pub(crate) struct Keyring {
+    directory: PathBuf,
+    pub(crate) used: NodeKey,
+    next: Option<NodeKey>,
+}
+
+impl Keyring {
+    /// Reads the keys by which a member is `known`. Any other node gets a key that has never been a
+    /// member's: it has lost that member's votes. It keeps the one that it has tried to join with.
+    pub(crate) fn open(directory: &Path, known: Option<Keys>) -> Result<Self, Failure> {
+        let (directory, mut next) = (directory.to_owned(), read(directory, NEXT)?);
+        let Some(known) = known else {
+            let used = next.map_or_else(|| write_next(&directory), Ok);
+            let used = used.context("can't store the node's key").map_err(Failure::at_start)?;
+            next = Some(used.clone());
+            return Ok(Self { directory, used, next });
+        };
+        let held = [read(&directory, CURRENT)?, next.clone()];
+        let find = |key, file| {
+            held.iter().flatten().find(|it| it.public == key).cloned().ok_or_else(|| {
+                Failure::Broken(anyhow!(
+                    "{} is missing or damaged; restore it, or empty the directory and join with a \
+                     token from distdbctl member invite --name NAME",
+                    directory.join(file).display()
+                ))
+            })
+        };
+        known.next.map(|key| find(key, NEXT)).transpose()?;
+        let used = find(known.current, CURRENT)?;
+        Ok(Self { directory, used, next })
+    }
+
+    /// The id of a new node. It is as random as the key, and stays if a join is cut off.
+    pub(crate) fn first_id(&self) -> NodeId {
+        NodeId(u64::from_be_bytes(*self.used.public.0.first_chunk().expect("it has more")))
+    }
+
+    /// The next key. It is made only once, since the members may already have heard of it.
+    pub(crate) fn make_next(&mut self) -> io::Result<PublicKey> {
+        let next = self.next.take().map_or_else(|| write_next(&self.directory), Ok)?;
+        Ok(self.next.insert(next).public)
+    }
+
+    /// The node has saved that it is a member with this key. The previous one is deleted.
+    pub(crate) fn settle(&mut self, key: PublicKey) -> io::Result<()> {
+        let Some(next) = self.next.take_if(|next| next.public == key) else { return Ok(()) };
+        self.used = next;
+        tracing::info!(%key, "using a new key");
+        fs::rename(self.directory.join(NEXT), self.directory.join(CURRENT))?;
+        File::open(&self.directory)?.sync_all()
+    }
+}
+
+/// `None` if the file is missing or holds no key.
+fn read(directory: &Path, file: &str) -> Result<Option<NodeKey>, Failure> {
+    let path = directory.join(file);
+    match fs::read(&path) {
+        Ok(bytes) => Ok(NodeKey::read(&bytes).ok()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(Failure::at_start(anyhow!(error).context(path.display().to_string()))),
+    }
+}
+
+fn write_next(directory: &Path) -> io::Result<NodeKey> {
+    let key = NodeKey::generate()?;
+    let mut file = Temporary::create(directory, NEXT, true)?;
+    file.write(&key)?;
+    file.rename(NEXT)?;
+    NodeKey::read(&key).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_keeps_its_key_while_it_joins_but_not_after_it_has_lost_its_files() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = |known| Keyring::open(dir.path(), known).expect("keys");
+        let first = open(None).used.public;
+        assert_eq!(open(None).used.public, first);
+        open(Some(Keys::of(first))).settle(first).expect("renamed");
+        assert_ne!(open(None).used.public, first);
+    }
+
+    #[test]
+    fn a_restart_at_each_step_of_a_rotation_finds_the_key() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let used = |known| Keyring::open(dir.path(), Some(known)).ok().map(|it| it.used.public);
+        let mut ring = Keyring::open(dir.path(), None).expect("a key");
+        let old = ring.used.public;
+        ring.settle(old).expect("renamed");
+        let new = ring.make_next().expect("room");
+        assert_eq!(ring.make_next().ok(), Some(new));
+        assert_eq!(used(Keys { current: old, next: Some(new) }), Some(old));
+        assert_eq!(used(Keys::of(new)), Some(new));
+        ring.settle(new).expect("renamed");
+        assert_eq!([used(Keys::of(old)), used(Keys::of(new))], [None, Some(new)]);
+    }
+}

@@ -1,0 +1,33 @@
+//! The secret of an invitation. It goes from here to the client that asked, and nowhere else.
+
+use common::invitation::token::Token;
+use common::node::Node;
+use common::ops::request::{Call, Request};
+use common::ops::trust::Invited;
+
+use crate::proof;
+
+/// The most addresses in a token. One that answers is enough.
+const ADDRESSES_MAX: usize = 5;
+
+/// If the call is for an invitation: draws its secret, and gives the call the hash.
+pub(super) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
+    let Request::MemberInvite(invite) = &mut call.request else { return None };
+    let mut secret = [0; 32];
+    aws_lc_rs::rand::fill(&mut secret).expect("the system has random numbers");
+    invite.verifier = proof::verifier(&secret);
+    // A repetition can't get the first answer: that secret is gone.
+    (call.tag, call.once) = (None, None);
+    Some(secret)
+}
+
+pub(super) fn add_token(invited: &mut Invited, secret: [u8; 32], node: &Node) {
+    let hello = node.hello();
+    let cluster = hello.cluster.expect("only members invite");
+    let mut others: Vec<_> = node.other_members().collect();
+    others.sort_by_key(|member| !node.is_connected(member.id));
+    let others = others.into_iter().map(|member| member.address.clone());
+    let addresses = [hello.address].into_iter().chain(others).take(ADDRESSES_MAX).collect();
+    let Invited { invitation, index, .. } = *invited;
+    invited.token = Token { secret, cluster, invitation, index, addresses }.to_string();
+}

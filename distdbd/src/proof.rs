@@ -1,0 +1,56 @@
+//! How a newcomer and a member prove to each other that they know an invitation.
+//!
+//! As in SCRAM (RFC 5802 §3), the newcomer masks the secret with an HMAC under the secret's hash. A
+//! member has only that hash: enough to check the proof and to answer it, but not to make one. Both
+//! proofs cover the [`binding`](crate::tls::Tls::binding), so they are useless on another connection.
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::{digest, hmac};
+use common::invitation::Verifier;
+
+type Block = [u8; 32];
+
+pub(crate) fn verifier(secret: &Block) -> Verifier {
+    Verifier(digest::digest(&digest::SHA256, secret).as_ref().try_into().expect("256 bits"))
+}
+
+pub(crate) fn of_newcomer(secret: &Block, binding: &Block) -> Block {
+    mask(secret, &verifier(secret), binding)
+}
+
+/// The member's proof, if that of the newcomer is right.
+pub(crate) fn of_member(known: &Verifier, theirs: &Block, binding: &Block) -> Option<Block> {
+    let shown = verifier(&mask(theirs, known, binding));
+    verify_slices_are_equal(&shown.0, &known.0).ok().map(|()| sign(known, "member", binding))
+}
+
+pub(crate) fn is_of_member(secret: &Block, theirs: &Block, binding: &Block) -> bool {
+    verify_slices_are_equal(theirs, &sign(&verifier(secret), "member", binding)).is_ok()
+}
+
+fn mask(block: &Block, verifier: &Verifier, binding: &Block) -> Block {
+    let mask = sign(verifier, "newcomer", binding);
+    std::array::from_fn(|at| block[at] ^ mask[at])
+}
+
+fn sign(verifier: &Verifier, role: &str, binding: &Block) -> Block {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &verifier.0);
+    hmac::sign(&key, &[role.as_bytes(), binding].concat()).as_ref().try_into().expect("256 bits")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_needs_the_secret_and_holds_on_one_connection() {
+        let (secret, here, elsewhere) = ([1; 32], [2; 32], [3; 32]);
+        let (known, proof) = (verifier(&secret), of_newcomer(&secret, &here));
+        let answer = of_member(&known, &proof, &here).expect("it is right");
+        assert!(is_of_member(&secret, &answer, &here));
+        assert!(!is_of_member(&secret, &answer, &elsewhere));
+        assert!(!is_of_member(&secret, &proof, &here), "an echo");
+        assert_eq!(of_member(&known, &proof, &elsewhere), None);
+        assert_eq!(of_member(&known, &mask(&known.0, &known, &here), &here), None, "a stolen disk");
+    }
+}

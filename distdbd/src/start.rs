@@ -1,0 +1,109 @@
+//! What a node starts with: its files and its key, or the way into a cluster.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use common::broadcast;
+use common::cluster::hello::is_address;
+use common::identity::ClusterId;
+use common::node::files::{RECORD, Storage};
+use common::node::{Found, Identity};
+use common::sizes::SEGMENT_BYTES_MIN;
+
+use crate::args::{Args, Fsync};
+use crate::disk::keyring::Keyring;
+use crate::disk::{self, DataDir};
+use crate::peers::join::Seeds;
+use crate::process::Failure;
+
+/// What the data directory holds.
+pub(crate) struct Start {
+    pub(crate) storage: Storage<DataDir>,
+    pub(crate) found: Found,
+    pub(crate) keyring: Keyring,
+}
+
+/// Reads `--join` and `--join-file`. A node with data starts whatever they say.
+pub(crate) fn seeds(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> {
+    if data_dir.join(RECORD).exists() {
+        let seeds = read_seeds(args).inspect_err(|error| tracing::info!("ignored: {error:#}"));
+        return Ok(seeds.unwrap_or_default());
+    }
+    let joins = !args.join.is_empty() || args.join_file.is_some();
+    ensure!(
+        !(joins && args.bootstrap),
+        "--bootstrap creates a cluster and --join joins one; use only one of them"
+    );
+    let seeds = read_seeds(args)?;
+    ensure!(
+        !joins || seeds.token.is_some(),
+        "joining takes a token; an address is not enough. Run distdbctl member invite on a member, \
+         and pass what it prints to --join"
+    );
+    Ok(seeds)
+}
+
+fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
+    let mut text = args.join.join(",");
+    if let Some(path) = &args.join_file {
+        let file = fs::read_to_string(path);
+        text += ",";
+        text += &file.with_context(|| format!("can't read --join-file {}", path.display()))?;
+    }
+    let mut seeds = Seeds::default();
+    for word in text.split(',').flat_map(str::split_whitespace) {
+        if is_address(word) {
+            seeds.addresses.push(word.to_owned());
+        } else if seeds.token.replace(word.parse().context("--join")?).is_some() {
+            bail!("--join and --join-file have several tokens; give only one");
+        }
+    }
+    seeds.addresses.extend(seeds.token.iter().flat_map(|token| token.addresses.clone()));
+    Ok(seeds)
+}
+
+/// Opens the data directory, and reads the node's files.
+pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
+    let sync = args.fsync == Fsync::Always;
+    if !sync {
+        tracing::warn!(
+            "--fsync never is for tests only: a system crash may lose acknowledged writes and let \
+             this node vote twice in a term"
+        );
+    }
+    let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
+    let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
+    let opened = Storage::open(disk, &args.node, segment_bytes);
+    let (storage, mut found, warnings) =
+        opened.map_err(|error| disk::failure(path, &args.node, error))?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    let (node, listen) = (&args.node, &args.listen);
+    let known = found.identity.as_ref().map(|identity| &identity.broadcast);
+    match (known, &seeds.token) {
+        (Some(known), Some(token)) if token.cluster != known.cluster => tracing::warn!(
+            "--join is ignored: this node belongs to another cluster than the token. To join, stop \
+             it and start it with an empty data directory; its data stays in {}",
+            path.display(),
+        ),
+        (None, None) if !args.bootstrap => {
+            return Err(Failure::Configuration(anyhow!(
+                "the data directory is empty; create a cluster, or join one with a token from \
+                 distdbctl member invite:\n  \
+                 distdbd --node {node} --listen {listen} --bootstrap\n  \
+                 distdbd --node {node} --listen {listen} --join TOKEN"
+            )));
+        }
+        (_, _) => {}
+    }
+    let own = known.and_then(|it| it.members.iter().find(|member| member.id == it.node));
+    let keyring = Keyring::open(path, own.map(|member| member.keys))?;
+    if known.is_none() && args.bootstrap {
+        let cluster = ClusterId(rand::random());
+        let broadcast = broadcast::Record::bootstrap(keyring.first_id(), node.clone(), cluster);
+        found.identity = Some(Identity { broadcast, mode: args.mode.into(), founder: true });
+    }
+    Ok(Start { storage, found, keyring })
+}

@@ -1,0 +1,264 @@
+//! TLS 1.3 with raw public keys (RFC 7250), without any IO.
+//!
+//! The handshake proves which key the other side has. It accepts any key: what that key may do is
+//! decided by the membership, before anything else is said.
+
+use std::io::{self, BufRead, Write};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use aws_lc_rs::signature::Ed25519KeyPair;
+use bytes::BytesMut;
+use common::identity::PublicKey;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
+use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group, sign};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::AlwaysResolvesServerRawPublicKeys;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{
+    CertificateError, ClientConfig, ClientConnection, Connection, DigitallySignedStruct,
+    DistinguishedName, Error, ServerConfig, ServerConnection, SignatureScheme,
+};
+
+/// What stands before the 32 bytes of an Ed25519 key on the wire (RFC 8410 §4).
+const KEY_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
+
+fn public_key(raw: &[u8]) -> Result<PublicKey, Error> {
+    let bytes = raw.strip_prefix(&KEY_HEAD).and_then(|key| key.try_into().ok());
+    bytes.map(PublicKey).ok_or(CertificateError::BadEncoding.into())
+}
+
+/// A node's key, ready to dial and to accept.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeKey {
+    pub(crate) public: PublicKey,
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+}
+
+impl PartialEq for NodeKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.public == other.public
+    }
+}
+
+impl NodeKey {
+    /// A new private key, in PKCS #8.
+    pub(crate) fn generate() -> io::Result<Vec<u8>> {
+        let key = Ed25519KeyPair::generate().and_then(|pair| pair.to_pkcs8v1());
+        key.map(|key| key.as_ref().to_vec()).map_err(io::Error::other)
+    }
+
+    pub(crate) fn read(pkcs8: &[u8]) -> Result<Self, Error> {
+        let signer = sign::any_eddsa_type(&pkcs8.into())?;
+        let raw = signer.public_key().ok_or(CertificateError::BadEncoding)?.to_vec();
+        let public = public_key(&raw)?;
+        let key = Arc::new(CertifiedKey::new(vec![raw.into()], signer));
+        let provider = Arc::new(CryptoProvider {
+            cipher_suites: vec![cipher_suite::TLS13_AES_128_GCM_SHA256],
+            kx_groups: vec![kx_group::X25519],
+            ..default_provider()
+        });
+        let verifier = Arc::new(AnyKey(provider.signature_verification_algorithms));
+        let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .dangerous()
+            .with_custom_certificate_verifier(verifier.clone())
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
+                key.clone(),
+            )));
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .with_client_cert_verifier(verifier)
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
+        // Every connection proves its key anew.
+        (client.resumption, server.send_tls13_tickets) = (Resumption::disabled(), 0);
+        client.enable_sni = false;
+        Ok(Self { public, client: Arc::new(client), server: Arc::new(server) })
+    }
+
+    pub(crate) fn dial(&self) -> io::Result<Tls> {
+        let unused = ServerName::try_from("distdb").expect("a host name");
+        Tls::of(ClientConnection::new(Arc::clone(&self.client), unused).map(Into::into))
+    }
+
+    pub(crate) fn accept(&self) -> io::Result<Tls> {
+        Tls::of(ServerConnection::new(Arc::clone(&self.server)).map(Into::into))
+    }
+}
+
+/// The state of one connection, which its sender and its reader share.
+#[derive(Debug, Clone)]
+pub(crate) struct Tls(Arc<Mutex<Connection>>);
+
+impl Tls {
+    fn of(connection: Result<Connection, Error>) -> io::Result<Self> {
+        let mut connection = connection.map_err(io::Error::other)?;
+        connection.set_buffer_limit(None); // `seal` takes all out at once.
+        Ok(Self(Arc::new(Mutex::new(connection))))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Connection> {
+        self.0.lock().expect("no holder panics")
+    }
+
+    /// Encrypts `plain`, after whatever TLS itself has to say. The results must be sent in order.
+    pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
+        let mut tls = self.lock();
+        let mut sealed = Vec::with_capacity(plain.len() + plain.len() / 512 + 32);
+        // Only a connection that has failed takes nothing, and its reader reports that.
+        let _ = tls.writer().write_all(plain);
+        while tls.wants_write() {
+            tls.write_tls(&mut sealed).expect("memory takes it");
+        }
+        sealed
+    }
+
+    /// Takes received bytes, and appends the content of all complete records to `plain`.
+    pub(crate) fn open(&self, mut sealed: &[u8], plain: &mut BytesMut) -> io::Result<()> {
+        let mut tls = self.lock();
+        while !sealed.is_empty() {
+            if tls.read_tls(&mut sealed)? == 0 {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
+            tls.process_new_packets().map_err(|error| io::Error::other(format!("TLS: {error}")))?;
+            let mut reader = tls.reader();
+            while let Ok(record @ [_, ..]) = reader.fill_buf() {
+                let length = record.len();
+                plain.extend_from_slice(record);
+                reader.consume(length);
+            }
+        }
+        Ok(())
+    }
+
+    /// The key that the other side has proven; `None` during the handshake.
+    pub(crate) fn peer(&self) -> Option<PublicKey> {
+        let tls = self.lock();
+        let raw = tls.peer_certificates().filter(|_| !tls.is_handshaking())?.first()?;
+        public_key(raw).ok()
+    }
+
+    /// A secret of the two ends of this very connection (RFC 8446 §7.5), and of a newcomer's key.
+    pub(crate) fn binding(&self, newcomer: PublicKey) -> io::Result<[u8; 32]> {
+        let label = b"EXPERIMENTAL distdb invitation";
+        let exported = self.lock().export_keying_material([0; 32], label, Some(&newcomer.0));
+        exported.map_err(io::Error::other)
+    }
+}
+
+/// Accepts any Ed25519 key that has signed the handshake.
+#[derive(Debug)]
+struct AnyKey(WebPkiSupportedAlgorithms);
+
+/// What the two traits of rustls have in common.
+macro_rules! verifies_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            _: &[u8],
+            _: &CertificateDer<'_>,
+            _: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            Err(rustls::PeerIncompatible::Tls12NotOffered.into())
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            key: &CertificateDer<'_>,
+            signed: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            let key = key.as_ref().into();
+            rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.0)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            vec![SignatureScheme::ED25519]
+        }
+
+        fn requires_raw_public_keys(&self) -> bool {
+            true
+        }
+    };
+}
+
+impl ServerCertVerifier for AnyKey {
+    verifies_signatures!();
+
+    fn verify_server_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        public_key(key).map(|_| ServerCertVerified::assertion())
+    }
+}
+
+impl ClientCertVerifier for AnyKey {
+    verifies_signatures!();
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        key: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        public_key(key).map(|_| ClientCertVerified::assertion())
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn key() -> NodeKey {
+        NodeKey::read(&NodeKey::generate().expect("randomness")).expect("a key")
+    }
+
+    /// Both ends after their handshake.
+    pub(crate) fn pair(client: &NodeKey, server: &NodeKey) -> io::Result<(Tls, Tls)> {
+        let (client, server) = (client.dial()?, server.accept()?);
+        for (from, to) in [(&client, &server), (&server, &client), (&client, &server)] {
+            to.open(&from.seal(&[]), &mut BytesMut::new())?;
+        }
+        Ok((client, server))
+    }
+
+    #[test]
+    fn both_ends_are_known_and_a_changed_bit_is_noticed() {
+        let (one, other) = (key(), key());
+        let (client, server) = pair(&one, &other).expect("a handshake");
+        assert_eq!((server.peer(), client.peer()), (Some(one.public), Some(other.public)));
+        let (long, mut plain) = (b"secret".repeat(100_000), BytesMut::new());
+        let sealed = client.seal(&long);
+        assert!(!sealed.windows(6).any(|part| part == b"secret"));
+        server.open(&sealed, &mut plain).expect("intact");
+        assert!(plain == long);
+        let mut changed = client.seal(b"secret");
+        changed[7] ^= 1;
+        assert!(server.open(&changed, &mut plain).is_err());
+    }
+
+    #[test]
+    fn a_public_key_without_its_private_half_is_refused() {
+        let stolen = [KEY_HEAD.as_slice(), &key().public.0].concat();
+        let signer = sign::any_eddsa_type(&NodeKey::generate().expect("randomness").into());
+        let forged = Arc::new(CertifiedKey::new(vec![stolen.into()], signer.expect("a key")));
+        let mut thief = key();
+        Arc::make_mut(&mut thief.client).client_auth_cert_resolver =
+            Arc::new(AlwaysResolvesClientRawPublicKeys::new(forged.clone()));
+        Arc::make_mut(&mut thief.server).cert_resolver =
+            Arc::new(AlwaysResolvesServerRawPublicKeys::new(forged));
+        assert!(pair(&thief, &key()).is_err() && pair(&key(), &thief).is_err());
+    }
+}
