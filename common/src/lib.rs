@@ -20,7 +20,7 @@
 //! ops: the control protocol: every request and its answer
 //! config: the settings of a node's core
 //! clock, modes, history: which writes were seen; the mode of each key; what clients did
-//! invitation: who may join
+//! access, invitation: who may do what; who may join
 //! key, value, term, time: basic types
 //! identity, sizes: names and ids; all limits in bytes
 //! ```
@@ -29,7 +29,7 @@
 //!
 //! - **A new operation**: its members in [`ops::keys`], [`ops::locks`] or [`ops::admin`], its line
 //!   in the table of [`ops::request`], and its effect in [`kv::state`] (raft) or [`causal`].
-//!   Parser, log, retries and help follow from these.
+//!   Parser, log, retries, rights and help follow from these.
 //! - **A new member of a request or an answer**: its struct in [`ops`], and the code that uses it.
 //! - **What a lab does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
 //!   [`desk`] for clients.
@@ -45,6 +45,7 @@
 //! - JSON is used in [`ops`], in [`cluster::hello`] and in traces; frames and disk use postcard.
 //! - Everything has a limit. Those in bytes are in one table, [`sizes`].
 
+pub mod access;
 pub mod broadcast;
 pub mod causal;
 pub mod check;

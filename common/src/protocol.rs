@@ -15,6 +15,7 @@ pub use input::Input;
 use std::io;
 use std::sync::Arc;
 
+use crate::access::Actor;
 use crate::cluster::joining::Reception;
 use crate::identity::{NodeId, PublicKey};
 use crate::key::Key;
@@ -140,6 +141,8 @@ pub struct Change {
     pub before: Option<Value>,
     /// The new value; `None` if the key does not exist any more.
     pub after: Option<Value>,
+    /// Who made it, if that is known.
+    pub actor: Option<Actor>,
 }
 
 /// What one or more steps want done. Can't be read before [`Effects::commit`].
@@ -212,6 +215,13 @@ impl<P: Protocol> Effects<P> {
     pub fn amend_answers(&mut self, mut amend: impl FnMut(RequestId, &mut Answer)) {
         let answers = self.early.answers.iter_mut().chain(&mut self.answers);
         answers.for_each(|(request, answer)| amend(*request, answer));
+    }
+
+    /// The same, but drops the answers for which `keep` returns false.
+    pub fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
+        for answers in [&mut self.early.answers, &mut self.answers] {
+            answers.retain_mut(|(request, answer)| keep(*request, answer));
+        }
     }
 
     /// Takes what may leave before the commit.

@@ -24,7 +24,7 @@ pub(crate) mod command;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::builder::FalseyValueParser;
+use clap::builder::{FalseyValueParser, NonEmptyStringValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
@@ -62,6 +62,14 @@ pub(crate) struct Globals {
     /// The directory with the sockets of the nodes
     #[arg(long, global = true, env = "DISTDB_RUNTIME_DIR", value_name = "DIR")]
     pub(crate) runtime_dir: Option<OsString>,
+
+    /// Use the node on another machine, over ssh
+    #[arg(short = 'H', long, global = true, env = "DISTDB_HOST", value_name = "[USER@]HOST", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) host: Option<String>,
+
+    /// Trust a socket that this user serves
+    #[arg(long, global = true, env = "DISTDB_DAEMON_USER", value_name = "USER")]
+    pub(crate) daemon_user: Option<String>,
 
     /// Store in this file what was seen: later commands with it never see an older state
     #[arg(long, global = true, env = "DISTDB_SESSION", value_name = "FILE")]
@@ -118,6 +126,7 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
     let mut args = Args::from_arg_matches(&matches)?;
     let is_default = matches.value_source("timeout") == Some(ValueSource::DefaultValue);
     args.globals.is_timeout_given = !is_default;
+    args.globals.host.take_if(|_| matches!(args.command, Command::Bridge));
     if let Some(source) = source(&mut args.command) {
         // Behind `--` nothing has a special meaning: `put KEY -- "$value"` must store a `-` too.
         let literals = words.iter().skip_while(|word| *word != "--").skip(1);

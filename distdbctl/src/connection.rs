@@ -1,10 +1,14 @@
 //! One connection to a node's control socket: lines go out, lines come in, and nothing waits
 //! longer than it is told.
 
+mod owner;
+pub(crate) mod remote;
+
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::{Applied, ErrorCode, Failure};
@@ -18,6 +22,7 @@ use nix::sys::socket::{
 };
 use nix::sys::time::TimeVal;
 
+use crate::args::Globals;
 use crate::place::{self, SOCKET};
 use crate::problem::{OwnCode, Problem};
 use crate::waiting;
@@ -27,6 +32,14 @@ const REPLY_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
 /// The size of the read buffer.
 const READ_BYTES: usize = 64 * 1024;
+
+/// The flags that hold for all connections of the process: `--host` and `--daemon-user`.
+static FLAGS: OnceLock<Globals> = OnceLock::new();
+
+/// Called before the first connection.
+pub(crate) fn configure(globals: &Globals) {
+    FLAGS.get_or_init(|| globals.clone());
+}
 
 /// A connection, and the line of which a part may have come.
 #[derive(Debug)]
@@ -56,14 +69,23 @@ pub(crate) enum Lost {
 impl Connection {
     /// Connects, or says why nobody can be asked.
     pub(crate) fn open(path: &Path, deadline: Instant) -> Result<Self, Problem> {
+        let globals = FLAGS.get_or_init(Globals::default);
+        if let Some(host) = &globals.host {
+            return remote::open(host, globals, deadline);
+        }
         let address = UnixAddr::new(path).map_err(|_| too_long(path))?;
         let stream = connect_until(&address, deadline).map_err(|errno| no_answer(path, errno))?;
-        Ok(Self {
+        owner::check(&stream, path, globals.daemon_user.as_deref())?;
+        Ok(Self::over(stream, path))
+    }
+
+    fn over(stream: UnixStream, path: &Path) -> Self {
+        Self {
             path: path.to_owned(),
             stream: BufReader::with_capacity(READ_BYTES, stream),
             line: Vec::new(),
             interrupts: None,
-        })
+        }
     }
 
     /// A second handle, for a thread of its own to write to.

@@ -46,6 +46,7 @@ fn main() -> ExitCode {
         }
         Err(error) => return output::usage(&error, args::wants_json(&words)).into(),
     };
+    connection::configure(&args.globals);
     let mut output = Output::new(&args.globals);
     let outcome = cmd::run(args, &mut output);
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));

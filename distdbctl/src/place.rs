@@ -16,6 +16,9 @@ use crate::problem::{OwnCode, Problem};
 
 pub(crate) const SOCKET: &str = "control.sock";
 
+/// The runtime directory of root, and of the unit.
+pub(crate) const SYSTEM: &str = "/run/distdb";
+
 /// The one socket that the command is for.
 pub(crate) fn one(globals: &Globals) -> Result<PathBuf, Problem> {
     let mut sockets = several(globals)?;
@@ -29,6 +32,9 @@ pub(crate) fn one(globals: &Globals) -> Result<PathBuf, Problem> {
 
 /// The sockets that the command is for, one at least.
 pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
+    if let Some(host) = &globals.host {
+        return Ok(vec![host.into()]); // The socket is chosen there.
+    }
     let sockets: Vec<_> = globals.socket.iter().filter(|path| !path.is_empty()).collect();
     if !sockets.is_empty() {
         return Ok(sockets.into_iter().map(PathBuf::from).collect());
@@ -49,7 +55,7 @@ pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
 pub(crate) fn named_or_all(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
     let is_named = globals.socket.iter().any(|path| !path.is_empty())
         || globals.node.iter().any(|name| !name.is_empty());
-    if is_named {
+    if is_named || globals.host.is_some() {
         return several(globals);
     }
     Ok(all(globals)?.into_iter().map(|(_, path)| path).collect())
@@ -57,6 +63,9 @@ pub(crate) fn named_or_all(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
 
 /// All sockets in the runtime directory, with their nodes' names, in the order of these.
 pub(crate) fn all(globals: &Globals) -> Result<Vec<(NodeName, PathBuf)>, Problem> {
+    if globals.host.is_some() {
+        return Err(Problem::usage("--host reaches a single node, not all"));
+    }
     let runtime_dir = runtime_dir(globals)?;
     let found = sockets_in(&runtime_dir);
     if found.is_empty() { Err(no_socket(&runtime_dir)) } else { Ok(found) }
@@ -135,7 +144,7 @@ fn runtime_dir_of(
         return Ok(PathBuf::from(dir));
     }
     if is_root {
-        return Ok(PathBuf::from("/run/distdb"));
+        return Ok(PathBuf::from(SYSTEM));
     }
     of_session.filter(is_set).map(|dir| Path::new(&dir).join("distdb")).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";

@@ -10,7 +10,9 @@ use common::ops::request::OPERATIONS;
 #[test]
 fn generated_operations_are_up_to_date() {
     let common = Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/src");
-    let source = read(&common.join("ops")) + &read(&common.join("modes.rs"));
+    let source = read(&common.join("ops"))
+        + &read(&common.join("modes.rs"))
+        + &read(&common.join("access.rs"));
     let objects = ["Header", "Failure", "WatchEvent"].map(str::to_owned).to_vec();
     let mut reader = Reader { source: &source, objects };
     let mut page = "<!-- `make manual` writes this from common/src/ops. -->\n".to_owned();
@@ -81,8 +83,11 @@ impl<'a> Reader<'a> {
         let answer = self.kind(between(row.line, "::", ":").expect("an answer"));
         let members = between(row.line, "(", ")").map(|it| self.request(it).expect("its members"));
         let members = members.map_or(String::new(), |rows| format!("{TABLE}{rows}"));
+        let needs = items(self.body("pub enum Need {", "\n}").expect("the needs"));
+        let is_its = |need: &&Item<'_>| row.line.rsplit(' ').next() == Some(need.line);
+        let need = &needs.iter().find(is_its).expect("its need").comment;
         let example = format!("```json\n{{{}\n```", example.trim_end_matches('`'));
-        format!("\n### {name}\n\n{about} Result: {answer}.\n\n{example}\n{members}")
+        format!("\n### {name}\n\n{about} It needs {need} Result: {answer}.\n\n{example}\n{members}")
     }
 
     /// The rows of a type that stands for several members of a request.

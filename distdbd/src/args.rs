@@ -24,6 +24,10 @@ Memory: keys and history are limited by --quota and --history-size. Deleted keys
 are kept as well, and snapshots need up to as much again while they are written. Apart from that, a \
 node takes at most 640 MiB, plus up to 32 KiB per client and 32 MiB per connected peer.
 
+Users: open requests and unread answers take at most 128 MiB each; one uid may have half of that, \
+and up to 4,096 connections and 4,096 open requests. A quarter of everything is kept for root and \
+the daemon's own user.
+
 Descriptors: the daemon keeps 512 for itself, and needs one for each client.
 
 Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 the system is not ready \
@@ -119,7 +123,8 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_FSYNC", value_enum, default_value_t = Fsync::Always)]
     pub(crate) fsync: Fsync,
 
-    /// The file mode of the control socket; whoever can write to it can do everything
+    /// The file mode of the control socket; without access rules, whoever can write to it can do
+    /// everything
     #[arg(long, env = "DISTDB_SOCKET_MODE", value_name = "OCTAL", default_value = "0660", value_parser = octal)]
     pub(crate) socket_mode: u32,
 

@@ -5,6 +5,7 @@
 //! The sync blocks the loop on purpose: all inputs that arrive meanwhile share the next one.
 
 mod additions;
+mod audit;
 mod delivery;
 mod ending;
 mod inviting;
@@ -73,6 +74,8 @@ pub(crate) struct Driver {
     pub(crate) clients: Clients,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
+    /// A user has had a turn, so the sockets of all others are read before the next round.
+    pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) peers: Peers,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
@@ -132,7 +135,7 @@ impl Driver {
         self.supervisor.ready();
         self.report()?;
         loop {
-            if self.clients.has_more() {
+            if std::mem::take(&mut self.must_yield) || self.clients.has_more() {
                 // The tasks of connections come first.
                 tokio::task::yield_now().await;
             }
@@ -312,8 +315,8 @@ impl Driver {
     fn on_client(&mut self, input: ClientInput, effects: &mut Effects<Node>) {
         match input {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
-            ClientInput::Request { id, mut call, taken } => {
-                call.uid = self.clients.uid(id.connection);
+            ClientInput::Request { id, mut call, mut taken } => {
+                self.must_yield |= taken.turn.take().is_some();
                 let secret = inviting::draw_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));
@@ -334,8 +337,12 @@ impl Driver {
 
     /// Faults belong to the links, and recent events to the witness. Everything else goes to the
     /// core.
-    fn on_request(&mut self, id: RequestId, call: Call, effects: &mut Effects<Node>) {
-        let outcome = if let Request::Fault(fault) = &call.request {
+    fn on_request(&mut self, id: RequestId, mut call: Call, effects: &mut Effects<Node>) {
+        audit::log(&self.node, &mut call);
+        let is_ours = matches!(call.request, Request::Fault(_) | Request::Trace(_));
+        let outcome = if is_ours && let Err(failure) = self.node.permit(&mut call) {
+            Err(failure)
+        } else if let Request::Fault(fault) = &call.request {
             let is_member =
                 |name: &str| self.node.other_members().any(|member| member.name.as_str() == name);
             self.faults.apply(fault.as_ref(), is_member).map(Reply::Fault)

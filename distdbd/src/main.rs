@@ -33,13 +33,12 @@ mod upkeep;
 mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::{fs, io};
 
 use anyhow::{Context, anyhow};
 use common::config::Config;
@@ -165,11 +164,8 @@ impl PeerPort {
         let bound = listener.local_addr().context("can't determine the listening address")?;
         let address = advertised(args, bound);
         let file = socket_dir.join("peer.addr");
-        let line = format!("{bound}\n");
-        // A full disk has room to overwrite an existing file.
-        if fs::read_to_string(&file).ok().as_ref() != Some(&line) {
-            fs::write(&file, line).with_context(|| format!("can't write {}", file.display()))?;
-        }
+        place::publish(&file, &format!("{bound}\n"))
+            .with_context(|| format!("can't write {}", file.display()))?;
         Ok(Self { listener, address })
     }
 }
@@ -239,7 +235,7 @@ async fn serve(
     let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     let (stop, client_writers) = (CancellationToken::new(), TaskTracker::new());
-    let room = Arc::<control::room::Room>::default();
+    let room = Arc::new(control::room::Room::new(descriptors.clients));
     let control = Control {
         listener: clients_listener,
         node: args.node.clone(),
@@ -248,7 +244,7 @@ async fn serve(
         stop: stop.clone(),
         writers: client_writers.clone(),
     };
-    tokio::spawn(control.accept(descriptors.clients));
+    tokio::spawn(control.accept());
     let driver = Driver {
         node,
         storage,
@@ -259,6 +255,7 @@ async fn serve(
         origin: Instant::now(),
         clients: Clients::new(room),
         fed: 0,
+        must_yield: false,
         client_inputs,
         drained: shared.drained.clone(),
         peers: Peers::new(shared),

@@ -2,12 +2,15 @@
 
 use std::env;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use nix::libc::O_NOFOLLOW;
 
 use crate::args::Args;
+use crate::control::users::is_privileged;
 
 /// `RUNTIME`: the directory with the sockets of this machine's nodes.
 pub(crate) fn runtime_dir(args: &Args) -> anyhow::Result<PathBuf> {
@@ -53,26 +56,56 @@ pub(crate) struct SocketDir {
 impl SocketDir {
     /// Opens and locks the directory. Every user who may use the socket may enter it.
     pub(crate) fn open(path: PathBuf) -> anyhow::Result<Self> {
+        for directory in [path.parent().unwrap_or(&path), &path] {
+            // It is created first, or somebody else could do that after the check.
+            create(directory, 0o755)?;
+            for found in [directory.symlink_metadata()?, directory.metadata()?] {
+                ensure!(
+                    is_privileged(found.uid()),
+                    "{} belongs to uid {}, who could replace the socket; use a runtime directory \
+                     of root or of the daemon's user",
+                    directory.display(),
+                    found.uid(),
+                );
+            }
+        }
         let lock = take(&path, 0o755)?;
         Ok(Self { path, _lock: lock })
     }
 }
 
+/// Gives a short file this content. A link in its place is replaced, not followed.
+pub(crate) fn publish(file: &Path, line: &str) -> io::Result<()> {
+    // On a full disk, an existing file is all that there is room for.
+    let is_plain = file.symlink_metadata().is_ok_and(|it| it.is_file() && it.nlink() == 1);
+    if !is_plain {
+        let _ = fs::remove_file(file);
+    } else if fs::read_to_string(file).is_ok_and(|it| it == line) {
+        return Ok(());
+    }
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(true).custom_flags(O_NOFOLLOW);
+    options.open(file)?.write_all(line.as_bytes())
+}
+
+fn create(path: &Path, mode: u32) -> anyhow::Result<()> {
+    let created = fs::DirBuilder::new().recursive(true).mode(mode).create(path);
+    created.with_context(|| format!("can't create the directory {}", path.display()))
+}
+
 /// Creates a directory if it does not exist, and locks it.
 pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
     let shown = path.display();
-    fs::DirBuilder::new()
-        .recursive(true)
-        .mode(mode)
-        .create(path)
-        .with_context(|| format!("can't create the directory {shown}"))?;
+    create(path, mode)?;
     let file = path.join(LOCK);
+    ensure!(!file.is_symlink(), "{} is a symbolic link; remove it", file.display());
     let lock = OpenOptions::new()
         .create(true)
         .truncate(false)
         .read(true)
         .write(true)
         .mode(0o600)
+        .custom_flags(O_NOFOLLOW)
         .open(&file);
     let lock = lock.with_context(|| format!("can't open {}", file.display()))?;
     match lock.try_lock() {

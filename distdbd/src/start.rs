@@ -53,8 +53,16 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
     }
     let mut seeds = Seeds::default();
     for word in text.split(',').flat_map(str::split_whitespace) {
-        if is_address(word) {
+        if let Some((member, address)) = word.split_once('@') {
+            let member = serde_json::from_value(serde_json::json!(member.split_once('.')));
+            seeds
+                .introduced
+                .push(member.with_context(|| format!("{word} is not ID.KEY@HOST:PORT"))?);
+            seeds.addresses.push(address.to_owned());
+        } else if is_address(word) {
             seeds.addresses.push(word.to_owned());
+        } else if word.len() < 40 && !word.starts_with("distdb") {
+            bail!("--join: {word} is neither a token from distdbctl member invite nor HOST:PORT");
         } else if seeds.token.replace(word.parse().context("--join")?).is_some() {
             bail!("--join and --join-file have several tokens; give only one");
         }

@@ -80,9 +80,10 @@ prepare() {
     expect 0 ctl delete k
     expect 0 ctl put new n
     expect 0 ctl history k
-    [ "$(cut -f 1,2,4,5 <<<"$output")" = "2	put	$UID	a\\tb
-3	put	$UID	c
-4	delete	$UID" ]
+    who=$(id -un 2>/dev/null || true)@node1
+    [ "$(cut -f 1,2,4,5 <<<"$output")" = "2	put	$who	a\\tb
+3	put	$who	c
+4	delete	$who" ]
     [[ $(cut -f 3 <<<"${lines[0]}") == 20*Z ]]
     expect 0 ctl history k --limit 1
     [[ $output == 4* ]]

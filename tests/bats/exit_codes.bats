@@ -107,12 +107,14 @@ prepare() {
         echo "${pids[node1]}" >pid
     )
     pids[node1]=$(cat pid)
-    for _ in {1..16}; do
+    # One more each time: the question itself may take the last place, so that one is refused.
+    is_full() {
         background socat -u "UNIX-CONNECT:$(socket node1)" /dev/null
-    done
-    is_full() { run ctl --timeout 300ms get key && [ "$status" = 75 ]; }
+        run ctl --timeout 300ms get key && [ "$status" = 75 ]
+    }
     eventually is_full
-    kill "${helpers[@]}"
+    [ ${#helpers[@]} -ge 16 ]
+    kill "${helpers[@]}" || true
     eventually lacks node1 key
     kill -KILL "${pids[node1]}"
     unset 'pids[node1]'

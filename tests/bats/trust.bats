@@ -129,3 +129,29 @@ withdrawals_and_seats() {
     expect 70 timeout 20 "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data-node1
     [[ $stderr == *'key is missing'* ]]
 }
+
+@test "a removed member can't speak for the cluster through an old token" {
+    mode=broadcast
+    start_cluster 3
+    old=$(address node1)
+    kill_node node1
+    ctl --node node2 member remove node1
+    # It can't be told of its removal now, and removes node2 in turn.
+    ctl --node node2 member rotate-key --all
+    listen=$old start_node node1
+    ctl --node node1 member remove node2
+    kill_node node3
+    eventually grep -q 'Seed.*unknown key' node2.log
+    ctl --node node2 put k v
+}
+
+@test "a voter that has missed joins is introduced to the new members without a majority" {
+    start_cluster 3
+    kill_node node3
+    for name in node4 node5; do start_node $name --join "$(invite node1)"; done
+    for name in node4 node5; do eventually has_voters $name 5; done
+    kill_node node1
+    kill_node node2
+    start_node node3 --join "$(of node4 members 'members[] | "\(.id).\(.key)@\(.address)"')"
+    ctl --node node3 put k v
+}

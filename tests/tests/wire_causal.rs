@@ -50,6 +50,7 @@ fn write() -> Write {
         replaces: vec![dot(7, 2)],
         value: Some(Value::try_from(b"v".to_vec()).expect("short")),
         created: 3,
+        actor: None,
         writes: 4,
         request: Some(Tagged {
             tag,
@@ -64,7 +65,7 @@ fn ack() -> Ack {
     Ack { clock, beyond: vec![dot(8, 3)] }
 }
 
-const WRITE: &str = "07ac02 010801 05 808004 016b 010702 010176 03 04 01 010206 00050000";
+const WRITE: &str = "07ac02 010801 05 808004 016b 010702 010176 03 04 01 010206 00050000 00";
 const ACK: &str = "02 07ac02 0801 01 0803";
 
 #[test]

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 
+use common::access::Actor;
 use common::identity::{LeaseId, NodeId};
 use common::key::Key;
 use common::kv::command::{Command, Origin, Proposal, Tag};
@@ -41,16 +42,21 @@ fn an_entry_tells_when_it_was_proposed() {
     assert_eq!(hex(&Entry { term: Term(2), payload }), "0202ac02010163");
 }
 
-/// Format 1 of a log: 300 and 1 are the tag, 7 is the user, `o` makes it happen once.
+/// Format 1 of a log: 300 and 1 are the tag, `7 u@n` is the user, `o` makes it happen once.
 #[test]
 fn a_put_in_the_log_keeps_its_bytes() {
     let put = Command::Asked(Request::put(key(), value()));
     let plain = put.encode(&Origin::default());
-    assert_eq!(hex_of(&plain), "000000 00 00 016b 01ff 0000000000 00 00 00".replace(' ', ""));
+    assert_eq!(hex_of(&plain), "00000000 00 00 016b 01ff 0000000000 00 00 00".replace(' ', ""));
     let tag = Some(Tag { client: 300, seq: 1 });
-    let origin = Origin { tag, uid: Some(7), once: OnceId::new("o".into()) };
+    let origin = Origin {
+        tag,
+        actor: Some(Actor::new(7, "u", &"n".parse().expect("a name"))),
+        is_limited: true,
+        once: OnceId::new("o".into()),
+    };
     let bytes = put.encode(&origin);
-    let expected = "01ac0201 0107 01016f 00 00 016b 01ff 0000000000 00 00 00";
+    let expected = "01ac0201 0105372075406e 01 01016f 00 00 016b 01ff 0000000000 00 00 00";
     assert_eq!(hex_of(&bytes), expected.replace(' ', ""));
     let read = Proposal::read(&bytes).expect("it reads as it was written");
     assert_eq!((read.origin, read.command), (origin, put));

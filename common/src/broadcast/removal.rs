@@ -61,7 +61,7 @@ impl Broadcast {
             Some((_, Some(reason))) => return Err(reason),
             Some((_, None)) => {}
             None => {
-                effects.task(Task::Verify(hello.node, hello.keys.current, hello.address.clone()))
+                effects.task(Task::Verify(hello.node, hello.keys.current, hello.address.clone()));
             }
         }
         self.newcomer = Some((hello.clone(), None));

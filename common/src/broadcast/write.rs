@@ -105,7 +105,14 @@ impl Broadcast {
             Merged::Won(before) => {
                 if before.is_some() || after.is_some() {
                     let kind = EventKind::of(after.as_ref());
-                    effects.change(Change { key, kind, revision: clock, before, after });
+                    effects.change(Change {
+                        key,
+                        kind,
+                        revision: clock,
+                        before,
+                        after,
+                        actor: None,
+                    });
                 }
                 true
             }

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::causal::request::{Cause, delete_reply};
+use crate::access::Actor;
+use crate::causal::request::{Cause, Job, delete_reply};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
@@ -31,6 +32,7 @@ pub(super) struct Deletions {
 #[derive(Debug)]
 struct Deletion {
     request: RequestId,
+    actor: Option<Actor>,
     prefix: String,
     acks: (Acks, Time),
     tag: Option<(Tag, u64)>,
@@ -62,22 +64,16 @@ impl Deletions {
 }
 
 impl Causal {
-    pub(super) fn begin_deletion(
-        &mut self,
-        request: RequestId,
-        prefix: String,
-        acks: (Acks, Time),
-        tag: Option<(Tag, u64)>,
-        context: Option<Context>,
-    ) {
+    pub(super) fn begin_deletion(&mut self, job: &Job, prefix: String, context: Option<Context>) {
         let (behind, deleted, last) = (None, 0, None);
         let store = self.store.clone();
         let all = &mut self.deletions.all;
         all.push_back(Deletion {
-            request,
+            request: job.id,
+            actor: job.actor.clone(),
             prefix,
-            acks,
-            tag,
+            acks: (job.acks, job.deadline),
+            tag: job.tag,
             store,
             context,
             behind,
@@ -121,8 +117,9 @@ impl Causal {
         // outcome.
         let mut is_done = keys.len() <= KEYS_MAX;
         let last = keys.iter().rposition(|(_, dots)| !dots.is_empty());
+        let actor = deletion.actor.as_ref().map_or(0, Actor::bytes);
         for (place, (key, dots)) in keys.into_iter().take(KEYS_MAX).enumerate() {
-            let bytes = if dots.is_empty() { 0 } else { Write::weight_of(&key, 0, dots.len()) };
+            let bytes = if dots.is_empty() { 0 } else { Write::weight_of(&key, actor, dots.len()) };
             let has_reserve = self.room.takes((self.steps.bytes() + bytes) as u64 + UPKEEP_BYTES);
             if !has_reserve && place == 0 {
                 self.deletions.all.push_front(deletion);
@@ -137,7 +134,7 @@ impl Causal {
                 deletion.deleted += 1;
                 let tag = deletion.tag.filter(|_| is_done && Some(place) == last);
                 let (deleted, seen) = (deletion.deleted, deletion.context.as_ref());
-                let cause = Cause { tag, deleted, seen };
+                let cause = Cause { tag, deleted, seen, actor: deletion.actor.as_ref() };
                 deletion.last = Some(self.delete_versions(now, (key, &dots), &cause, effects));
             }
         }

@@ -193,6 +193,7 @@ impl Causal {
                     revision,
                     before,
                     after,
+                    actor: write.actor.clone(),
                 });
             }
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::access::Actor;
 use crate::causal::message::Message;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects, Timer};
@@ -182,7 +183,7 @@ impl Causal {
     pub(super) fn log_bytes(&self, request: &Request) -> usize {
         let Some(key) = request.key().filter(|_| request.is_write()) else { return 0 };
         let value_bytes = request.value().map_or(0, |value| value.as_bytes().len());
-        Write::weight_of(key, value_bytes, self.store.get(key).len())
+        Write::weight_of(key, value_bytes + Actor::BYTES_MAX, self.store.get(key).len())
     }
 
     /// Ends a waiting request as its deadline would. Returns whether there is one of that name.

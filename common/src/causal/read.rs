@@ -77,8 +77,8 @@ impl Causal {
                 let served = session(range.read, range.context.is_some());
                 (served, Reply::List(self.list(&range)))
             }
-            Request::Conflicts(keys::Conflicts { prefix, start, limit, .. }) => {
-                let found = self.conflicts(&prefix, start.as_deref(), limit);
+            Request::Conflicts(asked) => {
+                let found = self.conflicts(&asked);
                 (Served::Local, Reply::Conflicts(found))
             }
             Request::Sync(Sync { prefix, dry_run }) => {
@@ -121,9 +121,11 @@ impl Causal {
     }
 
     /// A page of conflicts.
-    fn conflicts(&self, prefix: &str, start: Option<&str>, limit: Option<u64>) -> Conflicts {
+    fn conflicts(&self, asked: &keys::Conflicts) -> Conflicts {
+        let (prefix, start, limit) = (asked.prefix.as_str(), asked.start.as_deref(), asked.limit);
         let keys = self.conflicting(start.map_or(prefix, |start| start.max(prefix)));
-        let mut keys = keys.take_while(|key| key.as_str().starts_with(prefix));
+        let keys = keys.take_while(|key| key.as_str().starts_with(prefix));
+        let mut keys = keys.filter(|key| asked.visible.shows(key.as_str()));
         let with_siblings = |key: &Key| {
             let siblings = siblings(Resolver::Siblings, self.store.get(key)).len() as u64;
             ConflictingKey { key: key.clone(), siblings }

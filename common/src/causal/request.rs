@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::access::Actor;
 use crate::causal::deletion::DELETIONS_MAX;
 use crate::causal::read::SIBLINGS_BYTES_MAX;
 use crate::causal::version::Version;
@@ -69,9 +70,10 @@ pub(super) type Done = (Reply, Option<Dot>);
 
 /// A request to write.
 pub(super) struct Job {
-    id: RequestId,
+    pub(super) id: RequestId,
+    pub(super) actor: Option<Actor>,
     pub(super) acks: Acks,
-    deadline: Time,
+    pub(super) deadline: Time,
     /// The client's tag, with the hash of the request.
     pub(super) tag: Option<(Tag, u64)>,
     /// What the client has seen.
@@ -86,6 +88,7 @@ pub(super) struct Cause<'a> {
     pub(super) deleted: u64,
     /// What the client had seen.
     pub(super) seen: Option<&'a Context>,
+    pub(super) actor: Option<&'a Actor>,
 }
 
 impl Causal {
@@ -122,7 +125,7 @@ impl Causal {
         let acks = call.request.acks();
         let seen = call.request.context().cloned();
         let finds_nothing = self.finds_nothing(&call.request);
-        let job = Job { id, acks, deadline, tag, seen };
+        let job = Job { id, actor: call.actor(), acks, deadline, tag, seen };
         let outcome = self.check_write(now, &job, &call.request).and_then(|known| match known {
             Some(outcome) => Ok(Some(self.told_again(outcome, &call.request))),
             None => self.write_as_asked(now, &job, call.request, effects),
@@ -169,7 +172,7 @@ impl Causal {
                     let message = "too many deletions are in progress on this node";
                     return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
                 }
-                self.begin_deletion(job.id, prefix, (job.acks, job.deadline), job.tag, context);
+                self.begin_deletion(job, prefix, context);
                 return Ok(None);
             }
             other => return Err(unknown(other.name())),
@@ -307,8 +310,19 @@ impl Causal {
         let dot = Dot { node: own, counter };
         let outcome = Outcome::Originated { dot, revision: lamport, deleted: cause.deleted };
         let request = cause.tag.map(|(tag, hash)| Tagged { tag, hash, outcome });
-        let write =
-            Write { dot, past, lamport, time, key, replaces, value, created, writes, request };
+        let write = Write {
+            dot,
+            past,
+            lamport,
+            time,
+            key,
+            replaces,
+            value,
+            created,
+            writes,
+            request,
+            actor: cause.actor.cloned(),
+        };
         self.observe_write(&write, basis, cause.seen, effects);
         self.apply(now, Arc::new(write), Arrival::Own, effects);
         (dot, lamport)
@@ -328,7 +342,7 @@ impl Causal {
 
 impl Job {
     fn cause(&self, deleted: u64) -> Cause<'_> {
-        Cause { tag: self.tag, deleted, seen: self.seen.as_ref() }
+        Cause { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
     }
 }
 

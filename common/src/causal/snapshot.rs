@@ -163,6 +163,7 @@ pub(crate) mod tests {
             created: counter,
             writes: 1,
             request: None,
+            actor: None,
         }
     }
 

@@ -276,8 +276,19 @@ mod tests {
             let (key, replaces) = (key(), self.versions());
             let (past, request) = (Vec::new(), None);
             let (lamport, created, writes) = (1, 1, 1);
-            let write =
-                Write { dot, past, lamport, time, key, replaces, value, created, writes, request };
+            let write = Write {
+                dot,
+                past,
+                lamport,
+                time,
+                key,
+                replaces,
+                value,
+                created,
+                writes,
+                request,
+                actor: None,
+            };
             self.apply(&write);
             write
         }

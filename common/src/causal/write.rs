@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Actor;
 use crate::causal::hybrid::Timestamp;
 use crate::clock::{COUNTER_MAX, Dot, NODES_MAX};
 use crate::key::Key;
@@ -22,8 +23,11 @@ pub const LAMPORT_MAX: u64 = (1 << 53) - 1;
 pub const REPLACES_MAX: usize = 16_384;
 
 /// The longest write, in bytes.
-pub const WRITE_BYTES_MAX: usize =
-    size_of::<Write>() + KEY_BYTES_MAX + VALUE_BYTES_MAX + (NODES_MAX + REPLACES_MAX) * DOT_BYTES;
+pub const WRITE_BYTES_MAX: usize = size_of::<Write>()
+    + Actor::BYTES_MAX
+    + KEY_BYTES_MAX
+    + VALUE_BYTES_MAX
+    + (NODES_MAX + REPLACES_MAX) * DOT_BYTES;
 
 const _: () = assert!(WRITE_BYTES_MAX + DOT_BYTES < FRAME_BYTES_MAX);
 
@@ -50,6 +54,7 @@ pub struct Write {
     pub writes: u64,
     /// The client's request, if it has a tag; only on its last write.
     pub request: Option<Tagged>,
+    pub actor: Option<Actor>,
 }
 
 /// A client's request with a tag, and its outcome. Any node that has the write can answer a retry,
@@ -69,6 +74,7 @@ impl Write {
         let dots = self.past.iter().chain(&self.replaces).chain([&self.dot]);
         self.dot.counter > 0
             && dots.into_iter().all(|dot| dot.counter < COUNTER_MAX)
+            && self.actor.as_ref().is_none_or(|actor| actor.bytes() <= Actor::BYTES_MAX)
             && self.time.is_plausible()
             && self.past.len() <= NODES_MAX
             && self.replaces.len() <= REPLACES_MAX
@@ -86,10 +92,11 @@ impl Write {
     /// Its approximate size in memory, and the most bytes that it takes in a message or a record.
     pub fn weight(&self) -> usize {
         let value = self.value.as_ref().map_or(0, |value| value.as_bytes().len());
-        Self::weight_of(&self.key, value, self.past.len() + self.replaces.len())
+        let actor = self.actor.as_ref().map_or(0, Actor::bytes);
+        Self::weight_of(&self.key, value + actor, self.past.len() + self.replaces.len())
     }
 
-    /// The size of a write with a value of so many bytes, and so many dots.
+    /// The size of a write with value and actor of so many bytes, and so many dots.
     pub(super) fn weight_of(key: &Key, value_bytes: usize, dots: usize) -> usize {
         size_of::<Self>() + key.as_str().len() + value_bytes + dots * DOT_BYTES
     }
@@ -111,6 +118,7 @@ pub(super) mod tests {
             created: 1,
             writes: 1,
             request: None,
+            actor: None,
         }
     }
 }

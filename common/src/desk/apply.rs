@@ -131,9 +131,10 @@ impl Desk {
             let Applied { outcome, duplicate, turns } =
                 self.state.apply(id.index.0, stamp, command);
             self.requests.turns.extend(turns);
-            // After a restart without the others, a node must know the modes of keys. So the commit
+            // After a restart without the others, a node must know modes and rules. So the commit
             // of this entry is saved now, and not only with the next heartbeat.
-            if matches!(outcome, Outcome::ModeSet | Outcome::ModeAwaited { .. }) {
+            if matches!(outcome, Outcome::ModeSet | Outcome::RulesSet | Outcome::ModeAwaited { .. })
+            {
                 self.raft.save_commit();
             }
             (outcome, duplicate)

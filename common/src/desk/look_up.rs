@@ -3,6 +3,7 @@
 use std::num::NonZeroU64;
 use std::ops::Bound;
 
+use crate::access::Actor;
 use crate::desk::Desk;
 use crate::identity::LeaseId;
 use crate::key::Key;
@@ -10,6 +11,7 @@ use crate::kv::lease;
 use crate::kv::page::{Merged, PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
 use crate::kv::state::State;
 use crate::kv::store;
+use crate::ops::access::By;
 use crate::ops::bytes::{self, ESCAPE_BYTES};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Diff, Get, History, Moment, Range, at_most};
@@ -40,10 +42,10 @@ impl Desk {
             Request::History(History { key, from, limit, .. }) => {
                 Reply::History(self.history_of(key, *from, *limit)?)
             }
-            Request::Diff(Diff { prefix, from, to, start, limit, .. }) => {
+            Request::Diff(asked @ Diff { from, to, .. }) => {
                 let (from, to) = (self.check_revision(*from)?, to.unwrap_or(state.revision));
                 let to = self.check_revision(to)?;
-                Reply::Diff(diff(state, (prefix, start.as_deref(), *limit), from, to))
+                Reply::Diff(diff(state, asked, from, to))
             }
             Request::LeaseShow(LeaseShow { lease: id, start }) => {
                 let lease = state.leases.get(*id).ok_or_else(no_lease)?;
@@ -112,6 +114,7 @@ impl Desk {
                 return Ok(reply::History { versions, more: true, next, floor });
             }
             bytes += event.after.as_ref().map_or(0, |item| item.bytes().len());
+            bytes += event.author.actor.as_ref().map_or(0, Actor::bytes);
             let (value, value_b64) =
                 event.after.as_ref().map_or((None, None), |item| bytes::split(item.value()));
             versions.push(Version {
@@ -120,7 +123,7 @@ impl Desk {
                 value,
                 value_b64,
                 version: event.after.as_ref().map(|item| item.version),
-                uid: event.author.uid,
+                by: By::of(event.author.actor.as_ref()),
                 unix_ms: Some(event.author.unix_ms).filter(|ms| *ms > 0),
             });
         }
@@ -160,14 +163,15 @@ const _: () = assert!(
 
 fn diff(
     state: &State,
-    (prefix, start, limit): (&str, Option<&str>, Option<u64>),
+    Diff { prefix, start, limit, visible, .. }: &Diff,
     from: u64,
     to: u64,
 ) -> reply::Diff {
     let at = |key: &Key, revision| state.history.at(&state.store, key, revision);
-    let limit = at_most(limit);
+    let limit = at_most(*limit);
     let (mut items, mut bytes) = (Vec::new(), 0);
-    for key in keys_since(state, prefix, start) {
+    for key in keys_since(state, prefix, start.as_deref()).filter(|key| visible.shows(key.as_str()))
+    {
         let (before, after) = (at(key, from), at(key, to));
         if before.map(store::Item::bytes) == after.map(store::Item::bytes) {
             continue;
@@ -192,6 +196,7 @@ fn told(state: &State, id: LeaseId, lease: &lease::Lease) -> Lease {
         ttl_ms: lease.ttl_ms,
         remaining_ms: lease.ends_ms.saturating_sub(state.log_ms),
         keys_count: lease.keys.len() as u64,
+        owner: lease.owner.as_ref().map(|owner| owner.user().to_owned()),
         keys: None,
         more: false,
         next: None,

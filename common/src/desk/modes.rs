@@ -54,17 +54,11 @@ impl Desk {
         members.all(|(member, _)| change.agreed.contains(&member)).then_some(change.index)
     }
 
-    /// Answers once this node knows the new row of the mode table, so that the client's next
-    /// request to it uses the new mode.
-    pub(super) fn show_modes(
-        &mut self,
-        id: RequestId,
-        change: Option<u64>,
-        way: Way,
-        effects: &mut Effects,
-    ) {
+    /// Answers once this node has applied a change of modes or rules, so that it holds for the
+    /// client's next request.
+    pub(super) fn show(&mut self, id: RequestId, query: Query, way: Way, effects: &mut Effects) {
         let Some(pending) = self.requests.pending.get_mut(id) else { return };
-        pending.work = Work::Read(Query::ModesSet(change));
+        pending.work = Work::Read(query);
         pending.is_uncertain = true; // Then a failure never says that nothing was done.
         if self.raft.leads() {
             self.read_now(id, way, effects);

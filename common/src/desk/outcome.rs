@@ -1,9 +1,10 @@
 //! Answers writes by the outcomes of their commands.
 
 use crate::desk::answer::{has_keys, lost};
+use crate::desk::query::Query;
 use crate::desk::request::RETRY_AFTER_MS;
 use crate::desk::{Desk, Effects};
-use crate::kv::outcome::{Outcome, Refused};
+use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Reply, Unlocked};
@@ -23,9 +24,10 @@ impl Desk {
     ) {
         match outcome {
             // The commit index must be on the disk first.
-            Outcome::ModeSet => self.show_modes(id, None, Way::Late, effects),
+            Outcome::ModeSet => self.show(id, Query::ModesSet(None), Way::Late, effects),
+            Outcome::RulesSet => self.show(id, Query::RulesSet, Way::Late, effects),
             Outcome::ModeAwaited { change } => {
-                self.show_modes(id, Some(change), Way::Late, effects);
+                self.show(id, Query::ModesSet(Some(change)), Way::Late, effects);
             }
             Outcome::Refused(why) => self.fail(id, refused(why), way, effects),
             Outcome::Claimed { token, is_granted } => {
@@ -107,15 +109,38 @@ pub(crate) fn refused(why: Refused) -> Failure {
             Failure::new(ErrorCode::TooLarge, message)
                 .with_hint("delete the prefix outside the transaction")
         }
-        Refused::NoInvitation => Failure::new(ErrorCode::NotFound, "no such invitation")
-            .with_hint("see distdbctl member invitations"),
-        Refused::TooManyInvitations => {
-            Failure::new(ErrorCode::Quota, "too many invitations are open")
-                .with_hint("close some with distdbctl member withdraw")
-        }
+        Refused::Trust(why) => distrusted(why),
         Refused::OtherChange => {
             let message = "a mode change of another prefix is in progress";
             Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)
         }
     }
+}
+
+fn distrusted(why: Distrust) -> Failure {
+    let (code, message, hint) = match why {
+        Distrust::NoInvitation => {
+            (ErrorCode::NotFound, "no such invitation", "see distdbctl member invitations")
+        }
+        Distrust::TooManyInvitations => {
+            (ErrorCode::Quota, "too many invitations are open", "see distdbctl member withdraw")
+        }
+        Distrust::NotOwner => {
+            (ErrorCode::Denied, "the lease belongs to another user", "that takes the right admin")
+        }
+        Distrust::FirstRule => (
+            ErrorCode::ConditionFailed,
+            "the first rule shuts out everybody else who uses the sockets today, except root and \
+             the daemon's own user",
+            "add --yes to go ahead",
+        ),
+        Distrust::LastRule => (
+            ErrorCode::ConditionFailed,
+            "without any rule, everybody who may use a socket is an administrator",
+            "add --yes to go ahead, or first: distdbctl access allow root admin",
+        ),
+        Distrust::NoRule => (ErrorCode::NotFound, "no such rule", "see distdbctl access list"),
+        Distrust::TooManyRules => (ErrorCode::Quota, "too many access rules", "use groups"),
+    };
+    Failure::new(code, message).with_hint(hint)
 }

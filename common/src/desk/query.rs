@@ -8,6 +8,7 @@ use crate::desk::work::Work;
 use crate::desk::{Desk, Effects};
 use crate::kv::page::page;
 use crate::modes::ModeRow;
+use crate::ops::access::AccessRules;
 use crate::ops::admin::ModeSet;
 use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -25,6 +26,8 @@ pub(super) enum Query {
     Asked(Request),
     /// The mode table after a row was set, or after this change was decided.
     ModesSet(Option<u64>),
+    /// The access rules after a change.
+    RulesSet,
 }
 
 impl Desk {
@@ -89,6 +92,7 @@ impl Desk {
     fn query(&self, query: &Query) -> Result<Reply, Failure> {
         match query {
             Query::Asked(request) => self.look_up(request),
+            Query::RulesSet => self.look_up(&Request::AccessList),
             Query::ModesSet(change) => {
                 self.check_changed(*change)?;
                 Ok(Reply::Modes(Modes { modes: self.mode_rows(), changed: Some(true) }))
@@ -119,6 +123,9 @@ impl Desk {
                 Ok(Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) }))
             }
             Request::Modes => Ok(Reply::Modes(Modes { modes: self.mode_rows(), changed: None })),
+            Request::AccessList => {
+                Ok(Reply::AccessRules(AccessRules { rules: self.state.rules.rows().collect() }))
+            }
             other => self.look_back(other),
         }
     }

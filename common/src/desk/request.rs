@@ -180,7 +180,7 @@ impl Desk {
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let name = call.id.clone();
-        let (work, freshness) = Work::of(call);
+        let (work, freshness) = Work::of(call, &self.state.rules);
         if let Err(failure) = work.check_size() {
             return self.refuse(id, failure, effects);
         }

@@ -93,7 +93,7 @@ mod tests {
     use crate::identity::NodeId;
     use crate::key::Key;
     use crate::kv::state::part::Part;
-    use crate::kv::store::{Author, Writing};
+    use crate::kv::store::Writing;
     use crate::modes::Mode;
     use crate::term::Index;
 
@@ -116,8 +116,7 @@ mod tests {
     fn a_key_that_comes_twice_is_damage() {
         let key = Key::try_from("key").expect("a key");
         let mut state = State::new(Mode::Raft);
-        let author = Author::default();
-        state.store.put(&key, Writing { value: b"value", lease: None, revision: 1, author });
+        state.store.put(&key, Writing { value: b"value", lease: None, revision: 1 });
         let (last, name) = (EntryId::default(), "n1".parse().expect("a name"));
         let configuration = Configuration::alone(NodeId(1), name, Default::default());
         let read = |times| {

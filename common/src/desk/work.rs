@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use crate::access::Rules;
 use crate::desk::query::Query;
 use crate::desk::read::Freshness;
 use crate::kv::command::{Command, Origin, Tag};
@@ -26,13 +27,16 @@ pub(super) enum Work {
 
 impl Work {
     /// The work for a call, and how fresh the state must be.
-    pub(super) fn of(call: Call) -> (Self, Freshness) {
-        let Call { tag, once, uid, request, .. } = call;
+    pub(super) fn of(call: Call, rules: &Rules) -> (Self, Freshness) {
+        let Call { tag, once, user, request, .. } = call;
         let read = |request, freshness| (Self::Read(Query::Asked(request)), freshness);
         match request.kind() {
             Kind::Write if request.is_write() => {
                 let tag = tag.as_ref().and_then(Tag::of);
-                let command = Command::Asked(request).encode(&Origin { tag, uid, once });
+                let is_limited = user.as_ref().is_some_and(|user| rules.limit(user));
+                let actor = user.map(|user| user.actor.clone());
+                let command =
+                    Command::Asked(request).encode(&Origin { tag, actor, is_limited, once });
                 (Self::Write { command, is_tagged: tag.is_some() }, Freshness::Linearizable)
             }
             Kind::Lead => (Self::Lead(request), Freshness::Linearizable),
@@ -61,7 +65,7 @@ impl Work {
     /// Whether it may change the state.
     pub(super) fn changes(&self) -> bool {
         match self {
-            Self::Read(query) => matches!(query, Query::ModesSet(_)),
+            Self::Read(query) => matches!(query, Query::ModesSet(_) | Query::RulesSet),
             Self::Write { .. } | Self::Lead(_) | Self::Await(_) => true,
         }
     }

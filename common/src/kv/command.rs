@@ -5,13 +5,14 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::access::Actor;
 use crate::identity::{InvitationId, NodeId, PublicKey};
 use crate::key::Key;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
 /// A change of the state.
-#[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// A client's request.
@@ -65,8 +66,9 @@ impl Tag {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     pub tag: Option<Tag>,
-    /// The user, as reported by the kernel of the node that was asked.
-    pub uid: Option<u32>,
+    pub actor: Option<Actor>,
+    /// Whether the user may use only leases of their own.
+    pub is_limited: bool,
     /// The command is done only once in a day under this id.
     pub once: Option<OnceId>,
 }
@@ -90,6 +92,12 @@ impl Command {
 }
 
 impl<'a> Proposal<'a> {
+    /// The same for a repetition, also at another node.
+    pub fn hash(&self) -> u64 {
+        let once = self.origin.once.as_ref().map_or(0, |id| xxh3_64(id.as_str().as_bytes()));
+        xxh3_64_with_seed(self.bytes, once)
+    }
+
     /// Reads a proposal. `None` if this version does not know its command.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (origin, bytes) = postcard::take_from_bytes(bytes).ok()?;

@@ -25,14 +25,25 @@ use std::cmp::Ordering;
 use std::ops::Bound;
 
 use imbl::{OrdMap, Vector};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::access::Actor;
 use crate::key::Key;
-use crate::kv::store::{Author, Item, Store};
+use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
 /// The approximate size of a change beyond the value that it replaced, in bytes.
 const CHANGE_BYTES: u64 = 256;
+
+/// The user and the time of a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Author {
+    /// `None` for the end of a lease.
+    pub actor: Option<Actor>,
+    /// In milliseconds since 1970, by the leader's clock.
+    pub unix_ms: u64,
+}
 
 /// A change of a key.
 #[derive(Debug, Clone)]
@@ -75,7 +86,7 @@ pub struct History {
 /// `previous` does not count: that change may have been removed already.
 impl PartialEq for Event {
     fn eq(&self, other: &Self) -> bool {
-        let what = |event: &Self| (event.kind, event.revision, event.author, event.log_ms);
+        let what = |event: &Self| (event.kind, event.revision, event.author.clone(), event.log_ms);
         self.key == other.key
             && what(self) == what(other)
             && (&self.before, &self.after) == (&other.before, &other.after)
@@ -310,7 +321,8 @@ impl History {
 
 impl Event {
     fn weight(&self) -> u64 {
-        CHANGE_BYTES + self.before.as_ref().map_or(0, |item| item.bytes().len() as u64)
+        let actor = self.author.actor.as_ref().map_or(0, Actor::bytes) as u64;
+        CHANGE_BYTES + actor + self.before.as_ref().map_or(0, |item| item.bytes().len() as u64)
     }
 }
 

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
 
@@ -31,6 +32,8 @@ pub struct Lease {
     pub locks: OrdMap<Key, u64>,
     /// Whether it was made for a single key: then it ends as soon as it has no key and no claim.
     pub is_own: bool,
+    /// Who made it.
+    pub owner: Option<Actor>,
 }
 
 /// All leases.
@@ -51,6 +54,7 @@ pub struct Row {
     ttl_ms: u64,
     ends_ms: u64,
     is_own: bool,
+    owner: Option<Actor>,
 }
 
 impl Leases {
@@ -91,9 +95,16 @@ impl Leases {
     }
 
     /// Creates a lease.
-    pub fn grant(&mut self, id: LeaseId, ttl_ms: u64, now_ms: u64, is_own: bool) {
+    pub fn grant(
+        &mut self,
+        id: LeaseId,
+        ttl_ms: u64,
+        now_ms: u64,
+        is_own: bool,
+        owner: Option<Actor>,
+    ) {
         let ends_ms = now_ms.saturating_add(ttl_ms);
-        assert!(self.load(Row { id, ttl_ms, ends_ms, is_own }), "it has a name of its own");
+        assert!(self.load(Row { id, ttl_ms, ends_ms, is_own, owner }), "it has a name of its own");
     }
 
     /// Renews a lease for its whole duration, which is returned.
@@ -165,14 +176,14 @@ impl Leases {
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         self.iter().map(|(id, lease)| {
             let Lease { ttl_ms, ends_ms, is_own, .. } = *lease;
-            Row { id, ttl_ms, ends_ms, is_own }
+            Row { id, ttl_ms, ends_ms, is_own, owner: lease.owner.clone() }
         })
     }
 
     /// Adds a lease without keys or claims. Returns whether its id is new.
-    pub fn load(&mut self, Row { id, ttl_ms, ends_ms, is_own }: Row) -> bool {
+    pub fn load(&mut self, Row { id, ttl_ms, ends_ms, is_own, owner }: Row) -> bool {
         let (keys, locks) = Default::default();
         self.by_end.insert((ends_ms, id));
-        self.all.insert(id, Lease { ttl_ms, ends_ms, keys, locks, is_own }).is_none()
+        self.all.insert(id, Lease { ttl_ms, ends_ms, keys, locks, is_own, owner }).is_none()
     }
 }

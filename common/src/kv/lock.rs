@@ -130,6 +130,11 @@ impl Locks {
         queue.claims.contains_key(&token).then(|| queue.holders.contains(&token))
     }
 
+    /// The lease of a claim.
+    pub fn lease_of(&self, name: &Key, token: u64) -> Option<LeaseId> {
+        Some(self.all.get(name)?.claims.get(&token)?.lease)
+    }
+
     /// Whether a claim would be granted at once.
     pub fn is_free(&self, name: &Key, sharing: Sharing) -> bool {
         let Some(queue) = self.all.get(name) else { return true };

@@ -103,6 +103,8 @@ pub enum Outcome {
     /// An invitation was made by the entry at this index.
     Invited(InvitationId, u64),
     Withdrawn(InvitationId),
+    /// The access rules were changed.
+    RulesSet,
 }
 
 /// The outcome of an operation in a transaction.
@@ -162,6 +164,7 @@ impl Outcome {
                 remaining_ms: ttl_ms,
                 keys_count: keys,
                 keys: None,
+                owner: None,
                 more: false,
                 next: None,
                 duplicate,
@@ -174,6 +177,7 @@ impl Outcome {
             }
             Self::Withdrawn(invitation) => Reply::Withdrawn(Withdrawn { invitation }),
             Self::ModeSet
+            | Self::RulesSet
             | Self::ModeAwaited { .. }
             | Self::Refused(_)
             | Self::Originated { .. }
@@ -335,8 +339,21 @@ pub enum Refused {
     Untold,
     /// The same, for a command that changed nothing.
     UntoldUnchanged,
+    Trust(Distrust),
+}
+
+/// The reasons that concern invitations, access rules and owners.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Distrust {
     NoInvitation,
     TooManyInvitations,
+    /// The lease belongs to another user.
+    NotOwner,
+    /// The first access rule, or the removal of the last, was not confirmed.
+    FirstRule,
+    LastRule,
+    NoRule,
+    TooManyRules,
 }
 
 #[cfg(test)]

@@ -56,7 +56,8 @@ impl Row<'_> {
 pub fn page<'a>(range: &Range, rows: impl Iterator<Item = Row<'a>>) -> List {
     let below_end =
         |row: &Row<'_>| range.end.as_ref().is_none_or(|end| row.key.as_str() < end.as_str());
-    let mut rows = rows.take_while(below_end);
+    let rows = rows.take_while(|row| below_end(row) && range.visible.reaches(row.key.as_str()));
+    let mut rows = rows.filter(|row| range.visible.shows(row.key.as_str()));
     let limit = at_most(range.limit);
     if range.count_only {
         // The limit applies to items, not to the count, as in etcd.

@@ -11,23 +11,27 @@
 
 mod leases;
 mod locks;
+mod modes;
 pub mod part;
 mod trust;
 mod txn;
 mod write;
 
+use std::sync::Arc;
+
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::access::Rules;
 use crate::invitation::Invitations;
 use crate::kv::command::{Command, Proposal};
-use crate::kv::history::History;
+use crate::kv::history::{Author, History};
 use crate::kv::lease::Leases;
 use crate::kv::lock::{Locks, Turn};
 use crate::kv::once::{self, Once};
-use crate::kv::outcome::{OUTCOME_BYTES_MAX, Outcome, Refused};
+use crate::kv::outcome::{Distrust, OUTCOME_BYTES_MAX, Outcome, Refused};
 use crate::kv::session::{Known, Sessions};
-use crate::kv::store::{Author, Store};
-use crate::modes::{MODES_MAX, Mode, ModeTable, Rule};
+use crate::kv::store::Store;
+use crate::modes::{Mode, ModeTable};
 use crate::ops::admin::ModeSet;
 use crate::ops::keys::Compact;
 use crate::ops::locks::{NamedLease, Unlock};
@@ -54,6 +58,7 @@ pub struct State {
     pub once: Once,
     pub sessions: Sessions,
     pub modes: ModeTable,
+    pub rules: Arc<Rules>,
     pub invitations: Invitations,
     /// The latest revision. A new cluster begins at 1, so that 0 always means none.
     pub revision: u64,
@@ -92,6 +97,7 @@ impl State {
             sessions: Sessions::default(),
             modes: ModeTable::new(mode),
             invitations: Invitations::default(),
+            rules: Arc::default(),
             revision: 1,
             log_ms: 0,
         }
@@ -101,21 +107,21 @@ impl State {
     /// ends everything that is due by the entry's time.
     pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.log_ms = self.log_ms.max(stamp.log_ms);
-        let author = Author { uid: None, unix_ms: stamp.unix_ms };
+        let author = Author { actor: None, unix_ms: stamp.unix_ms };
         let mut turns = Vec::new();
-        self.expire(author, &mut turns);
+        self.expire(&author, &mut turns);
         self.once.forget(self.log_ms);
         self.sessions.tell(self.log_ms);
         let (outcome, duplicate) = match Proposal::read(payload) {
             None => (Outcome::Refused(Refused::Unreadable), false),
-            Some(proposal) => self.execute_once(index, author, payload, &proposal, &mut turns),
+            Some(proposal) => self.execute_once(index, author, &proposal, &mut turns),
         };
         Applied { outcome, duplicate, turns }
     }
 
     /// The outcome of a proposal that was already executed, by its tag or its `once` id.
     pub fn recall(&self, payload: &[u8]) -> Option<Outcome> {
-        match self.known(payload, &Proposal::read(payload)?) {
+        match self.known(&Proposal::read(payload)?) {
             Known::Done(outcome) => Some(outcome),
             Known::New | Known::Other | Known::Forgotten => None,
         }
@@ -123,10 +129,10 @@ impl State {
 
     /// What is known of a proposal by its tag; or by its `once` id, which is remembered for a day,
     /// longer than the client.
-    fn known(&self, payload: &[u8], proposal: &Proposal<'_>) -> Known {
+    fn known(&self, proposal: &Proposal<'_>) -> Known {
         let Proposal { origin, bytes, .. } = proposal;
         let tag = origin.tag.as_ref();
-        let by_tag = tag.map_or(Known::New, |tag| self.sessions.look_up(*tag, xxh3_64(payload)));
+        let by_tag = tag.map_or(Known::New, |tag| self.sessions.look_up(*tag, proposal.hash()));
         match (by_tag, &origin.once) {
             (Known::Done(outcome), _) if !outcome.is_untold() => Known::Done(outcome),
             (Known::Other, _) => Known::Other,
@@ -143,19 +149,18 @@ impl State {
         &mut self,
         index: u64,
         author: Author,
-        payload: &[u8],
         proposal: &Proposal<'_>,
         turns: &mut Vec<Turn>,
     ) -> (Outcome, bool) {
         let tag = proposal.origin.tag;
-        match self.known(payload, proposal) {
+        match self.known(proposal) {
             Known::Done(outcome) => {
                 // Even if it was found only by its `once` id, it counts as a write of this client.
                 if let Some(tag) = tag
                     && self.sessions.has_room_for(tag.client)
-                    && self.sessions.look_up(tag, xxh3_64(payload)) == Known::New
+                    && self.sessions.look_up(tag, proposal.hash()) == Known::New
                 {
-                    self.sessions.remember(index, tag, xxh3_64(payload), outcome.clone());
+                    self.sessions.remember(index, tag, proposal.hash(), outcome.clone());
                 }
                 (outcome, true)
             }
@@ -167,7 +172,7 @@ impl State {
             Known::New => {
                 let (outcome, duplicate) = self.execute(index, author, proposal, turns);
                 if let Some(tag) = tag {
-                    self.sessions.remember(index, tag, xxh3_64(payload), outcome.clone());
+                    self.sessions.remember(index, tag, proposal.hash(), outcome.clone());
                 }
                 (outcome, duplicate)
             }
@@ -182,7 +187,13 @@ impl State {
         turns: &mut Vec<Turn>,
     ) -> (Outcome, bool) {
         let Proposal { origin, command, bytes } = proposal;
-        let author = Author { uid: origin.uid, ..author };
+        if let Command::Asked(request) = command
+            && origin.is_limited
+            && !self.owns_leases(origin.actor.as_ref(), request)
+        {
+            return (Outcome::Refused(Refused::Trust(Distrust::NotOwner)), false);
+        }
+        let author = Author { actor: origin.actor.clone(), ..author };
         let mut step = Execution { index, author, turns, outcome_max: OUTCOME_BYTES_MAX };
         match &origin.once {
             None => (self.run(command, &mut step), false),
@@ -264,7 +275,7 @@ impl State {
             Request::Compact(Compact::Older(ms)) => {
                 self.compact(self.first_within(self.log_ms, *ms))
             }
-            Request::LeaseGrant(grant) => self.grant(grant.lease, grant.ttl_ms, step.index),
+            Request::LeaseGrant(grant) => self.grant(grant.lease, grant.ttl_ms, step),
             Request::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease, step),
             Request::LeaseKeepAlive(NamedLease { lease }) => self.keep_alive(*lease),
             Request::Lock(lock) | Request::Elect(lock) => self.lock(lock, step),
@@ -274,6 +285,8 @@ impl State {
             Request::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule, step),
             Request::MemberInvite(invite) => self.invite(invite, step),
             Request::MemberWithdraw(it) => self.close_invitation(it.invitation),
+            Request::AccessAllow(allow) => self.allow(allow),
+            Request::AccessRemove(it) => self.disallow(it),
             _ => Err(Refused::Unreadable),
         }
     }
@@ -290,54 +303,6 @@ impl State {
         }
         self.history.compact(floor);
         Ok(Outcome::Compacted { floor: self.history.floor() })
-    }
-
-    /// Checks that a key is in raft mode: its mode may have changed since the request.
-    ///
-    /// # Errors
-    ///
-    /// The mode that the key is in.
-    pub fn check_raft(&self, key: &str) -> Result<(), Refused> {
-        match self.modes.mode_of(key) {
-            Mode::Raft => Ok(()),
-            other @ (Mode::Broadcast | Mode::Causal) => Err(Refused::OtherMode(other)),
-        }
-    }
-
-    fn set_mode(
-        &mut self,
-        prefix: &str,
-        rule: Rule,
-        step: &Execution<'_>,
-    ) -> Result<Outcome, Refused> {
-        self.check_mode(prefix, rule)?;
-        if !self.modes.needs_consent(prefix, rule) {
-            self.modes.set(prefix.to_owned(), rule);
-            self.revision += 1; // So sessions can refer to the change.
-            return Ok(Outcome::ModeSet);
-        }
-        if self.modes.open_change().is_some() {
-            return Err(Refused::OtherChange);
-        }
-        self.modes.begin(step.index, prefix.to_owned(), rule);
-        Ok(Outcome::ModeAwaited { change: step.index })
-    }
-
-    /// Checks whether `prefix` may change to `rule`: no existing key may change its mode. Only the
-    /// other members know their keys in causal and broadcast mode.
-    ///
-    /// # Errors
-    ///
-    /// The reason why it may not.
-    pub fn check_mode(&self, prefix: &str, rule: Rule) -> Result<(), Refused> {
-        let mut after = self.modes.clone();
-        after.set(prefix.to_owned(), rule);
-        if after.len() > MODES_MAX {
-            return Err(Refused::TooManyModes);
-        }
-        let next = |from: &str| self.store.range(prefix, Some(from)).next().map(|(key, _)| key);
-        let moves = !Rule::Raft.may_become(rule) && after.has_key_in_row(prefix, next);
-        if moves { Err(Refused::HasKeys) } else { Ok(()) }
     }
 
     /// The approximate size of the state, in bytes.
@@ -378,6 +343,7 @@ impl State {
             self.locks.claims(),
             self.once.len() as u64,
             self.invitations.iter().len() as u64,
+            self.rules.len() as u64,
             self.log_ms,
         ];
         xxh3_64(&parts.map(u64::to_le_bytes).concat())

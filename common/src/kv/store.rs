@@ -28,18 +28,6 @@ pub struct Item {
     pub version: u64,
     /// The lease that removes it.
     pub lease: Option<LeaseId>,
-    /// The user and the time of its last write.
-    pub author: Author,
-}
-
-/// The user and the time of a change.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Author {
-    /// The user, as reported by the kernel of the node that was asked; `None` for the end of a
-    /// lease.
-    pub uid: Option<u32>,
-    /// In milliseconds since 1970, by the leader's clock. 0 in old entries without a time.
-    pub unix_ms: u64,
 }
 
 /// The data of a write.
@@ -49,7 +37,6 @@ pub struct Writing<'a> {
     /// The lease that removes the key.
     pub lease: Option<LeaseId>,
     pub revision: u64,
-    pub author: Author,
 }
 
 /// Keys in the order of their bytes. A clone takes no time, and shares all unchanged data: that is
@@ -71,16 +58,16 @@ impl Store {
 
     /// Stores a value. Returns the old item and the new one.
     pub fn put(&mut self, key: &Key, writing: Writing<'_>) -> (Option<Item>, Item) {
-        let Writing { value, lease, revision, author } = writing;
+        let Writing { value, lease, revision } = writing;
         let value: Arc<[u8]> = Arc::from(value);
         let Some(item) = self.items.get_mut(key) else {
             let (create_revision, mod_revision, version) = (revision, revision, 1);
-            let item = Item { value, create_revision, mod_revision, version, lease, author };
+            let item = Item { value, create_revision, mod_revision, version, lease };
             self.load(key.clone(), item.clone());
             return (None, item);
         };
         let (create_revision, version) = (item.create_revision, item.version + 1);
-        let after = Item { value, create_revision, mod_revision: revision, version, lease, author };
+        let after = Item { value, create_revision, mod_revision: revision, version, lease };
         let before = std::mem::replace(item, after.clone());
         self.bytes = self.bytes + weight(key, &after) - weight(key, &before);
         self.hash = self.hash.wrapping_add(hash(key, &after)).wrapping_sub(hash(key, &before));
@@ -170,6 +157,5 @@ fn hash(key: &Key, item: &Item) -> u64 {
     let place = xxh3_64_with_seed(key.as_str().as_bytes(), item.mod_revision);
     let history = place ^ item.create_revision.rotate_left(32) ^ item.version.rotate_left(16);
     let lease = item.lease.map_or(0, |lease| lease.0.rotate_left(8));
-    let uid = item.author.uid.map_or(0, |uid| u64::from(uid) + 1);
-    xxh3_64_with_seed(&item.value, history ^ lease ^ item.author.unix_ms.rotate_left(40) ^ uid)
+    xxh3_64_with_seed(&item.value, history ^ lease)
 }

@@ -31,6 +31,7 @@ use crate::kv::watch::lagging::Place;
 use crate::kv::watch::newest::{Notes, Unread};
 use crate::modes::Mode;
 use crate::ops::Id;
+use crate::ops::access::By;
 use crate::ops::bytes;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Selection;
@@ -284,7 +285,14 @@ impl Change {
     fn of(event: &Event) -> Self {
         let Event { key, kind, revision, before, after, .. } = event;
         let [before, after] = [before, after].map(|item| item.as_ref().map(Item::value));
-        Self { key: key.clone(), kind: *kind, revision: *revision, before, after }
+        Self {
+            key: key.clone(),
+            kind: *kind,
+            revision: *revision,
+            before,
+            after,
+            actor: event.author.actor.clone(),
+        }
     }
 
     fn to_event(&self, with_previous: bool) -> WatchEvent {
@@ -299,6 +307,7 @@ impl Change {
             previous,
             previous_b64,
             revision: self.revision,
+            by: By::of(self.actor.as_ref()),
         }
     }
 }

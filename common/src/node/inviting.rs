@@ -5,7 +5,7 @@ use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
 use crate::desk::refused;
 use crate::invitation::{Invitation, Invitations, Ticket};
-use crate::kv::outcome::Refused;
+use crate::kv::outcome::{Distrust, Refused};
 use crate::node::Node;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;
@@ -49,7 +49,8 @@ impl Node {
         Withdraw { invitation }: Withdraw,
         effects: &mut Effects<Self>,
     ) -> Result<Reply, Failure> {
-        let known = self.invitations().get(invitation).ok_or(Refused::NoInvitation);
+        let known =
+            self.invitations().get(invitation).ok_or(Refused::Trust(Distrust::NoInvitation));
         let closed = Invitation { is_withdrawn: true, ..known.map_err(refused)?.clone() };
         self.with_broadcast(effects, |broadcast, inner| broadcast.spread(closed, inner));
         Ok(Reply::Withdrawn(Withdrawn { invitation }))

@@ -10,6 +10,7 @@
 
 mod explain;
 pub mod files;
+mod guard;
 mod inviting;
 mod joining;
 mod mismatch;
@@ -33,6 +34,7 @@ use crate::desk::{self, Desk};
 use crate::identity::{ClusterId, NodeId};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
+use crate::node::guard::Guard;
 use crate::node::mixed::Mixed;
 use crate::node::wait::Waits;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -134,6 +136,7 @@ pub struct Node {
     modes_watched: u64,
     waits: Waits,
     mixed: Mixed,
+    guard: Guard,
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
     /// The room on the disk that the protocols were last told of.
@@ -172,6 +175,7 @@ impl Protocol for Node {
                 self.watches.forget(request);
                 self.waits.forget(request);
                 self.mixed.forget(request);
+                self.guard.forget(request);
                 self.step_all(now, &input, effects);
             }
             Input::Wall(unix_ms) => {
@@ -201,6 +205,7 @@ impl Protocol for Node {
         self.with_causal(effects, |causal, inner| causal.flush(now, inner));
         self.lacked = effects.allowance.lacked;
         self.answer_waits(now, effects);
+        self.censor(effects);
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -243,6 +248,7 @@ impl Node {
             modes_watched,
             waits,
             mixed,
+            guard: Guard::default(),
             clock,
             room: Room::Free,
             lacked: 0,

@@ -20,9 +20,13 @@ impl Node {
         &mut self,
         now: Time,
         id: RequestId,
-        call: Call,
+        mut call: Call,
         effects: &mut Effects<Self>,
     ) {
+        if let Err(failure) = self.permit(&mut call) {
+            return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
+        }
+        self.guard(id, &call);
         if call.request.takes_consensus() {
             let target = self.check_consensus(&call.request).map(|()| Mode::Raft);
             return self.pass_on(now, id, call, target, effects);
@@ -54,6 +58,9 @@ impl Node {
             Request::MemberRemove(_)
             | Request::MemberPromote(_)
             | Request::TransferLeader(_)
+            | Request::AccessAllow(_)
+            | Request::AccessRemove(_)
+            | Request::AccessList
             | Request::Modes => self.check_raft().map(|()| Mode::Raft),
             _ => {
                 let outcome = self.answer_itself(now, id, call, effects);
@@ -197,6 +204,7 @@ impl Node {
             Request::MemberInvite(invite) => self.invite(now, &invite, effects),
             Request::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
             Request::Invitations => Ok(self.open_invitations(now)),
+            Request::AccessCheck(inquiry) => self.inquire(&inquiry),
             Request::Live => Ok(self.live()),
             Request::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::Visible;
 use crate::clock::context::Context;
 use crate::identity::LeaseId;
 use crate::key::Key;
@@ -90,6 +91,9 @@ members! {
         /// Reads an earlier state.
         #[serde(skip)]
         at: Option<Moment> = None,
+        #[serde(skip)]
+        #[doc(hidden)]
+        visible: Visible = Visible::default(),
     }
 }
 
@@ -130,6 +134,9 @@ members! {
         /// Writes that the node must have seen.
         #[serde(skip)]
         context: Option<Context> = None,
+        #[serde(skip)]
+        #[doc(hidden)]
+        visible: Visible = Visible::default(),
     }
 }
 
@@ -165,6 +172,9 @@ members! {
         /// The most keys to return; 0 means no limit.
         limit: Option<u64> = None,
         read: Option<Read> = None,
+        #[serde(skip)]
+        #[doc(hidden)]
+        visible: Visible = Visible::default(),
     }
 }
 

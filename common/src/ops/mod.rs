@@ -21,6 +21,7 @@
 //! what nodes answer, and [`failure`] what goes wrong. [`mod@line`] has the rules of parsing.
 //! `distdbd` and `distdbctl` both use these types; neither builds JSON by hand.
 
+pub mod access;
 pub mod acks;
 pub mod admin;
 pub mod bytes;
@@ -35,6 +36,7 @@ pub mod keys;
 pub mod line;
 pub mod locks;
 mod members;
+pub mod needs;
 pub mod reply;
 pub mod request;
 pub(crate) mod rules;

@@ -13,6 +13,7 @@ use crate::identity::{LeaseId, NodeName};
 use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::Id;
+use crate::ops::access::{AccessRules, Verdict};
 use crate::ops::bytes::{self, Base64Bytes, TextBytes};
 use crate::ops::cluster::{Explain, MemberChanged, Modes, Transferred};
 use crate::ops::conflict::{Conflicts, Sibling};
@@ -156,6 +157,8 @@ pub enum Reply {
     Withdrawn(Withdrawn),
     Invitations(OpenInvitations),
     Rotating(Rotating),
+    AccessRules(AccessRules),
+    Verdict(Verdict),
 }
 
 impl Reply {

@@ -1,10 +1,13 @@
 //! The table of all operations, and the call that carries one.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::{Actor, User};
 use crate::ops::Id;
+use crate::ops::access::{Allow, Disallow, Inquiry};
 use crate::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch};
 use crate::ops::condition::Condition;
 use crate::ops::failure::Failure;
@@ -14,6 +17,7 @@ use crate::ops::keys::{
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::members::{Group, Members, Object};
+use crate::ops::needs::Need;
 use crate::ops::rules::unknown;
 use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::txn::Txn;
@@ -37,7 +41,7 @@ pub enum Kind {
 macro_rules! operations {
     ($(
         $(#[$about:meta])*
-        $name:literal $variant:ident $(($type:ty))? -> $answer:ty: $kind:ident,
+        $name:literal $variant:ident $(($type:ty))? -> $answer:ty: $kind:ident needs $need:ident,
     )*) => {
         /// An operation and its arguments.
         #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +68,13 @@ macro_rules! operations {
             pub fn kind(&self) -> Kind {
                 match self {
                     $(Self::$variant { .. } => Kind::$kind,)*
+                }
+            }
+
+            /// The rights that it takes.
+            pub fn need(&self) -> Need {
+                match self {
+                    $(Self::$variant { .. } => Need::$need,)*
                 }
             }
 
@@ -94,162 +105,176 @@ operations! {
     // Logs and peers store an operation as its position here, from 0 on. Add new ones at the end.
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
-    "put" Put(Put) -> reply::Written: Write,
+    "put" Put(Put) -> reply::Written: Write needs Write,
     /// Removes a key, or all keys with a prefix.
     /// `{"op":"delete","key":"name"}`
-    "delete" Delete(Delete) -> reply::Delete: Write,
+    "delete" Delete(Delete) -> reply::Delete: Write needs Write,
     /// Adds to a counter.
     /// `{"op":"incr","key":"visits","delta":5}`
-    "incr" Incr(Incr) -> reply::Count: Write,
+    "incr" Incr(Incr) -> reply::Count: Write needs Change,
     /// Does several operations at one revision: `put`, `delete`, `get`, `list` and `incr`.
     /// `{"op":"txn","then":[{"op":"incr","key":"visits"}]}`
-    "txn" Txn(Txn) -> reply::TxnDone: Write,
+    "txn" Txn(Txn) -> reply::TxnDone: Write needs Parts,
     /// Reads a key.
     /// `{"op":"get","key":"name"}`
-    "get" Get(Get) -> reply::Get: Read,
+    "get" Get(Get) -> reply::Get: Read needs Read,
     /// Reads a page of keys, in the order of their bytes.
     /// `{"op":"list","prefix":"config/","limit":100}`
-    "list" List(Range) -> reply::List: Read,
+    "list" List(Range) -> reply::List: Read needs ReadSome,
     /// Adds an element to a set.
     /// `{"op":"add","key":"tags/web1","value":"blue"}`
-    "add" Add(Element) -> reply::Written: Write,
+    "add" Add(Element) -> reply::Written: Write needs Write,
     /// Removes an element from a set.
     /// `{"op":"remove","key":"tags/web1","value":"blue"}`
-    "remove" Remove(Element) -> reply::Delete: Write,
+    "remove" Remove(Element) -> reply::Delete: Write needs Write,
     /// Replaces siblings by one value.
     /// `{"op":"resolve","key":"presence/web1","value":"up"}`
-    "resolve" Resolve(Resolve) -> reply::Written: Write,
+    "resolve" Resolve(Resolve) -> reply::Written: Write needs Write,
     /// Removes old history.
     /// `{"op":"compact","keep_ms":600000}`
-    "compact" Compact(Compact) -> reply::Compacted: Write,
+    "compact" Compact(Compact) -> reply::Compacted: Write needs Admin,
     /// Creates a lease.
     /// `{"op":"lease_grant","ttl_ms":600000,"lease":"2b"}`
-    "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write,
+    "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write needs Lease,
     /// Ends a lease, and removes its keys.
     /// `{"op":"lease_revoke","lease":"2b"}`
-    "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write,
+    "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write needs Lease,
     /// Renews a lease for its whole duration.
     /// `{"op":"lease_keep_alive","lease":"1a"}`
-    "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write,
+    "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write needs Lease,
     /// Claims a lock, and waits until it is free.
     /// `{"op":"lock","name":"backup","lease":"1a"}`
-    "lock" Lock(Lock) -> reply::Claimed: Write,
+    "lock" Lock(Lock) -> reply::Claimed: Write needs Lock,
     /// Claims leadership, and waits until it is free.
     /// `{"op":"elect","name":"primary","lease":"1a","value":"web1"}`
-    "elect" Elect(Lock) -> reply::Claimed: Write,
+    "elect" Elect(Lock) -> reply::Claimed: Write needs Lock,
     /// Releases a lock.
     /// `{"op":"unlock","name":"backup","lease":"1a"}`
-    "unlock" Unlock(Unlock) -> reply::Unlocked: Write,
+    "unlock" Unlock(Unlock) -> reply::Unlocked: Write needs Lock,
     /// Gives up leadership.
     /// `{"op":"resign","name":"primary","lease":"1a"}`
-    "resign" Resign(Unlock) -> reply::Unlocked: Write,
+    "resign" Resign(Unlock) -> reply::Unlocked: Write needs Lock,
     /// Sets the mode of all keys with a prefix.
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
-    "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write,
+    "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
     /// Removes a member from the cluster.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
-    "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead,
+    "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.
     /// `{"op":"member_promote","member":"node3","dry_run":true}`
-    "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead,
+    "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Hands over the cluster's leadership.
     /// `{"op":"transfer_leader","member":"node2"}`
-    "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead,
+    "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead needs Admin,
     /// Makes a token with which a node can join. A repeated request makes another one.
     /// `{"op":"member_invite","name":"node4","ttl_ms":600000}`
-    "member_invite" MemberInvite(Invite) -> trust::Invited: Write,
+    "member_invite" MemberInvite(Invite) -> trust::Invited: Write needs Admin,
     /// Closes an invitation.
     /// `{"op":"member_withdraw","invitation":"5f0c93e1a7b2d648"}`
-    "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write,
+    "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write needs Admin,
+    /// Gives rights to a user or a group.
+    /// `{"op":"access_allow","who":"@ops","rights":["admin"],"yes":true}`
+    "access_allow" AccessAllow(Allow) -> access::AccessRules: Write needs Admin,
+    /// Takes rights away.
+    /// `{"op":"access_remove","who":"@ops","yes":true}`
+    "access_remove" AccessRemove(Disallow) -> access::AccessRules: Write needs Admin,
     // The operations below are never in logs or sent to peers.
+    /// Lists the access rules.
+    /// `{"op":"access_list"}`
+    #[serde(skip)]
+    "access_list" AccessList -> access::AccessRules: Read needs Admin,
+    /// Tells whether a user or a group has a right on this node, and by which rule.
+    /// `{"op":"access_check","who":"deploy","right":"write","key":"name"}`
+    #[serde(skip)]
+    "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
     /// Lists the open invitations.
     /// `{"op":"invitations"}`
     #[serde(skip)]
-    "invitations" Invitations -> trust::OpenInvitations: Read,
+    "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
     /// Tells a member to replace its key.
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]
-    "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own,
+    "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
     /// Lists the versions of a key.
     /// `{"op":"history","key":"name"}`
     #[serde(skip)]
-    "history" History(History) -> reply::History: Read,
+    "history" History(History) -> reply::History: Read needs Read,
     /// Lists the keys that differ between two revisions.
     /// `{"op":"diff","from":1}`
     #[serde(skip)]
-    "diff" Diff(Diff) -> reply::Diff: Read,
+    "diff" Diff(Diff) -> reply::Diff: Read needs ReadSome,
     /// Reads a lease.
     /// `{"op":"lease_show","lease":"1a"}`
     #[serde(skip)]
-    "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read,
+    "lease_show" LeaseShow(LeaseShow) -> reply::Lease: Read needs Lease,
     /// Lists all leases.
     /// `{"op":"lease_list"}`
     #[serde(skip)]
-    "lease_list" LeaseList(LeaseList) -> reply::Leases: Read,
+    "lease_list" LeaseList(LeaseList) -> reply::Leases: Read needs Lease,
     /// Reads who holds a lock or leads.
     /// `{"op":"leader","name":"primary"}`
     #[serde(skip)]
-    "leader" Leader(Leader) -> reply::Holder: Read,
+    "leader" Leader(Leader) -> reply::Holder: Read needs Observe,
     /// Lists the keys with siblings.
     /// `{"op":"conflicts","prefix":"presence/"}`
     #[serde(skip)]
-    "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read,
+    "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read needs ReadSome,
     /// Follows changes.
     /// `{"op":"watch","id":7,"prefix":"config/"}`
     #[serde(skip)]
-    "watch" Watch(Watch) -> watching::WatchBegun: Own,
+    "watch" Watch(Watch) -> watching::WatchBegun: Own needs ReadSome,
     /// Ends a watch or a waiting request as its timeout would, but no write that is under way.
     /// `{"op":"cancel","target":7}`
     #[serde(skip)]
-    "cancel" Cancel(Cancel) -> reply::Cancelled: Own,
+    "cancel" Cancel(Cancel) -> reply::Cancelled: Own needs Nothing,
     /// Waits for a condition.
     /// `{"op":"wait","for":"members=3"}`
     #[serde(skip)]
-    "wait" Wait(Condition) -> reply::Waited: Own,
+    "wait" Wait(Condition) -> reply::Waited: Own needs Read,
     /// Tells the node's identity, features and limits.
     /// `{"op":"hello"}`
     #[serde(skip)]
-    "hello" Hello -> status::Hello: Own,
+    "hello" Hello -> status::Hello: Own needs Nothing,
     /// Tells the state of the node and its peers.
     /// `{"op":"status"}`
     #[serde(skip)]
-    "status" Status -> status::Status: Own,
+    "status" Status -> status::Status: Own needs Nothing,
     /// Lists the members of the cluster.
     /// `{"op":"members"}`
     #[serde(skip)]
-    "members" Members -> status::Members: Own,
+    "members" Members -> status::Members: Own needs Nothing,
     /// Reads the mode table.
     /// `{"op":"modes"}`
     #[serde(skip)]
-    "modes" Modes -> cluster::Modes: Own,
+    "modes" Modes -> cluster::Modes: Own needs Nothing,
     /// Tells whether the process works at all.
     /// `{"op":"live"}`
     #[serde(skip)]
-    "live" Live -> status::Check: Own,
+    "live" Live -> status::Check: Own needs Nothing,
     /// Tells whether the node is ready.
     /// `{"op":"ready"}`
     #[serde(skip)]
-    "ready" Ready -> status::Check: Own,
+    "ready" Ready -> status::Check: Own needs Nothing,
     /// Tells whether node and cluster are healthy.
     /// `{"op":"health"}`
     #[serde(skip)]
-    "health" Health -> status::Check: Own,
+    "health" Health -> status::Check: Own needs Nothing,
     /// Tells why reads or writes work, or why they don't.
     /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
-    "explain" Explain(Explain) -> cluster::Explain: Own,
+    "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
     /// Merges the state of every connected peer again.
     /// `{"op":"sync","dry_run":true}`
     #[serde(skip)]
-    "sync" Sync(Sync) -> reply::Synced: Own,
+    "sync" Sync(Sync) -> reply::Synced: Own needs Admin,
     /// Sets, clears or lists the faults of this node's links, disk and clock.
     /// `{"op":"fault","set":"delay","peers":["node2"],"amount":50}`
     #[serde(skip)]
-    "fault" Fault(Option<Fault>) -> fault::Faults: Own,
+    "fault" Fault(Option<Fault>) -> fault::Faults: Own needs Admin,
     /// Reads the node's recent events.
     /// `{"op":"trace","limit":10}`
     #[serde(skip)]
-    "trace" Trace(Recent) -> trace::Trace: Own,
+    "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
 }
 
 /// One line of a client, parsed and checked.
@@ -265,14 +290,19 @@ pub struct Call {
     /// Makes a write in raft mode happen only once in a day, whoever sends it.
     pub once: Option<OnceId>,
     /// The user who asks, as reported by the kernel. Set by the daemon, never read from the line.
-    pub uid: Option<u32>,
+    pub user: Option<Arc<User>>,
     pub request: Request,
 }
 
 impl Call {
     /// A call with defaults for everything but the request.
     pub fn new(request: Request) -> Self {
-        Self { id: None, timeout: None, tag: None, once: None, uid: None, request }
+        Self { id: None, timeout: None, tag: None, once: None, user: None, request }
+    }
+
+    /// Who asks.
+    pub fn actor(&self) -> Option<Actor> {
+        self.user.as_ref().map(|user| user.actor.clone())
     }
 }
 
@@ -291,11 +321,11 @@ pub const ONCE_BYTES_MAX: usize = 256;
 
 /// An id that makes a write happen only once in a day, whoever sends it, however often.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct OnceId(std::sync::Arc<str>);
+pub struct OnceId(Arc<str>);
 
 impl OnceId {
     /// `None` unless it has 1 to 256 bytes.
-    pub fn new(text: std::sync::Arc<str>) -> Option<Self> {
+    pub fn new(text: Arc<str>) -> Option<Self> {
         (1..=ONCE_BYTES_MAX).contains(&text.len()).then_some(Self(text))
     }
 

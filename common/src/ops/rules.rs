@@ -6,6 +6,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::clock::context::Context;
 use crate::key::{Key, check_prefix};
+use crate::ops::access::{Allow, check_who};
 use crate::ops::acks::Acks;
 use crate::ops::admin::{ModeSet, OfMember, Sync, Watch};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -94,7 +95,8 @@ impl Request {
             Self::Put(put) => put.previous,
             Self::Delete(delete) => delete.previous,
             Self::Txn(txn) => txn.ops().any(Self::tells),
-            Self::ModeSet(_) => true, // The answer is the whole table.
+            // The answer is the whole table.
+            Self::ModeSet(_) | Self::AccessAllow(_) | Self::AccessRemove(_) => true,
             _ => !self.is_write() && !self.is_long(),
         }
     }
@@ -215,6 +217,7 @@ impl Request {
             Self::List(Range { prefix, .. })
             | Self::Diff(Diff { prefix, .. })
             | Self::Conflicts(Conflicts { prefix, .. })
+            | Self::AccessAllow(Allow { prefix, .. })
             | Self::ModeSet(ModeSet { prefix, .. })
             | Self::Sync(Sync { prefix: Some(prefix), .. }) => {
                 vec![Selection::Prefix(prefix.clone())]
@@ -281,6 +284,8 @@ impl Request {
             Self::Put(put) => put.check(),
             Self::Delete(delete) => delete.check(),
             Self::Txn(txn) => txn.check(),
+            Self::AccessAllow(allow) => allow.check(),
+            Self::AccessCheck(inquiry) => check_who(&inquiry.who),
             Self::MemberInvite(invite) => invite.check(),
             Self::LeaseGrant(LeaseGrant { ttl_ms, .. }) => check_ttl(*ttl_ms),
             Self::Elect(lock) if lock.sharing != Sharing::Exclusive => Err(Failure::bad_request(

@@ -39,8 +39,7 @@ pub struct Limits {
     pub value_bytes: usize,
 }
 
-/// `SO_PEERCRED`, read at connect. Only for information, not for authorisation: the socket's mode
-/// and group decide who may connect, and a pid may be reused.
+/// `SO_PEERCRED`, read at connect. The pid is only for information: it may be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerCredentials {
     pub uid: u32,

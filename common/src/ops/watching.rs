@@ -9,6 +9,7 @@ use crate::identity::ClusterId;
 use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::Id;
+use crate::ops::access::By;
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::failure::Failure;
 use crate::sizes::CONTENTS_BYTES_MAX;
@@ -238,6 +239,8 @@ pub struct WatchEvent {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_b64: Option<Base64Bytes>,
     pub revision: u64,
+    #[serde(flatten)]
+    pub by: Option<By>,
 }
 
 /// What happened to a key.
@@ -282,6 +285,7 @@ mod tests {
             previous: None,
             previous_b64: None,
             revision: 7,
+            by: None,
         };
         let mut piece = Piece::default();
         for key in ["a", "b"] {

@@ -1,5 +1,6 @@
 //! The commands, and the flags of each.
 
+pub(crate) mod access;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod data;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 use common::ops::acks::Acks;
 
+use crate::args::command::access::Access;
 use crate::args::command::check::Check;
 use crate::args::command::cluster::{Explain, Member, Mode, Trace};
 use crate::args::command::data::{Compact, Diff, Export, History, Import, Lease, Revert, Txn};
@@ -82,6 +84,9 @@ pub(crate) enum Command {
     /// Invite or remove members, move the leader, rotate keys
     #[command(subcommand)]
     Member(Member),
+    /// Choose which users may do what
+    #[command(subcommand)]
+    Access(Access),
     /// Choose how the keys with a prefix are replicated
     #[command(subcommand)]
     Mode(Mode),
@@ -119,6 +124,9 @@ pub(crate) enum Command {
     Help(Help),
     /// Print the version
     Version,
+    /// Connect stdin and stdout to the socket, for --host
+    #[command(hide = true)]
+    Bridge,
     /// Write the manual pages
     #[command(hide = true)]
     Man {

@@ -9,7 +9,9 @@ use crate::args::command::Command;
 use crate::args::command::data::{Lease, Once};
 use crate::args::command::keys::Conflicts;
 use crate::client::Client;
-use crate::cmd::{cluster, conflicts, fault, history, kv, leader, lease, merging, status, txn};
+use crate::cmd::{
+    access, cluster, conflicts, fault, history, kv, leader, lease, merging, status, txn,
+};
 use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
@@ -80,6 +82,7 @@ impl Ask {
             Command::Members => Ok(status::members()),
             Command::Nodes => Ok(status::nodes()),
             Command::Member(member) => cluster::member(member),
+            Command::Access(it) => access::access(it),
             Command::Mode(mode) => cluster::mode(mode),
             Command::Explain(explain) => cluster::explain(&explain),
             Command::Live => Ok(cluster::check(Request::Live)),

@@ -56,7 +56,7 @@ fn cells(version: &Version) -> Result<Vec<Vec<u8>>, Problem> {
         version.revision.to_string(),
         version.kind.as_str().to_owned(),
         cmd::or_dash(time),
-        cmd::or_dash(version.uid),
+        cmd::or_dash(version.by.as_ref().map(|by| format!("{}@{}", by.user, by.node))),
     ];
     let value = answer::value(&version.value, &version.value_b64)?;
     Ok(cells.into_iter().map(String::into_bytes).chain(value).collect())

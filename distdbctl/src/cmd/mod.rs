@@ -1,8 +1,10 @@
 //! The commands, a file for each group of them.
 
+mod access;
 mod ask;
 mod batch;
 mod bench;
+mod bridge;
 mod call;
 mod check;
 mod child;
@@ -78,6 +80,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Check(check) => check::check(globals, &check, output),
         Command::Bench(bench) => bench::bench(globals, &bench, output),
         Command::Completion { shell } => help::completion(shell, output),
+        Command::Bridge => bridge::bridge(globals, output),
         Command::Version => help::version(output),
         Command::Help(topic) => help::help(&topic, output),
         Command::Man { directory } => help::man(&directory),

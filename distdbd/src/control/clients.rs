@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -164,7 +165,7 @@ impl Clients {
         let (id, is_long, is_watch) = (waiting.id.clone(), waiting.is_long, waiting.is_watch);
         let (tells, resume) = (waiting.tells.is_some(), waiting.resume);
         let has_place = !waiting.is_displaced || {
-            waiting.taken.list = self.room.try_list();
+            waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
         };
         waiting.resume = next_of(&answer).unwrap_or(resume);
@@ -245,10 +246,11 @@ impl Clients {
     }
 
     /// Too much is unread, which affects other clients: disconnects the client that has read
-    /// nothing for longest.
+    /// nothing for longest, of the user with the most.
     fn end_slowest(&mut self) {
         let behind = self.clients.iter().filter(|(_, client)| client.flow.is_behind());
-        let mut slow: Vec<_> = behind.map(|(id, it)| (it.flow.read_at(), *id)).collect();
+        let rank = |flow: &Flow| (Reverse(flow.unread.user_bytes()), flow.read_at());
+        let mut slow: Vec<_> = behind.map(|(id, it)| (rank(&it.flow), *id)).collect();
         slow.sort_unstable();
         for (_, connection) in slow {
             if self.room.is_clear() {
@@ -263,11 +265,6 @@ impl Clients {
             client.flow.unread.give_back(usize::MAX);
             self.close(connection);
         }
-    }
-
-    /// The user of a connection.
-    pub(crate) fn uid(&self, connection: u64) -> Option<u32> {
-        Some(self.clients.get(&connection)?.credentials?.uid)
     }
 
     /// Whether a client has read most of the lines of its watches.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use common::access::User;
 use common::identity::NodeName;
-use common::ops::OUTSTANDING_MAX;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::line::LineError;
 use common::ops::reply::Header;
 use common::ops::request::{Call, Request};
-use common::ops::status::PeerCredentials;
+use common::ops::{Id, OUTSTANDING_MAX};
 use common::protocol::RequestId;
 use common::sizes::LINE_BYTES_MAX;
 use tokio::io::{AsyncReadExt, Interest, Ready};
@@ -26,10 +26,18 @@ use crate::control::clients::Client;
 use crate::control::flow::Flow;
 use crate::control::incoming::Incoming;
 use crate::control::outlet::{Outgoing, Outlet};
-use crate::control::room::{Room, Taken, unless_wanted};
+use crate::control::room::{Taken, unless_wanted};
+use crate::control::share::Place;
+use crate::control::users::Peer;
 
 /// The memory for a request beyond its line, in all tables.
 const REQUEST_BYTES: usize = 1024;
+
+/// A line is about as much work as a short request for each so many bytes.
+const SHORT_REQUEST_BYTES: usize = 512;
+
+/// Parsing a longer line may take more time than a whole turn.
+const COSTLY_LINE_BYTES: usize = 64 * 1024;
 
 /// How long a request without a timeout waits for room.
 const ROOM_TIME_MAX: Duration = Duration::from_secs(5);
@@ -43,20 +51,20 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 /// Serves a client until it disconnects. A panic ends only this connection.
 pub(super) fn serve(
     stream: UnixStream,
-    slot: OwnedSemaphorePermit,
+    peer: Peer,
+    flow: Arc<Flow>,
     connection: u64,
     node: NodeName,
     inputs: mpsc::Sender<ClientInput>,
-    room: Arc<Room>,
     tasks: &TaskTracker,
 ) -> impl Future<Output = ()> + use<> {
-    let credentials = credentials(&stream);
+    let credentials = Some(peer.credentials);
     tracing::debug!(connection, ?credentials, "client connected");
     let (read_half, write_half) = stream.into_split();
-    let flow = Arc::new(Flow::new(&room, slot));
     let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
     let tasks = tasks.clone();
     async move {
+        let user = flow.share.names.of_client(peer, node.clone()).await;
         let client = Client::new(outlet.clone(), Arc::clone(&flow), credentials);
         if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
             return; // The process ends.
@@ -70,7 +78,7 @@ pub(super) fn serve(
             outlet,
             inputs: inputs.clone(),
             flow: Arc::clone(&flow),
-            room,
+            user,
         };
         let broken = flow.broken.clone();
         let reading = tokio::spawn(async move {
@@ -86,12 +94,6 @@ pub(super) fn serve(
     }
 }
 
-/// `SO_PEERCRED`: the credentials at the time of connecting.
-fn credentials(stream: &UnixStream) -> Option<PeerCredentials> {
-    let cred = stream.peer_cred().ok()?;
-    Some(PeerCredentials { uid: cred.uid(), gid: cred.gid(), pid: cred.pid().unwrap_or(0) })
-}
-
 struct Reader {
     stream: OwnedReadHalf,
     connection: u64,
@@ -100,7 +102,7 @@ struct Reader {
     outlet: Outlet,
     inputs: mpsc::Sender<ClientInput>,
     flow: Arc<Flow>,
-    room: Arc<Room>,
+    user: Arc<User>,
 }
 
 /// Whether to go on reading the connection.
@@ -138,7 +140,7 @@ impl Reader {
                 ));
                 return Next::Close;
             }
-            incoming.make_room(&self.room).await;
+            incoming.make_room(&self.flow.share).await;
             let Incoming { bytes, place, .. } = &mut incoming;
             match unless_wanted(place.as_ref(), pin!(self.stream.read_buf(bytes))).await {
                 None => return self.give_way(),
@@ -184,13 +186,18 @@ impl Reader {
             self.refuse(Failure::bad_request("line is longer than the limit of 4,194,304 bytes"));
             return Next::Close;
         }
-        let call = match Call::parse(line) {
-            Ok(call) => call,
+        let begun = (line.len() > COSTLY_LINE_BYTES).then(std::time::Instant::now);
+        let parsed = Call::parse(line);
+        if let Some(begun) = begun {
+            self.flow.room.crowd.rest(&self.flow.share, begun.elapsed()).await;
+        }
+        let mut call = match parsed {
+            Ok(call) => Call { user: Some(Arc::clone(&self.user)), ..call },
             Err(error) => {
                 let LineError { id, failure, close } = *error;
                 // Who does not read the refusals can't add to them.
                 self.until(|flow| flow.unread.allows(flow.unread.bytes())).await;
-                self.reply(Outgoing::Reply(id, self.header(), Err(failure)));
+                self.decline(line, id, failure).await;
                 return if close { Next::Close } else { self.leave_room().await };
             }
         };
@@ -198,12 +205,16 @@ impl Reader {
         if is_last && matches!(call.request, Request::Watch { .. }) {
             // It may last forever, and there would be no room for the request that cancels it.
             let failure = overloaded("this connection has too many open watches and requests");
-            self.reply(Outgoing::Reply(call.id, self.header(), Err(failure)));
+            self.decline(line, call.id, failure).await;
             return self.leave_room().await;
         }
+        if let Request::AccessCheck(it) = &mut call.request {
+            it.subject = self.flow.share.names.called(it.who.clone(), self.node.clone()).await;
+        }
         let Some(taken) = self.find_room(line, &call).await else {
-            let failure = overloaded("this node has reached its memory limit for client requests");
-            self.reply(Outgoing::Reply(call.id, self.header(), Err(failure)));
+            let failure =
+                overloaded("the limit for open requests is reached, of this node or user");
+            self.decline(line, call.id, failure).await;
             return self.leave_room().await;
         };
         let is_nameless = call.id.is_none();
@@ -230,9 +241,13 @@ impl Reader {
             let is_local = call.request.is_local();
             self.until(|flow| flow.may_tell(is_local)).await;
         }
+        let (share, patience) = (&self.flow.share, call.timeout.unwrap_or(ROOM_TIME_MAX));
+        let request = match matches!(call.request, Request::Cancel(_)) {
+            true => Place::default(), // It frees one.
+            false => share.requests.take_within(patience.min(ROOM_TIME_MAX)).await?,
+        };
         let list = if call.request.lists() {
-            let patience = call.timeout.unwrap_or(ROOM_TIME_MAX);
-            Some(tokio::time::timeout(patience, self.room.list()).await.ok()?)
+            Some(share.lists.take_within(patience).await?)
         } else {
             None
         };
@@ -245,7 +260,25 @@ impl Reader {
             });
             let _ = tokio::time::timeout(ROOM_TIME_MAX, taken).await;
         }
-        has_room.then_some(Taken { bytes, list })
+        if !has_room {
+            return None;
+        }
+        let is_costly = list.is_some() || call.request.administers();
+        let turn = self.turn(if is_costly { usize::MAX } else { line.len() }).await;
+        Some(Taken { bytes, list, _request: request, turn })
+    }
+
+    /// Waits for the user's turn, with a line of so many bytes.
+    async fn turn(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.flow.room.crowd.turn(&self.flow.share, 1 + bytes / SHORT_REQUEST_BYTES).await
+    }
+
+    /// Answers a line without the driver. Reading it was work, too, so it takes a turn.
+    async fn decline(&self, line: &[u8], id: Option<Id>, failure: Failure) {
+        self.reply(Outgoing::Reply(id, self.header(), Err(failure)));
+        if let Some(_turn) = self.turn(line.len()).await {
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Waits until there are fewer unanswered requests than allowed.
@@ -315,67 +348,4 @@ fn overloaded(message: &str) -> Failure {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::AsyncWriteExt;
-    use tokio::sync::Semaphore;
-
-    use super::*;
-
-    /// Long enough to see that nothing more arrives.
-    const QUIET: Duration = Duration::from_millis(50);
-
-    /// A client's end, the driver's inputs from it, and the room that it takes.
-    fn connect(slots: &Arc<Semaphore>) -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<Room>) {
-        let (ours, theirs) = UnixStream::pair().expect("sockets");
-        let slot = Arc::clone(slots).try_acquire_owned().expect("it is free");
-        let (inputs, driver) = mpsc::channel(1_000);
-        let (node, room) = ("node1".parse().expect("a name"), Arc::<Room>::default());
-        tokio::spawn(serve(ours, slot, 1, node, inputs, Arc::clone(&room), &TaskTracker::new()));
-        (theirs, driver, room)
-    }
-
-    /// If answers may be long, a client that may not read them gets only as many requests accepted
-    /// as it has room for.
-    #[tokio::test]
-    async fn what_may_be_told_at_length_is_asked_a_few_at_a_time() {
-        for op in [
-            "\"status\"",
-            "\"members\"",
-            "\"modes\"",
-            "\"explain\"",
-            "\"leader\",\"name\":\"l\"",
-            "\"mode_set\",\"prefix\":\"c/\",\"mode\":\"causal\"",
-        ] {
-            let (mut theirs, mut driver, ..) = connect(&Arc::new(Semaphore::new(1)));
-            for id in 1..=100 {
-                let line = format!("{{\"id\":{id},\"op\":{op}}}\n");
-                theirs.write_all(line.as_bytes()).await.expect("it is read");
-            }
-            let mut asked = Vec::new();
-            while let Ok(input) = tokio::time::timeout(QUIET, driver.recv()).await {
-                asked.extend(input);
-            }
-            assert!((2..10).contains(&asked.len()), "{op}: {}", asked.len());
-        }
-    }
-
-    /// A client whose requests are no longer read, and that does not read its answers, is soon
-    /// disconnected: it must not take up room, or the place of another.
-    #[tokio::test]
-    async fn who_is_closed_holds_nothing() {
-        let slots = Arc::new(Semaphore::new(1));
-        let (mut theirs, mut driver, room) = connect(&slots);
-        let opened = driver.recv().await;
-        // The answer is too long for the socket's buffer.
-        let unknown = format!("{{\"id\":\"{}\",\"op\":\"?\"}}\n", "x".repeat(1_000));
-        theirs.write_all(unknown.repeat(1_000).as_bytes()).await.expect("it is read");
-        theirs.write_all(b"?\n").await.expect("it is read");
-        let closed = driver.recv().await;
-        assert!(matches!(closed, Some(ClientInput::Closed { connection: 1 })), "{closed:?}");
-        assert!(room.unread_bytes() > 0, "the client does not read");
-        drop(opened);
-        let freed = tokio::time::timeout(CLOSE_TIME_MAX, slots.acquire()).await;
-        assert!(freed.is_ok(), "its socket is still there");
-        assert_eq!(room.unread_bytes(), 0);
-    }
-}
+mod tests;

@@ -1,13 +1,15 @@
 //! Counters that a connection's reader, its writer and the driver share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use common::sizes::ANSWER_BYTES_MAX;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::outlet::Lines;
 use crate::control::room::{Part, Room};
+use crate::control::share::{Place, Share};
 
 /// If a client has this much to read, now or soon, no more long answers are made for it.
 const TOLD_BYTES_MAX: usize = ANSWER_BYTES_MAX;
@@ -21,6 +23,8 @@ const ANSWER_BYTES_MIN: usize = 64 * 1024;
 /// The queue of unread lines has no limit of its own: these counters limit it.
 #[derive(Debug)]
 pub(crate) struct Flow {
+    pub(super) room: Arc<Room>,
+    pub(super) share: Arc<Share>,
     /// The size of unanswered requests.
     pub(super) asked: Part,
     /// The size of the queue.
@@ -45,13 +49,18 @@ pub(crate) struct Flow {
     /// Cancelled when the client has disconnected, or the process ends.
     pub(crate) broken: CancellationToken,
     /// The connection's slot. It is held as long as any end of the socket.
-    _slot: OwnedSemaphorePermit,
+    _slot: Place,
 }
 
 impl Flow {
-    pub(super) fn new(room: &Room, slot: OwnedSemaphorePermit) -> Self {
-        let (asked, unread) = room.parts();
-        Self {
+    /// `None` if the user may not have another connection.
+    pub(super) fn new(room: &Arc<Room>, uid: u32) -> Option<Arc<Self>> {
+        let share = room.share(uid);
+        let slot = share.connections.try_take()?;
+        let (asked, unread) = room.parts(&share);
+        Some(Arc::new(Self {
+            room: Arc::clone(room),
+            share,
             asked,
             unread,
             read_at: AtomicU64::default(),
@@ -64,7 +73,7 @@ impl Flow {
             written: Notify::default(),
             broken: CancellationToken::default(),
             _slot: slot,
-        }
+        }))
     }
 
     /// Counts a request that may have a long answer.
@@ -113,20 +122,5 @@ impl Flow {
             self.answer_bytes.fetch_max(bytes, Ordering::Relaxed);
         }
         self.written.notify_one();
-    }
-}
-
-#[cfg(test)]
-pub(super) mod tests {
-    use std::sync::Arc;
-
-    use tokio::sync::Semaphore;
-
-    use super::*;
-
-    /// A connection like any other.
-    pub(in crate::control) fn flow(room: &Room) -> Arc<Flow> {
-        let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("one is free");
-        Arc::new(Flow::new(room, slot))
     }
 }

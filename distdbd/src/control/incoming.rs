@@ -2,7 +2,8 @@
 
 use common::sizes::LINE_BYTES_MAX;
 
-use crate::control::room::{LongLine, Room};
+use crate::control::room::LongLine;
+use crate::control::share::Share;
 
 /// The size of the first read. Each connection has such a buffer, idle or not.
 const FIRST_BYTES: usize = 1024;
@@ -22,7 +23,7 @@ pub(super) struct Incoming {
 impl Incoming {
     /// Makes room for the next read. Waits for a place if the line is long, and frees it after the
     /// line.
-    pub(super) async fn make_room(&mut self, room: &Room) {
+    pub(super) async fn make_room(&mut self, share: &Share) {
         let Self { bytes, place, .. } = self;
         if place.is_some() && bytes.len() < SHORT_LINE_BYTES {
             *bytes = bytes.to_vec();
@@ -32,7 +33,7 @@ impl Incoming {
             return;
         }
         if place.is_none() && bytes.len() >= SHORT_LINE_BYTES {
-            *place = Some(room.long_line().await);
+            *place = Some(LongLine::take(share).await);
         }
         let more = bytes.len().max(FIRST_BYTES).min(LINE_BYTES_MAX + 1 - bytes.len());
         bytes.reserve_exact(more);

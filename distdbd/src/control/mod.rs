@@ -12,9 +12,11 @@ mod incoming;
 mod length;
 mod outlet;
 pub(crate) mod room;
+mod share;
 pub(crate) mod socket;
+pub(crate) mod users;
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,14 +25,15 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::request::Call;
 use common::protocol::RequestId;
-use tokio::io::AsyncWriteExt;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::control::clients::Client;
+use crate::control::flow::Flow;
 use crate::control::room::{Room, Taken};
+use crate::control::users::Peer;
 
 /// The most requests that wait for the driver. While there are so many, connections are not read.
 pub(crate) const INPUTS_MAX: usize = 1_024;
@@ -73,8 +76,7 @@ pub(crate) struct Control {
 
 impl Control {
     /// Accepts connections until the process ends.
-    pub(crate) async fn accept(self, clients_max: usize) {
-        let slots = Arc::new(Semaphore::new(clients_max));
+    pub(crate) async fn accept(self) {
         let mut connection = 0;
         loop {
             let accepted = tokio::select! {
@@ -89,25 +91,32 @@ impl Control {
                     continue;
                 }
             };
-            let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
-                let _ = self.turn_away(stream).await;
-                continue;
-            };
             connection += 1;
-            let (node, inputs) = (self.node.clone(), self.inputs.clone());
-            let room = Arc::clone(&self.room);
-            let writers = &self.writers;
-            let serving = connection::serve(stream, slot, connection, node, inputs, room, writers);
-            tokio::spawn(serving);
+            if let Err(error) = self.admit(stream, connection) {
+                tracing::debug!(connection, %error, "can't serve a client");
+            }
         }
     }
 
-    /// Sends the reason, without waiting for the client to read it.
-    async fn turn_away(&self, mut stream: UnixStream) -> io::Result<()> {
-        let failure = Failure::new(ErrorCode::Overloaded, "too many clients are connected");
-        let line = refusal(self.node.clone(), failure.retry_after_ms(100));
-        let _ = stream.try_write(&line)?;
-        stream.shutdown().await
+    /// Serves a client as the user that the kernel reports, if that user has a place left.
+    fn admit(&self, stream: UnixStream, connection: u64) -> io::Result<()> {
+        let peer = Peer::of(&stream)?;
+        let Some(flow) = Flow::new(&self.room, peer.credentials.uid) else {
+            let message = "too many clients are connected, in all or of this user";
+            let failure = Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100);
+            return stream.into_std()?.write_all(&refusal(self.node.clone(), failure));
+        };
+        let (node, inputs) = (self.node.clone(), self.inputs.clone());
+        tokio::spawn(connection::serve(
+            stream,
+            peer,
+            flow,
+            connection,
+            node,
+            inputs,
+            &self.writers,
+        ));
+        Ok(())
     }
 }
 

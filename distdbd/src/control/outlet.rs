@@ -240,7 +240,6 @@ mod tests {
     use tokio::net::UnixStream;
 
     use super::*;
-    use crate::control::flow::tests::flow;
     use crate::control::room::Room;
 
     fn reply(id: u64) -> Outgoing {
@@ -256,7 +255,7 @@ mod tests {
         const LINES: usize = 20_000;
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let (_read_half, write_half) = ours.into_split();
-        let flow = flow(&Room::default());
+        let flow = Flow::new(&Arc::new(Room::new(1)), 0).expect("a place");
         flow.outstanding.store(LINES, Ordering::Relaxed);
         let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
         let writing = tokio::spawn(writer.run());

@@ -2,23 +2,28 @@
 //!
 //! A request counts from the time when its line is read until it is answered. Each connection may
 //! take only a part of what is still free (dynamic thresholds: Choudhury and Hahne 1998). So a
-//! greedy client leaves room for others, and a client that needs little always finds room.
+//! greedy client leaves room for others, and a client that needs little always finds room. One
+//! user may take half of it, and all together three quarters; see [`super::share`].
 //!
-//! An answer counts until its client has read it. If there are too many, the clients that have read
-//! nothing for longest are disconnected.
+//! An answer counts until its client has read it. If there are too many, clients are disconnected:
+//! first those of the user with the most, and of these the ones that have read nothing for longest.
 //!
 //! A line counts when it is complete. Until then, a short one only takes the buffer that every
 //! connection has. For long ones there are a few places, which soon become free: a client must
 //! finish its line within [`LONG_LINE_TIME_MAX`] while others wait, or it is disconnected.
 
+use std::collections::HashMap;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use common::sizes::{ASKED_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
+
+use crate::control::share::{Crowd, Place, Pool, Share, TURN};
+use crate::control::users::{Names, is_privileged};
 
 /// How long a client may take to send a long line while others wait for its place. Normal clients
 /// need milliseconds.
@@ -30,36 +35,88 @@ const ALWAYS_BYTES: usize = 8 * 1024;
 /// A connection may take one part in so many of the free room.
 const PARTS: usize = 4;
 
+/// The connections, and the open requests, that are divided among users.
+const DIVIDED: usize = 16_384;
+
+/// With more users than this, those without a connection are forgotten.
+const USERS_KEPT: usize = 256;
+
 /// The room that is taken at the moment.
 #[derive(Debug)]
 pub(crate) struct Room {
     asked: Arc<AtomicUsize>,
     unread: Arc<AtomicUsize>,
-    long_lines: Arc<Semaphore>,
-    lists: Arc<Semaphore>,
+    connections: Pool,
+    requests: Pool,
+    long_lines: Pool,
+    lists: Pool,
+    shares: Mutex<HashMap<u32, Arc<Share>>>,
+    pub(super) crowd: Crowd,
 }
 
 /// The room that a request takes until it is answered.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Taken {
     /// Its share of the connection's part.
     pub(crate) bytes: usize,
     /// A place for an answer with many keys.
-    pub(super) list: Option<OwnedSemaphorePermit>,
-}
-
-impl Default for Room {
-    fn default() -> Self {
-        let long_lines = Arc::new(Semaphore::new(LONG_LINES_MAX));
-        let lists = Arc::new(Semaphore::new(LISTS_MAX));
-        Self { asked: Arc::default(), unread: Arc::default(), long_lines, lists }
-    }
+    pub(super) list: Option<Place>,
+    pub(super) _request: Place,
+    /// Its part of the user's turn, until the driver takes it.
+    pub(crate) turn: Option<OwnedSemaphorePermit>,
 }
 
 impl Room {
+    pub(crate) fn new(connections: usize) -> Self {
+        Self {
+            asked: Arc::default(),
+            unread: Arc::default(),
+            connections: Pool::new(Some(connections), DIVIDED),
+            requests: Pool::new(None, DIVIDED),
+            long_lines: Pool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
+            lists: Pool::new(Some(LISTS_MAX), LISTS_MAX),
+            shares: Mutex::default(),
+            crowd: Crowd::default(),
+        }
+    }
+
+    pub(super) fn share(&self, uid: u32) -> Arc<Share> {
+        let mut shares = self.shares.lock().expect("no holder panics");
+        if let Some(share) = shares.get(&uid) {
+            return Arc::clone(share);
+        }
+        if shares.len() > USERS_KEPT {
+            shares.retain(|_, share| Arc::strong_count(share) > 1);
+        }
+        let is_privileged = is_privileged(uid);
+        let share = Share {
+            uid,
+            is_privileged,
+            names: Names::default(),
+            connections: self.connections.for_user(is_privileged),
+            requests: self.requests.for_user(is_privileged),
+            long_lines: self.long_lines.for_user(is_privileged),
+            lists: self.lists.for_user(is_privileged),
+            asked: Arc::default(),
+            unread: Arc::default(),
+            turn: Arc::new(Semaphore::new(TURN as usize)),
+        };
+        Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
+    }
+
     /// The empty counters of a new connection: for its requests, and for its unread answers.
-    pub(super) fn parts(&self) -> (Part, Part) {
-        (Part::of(&self.asked, ASKED_BYTES_MAX), Part::of(&self.unread, UNREAD_BYTES_MAX))
+    pub(super) fn parts(&self, share: &Share) -> (Part, Part) {
+        let part = |all, user, all_max| Part {
+            all: Arc::clone(all),
+            all_max,
+            user: Arc::clone(user),
+            is_privileged: share.is_privileged,
+            own: AtomicUsize::new(0),
+        };
+        (
+            part(&self.asked, &share.asked, ASKED_BYTES_MAX),
+            part(&self.unread, &share.unread, UNREAD_BYTES_MAX),
+        )
     }
 
     /// The size of all unread answers of all clients.
@@ -76,23 +133,6 @@ impl Room {
     pub(super) fn is_clear(&self) -> bool {
         self.unread_bytes() <= UNREAD_BYTES_MAX / 8 * 7
     }
-
-    /// Waits for a place for an answer with many keys.
-    pub(super) async fn list(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.lists).acquire_owned().await.expect("it is never closed")
-    }
-
-    /// The same without waiting.
-    pub(super) fn try_list(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.lists).try_acquire_owned().ok()
-    }
-
-    /// Waits for a place for a long line.
-    pub(super) async fn long_line(&self) -> LongLine {
-        let places = Arc::clone(&self.long_lines);
-        let place = places.acquire_owned().await.expect("it is never closed");
-        LongLine { place, since: Instant::now() }
-    }
 }
 
 /// A connection's share of a common counter. It is returned when this is dropped.
@@ -100,12 +140,15 @@ impl Room {
 pub(crate) struct Part {
     all: Arc<AtomicUsize>,
     all_max: usize,
+    user: Arc<AtomicUsize>,
+    is_privileged: bool,
     own: AtomicUsize,
 }
 
 impl Part {
-    fn of(all: &Arc<AtomicUsize>, all_max: usize) -> Self {
-        Self { all: Arc::clone(all), all_max, own: AtomicUsize::new(0) }
+    /// What all connections of its user have, in bytes.
+    pub(super) fn user_bytes(&self) -> usize {
+        self.user.load(Ordering::Relaxed)
     }
 
     /// In bytes.
@@ -115,7 +158,11 @@ impl Part {
 
     /// Whether the connection may have so many bytes at the moment.
     pub(super) fn allows(&self, bytes: usize) -> bool {
-        let left = self.all_max.saturating_sub(self.all.load(Ordering::Relaxed));
+        let mut left = self.all_max.saturating_sub(self.all.load(Ordering::Relaxed));
+        if !self.is_privileged {
+            let of_user = (self.all_max / 2).saturating_sub(self.user_bytes());
+            left = left.saturating_sub(self.all_max / 4).min(of_user);
+        }
         bytes <= ALWAYS_BYTES.max(left / PARTS)
     }
 
@@ -132,6 +179,7 @@ impl Part {
     /// Counts bytes without checking the limit.
     pub(super) fn add(&self, bytes: usize) {
         self.own.fetch_add(bytes, Ordering::Relaxed);
+        self.user.fetch_add(bytes, Ordering::Relaxed);
         self.all.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -139,6 +187,7 @@ impl Part {
     pub(super) fn give_back(&self, bytes: usize) {
         let bytes = bytes.min(self.bytes());
         self.own.fetch_sub(bytes, Ordering::Relaxed);
+        self.user.fetch_sub(bytes, Ordering::Relaxed);
         self.all.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
@@ -152,13 +201,13 @@ impl Drop for Part {
 /// A place for a long line.
 #[derive(Debug)]
 pub(super) struct LongLine {
-    place: OwnedSemaphorePermit,
+    place: Place,
     since: Instant,
 }
 
 impl LongLine {
-    fn is_wanted(&self) -> bool {
-        self.place.semaphore().available_permits() == 0
+    pub(super) async fn take(share: &Share) -> Self {
+        Self { place: share.long_lines.take().await, since: Instant::now() }
     }
 }
 
@@ -174,7 +223,7 @@ pub(super) async fn unless_wanted<T>(
     loop {
         match tokio::time::timeout_at(until, &mut future).await {
             Ok(output) => return Some(output),
-            Err(_) if place.is_wanted() => return None,
+            Err(_) if place.place.is_wanted() => return None,
             Err(_) => until = Instant::now() + LONG_LINE_TIME_MAX,
         }
     }
@@ -188,20 +237,30 @@ mod tests {
     /// such clients there is room for a short request.
     #[test]
     fn greedy_clients_leave_room_for_others() {
-        let room = Room::default();
-        let greedy: Vec<_> = (0..1_000).map(|_| room.parts().0).collect();
+        let room = Room::new(1);
+        let greedy: Vec<_> = (0..1_000).map(|_| room.parts(&room.share(0)).0).collect();
         for part in &greedy {
             while part.take(5_000) {}
         }
         assert!(greedy[0].bytes() <= ASKED_BYTES_MAX / PARTS);
-        assert!(room.parts().0.take(5_000));
+        assert!(room.parts(&room.share(0)).0.take(5_000));
         assert!(room.asked.load(Ordering::Relaxed) <= ASKED_BYTES_MAX + 1_001 * ALWAYS_BYTES);
     }
 
     #[test]
+    fn a_user_with_many_connections_leaves_another_room_for_the_longest_line() {
+        let room = Room::new(1);
+        let greedy: Vec<_> = (0..1_000).map(|_| room.parts(&room.share(70_001)).0).collect();
+        for part in &greedy {
+            while part.take(5_000) {}
+        }
+        assert!(room.parts(&room.share(70_002)).0.take(common::sizes::LINE_BYTES_MAX));
+    }
+
+    #[test]
     fn what_a_client_had_is_free_when_it_has_gone() {
-        let room = Room::default();
-        let (_, unread) = room.parts();
+        let room = Room::new(1);
+        let (_, unread) = room.parts(&room.share(0));
         unread.add(UNREAD_BYTES_MAX + 1);
         assert!(room.is_clogged());
         unread.give_back(usize::MAX);
@@ -216,14 +275,14 @@ mod tests {
     /// A line that stalls is given up only if others want its place.
     #[tokio::test]
     async fn a_stalled_line_goes_when_others_want_its_place() {
-        let room = Room::default();
-        let stalled = room.long_line().await;
+        let room = Room::new(1);
+        let stalled = LongLine::take(&room.share(0)).await;
         let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());
         let kept = tokio::time::timeout(LONG_LINE_TIME_MAX * 2, line()).await;
         assert!(kept.is_err(), "nobody wanted it");
         let mut others = Vec::new();
         for _ in 1..LONG_LINES_MAX {
-            others.push(room.long_line().await);
+            others.push(LongLine::take(&room.share(0)).await);
         }
         assert!(line().await.is_none());
     }

@@ -5,7 +5,7 @@ use common::desk::snapshot::Snapshot;
 use common::identity::{ClusterId, NodeId};
 use common::key::Key;
 use common::kv::state::State;
-use common::kv::store::{Author, Writing};
+use common::kv::store::Writing;
 use common::modes::Mode;
 use common::node::files::Storage;
 use common::node::{Found, Identity, Record};
@@ -54,8 +54,7 @@ fn snapshot_at(index: u64) -> Snapshot {
     let mut state = State::new(Mode::Raft);
     for n in 0..2_000 {
         let key = Key::try_from(format!("key{n}").as_str()).expect("a key");
-        let author = Author::default();
-        let writing = Writing { value: &[5; 100], lease: None, revision: n + 1, author };
+        let writing = Writing { value: &[5; 100], lease: None, revision: n + 1 };
         state.store.put(&key, writing);
     }
     let last = EntryId { term: Term(1), index: Index(index) };

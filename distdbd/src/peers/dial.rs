@@ -105,14 +105,23 @@ impl Dialler {
             };
             tokio::select! {
                 changed = self.shared.view.changed() => changed.ok().map(|()| self.reconcile())?,
-                event = self.events.recv() => match event? {
-                    DialEvent::Tried(_, Err(HandshakeError::Denied(reason)))
-                        if !self.has_joined() => return Some(reason),
-                    event => self.on_event(event),
-                },
+                event = self.events.recv() => {
+                    if let Some(DialEvent::Tried(by, Err(HandshakeError::Denied(reason)))) = &event
+                        && self.is_last_hope(by)
+                    {
+                        return Some(reason.clone());
+                    }
+                    self.on_event(event?);
+                }
                 () = wait => self.try_due(),
             }
         }
+    }
+
+    /// Whether joining has failed at all other addresses. A stranger may answer at any one of them.
+    fn is_last_hope(&self, seed: &Target) -> bool {
+        !self.has_joined()
+            && self.targets.iter().all(|(other, state)| other == seed || !state.trouble.is_empty())
     }
 
     fn has_joined(&self) -> bool {
@@ -247,7 +256,7 @@ impl Dialler {
         let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
         tokio::spawn(async move {
             let outcome = match target {
-                Target::Seed(_) => join::ask(&address, seeds.token.as_ref(), &shared).await,
+                Target::Seed(_) => join::ask(&address, &seeds, &shared).await,
                 Target::Member(node) => attempt(node, &address, &shared).await,
             };
             if let Err(HandshakeError::Removed) = outcome {

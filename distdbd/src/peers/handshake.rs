@@ -33,7 +33,10 @@ pub(crate) enum HandshakeError {
     Refused(#[from] HelloError),
     #[error("it refused this node: {}", .0.reason)]
     RefusedBy(Refused),
-    #[error("a different node answers at that address: its key is not the expected one")]
+    #[error(
+        "a node with an unknown key answers at that address; if this node was away for long, see \
+         distdbctl help trouble"
+    )]
     Another,
     #[error("it answers, but can't reach this node at {0}; check --advertise")]
     OneWay(String),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use common::cluster::hello::{HelloError, Purpose};
 use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal};
+use common::identity::{NodeId, PublicKey};
 use common::invitation::Ticket;
 use common::invitation::token::Token;
 use common::peer::frame::Kind;
@@ -26,19 +27,32 @@ const PATIENCE: Duration = Duration::from_secs(5);
 pub(crate) struct Seeds {
     pub(crate) token: Option<Token>,
     pub(crate) addresses: Vec<String>,
+    /// Members that have joined while this node was away, and their keys, as the operator says.
+    pub(crate) introduced: Vec<(NodeId, String)>,
+}
+
+impl Seeds {
+    /// Whether it is a member's key. An introduction counts only until this node knows better.
+    fn trust(&self, key: PublicKey, View { relations, .. }: &View) -> bool {
+        relations.values().any(|relation| relation.has_key(key))
+            || self
+                .introduced
+                .iter()
+                .any(|(id, its)| *its == key.to_string() && !relations.contains_key(id))
+    }
 }
 
 /// Asks at an address until there is an answer. Only one address is asked at a time.
 pub(super) async fn ask(
     address: &str,
-    token: Option<&Token>,
+    seeds: &Seeds,
     shared: &Shared,
 ) -> Result<(), HandshakeError> {
     let _turn = shared.joining.lock().await;
     let begun = Instant::now();
     while begun.elapsed() < PATIENCE {
         let ours = shared.view().with_purpose(Purpose::Join);
-        let reception = match apply(address, token, &ours).await? {
+        let reception = match apply(address, seeds, &ours).await? {
             Reception::Wait => {
                 tokio::time::sleep(ASK_PAUSE).await;
                 continue;
@@ -61,14 +75,18 @@ pub(super) async fn ask(
 }
 
 /// Asks once. Only a refusal is believed without a proof, or a key that this node knows.
-async fn apply(
-    address: &str,
-    token: Option<&Token>,
-    ours: &View,
-) -> Result<Reception, HandshakeError> {
+async fn apply(address: &str, seeds: &Seeds, ours: &View) -> Result<Reception, HandshakeError> {
     let mut channel = Channel::connect(address, &ours.key).await?;
     let binding = channel.tls.binding(ours.key.public)?;
-    let token = token.filter(|token| ours.hello.cluster.is_none_or(|ours| ours == token.cluster));
+    // A member believes no token's proof: a removed member can still make that.
+    let is_known = seeds.trust(channel.peer, ours);
+    if ours.hello.cluster.is_some() && !is_known {
+        return Err(HandshakeError::Another);
+    }
+    let token = seeds
+        .token
+        .as_ref()
+        .filter(|token| ours.hello.cluster.is_none_or(|ours| ours == token.cluster));
     let claim = token.map(|&Token { secret, cluster, invitation, index, .. }| Claim {
         cluster,
         invitation,
@@ -80,7 +98,6 @@ async fn apply(
     let is_proven = token
         .zip(proof)
         .is_some_and(|(token, proof)| proof::is_of_member(&token.secret, &proof, &binding));
-    let is_known = ours.relations.values().any(|relation| relation.has_key(channel.peer));
     let is_believed = match &reception {
         Reception::Welcome(_) | Reception::Removed => is_proven || is_known,
         Reception::Wait => true,

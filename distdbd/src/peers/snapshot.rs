@@ -253,7 +253,7 @@ mod tests {
     use common::identity::{ClusterId, NodeName};
     use common::key::Key;
     use common::kv::state::State;
-    use common::kv::store::{Author, Writing};
+    use common::kv::store::Writing;
     use common::modes::Mode;
     use common::raft::configuration::Configuration;
     use common::term::{EntryId, Index, Term};
@@ -273,8 +273,7 @@ mod tests {
         let mut state = State::new(Mode::Raft);
         for n in 0..2_000 {
             let key = Key::try_from(format!("key{n}").as_str()).expect("a key");
-            let author = Author::default();
-            let writing = Writing { value: &[5; 100], lease: None, revision: n + 1, author };
+            let writing = Writing { value: &[5; 100], lease: None, revision: n + 1 };
             state.store.put(&key, writing);
         }
         let last = EntryId { term: Term(1), index: Index(7) };

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::host::{Host, Pace, Setup, key_of};
+use common::access::{Actor, User};
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
@@ -165,7 +166,10 @@ impl Life {
         if let Ok(call) = Call::parse(line) {
             self.requests += 1;
             let id = RequestId { connection: 1 + self.requests % 4, sequence: self.requests };
-            self.inbox.push(Input::Request { id, call: Call { uid: Some(1_000), ..call } });
+            let actor = Actor::new(1_000, "u", self.host.name());
+            let user =
+                User { actor, names: vec!["u".to_owned()], is_privileged: id.connection > 1 };
+            self.inbox.push(Input::Request { id, call: Call { user: Some(user.into()), ..call } });
         }
     }
 

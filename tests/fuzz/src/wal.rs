@@ -129,6 +129,7 @@ impl History {
             created: 1,
             writes: 1,
             request: None,
+            actor: None,
         };
         let steps = vec![Step::Apply(Arc::new(write))];
         Record::Causal(causal::record::Record { position: self.position, log_ms: 0, steps })

@@ -9,11 +9,13 @@ mod raft;
 
 use std::time::Duration;
 
+use common::access::{Right, WHO_BYTES_MAX};
 use common::identity::InvitationId;
 use common::identity::NodeId;
 use common::key::Key;
 use common::modes::{Resolver, Rule};
 use common::ops::Id;
+use common::ops::access::{Allow, Disallow, Inquiry};
 use common::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch};
 use common::ops::condition::Condition;
 use common::ops::keys::{Read, Selection};
@@ -101,6 +103,15 @@ impl Bounds<'_> {
             }
             "member_rotate_key" => Request::MemberRotateKey(RotateKey::new()),
             "invitations" => Request::Invitations,
+            "access_allow" => Request::AccessAllow(Allow {
+                who: "w".repeat(WHO_BYTES_MAX),
+                rights: vec![Right::Read],
+                prefix: self.key().as_str().to_owned(),
+                yes: true,
+            }),
+            "access_remove" => Request::AccessRemove(Disallow::new(self.member().member)),
+            "access_check" => Request::AccessCheck(Inquiry::new(self.member().member, Right::Read)),
+            "access_list" => Request::AccessList,
             "hello" => Request::Hello,
             "status" => Request::Status,
             "members" => Request::Members,

@@ -12,13 +12,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use common::identity::LeaseId;
 use common::key::Key;
-use common::kv::command::{Command, Proposal, Tag};
+use common::kv::command::{Command, Origin, Proposal, Tag};
+use common::kv::history::Author;
 use common::kv::lock::Claim;
 use common::kv::lock::Turn;
 use common::kv::once::ONCE_MS;
 use common::kv::outcome::{Outcome, Refused};
 use common::kv::state::Applied;
-use common::kv::store::{Author, Item, Store, Writing};
+use common::kv::store::{Item, Store, Writing};
 use common::modes::{Mode, ModeTable};
 use common::ops::locks::Sharing;
 use common::ops::request::OnceId;
@@ -100,7 +101,7 @@ impl Model {
 
     pub(crate) fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.log_ms = self.log_ms.max(stamp.log_ms);
-        (self.index, self.author) = (index, Author { uid: None, unix_ms: stamp.unix_ms });
+        (self.index, self.author) = (index, Author { actor: None, unix_ms: stamp.unix_ms });
         self.turns.clear();
         self.expire();
         let now = self.log_ms;
@@ -109,10 +110,15 @@ impl Model {
         self.tags.retain(|tag, _| self.clients.contains_key(&tag.client));
         let (outcome, duplicate) = match Proposal::read(payload) {
             None => (Outcome::Refused(Refused::Unreadable), false),
-            Some(proposal) => match self.known(payload, &proposal) {
-                Some(outcome) => (outcome, true),
-                None => (self.execute_tagged(payload, &proposal), false),
-            },
+            Some(proposal) => {
+                // A repetition may come through another node.
+                let asked =
+                    proposal.command.encode(&Origin { actor: None, ..proposal.origin.clone() });
+                match self.known(&asked, &proposal) {
+                    Some(outcome) => (outcome, true),
+                    None => (self.execute_tagged(&asked, &proposal), false),
+                }
+            }
         };
         Applied { outcome, duplicate, turns: std::mem::take(&mut self.turns) }
     }
@@ -162,7 +168,7 @@ impl Model {
 
     fn execute(&mut self, proposal: &Proposal<'_>) -> Outcome {
         let Proposal { origin, command, bytes } = proposal;
-        self.author.uid = origin.uid;
+        self.author.actor.clone_from(&origin.actor);
         let Some(id) = &origin.once else { return self.run(command) };
         if self.once.contains_key(id) {
             return Outcome::Refused(Refused::OtherOnce);
@@ -289,7 +295,7 @@ impl Model {
             let (before, after) = (before.get(key).cloned(), self.keys.get(key).cloned());
             if before != after {
                 let kind = if after.is_some() { EventKind::Put } else { kind_of_removal };
-                let (key, author, log_ms) = (key.clone(), self.author, self.log_ms);
+                let (key, author, log_ms) = (key.clone(), self.author.clone(), self.log_ms);
                 self.events.push(Told { revision, key, kind, author, log_ms, before, after });
             }
         }
@@ -310,7 +316,7 @@ impl Model {
     /// Stores a value at the revision that is being made.
     pub(crate) fn store(&mut self, key: &Key, value: &[u8], lease: Option<LeaseId>) {
         let revision = self.revision() + 1;
-        let writing = Writing { value, lease, revision, author: self.author };
+        let writing = Writing { value, lease, revision };
         let (_, mut item) = Store::default().put(key, writing);
         if let Some(before) = self.keys.get(key) {
             item.create_revision = before.create_revision;

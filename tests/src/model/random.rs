@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::{Model, Told, in_order};
+use common::access::Actor;
 use common::identity::LeaseId;
 use common::identity::NodeId;
 use common::key::Key;
@@ -220,7 +221,10 @@ fn any_action() -> impl Strategy<Value = Action> {
     let tag = option::weighted(0.2, (0_u128..2, 0_u64..6));
     let tag = tag.prop_map(|tag| tag.map(|(client, seq)| Tag { client, seq }));
     let origin = (tag, option::of(0_u32..2), once);
-    let origin = origin.prop_map(|(tag, uid, once)| Origin { tag, uid, once });
+    let origin = origin.prop_map(|(tag, uid, once)| {
+        let actor = uid.map(|uid| Actor::new(uid, "u", &"n".parse().expect("a name")));
+        Origin { tag, actor, is_limited: false, once }
+    });
     let ms = prop_oneof![10 => Just(0_u64), 10 => 0_u64..2_000, 1 => Just(24 * 3_600_000)];
     prop_oneof![
         16 => (ms, origin, any_command())

@@ -74,6 +74,7 @@ impl World {
     /// A node that has asked is answered.
     pub(super) fn receive(&mut self, by: usize, node: NodeId, reception: Reception) {
         let asker = self.machines.iter().position(|machine| machine.host.id() == node);
+        // To a member, the operator gives a token together with an introduction.
         let is_believed =
             |asker| self.knows(asker, by) || self.ticket(asker, by).is_some_and(|it| it.is_proven);
         if let Some(asker) = asker.filter(|asker| self.can_talk(by, *asker) && is_believed(*asker))

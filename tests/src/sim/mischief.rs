@@ -130,7 +130,9 @@ impl World {
     fn crash_for_a_while(&mut self, victim: usize) {
         let is_silent = self.dice.chance(self.profile.silent_crash);
         self.crash(victim, is_silent);
-        if self.dice.chance(self.profile.wipe) {
+        // With a log, a disk can seldom be spared.
+        let eagerness = if self.lab == super::lab::Lab::Broadcast { 1.0 } else { 2.0 };
+        if self.dice.chance(self.profile.wipe * eagerness) {
             self.wipe(victim);
         }
     }

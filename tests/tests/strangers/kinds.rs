@@ -141,6 +141,7 @@ fn after_causal(kind: &Causal) -> Option<Causal> {
                 created: 1,
                 writes: 1,
                 request: None,
+                actor: None,
             };
             Causal::Writes { writes: vec![Arc::new(write)], is_urgent: true }
         }

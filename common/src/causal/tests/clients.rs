@@ -144,7 +144,16 @@ fn a_conflict_is_counted_and_listed_behind_10_000_counters() {
     }
     assert_eq!(node.status().conflicts, 1);
     let (prefix, start, limit) = (String::new(), None, None);
-    let id = cluster.ask(1, Request::Conflicts(Conflicts { prefix, start, limit, context: None }));
+    let id = cluster.ask(
+        1,
+        Request::Conflicts(Conflicts {
+            visible: crate::access::Visible::default(),
+            prefix,
+            start,
+            limit,
+            context: None,
+        }),
+    );
     let Some(Ok(Reply::Conflicts(told))) = cluster.reply(id) else { panic!("it is no page") };
     assert!(told.items.len() == 1 && !told.more);
 }

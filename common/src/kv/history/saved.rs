@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, History, note};
+use super::{Author, Event, History, note};
 use crate::key::Key;
-use crate::kv::store::{Author, Item, Store};
+use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
 /// A change in a snapshot. Its new value is the old one of the key's next change.

@@ -1,11 +1,11 @@
 //! Commands about leases.
 
 use crate::identity::LeaseId;
+use crate::kv::history::Author;
 use crate::kv::lease::{LEASES_MAX, Lease};
 use crate::kv::lock::Turn;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{Execution, State};
-use crate::kv::store::Author;
 use crate::ops::watching::EventKind;
 
 /// The step from a used lease id to the next one to try.
@@ -16,23 +16,27 @@ impl State {
         &mut self,
         lease: Option<LeaseId>,
         ttl_ms: u64,
-        index: u64,
+        step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
         let lease = match lease {
             Some(lease) if self.leases.get(lease).is_some() => return Err(Refused::LeaseExists),
             Some(lease) => lease,
-            None => self.free_name(index),
+            None => self.free_name(step.index),
         };
         self.check_room_for_lease()?;
-        self.leases.grant(lease, ttl_ms, self.log_ms, false);
+        self.leases.grant(lease, ttl_ms, self.log_ms, false, step.author.actor.clone());
         Ok(Outcome::Leased { lease, ttl_ms, keys: 0 })
     }
 
     /// Creates a lease for a single key.
-    pub(super) fn grant_own(&mut self, ttl_ms: u64, index: u64) -> Result<LeaseId, Refused> {
+    pub(super) fn grant_own(
+        &mut self,
+        ttl_ms: u64,
+        step: &Execution<'_>,
+    ) -> Result<LeaseId, Refused> {
         self.check_room_for_lease()?;
-        let lease = self.free_name(index);
-        self.leases.grant(lease, ttl_ms, self.log_ms, true);
+        let lease = self.free_name(step.index);
+        self.leases.grant(lease, ttl_ms, self.log_ms, true, step.author.actor.clone());
         Ok(lease)
     }
 
@@ -68,14 +72,14 @@ impl State {
         step: &mut Execution<'_>,
     ) -> Result<Outcome, Refused> {
         let ended = self.leases.remove(lease).ok_or(Refused::NoLease)?;
-        let deleted = self.end_keys(&ended, EventKind::Delete, step.author);
+        let deleted = self.end_keys(&ended, EventKind::Delete, &step.author);
         self.end_claims(&[(lease, ended)], step.turns);
         Ok(Outcome::Revoked { deleted, revision: self.revision })
     }
 
     /// Ends all leases whose time is over. T2: only an entry of the log does this. All end
     /// together, so no lock goes from one of them to another (T5).
-    pub(super) fn expire(&mut self, author: Author, turns: &mut Vec<Turn>) {
+    pub(super) fn expire(&mut self, author: &Author, turns: &mut Vec<Turn>) {
         let mut all = Vec::new();
         while let Some(id) = self.leases.first_due(self.log_ms) {
             let ended = self.leases.remove(id).expect("it was just seen");
@@ -86,7 +90,7 @@ impl State {
     }
 
     /// Removes all keys of a lease, at one revision.
-    fn end_keys(&mut self, ended: &Lease, kind: EventKind, author: Author) -> u64 {
+    fn end_keys(&mut self, ended: &Lease, kind: EventKind, author: &Author) -> u64 {
         let revision = self.revision + 1;
         for key in &ended.keys {
             self.remove_at(key.clone(), kind, revision, author);

@@ -2,9 +2,11 @@
 //! is.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::AccessRule;
 use crate::invitation::Invitation;
 use crate::key::Key;
 use crate::kv::history::{History, Kept};
@@ -42,6 +44,7 @@ pub enum Part {
     /// The last change of modes that needed the members' consent.
     ModeChange(ModeChange),
     Invitation(Invitation),
+    Access(AccessRule),
 }
 
 /// A state that is being restored from its items.
@@ -82,6 +85,7 @@ impl State {
             .chain(self.sessions.rows().map(Part::Session))
             .chain(self.modes.change().cloned().map(Part::ModeChange))
             .chain(self.invitations.iter().cloned().map(Part::Invitation))
+            .chain(self.rules.rows().map(Part::Access))
     }
 }
 
@@ -108,6 +112,10 @@ impl Assembly {
             Part::Session(row) => state.sessions.load(row),
             Part::ModeChange(change) => self.mode_change.replace(change).is_none(),
             Part::Invitation(invitation) => state.invitations.merge(invitation),
+            Part::Access(rule) => {
+                Arc::make_mut(&mut state.rules).allow(&rule.who, &rule.rights, &rule.prefix);
+                true
+            }
             Part::Lock(row) => {
                 let has_lease = match &row {
                     lock::Row::Claim(name, token, claim) => {

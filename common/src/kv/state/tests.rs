@@ -8,6 +8,7 @@ use super::*;
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::command::{Command, Origin, Tag};
+use crate::modes::Rule;
 use crate::ops::keys::{Incr, Selection};
 use crate::value::Value;
 

@@ -1,10 +1,17 @@
-//! Commands about invitations.
+//! Commands about invitations and access rules.
 
+use std::sync::Arc;
+
+use crate::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
 use crate::identity::InvitationId;
 use crate::invitation::INVITATION_BYTES_MAX;
-use crate::kv::outcome::{Outcome, Refused};
+use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::state::{Execution, State};
+use crate::ops::access::{Allow, Disallow};
+use crate::ops::locks::{Claimant, Unlock};
+use crate::ops::request::Request;
 use crate::ops::trust::Invite;
+use crate::sizes::KEY_BYTES_MAX;
 use crate::term::Stamp;
 
 impl State {
@@ -15,18 +22,68 @@ impl State {
     ) -> Result<Outcome, Refused> {
         let now = Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms };
         if !self.invitations.make_room(now) {
-            return Err(Refused::TooManyInvitations);
+            return Err(Refused::Trust(Distrust::TooManyInvitations));
         }
         self.invitations.merge(invite.made(step.index, now));
         Ok(Outcome::Invited(invite.verifier.id(), step.index))
     }
 
     pub(super) fn close_invitation(&mut self, id: InvitationId) -> Result<Outcome, Refused> {
-        self.invitations.withdraw(id).then_some(Outcome::Withdrawn(id)).ok_or(Refused::NoInvitation)
+        self.invitations
+            .withdraw(id)
+            .then_some(Outcome::Withdrawn(id))
+            .ok_or(Refused::Trust(Distrust::NoInvitation))
     }
 
-    /// Their approximate size, in bytes.
+    pub(super) fn allow(&mut self, allow: &Allow) -> Result<Outcome, Refused> {
+        let mut rules = Rules::clone(&self.rules);
+        rules.allow(&allow.who, &allow.rights, &allow.prefix);
+        self.set_rules(rules, allow.yes)
+    }
+
+    pub(super) fn disallow(&mut self, it: &Disallow) -> Result<Outcome, Refused> {
+        let mut rules = Rules::clone(&self.rules);
+        rules.remove(&it.who, it.rights.as_deref(), it.prefix.as_deref());
+        if rules == *self.rules {
+            Err(Refused::Trust(Distrust::NoRule))
+        } else {
+            self.set_rules(rules, it.yes)
+        }
+    }
+
+    fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
+        match (self.rules.len(), rules.len()) {
+            (0, _) if !is_confirmed => return Err(Refused::Trust(Distrust::FirstRule)),
+            (_, 0) if !is_confirmed => return Err(Refused::Trust(Distrust::LastRule)),
+            (_, count) if count > RULES_MAX => return Err(Refused::Trust(Distrust::TooManyRules)),
+            (_, _) => self.rules = Arc::new(rules),
+        }
+        Ok(Outcome::RulesSet)
+    }
+
+    /// Whether a request uses no lease of another user. The node that was asked can't tell: it may
+    /// not have applied the lease yet.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others use no lease")]
+    pub(super) fn owns_leases(&self, actor: Option<&Actor>, request: &Request) -> bool {
+        let lease = match request {
+            Request::Txn(txn) => return txn.ops().all(|op| self.owns_leases(actor, op)),
+            Request::Put(put) => put.lease,
+            Request::LeaseRevoke(it) | Request::LeaseKeepAlive(it) => Some(it.lease),
+            Request::Lock(lock) | Request::Elect(lock) => Some(lock.lease),
+            Request::Unlock(Unlock { name, by }) | Request::Resign(Unlock { name, by }) => match by
+            {
+                Claimant::Lease(lease) => Some(*lease),
+                Claimant::Token(token) => self.locks.lease_of(name, *token),
+            },
+            _ => None,
+        };
+        let lease = lease.and_then(|id| self.leases.get(id));
+        lease.is_none_or(|it| it.owner.as_ref().map(Actor::user) == actor.map(Actor::user))
+    }
+
+    /// The approximate size of invitations and rules, in bytes.
     pub(super) fn trust_bytes(&self) -> u64 {
-        (self.invitations.iter().len() * INVITATION_BYTES_MAX) as u64
+        (self.invitations.iter().len() * INVITATION_BYTES_MAX
+            + self.rules.len() * (WHO_BYTES_MAX + KEY_BYTES_MAX)) as u64
     }
 }

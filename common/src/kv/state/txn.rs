@@ -1,9 +1,10 @@
 //! Transactions: several commands that take effect together, at one revision, or not at all.
 
 use crate::key::Key;
+use crate::kv::history::Author;
 use crate::kv::outcome::{OpOutcome, Outcome, Refused};
 use crate::kv::state::{Execution, State};
-use crate::kv::store::{Author, Item};
+use crate::kv::store::Item;
 use crate::ops::compare::{Compare, Target};
 use crate::ops::keys::{Delete, Get, Incr, Put, Range, Selection, at_most};
 use crate::ops::request::Request;
@@ -51,7 +52,7 @@ impl State {
         let (mut results, mut has_written, mut bytes) = (Vec::new(), false, 0);
         let mut deletable = DELETED_MAX;
         for op in ops {
-            let result = self.do_one(op, revision, step.author, &mut deletable)?;
+            let result = self.do_one(op, revision, &step.author, &mut deletable)?;
             has_written |= result.has_changed();
             bytes += result.line_bytes();
             if bytes > step.outcome_max {
@@ -67,7 +68,7 @@ impl State {
         &mut self,
         op: &Request,
         revision: u64,
-        author: Author,
+        author: &Author,
         deletable: &mut u64,
     ) -> Result<OpOutcome, Refused> {
         Ok(match op {

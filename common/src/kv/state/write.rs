@@ -2,9 +2,10 @@
 
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::kv::history::Author;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{Execution, State};
-use crate::kv::store::{Author, Item, Writing};
+use crate::kv::store::{Item, Writing};
 use crate::ops::compare::Conditions;
 use crate::ops::keys::{Delete, Put, Selection};
 use crate::ops::watching::EventKind;
@@ -17,12 +18,12 @@ impl State {
         self.check_previous(key, *previous, step)?;
         let lease = match (put.lease, put.ttl_ms) {
             (Some(lease), _) => Some(self.running(lease)?),
-            (None, Some(ttl_ms)) => Some(self.grant_own(ttl_ms, step.index)?),
+            (None, Some(ttl_ms)) => Some(self.grant_own(ttl_ms, step)?),
             (None, None) => None,
         };
         self.revision += 1;
         let revision = self.revision;
-        let before = self.store_at(key.clone(), value.as_bytes(), lease, revision, step.author);
+        let before = self.store_at(key.clone(), value.as_bytes(), lease, revision, &step.author);
         let previous = before.filter(|_| *previous).as_ref().map(Item::value);
         Ok(Outcome::Put { revision, previous, lease: put.ttl_ms.and(lease) })
     }
@@ -48,7 +49,7 @@ impl State {
         };
         let (revision, mut deleted, mut held) = (self.revision + 1, 0, None);
         for key in keys {
-            if let Some(before) = self.remove_at(key, EventKind::Delete, revision, step.author) {
+            if let Some(before) = self.remove_at(key, EventKind::Delete, revision, &step.author) {
                 self.revision = revision;
                 deleted += 1;
                 held = Some(before);
@@ -78,7 +79,7 @@ impl State {
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
         let revision = self.revision + 1;
-        let value = self.add_at(key, delta, revision, step.author)?;
+        let value = self.add_at(key, delta, revision, &step.author)?;
         self.revision = revision;
         Ok(Outcome::Counted { value, revision })
     }
@@ -89,7 +90,7 @@ impl State {
         key: &Key,
         delta: i64,
         revision: u64,
-        author: Author,
+        author: &Author,
     ) -> Result<i64, Refused> {
         self.check_raft(key.as_str())?;
         let held = self.store.get(key);
@@ -120,9 +121,9 @@ impl State {
         value: &[u8],
         lease: Option<LeaseId>,
         revision: u64,
-        author: Author,
+        author: &Author,
     ) -> Option<Item> {
-        let (before, after) = self.store.put(&key, Writing { value, lease, revision, author });
+        let (before, after) = self.store.put(&key, Writing { value, lease, revision });
         let lease_before = before.as_ref().and_then(|item| item.lease);
         if lease_before != lease {
             // A write without a lease detaches the key from its old one (T10).
@@ -134,7 +135,7 @@ impl State {
             }
         }
         let held = (before.clone(), Some(after));
-        self.history.push(key, EventKind::Put, revision, (author, self.log_ms), held);
+        self.history.push(key, EventKind::Put, revision, (author.clone(), self.log_ms), held);
         before
     }
 
@@ -144,14 +145,14 @@ impl State {
         key: Key,
         kind: EventKind,
         revision: u64,
-        author: Author,
+        author: &Author,
     ) -> Option<Item> {
         let before = self.store.remove(&key)?;
         if let Some(lease) = before.lease {
             self.leases.detach(lease, &key);
         }
         let held = (Some(before.clone()), None);
-        self.history.push(key, kind, revision, (author, self.log_ms), held);
+        self.history.push(key, kind, revision, (author.clone(), self.log_ms), held);
         Some(before)
     }
 

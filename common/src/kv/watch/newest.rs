@@ -37,7 +37,7 @@ pub trait Holder {
     fn newest(&self, key: &Key) -> Change {
         let (after, revision) = self.held(key);
         let (key, kind) = (key.clone(), EventKind::of(after.as_ref()));
-        Change { key, kind, revision, before: None, after }
+        Change { key, kind, revision, before: None, after, actor: None }
     }
 
     /// The existing keys with `prefix` after `after`.

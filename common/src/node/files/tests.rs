@@ -7,7 +7,7 @@ use crate::desk::snapshot::Snapshot;
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::key::Key;
 use crate::kv::state::State;
-use crate::kv::store::{Author, Writing};
+use crate::kv::store::Writing;
 use crate::modes::Mode;
 use crate::node::{Found, Record};
 use crate::raft::configuration::Configuration;
@@ -64,8 +64,7 @@ fn snapshot(index: u64) -> Snapshot {
     let mut state = State::new(Mode::Raft);
     for n in 0..index {
         let key = Key::try_from(format!("key{n}").as_str()).expect("a key");
-        let author = Author::default();
-        state.store.put(&key, Writing { value: &[5; 100], lease: None, revision: n + 1, author });
+        state.store.put(&key, Writing { value: &[5; 100], lease: None, revision: n + 1 });
     }
     state.revision = index;
     let last = EntryId { term: Term(1), index: Index(index) };

@@ -344,7 +344,7 @@ proptest! {
             timeout: Some(Duration::from_millis(u64::from(ms))),
             tag: request.is_write().then_some(tag),
             once: None,
-            uid: None,
+            user: None,
             request,
         };
         let line = call.to_line();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use crate::access::{Right, User, Visible};
 use crate::clock::context::Context;
 use crate::identity::{InvitationId, LeaseId, NodeName};
 use crate::invitation::Verifier;
@@ -41,7 +42,7 @@ macro_rules! as_serde_has_it {
 
 as_serde_has_it! {
     bool, u32, u64, usize, i64, f64, String, Vec<String>, Id, Mode, Resolver, Direction, Read, Purpose,
-    RequestTag, Relation, NodeName, InvitationId
+    RequestTag, Relation, NodeName, InvitationId, Right, Vec<Right>
 }
 
 /// Types that the node adds to a request. No line has them; their fields are `#[doc(hidden)]`.
@@ -57,7 +58,7 @@ macro_rules! added_by_the_node {
     )*};
 }
 
-added_by_the_node!(Verifier);
+added_by_the_node!(Verifier, Visible, Arc<User>);
 
 impl Member for Context {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {

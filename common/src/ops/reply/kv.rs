@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::ops::access::By;
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::reply::{Count, Delete, Get, List, Written};
 use crate::ops::watching::EventKind;
@@ -36,9 +37,8 @@ pub struct Version {
     /// For a put: the number of writes since the key was created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// The user who made the change, as reported by the kernel of the node that was asked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uid: Option<u32>,
+    #[serde(flatten)]
+    pub by: Option<By>,
     /// The time of the change, in milliseconds since 1970, by the leader's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unix_ms: Option<u64>,
@@ -118,6 +118,9 @@ pub struct Lease {
     pub remaining_ms: u64,
     /// The number of keys that it removes at its end.
     pub keys_count: u64,
+    /// The user who made it; only for `lease_show` and `lease_list`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
     /// A page of these keys; only for `lease_show`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<Key>>,

@@ -286,7 +286,7 @@ mod tests {
         let key = Key::try_from(key).unwrap();
         let (previous, previous_b64) = (None, None);
         let kind = EventKind::Put;
-        WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision }
+        WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, by: None }
     }
 
     fn told(events: &[WatchEvent]) -> Vec<(&str, u64)> {

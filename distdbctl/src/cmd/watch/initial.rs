@@ -77,5 +77,6 @@ fn event(item: Item) -> WatchEvent {
         previous: None,
         previous_b64: None,
         revision: item.mod_revision,
+        by: None,
     }
 }

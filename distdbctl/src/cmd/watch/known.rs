@@ -71,7 +71,7 @@ fn hash_of(event: &WatchEvent) -> u64 {
 fn deleted(key: Key, revision: u64) -> WatchEvent {
     let (value, value_b64, previous, previous_b64) = Default::default();
     let kind = EventKind::Delete;
-    WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision }
+    WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, by: None }
 }
 
 #[cfg(test)]

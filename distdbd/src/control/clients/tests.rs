@@ -9,12 +9,11 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 use super::*;
-use crate::control::flow::tests::flow;
 
 fn connect(clients: &mut Clients, connection: u64) -> (UnixStream, Arc<Flow>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (_, write_half) = ours.into_split();
-    let flow = flow(&clients.room);
+    let flow = Flow::new(&clients.room, 0).expect("a place");
     let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
     tokio::spawn(writer.run());
     clients.open(connection, Client::new(outlet, Arc::clone(&flow), None));
@@ -28,7 +27,7 @@ fn answer(
     outcome: Result<Reply, Failure>,
 ) {
     let id = RequestId { connection, sequence };
-    assert!(clients.expect(id, &Call::new(request), Taken { bytes: 0, list: None }));
+    assert!(clients.expect(id, &Call::new(request), Taken::default()));
     let header = Header::of("node1".parse().expect("a name"));
     assert!(clients.answer(id, Answer::Reply(header, outcome)).is_none());
 }
@@ -44,7 +43,7 @@ fn key() -> Key {
 /// Even after many answers of 1 MB.
 #[tokio::test]
 async fn a_short_answer_does_not_wait_for_long_ones() {
-    let mut clients = Clients::new(Arc::default());
+    let mut clients = Clients::new(Arc::new(Room::new(1_000)));
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let mut all = Vec::new();
     for connection in 1..=20 {
@@ -63,7 +62,7 @@ async fn a_short_answer_does_not_wait_for_long_ones() {
 /// The name of the leader, with a value of 1 MB, is sent to all waiting clients at the same time.
 #[tokio::test]
 async fn only_some_of_many_long_answers_are_written_at_a_time() {
-    let mut clients = Clients::new(Arc::default());
+    let mut clients = Clients::new(Arc::new(Room::new(1_000)));
     let (_theirs, flow) = connect(&mut clients, 1);
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let (value, value_b64) = split(value);
@@ -85,7 +84,7 @@ async fn only_some_of_many_long_answers_are_written_at_a_time() {
 /// A client that does not read its answers is disconnected, and others are not affected.
 #[tokio::test]
 async fn who_reads_nothing_goes_before_others_suffer() {
-    let mut clients = Clients::new(Arc::default());
+    let mut clients = Clients::new(Arc::new(Room::new(1_000)));
     let (mut slow, unread) = connect(&mut clients, 1);
     let (mut other, _) = connect(&mut clients, 2);
     unread.unread.add(UNREAD_BYTES_MAX + 1);
@@ -93,24 +92,24 @@ async fn who_reads_nothing_goes_before_others_suffer() {
     clients.flush();
     assert_eq!(slow.read(&mut [0]).await.expect("it is closed"), 0);
     assert_eq!(other.read(&mut [0]).await.expect("it is served"), 1);
-    assert!(clients.uid(1).is_none() && !clients.room.is_clogged());
+    assert!(!clients.clients.contains_key(&1) && !clients.room.is_clogged());
 }
 
 /// A list that waits for a majority does not block others, and is answered when there is room for
 /// it.
 #[tokio::test]
 async fn a_list_that_waits_for_long_gives_its_place_to_others() {
-    let room = Arc::<Room>::default();
+    let room = Arc::new(Room::new(16));
     let mut clients = Clients::new(Arc::clone(&room));
     let _client = connect(&mut clients, 1);
     let ids = [1, 2].map(|sequence| RequestId { connection: 1, sequence });
     for id in ids {
-        let taken = Taken { bytes: 0, list: room.try_list() };
+        let taken = Taken { list: room.share(0).lists.try_take(), ..Taken::default() };
         assert!(clients.expect(id, &Call::new(Request::List(Range::new())), taken));
     }
     tokio::time::sleep(LIST_TIME_MAX + Duration::from_millis(10)).await;
     clients.flush();
-    let mut others: Vec<_> = std::iter::from_fn(|| room.try_list()).collect();
+    let mut others: Vec<_> = std::iter::from_fn(|| room.share(0).lists.try_take()).collect();
     assert_eq!(others.len(), LISTS_MAX);
     let made = ids.map(|id| {
         let header = Header::of("node1".parse().expect("a name"));

@@ -295,7 +295,7 @@ fn a_lease_gets_a_name_whatever_names_were_chosen() {
     let mut script = Script::new();
     let next = script.index + 1;
     for n in 0..1 << 16 {
-        script.state.leases.grant(LeaseId(next + (n << 48)), 60_000, 0, false);
+        script.state.leases.grant(LeaseId(next + (n << 48)), 60_000, 0, false, None);
     }
     let put = Put { ttl_ms: Some(60_000), ..put("k") };
     assert!(matches!(script.put(put), Outcome::Put { lease: Some(_), .. }));
@@ -367,7 +367,7 @@ fn what_a_long_revision_changed_is_found_at_once() {
     let mut script = Script::new();
     let keys: Vec<Key> = (0..50_000).map(|n| key(&format!("k{n:05}"))).collect();
     for (revision, key) in (1..).zip(&keys) {
-        script.state.store_at(key.clone(), b"v", None, revision, Author::default());
+        script.state.store_at(key.clone(), b"v", None, revision, &Author::default());
         script.state.revision = revision;
     }
     script.delete(Selection::Prefix("k".to_owned()));
@@ -380,8 +380,11 @@ fn what_a_long_revision_changed_is_found_at_once() {
 #[test]
 fn what_was_done_once_is_told_when_the_session_has_forgotten_it() {
     let mut state = State::new(Mode::Raft);
-    let origin =
-        Origin { tag: Some(Tag { client: 7, seq: 1 }), uid: None, once: OnceId::new("id".into()) };
+    let origin = Origin {
+        tag: Some(Tag { client: 7, seq: 1 }),
+        once: OnceId::new("id".into()),
+        ..Origin::default()
+    };
     let ops = (0..20).map(|_| Request::get(key("k"), None));
     let txn = Txn { then: ops.collect(), ..Txn::default() };
     let proposal = Command::Asked(Request::Txn(txn)).encode(&origin);

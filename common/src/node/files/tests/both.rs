@@ -57,10 +57,10 @@ fn files_keep_their_bytes() {
     };
     let files: Vec<_> = storage.disk().files().expect("names").iter().map(describe).collect();
     let pinned = [
-        "causal-0000000000000004 754 78cb507fe381e01e",
+        "causal-0000000000000004 755 707e535b790531a6",
         "node 262144 8f03c8a29f87d5ec",
-        "snapshot-0000000000000002 384 59bb08dc414e3ab3",
-        "wal-0000000000000001 4096 89d369005369f7ec",
+        "snapshot-0000000000000002 380 89716b9be61700b5",
+        "wal-0000000000000001 4096 0af959b2b947b4da",
     ];
     assert_eq!(files, pinned);
 }

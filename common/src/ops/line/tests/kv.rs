@@ -239,7 +239,15 @@ fn any_look_back() -> impl Strategy<Value = Request> {
         }),
         ("[a-z]{0,3}", any::<u64>(), number(), prop::option::of("[a-z]{1,3}"), any_read())
             .prop_map(|(prefix, from, to, start, read)| {
-                Request::Diff(Diff { from, prefix, to, start, limit: to, read })
+                Request::Diff(Diff {
+                    visible: crate::access::Visible::default(),
+                    from,
+                    prefix,
+                    to,
+                    start,
+                    limit: to,
+                    read,
+                })
             }),
         (any_lease(), prop::option::of("[a-z]{1,3}"))
             .prop_map(|(lease, start)| Request::LeaseShow(LeaseShow { lease, start })),

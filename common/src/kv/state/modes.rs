@@ -1,0 +1,55 @@
+//! Commands about modes.
+
+use crate::kv::outcome::{Outcome, Refused};
+use crate::kv::state::{Execution, State};
+use crate::modes::{MODES_MAX, Mode, Rule};
+
+impl State {
+    /// Checks that a key is in raft mode: its mode may have changed since the request.
+    ///
+    /// # Errors
+    ///
+    /// The mode that the key is in.
+    pub fn check_raft(&self, key: &str) -> Result<(), Refused> {
+        match self.modes.mode_of(key) {
+            Mode::Raft => Ok(()),
+            other @ (Mode::Broadcast | Mode::Causal) => Err(Refused::OtherMode(other)),
+        }
+    }
+
+    pub(super) fn set_mode(
+        &mut self,
+        prefix: &str,
+        rule: Rule,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        self.check_mode(prefix, rule)?;
+        if !self.modes.needs_consent(prefix, rule) {
+            self.modes.set(prefix.to_owned(), rule);
+            self.revision += 1; // So sessions can refer to the change.
+            return Ok(Outcome::ModeSet);
+        }
+        if self.modes.open_change().is_some() {
+            return Err(Refused::OtherChange);
+        }
+        self.modes.begin(step.index, prefix.to_owned(), rule);
+        Ok(Outcome::ModeAwaited { change: step.index })
+    }
+
+    /// Checks whether `prefix` may change to `rule`: no existing key may change its mode. Only the
+    /// other members know their keys in causal and broadcast mode.
+    ///
+    /// # Errors
+    ///
+    /// The reason why it may not.
+    pub fn check_mode(&self, prefix: &str, rule: Rule) -> Result<(), Refused> {
+        let mut after = self.modes.clone();
+        after.set(prefix.to_owned(), rule);
+        if after.len() > MODES_MAX {
+            return Err(Refused::TooManyModes);
+        }
+        let next = |from: &str| self.store.range(prefix, Some(from)).next().map(|(key, _)| key);
+        let moves = !Rule::Raft.may_become(rule) && after.has_key_in_row(prefix, next);
+        if moves { Err(Refused::HasKeys) } else { Ok(()) }
+    }
+}

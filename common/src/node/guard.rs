@@ -1,0 +1,238 @@
+//! Holds the node's clients to the access rules that it has applied.
+//!
+//! Every request is judged when it arrives. A read may wait or last for long, so it is judged again
+//! each time it is answered; a watch also whenever the rules change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::access::{Right, Rules, User, Visible};
+use crate::desk::refused;
+use crate::kv::outcome::{Distrust, Refused};
+use crate::modes::Mode;
+use crate::node::Node;
+use crate::ops::access::{Inquiry, Verdict};
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::needs::{Limited, Need};
+use crate::ops::reply::{Lease, Reply};
+use crate::ops::request::{Call, Request};
+use crate::ops::watching::{Events, WatchEvent, WatchLine};
+use crate::protocol::{Answer, Effects, RequestId};
+
+/// The open reads of users that rules may limit, now or later.
+#[derive(Debug, Default)]
+pub(super) struct Guard {
+    open: BTreeMap<RequestId, Open>,
+    /// The rules by which the watches were last judged.
+    judged_by: Arc<Rules>,
+    /// Requests that end with this commit, which may still have answers to them.
+    ended: Vec<RequestId>,
+}
+
+#[derive(Debug)]
+struct Open {
+    user: Arc<User>,
+    request: Request,
+    /// What [`Open::judge`] says by the present rules.
+    verdict: Option<Result<Option<Visible>, Failure>>,
+    /// For a watch: the modes in which the client waits for a line without `more`.
+    unfinished: BTreeSet<Option<Mode>>,
+}
+
+/// The visible parts of a commit's events. Watches that share events share these, too: a copy for
+/// each would have no bound. The whole is kept, so that its address stays unique.
+#[derive(Default)]
+struct Parts(BTreeMap<(*const WatchEvent, Visible), (Events, Option<Events>)>);
+
+impl Parts {
+    /// `None` if all are visible.
+    fn of(&mut self, events: &Events, visible: &Visible) -> Option<Events> {
+        visible.first()?;
+        let (_, part) = self.0.entry((events.as_ptr(), visible.clone())).or_insert_with(|| {
+            let shown = events.iter().filter(|event| visible.shows(event.key.as_str()));
+            let is_part = shown.clone().count() < events.len();
+            (events.clone(), is_part.then(|| Events::new(shown.cloned().collect())))
+        });
+        part.clone()
+    }
+}
+
+impl Guard {
+    pub(super) fn forget(&mut self, request: RequestId) {
+        self.ended.extend(self.open.contains_key(&request).then_some(request));
+    }
+}
+
+impl Node {
+    /// Checks that a call is allowed, and limits it to what its user may see.
+    ///
+    /// # Errors
+    ///
+    /// `denied`, or `not_ready` until this node has heard of the rules.
+    pub fn permit(&self, call: &mut Call) -> Result<(), Failure> {
+        let Some(user) = call.user.as_deref().filter(|user| !user.is_privileged) else {
+            return Ok(());
+        };
+        let known = self.check_joined().and_then(|()| self.mode_of(""));
+        // A wait is judged when it is answered.
+        if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {
+            known?;
+        }
+        let rules = self.desk.as_ref().map(|desk| &*desk.state().rules);
+        if let Some(rules) = rules.filter(|rules| rules.limit(user)) {
+            let limited = Limited { rules, user };
+            let visible = limited.check(&call.request)?;
+            call.request.show_only(visible);
+            // A reader must not fill the tables that make writes happen only once.
+            if matches!(call.request, Request::Txn(_))
+                && rules.giving(user, Right::Write).count() == 0
+            {
+                call.tag = None;
+                if call.once.is_some() {
+                    return Err(limited.lacks("write, which once needs"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Remembers a request if its answers have to be judged.
+    pub(super) fn guard(&mut self, id: RequestId, Call { user, request, .. }: &Call) {
+        if let Some(user) = user.as_ref().filter(|user| !user.is_privileged)
+            && !request.is_write()
+            && request.need() != Need::Nothing
+        {
+            let (user, request) = (Arc::clone(user), request.clone());
+            self.guard
+                .open
+                .insert(id, Open { user, request, verdict: None, unfinished: BTreeSet::new() });
+        }
+    }
+
+    /// Takes out of this commit's answers what their users may not see.
+    pub(super) fn censor(&mut self, effects: &mut Effects<Self>) {
+        if self.guard.open.is_empty() {
+            return;
+        }
+        let rules =
+            self.desk.as_ref().map_or(&self.guard.judged_by, |it| &it.state().rules).clone();
+        if !Arc::ptr_eq(&rules, &self.guard.judged_by) {
+            self.guard.judged_by = Arc::clone(&rules);
+            self.guard.open.values_mut().for_each(|it| it.verdict = None);
+            let denied = self
+                .guard
+                .open
+                .iter_mut()
+                .filter_map(|(id, it)| Some((*id, it.judge(&rules).err()?)));
+            for (watch, failure) in denied.collect::<Vec<_>>() {
+                self.end_watch(watch, Some(failure), effects);
+            }
+        }
+        let Guard { open, ended, .. } = &mut self.guard;
+        let mut parts = Parts::default();
+        effects.retain_answers(|id, answer| {
+            let Some(read) = open.get_mut(&id) else { return true };
+            ended.extend(answer.is_last().then_some(id));
+            read.censor(&rules, &mut parts, answer)
+        });
+        ended.drain(..).for_each(|id| drop(open.remove(&id)));
+    }
+
+    pub(super) fn inquire(&self, inquiry: &Inquiry) -> Result<Reply, Failure> {
+        self.check_raft().and_then(|()| self.mode_of(""))?;
+        let Inquiry { who, right, key, subject } = inquiry;
+        let (Some(user), Some(desk)) = (subject, &self.desk) else {
+            return Err(Failure::bad_request(format!("{who} can't be looked up on this machine")));
+        };
+        let rules = &desk.state().rules;
+        let giving = rules.giving(user, *right).filter(|(_, prefix)| key.starts_with(prefix));
+        let closest = giving.max_by_key(|(_, prefix)| prefix.len()).filter(|_| !user.is_privileged);
+        let rule = rules.rows().find(|row| closest == Some((&row.who, &row.prefix)));
+        let reason = match &rule {
+            Some(rule) => {
+                let rights: Vec<_> = rule.rights.iter().map(Right::to_string).collect();
+                format!("allowed by the rule: {} {} {}", rule.who, rights.join(","), rule.prefix)
+                    .trim_end()
+                    .to_owned()
+            }
+            None if user.is_privileged => format!("allowed: {who} is always an administrator"),
+            None if rules.is_empty() => "allowed: there are no rules".to_owned(),
+            None => format!("denied: no rule gives {who} the right {right} for {key:?}"),
+        };
+        Ok(Reply::Verdict(Verdict { allowed: rule.is_some() || !rules.limit(user), rule, reason }))
+    }
+}
+
+impl Open {
+    /// The keys that the user may see; `None` if the rules don't limit the user.
+    fn judge(&mut self, rules: &Rules) -> Result<Option<Visible>, Failure> {
+        let Self { user, request, verdict, .. } = self;
+        let judge =
+            || rules.limit(user).then(|| Limited { rules, user }.check(request)).transpose();
+        verdict.get_or_insert_with(judge).clone()
+    }
+
+    /// Returns whether anything is left to send.
+    fn censor(&mut self, rules: &Rules, parts: &mut Parts, answer: &mut Answer) -> bool {
+        let verdict = self.judge(rules);
+        match answer {
+            // If it is denied by now, its last line says so.
+            Answer::Reply(_, Ok(Reply::Watch(begun))) => {
+                self.unfinished.extend(begun.state.iter().copied().map(Some));
+            }
+            Answer::Reply(_, outcome) => {
+                let checked = verdict.and_then(|visible| match (visible, &mut *outcome) {
+                    (Some(visible), Ok(reply)) => self.censor_reply(rules, visible, reply),
+                    (_, _) => Ok(()),
+                });
+                if let Err(failure) = checked {
+                    *outcome = Err(failure);
+                }
+            }
+            Answer::Watch(WatchLine::Events { events, more, mode, .. }) => {
+                let Ok(visible) = verdict.map(Option::unwrap_or_default) else { return false };
+                if let Some(part) = parts.of(events, &visible) {
+                    *events = part;
+                    if events.is_empty() && (*more || !self.unfinished.contains(mode)) {
+                        return false;
+                    }
+                }
+                self.unfinished.remove(mode);
+                self.unfinished.extend(more.then_some(*mode));
+            }
+            Answer::Watch(WatchLine::Progress { .. } | WatchLine::End { .. }) => {}
+        }
+        true
+    }
+
+    fn censor_reply(
+        &self,
+        rules: &Rules,
+        visible: Visible,
+        reply: &mut Reply,
+    ) -> Result<(), Failure> {
+        let is_own = |lease: &Lease| lease.owner.as_deref() == Some(self.user.actor.user());
+        if let Reply::Leases(page) = reply {
+            page.leases.retain(is_own);
+        } else if let Reply::Lease(lease) = reply {
+            if !is_own(lease) {
+                return Err(refused(Refused::Trust(Distrust::NotOwner)));
+            }
+            // An administrator may have attached others.
+            let knows = |key: &str| {
+                [Right::Read, Right::Write].iter().any(|it| rules.give(&self.user, *it, key))
+            };
+            if !lease.keys.iter().flatten().chain(&lease.next).all(|key| knows(key.as_str())) {
+                return Err(Limited { rules, user: &self.user }.lacks("read for the lease's keys"));
+            }
+        } else if self.request.lists() {
+            let mut limited = self.request.clone();
+            limited.show_only(visible);
+            if limited != self.request {
+                let message = "the access rules have changed while the list was waiting";
+                return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(1));
+            }
+        }
+        Ok(())
+    }
+}

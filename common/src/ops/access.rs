@@ -1,0 +1,96 @@
+//! Operations on the access rules, with their answers.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::access::{AccessRule, Actor, Right, User, WHO_BYTES_MAX, is_who};
+use crate::ops::failure::Failure;
+use crate::ops::members::members;
+
+members! {
+    /// Gives rights to a user or a group.
+    Allow(who: String, rights: Vec<Right>) {
+        /// Empty for all keys.
+        prefix: String = String::new(),
+        /// Confirms the first rule, which shuts out all other users.
+        yes: bool = false,
+    }
+}
+
+impl Allow {
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if self.rights.is_empty() {
+            return Err(Failure::bad_request("field `rights`: expected at least one"));
+        }
+        if self.rights.contains(&Right::Admin) && !self.prefix.is_empty() {
+            return Err(Failure::bad_request(
+                "admin is for the whole cluster, and takes no prefix",
+            ));
+        }
+        check_who(&self.who)
+    }
+}
+
+pub(super) fn check_who(who: &str) -> Result<(), Failure> {
+    let message = format!("field `who`: expected a user or @group of up to {WHO_BYTES_MAX} bytes");
+    if is_who(who) { Ok(()) } else { Err(Failure::bad_request(message)) }
+}
+
+members! {
+    /// Takes rights out of the rules for a user or a group.
+    Disallow(who: String) {
+        /// `None` means all.
+        rights: Option<Vec<Right>> = None,
+        /// Only from the rule with exactly this prefix; `None` means from all.
+        prefix: Option<String> = None,
+        /// Confirms removing the last rule, which lets everybody do everything.
+        yes: bool = false,
+    }
+}
+
+members! {
+    /// Tells whether a user or a group has a right on this node.
+    Inquiry(who: String, right: Right) {
+        /// A key or a prefix; empty for all keys.
+        key: String = String::new(),
+        #[serde(skip)]
+        #[doc(hidden)]
+        subject: Option<Arc<User>> = None,
+    }
+}
+
+/// The access rules.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessRules {
+    pub rules: Vec<AccessRule>,
+}
+
+/// Whether somebody has a right.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    pub allowed: bool,
+    /// The rule that allows it, if one is needed.
+    pub rule: Option<AccessRule>,
+    /// One line for people.
+    pub reason: String,
+}
+
+/// Who made a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct By {
+    /// The node that was asked for the change. Missing, like `user` and `uid`, if that is not known.
+    pub node: String,
+    /// The user who asked, by name if that machine has one.
+    pub user: String,
+    /// The user's id on that machine.
+    pub uid: u32,
+}
+
+impl By {
+    /// The same as `actor`.
+    pub fn of(actor: Option<&Actor>) -> Option<Self> {
+        let (uid, user, node) = actor?.parts()?;
+        Some(Self { node: node.to_owned(), user: user.to_owned(), uid })
+    }
+}

@@ -1,0 +1,89 @@
+//! `--host`: a connection through `ssh` to `distdbctl bridge` on another machine.
+//!
+//! Only requests and answers travel. Files, sessions and the commands of `lock` and `watch` stay
+//! here, as with `systemctl -H`.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use common::ops::failure::{ErrorCode, Failure};
+use serde::{Deserialize, Serialize};
+
+use crate::args::Globals;
+use crate::connection::{Connection, Lost};
+use crate::problem::{OwnCode, Problem};
+
+/// The first line of the bridge.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Greeting {
+    Connected,
+    /// The daemon may still come.
+    Absent(String),
+    Denied(String),
+    Failed(String),
+}
+
+/// The processes of `ssh` that were not waited for yet.
+static CHILDREN: Mutex<Vec<Child>> = Mutex::new(Vec::new());
+
+/// If `ssh` has worked before, its failure is an outage, and no mistake.
+static HAS_WORKED: AtomicBool = AtomicBool::new(false);
+
+pub(super) fn open(
+    host: &str,
+    globals: &Globals,
+    deadline: Instant,
+) -> Result<Connection, Problem> {
+    let (stream, mut ssh) = start(host, globals)
+        .map_err(|error| Problem::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
+    let mut connection = Connection::over(stream, Path::new(host));
+    // A login script may print something first.
+    let greeting = loop {
+        match connection.receive(Some(deadline)).map(|line| serde_json::from_slice(&line)) {
+            Ok(Ok(greeting)) => break Ok(greeting),
+            Ok(Err(_)) if Instant::now() < deadline => {}
+            Ok(Err(_)) => break Err(Lost::TimedOut),
+            Err(lost) => break Err(lost),
+        }
+    };
+    if greeting.is_err() {
+        let _ = ssh.kill(); // It may have ended by itself.
+    }
+    let mut children = CHILDREN.lock().expect("no holder panics");
+    children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    children.push(ssh);
+    let has_worked = HAS_WORKED.fetch_or(greeting.is_ok(), Ordering::Relaxed);
+    let there = |message| format!("on {host}: {message}");
+    Err(match greeting {
+        Ok(Greeting::Connected) => return Ok(connection),
+        Ok(Greeting::Absent(it)) => Problem::new(OwnCode::NoDaemon, there(it)),
+        Ok(Greeting::Failed(it)) => Problem::new(OwnCode::Ambiguous, there(it)),
+        Ok(Greeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
+        Err(lost) => {
+            let code = if has_worked { OwnCode::NoDaemon } else { OwnCode::Ambiguous };
+            let late = if lost == Lost::TimedOut { " within --timeout" } else { "" };
+            Problem::new(code, format!("can't reach distdbctl on {host}{late}"))
+                .with_hint(format!("try: ssh {host} distdbctl version"))
+        }
+    })
+}
+
+fn start(host: &str, globals: &Globals) -> io::Result<(UnixStream, Child)> {
+    let mut words = vec!["distdbctl".to_owned(), "bridge".to_owned()];
+    words.extend(globals.socket.iter().map(|it| format!("--socket={}", it.display())));
+    words.extend(globals.node.iter().map(|it| format!("--node={it}")));
+    words.extend(globals.runtime_dir.iter().map(|it| format!("--runtime-dir={}", it.display())));
+    words.extend(globals.daemon_user.iter().map(|it| format!("--daemon-user={it}")));
+    let (ours, theirs) = UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    let theirs = OwnedFd::from(theirs);
+    let mut ssh = Command::new("ssh");
+    ssh.args(["-T", "--", host, &shell_words::join(words)]);
+    Ok((ours, ssh.stdin(theirs.try_clone()?).stdout(theirs).spawn()?))
+}

@@ -1,0 +1,61 @@
+use tokio::io::AsyncWriteExt;
+
+use super::*;
+use crate::control::room::Room;
+
+/// Long enough to see that nothing more arrives.
+const QUIET: Duration = Duration::from_millis(50);
+
+/// A client's end, the driver's inputs from it, and the room that it takes.
+fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<Room>) {
+    let (ours, theirs) = UnixStream::pair().expect("sockets");
+    let (inputs, driver) = mpsc::channel(1_000);
+    let (node, room) = ("node1".parse().expect("a name"), Arc::new(Room::new(1)));
+    let (peer, flow) = (Peer::of(&ours).expect("ids"), Flow::new(&room, 0).expect("a place"));
+    tokio::spawn(serve(ours, peer, flow, 1, node, inputs, &TaskTracker::new()));
+    (theirs, driver, room)
+}
+
+/// If answers may be long, a client that may not read them gets only as many requests accepted
+/// as it has room for.
+#[tokio::test]
+async fn what_may_be_told_at_length_is_asked_a_few_at_a_time() {
+    for op in [
+        "\"status\"",
+        "\"members\"",
+        "\"modes\"",
+        "\"explain\"",
+        "\"leader\",\"name\":\"l\"",
+        "\"mode_set\",\"prefix\":\"c/\",\"mode\":\"causal\"",
+    ] {
+        let (mut theirs, mut driver, ..) = connect();
+        for id in 1..=100 {
+            let line = format!("{{\"id\":{id},\"op\":{op}}}\n");
+            theirs.write_all(line.as_bytes()).await.expect("it is read");
+        }
+        let mut asked = Vec::new();
+        while let Ok(input) = tokio::time::timeout(QUIET, driver.recv()).await {
+            asked.extend(input);
+        }
+        assert!((2..10).contains(&asked.len()), "{op}: {}", asked.len());
+    }
+}
+
+/// A client whose requests are no longer read, and that does not read its answers, is soon
+/// disconnected: it must not take up room, or the place of another.
+#[tokio::test]
+async fn who_is_closed_holds_nothing() {
+    let (mut theirs, mut driver, room) = connect();
+    let opened = driver.recv().await;
+    // The answer is too long for the socket's buffer.
+    let unknown = format!("{{\"id\":\"{}\",\"op\":\"?\"}}\n", "x".repeat(1_000));
+    theirs.write_all(unknown.repeat(1_000).as_bytes()).await.expect("it is read");
+    theirs.write_all(b"?\n").await.expect("it is read");
+    let closed = driver.recv().await;
+    assert!(matches!(closed, Some(ClientInput::Closed { connection: 1 })), "{closed:?}");
+    assert!(room.unread_bytes() > 0, "the client does not read");
+    drop(opened);
+    let freed = room.share(0).connections.take_within(CLOSE_TIME_MAX).await;
+    assert!(freed.is_some(), "its socket is still there");
+    assert_eq!(room.unread_bytes(), 0);
+}

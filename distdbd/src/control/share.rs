@@ -1,0 +1,149 @@
+//! Keeps one user from starving another.
+//!
+//! **Places.** Of connections, open requests, long lines and lists, one uid gets at most a quarter,
+//! and all together three quarters. The rest is kept for root and the daemon's own user.
+//!
+//! **Turns.** Each round of the driver takes only a few requests of each uid, however many
+//! connections it has. A costly request takes the whole turn.
+
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::control::users::Names;
+
+/// The short requests of a user in one round: about a millisecond of work.
+pub(super) const TURN: u32 = 256;
+
+/// While several users are active, a turn is so many times shorter.
+const CROWDED_COST: u32 = 4;
+
+/// How long a user counts as active after a request.
+const ACTIVE: Duration = Duration::from_secs(1);
+
+/// A number of places, for all users.
+#[derive(Debug)]
+pub(super) struct Pool {
+    all: Option<Arc<Semaphore>>,
+    unprivileged: Arc<Semaphore>,
+    quarter: usize,
+}
+
+impl Pool {
+    /// There are `all` places, if they are limited. Users get their quarters of `divided`.
+    pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
+        let quarter = all.unwrap_or(divided).min(divided) / 4;
+        let places = |count| Arc::new(Semaphore::new(count));
+        Self { all: all.map(places), unprivileged: places(3 * quarter), quarter }
+    }
+
+    pub(super) fn for_user(&self, is_privileged: bool) -> Places {
+        let own = [Arc::new(Semaphore::new(self.quarter)), Arc::clone(&self.unprivileged)];
+        Places(own.into_iter().filter(|_| !is_privileged).chain(self.all.clone()).collect())
+    }
+}
+
+/// The limits that a user has to pass for a place, the narrowest first.
+#[derive(Debug)]
+pub(super) struct Places(Vec<Arc<Semaphore>>);
+
+/// A place; it is free again when this is dropped.
+#[derive(Debug, Default)]
+pub(super) struct Place(Vec<OwnedSemaphorePermit>);
+
+impl Places {
+    pub(super) async fn take(&self) -> Place {
+        let mut place = Place::default();
+        for limit in &self.0 {
+            place.0.push(Arc::clone(limit).acquire_owned().await.expect("it is never closed"));
+        }
+        place
+    }
+
+    pub(super) fn try_take(&self) -> Option<Place> {
+        let taken = self.0.iter().map(|limit| Arc::clone(limit).try_acquire_owned().ok());
+        taken.collect::<Option<_>>().map(Place)
+    }
+
+    pub(super) async fn take_within(&self, patience: Duration) -> Option<Place> {
+        match self.try_take() {
+            None => tokio::time::timeout(patience, self.take()).await.ok(),
+            taken => taken,
+        }
+    }
+}
+
+impl Place {
+    /// Whether somebody else may be waiting for it.
+    pub(super) fn is_wanted(&self) -> bool {
+        self.0.iter().any(|permit| permit.semaphore().available_permits() == 0)
+    }
+}
+
+/// What all connections of one uid share.
+#[derive(Debug)]
+pub(super) struct Share {
+    pub(super) uid: u32,
+    pub(super) is_privileged: bool,
+    pub(super) names: Names,
+    pub(super) connections: Places,
+    pub(super) requests: Places,
+    pub(super) long_lines: Places,
+    pub(super) lists: Places,
+    /// In bytes: its open requests, and its unread answers.
+    pub(super) asked: Arc<AtomicUsize>,
+    pub(super) unread: Arc<AtomicUsize>,
+    pub(super) turn: Arc<Semaphore>,
+}
+
+/// The last user that has sent a request, and when another one did before.
+#[derive(Debug, Default)]
+pub(super) struct Crowd(Mutex<(Option<u32>, Option<Instant>)>);
+
+impl Crowd {
+    /// Waits until a round has room for the work of `cost` short requests. The driver drops the
+    /// result when it takes the request.
+    pub(super) async fn turn(&self, share: &Share, cost: usize) -> Option<OwnedSemaphorePermit> {
+        let factor = match self.meets_others(share.uid) {
+            true => CROWDED_COST,
+            false if share.is_privileged => return None,
+            false => 1,
+        };
+        let cost = u32::try_from(cost).unwrap_or(TURN).saturating_mul(factor).min(TURN);
+        Arc::clone(&share.turn).acquire_many_owned(cost).await.ok()
+    }
+
+    /// After work that could not be divided, leaves the node to the others for much longer.
+    pub(super) async fn rest(&self, share: &Share, worked: Duration) {
+        if !share.is_privileged && self.meets_others(share.uid) {
+            let _turn = share.turn.acquire_many(TURN).await;
+            tokio::time::sleep((worked * 20).min(ACTIVE / 4)).await;
+        }
+    }
+
+    fn meets_others(&self, uid: u32) -> bool {
+        let (last, met) = &mut *self.0.lock().expect("no holder panics");
+        if last.replace(uid).is_some_and(|last| last != uid) {
+            *met = Some(Instant::now());
+        }
+        met.take_if(|at| at.elapsed() > ACTIVE);
+        met.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_gets_a_quarter_and_root_keeps_one() {
+        let pool = Pool::new(Some(16), 16);
+        let taken = [false, false, false, false, true].map(|is_privileged| {
+            let places = pool.for_user(is_privileged);
+            std::iter::from_fn(|| places.try_take()).collect::<Vec<_>>()
+        });
+        assert_eq!(taken.map(|places| places.len()), [4, 4, 4, 0, 4]);
+    }
+}

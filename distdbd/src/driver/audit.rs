@@ -1,0 +1,53 @@
+//! Logs who asks for changes: what administers always, other writes at level debug. Never values.
+
+use common::node::Node;
+use common::ops::keys::Selection;
+use common::ops::needs::Need;
+use common::ops::request::{Call, Request};
+use tracing::Level;
+
+/// So that no writer can fill the log with a few requests.
+const KEYS_CHARS_MAX: usize = 256;
+
+/// Logs a call before it is carried out, so that nothing takes effect without a line.
+pub(super) fn log(node: &Node, call: &mut Call) {
+    let administers = call.request.administers();
+    if !(administers || tracing::enabled!(Level::DEBUG) && call.request.is_write()) {
+        return;
+    }
+    let allowed = node.permit(call).is_ok();
+    let Some((uid, user, node)) = call.user.as_ref().and_then(|it| it.actor.parts()) else {
+        return;
+    };
+    let (op, what) = (call.request.name(), || details(&call.request));
+    // Anybody can send refused requests without end.
+    if administers && allowed {
+        tracing::info!(node, user, uid, op, what = %what(), "change requested");
+    } else {
+        tracing::debug!(node, user, uid, op, what = %what(), allowed, "change requested");
+    }
+}
+
+fn details(request: &Request) -> String {
+    if request.need() != Need::Admin {
+        let keys = request.selections();
+        let mut shown = keys
+            .iter()
+            .map(|selection| match selection {
+                Selection::Key(key) => format!("{:?}", key.as_str()),
+                Selection::Prefix(prefix) => format!("{prefix:?}*"),
+            })
+            .collect::<Vec<_>>()
+            .join(",");
+        if let Some((end, _)) = shown.char_indices().nth(KEYS_CHARS_MAX) {
+            shown.replace_range(end.., &format!("... ({} in all)", keys.len()));
+        }
+        return shown;
+    }
+    let line = Call::new(request.clone()).to_line();
+    let line = String::from_utf8_lossy(line.trim_ascii_end());
+    if let Request::MemberInvite(invite) = request {
+        return format!("{line} as {}", invite.verifier.id());
+    }
+    line.into_owned()
+}
