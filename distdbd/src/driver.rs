@@ -191,9 +191,10 @@ impl Driver {
         let congested = self.peers.are_congested();
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
         let room = self.full_since.map(|since| since + ROOM_INTERVAL);
+        let turn = self.clients.deadline().map(Instant::from_std);
         let (is_hungry, has_room) = self.hunger();
         let look = (is_hungry && !has_room).then(|| Instant::now() + HUNGER_INTERVAL);
-        let deadline = [deadline, room, look, self.ending].into_iter().flatten().min();
+        let deadline = [deadline, room, look, turn, self.ending].into_iter().flatten().min();
         let alarm = async {
             match deadline {
                 Some(deadline) => tokio::time::sleep_until(deadline).await,
@@ -315,8 +316,8 @@ impl Driver {
     fn on_client(&mut self, input: ClientInput, effects: &mut Effects<Node>) {
         match input {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
-            ClientInput::Request { id, mut call, mut taken } => {
-                self.must_yield |= taken.turn.take().is_some();
+            ClientInput::Request { id, mut call, taken } => {
+                self.must_yield |= taken.turn.is_some();
                 let secret = inviting::draw_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));

@@ -44,6 +44,9 @@ const _: () = assert!(CATCH_UP_LINES + UNREAD_LINES_MAX < WATCH_LINES_MAX);
 /// none.
 const LIST_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// The same for a request's part of its user's turn.
+const TURN_TIME_MAX: Duration = Duration::from_millis(5);
+
 /// The driver's end of a connection. If it is dropped, the connection ends after everything was
 /// written.
 #[derive(Debug)]
@@ -94,6 +97,8 @@ pub(crate) struct Clients {
     abandoned: Vec<RequestId>,
     /// The requests that have a place among the lists, and since when.
     lists: VecDeque<(Instant, RequestId)>,
+    /// The requests that have a part of a turn, and until when.
+    turns: VecDeque<(Instant, RequestId)>,
 }
 
 impl Clients {
@@ -107,6 +112,7 @@ impl Clients {
             unanswered: 0,
             abandoned: Vec::new(),
             lists: VecDeque::new(),
+            turns: VecDeque::new(),
         }
     }
 
@@ -138,6 +144,9 @@ impl Clients {
         if taken.list.is_some() && !call.request.is_write() {
             self.lists.push_back((Instant::now(), request));
         }
+        if taken.turn.is_some() {
+            self.turns.push_back((Instant::now() + TURN_TIME_MAX, request));
+        }
         let (id, resume) = (call.id.clone(), 0);
         let is_displaced = false;
         let waiting = Waiting { id, is_long, is_watch, tells, is_displaced, resume, taken };
@@ -168,6 +177,7 @@ impl Clients {
             waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
         };
+        waiting.taken.turn = None;
         waiting.resume = next_of(&answer).unwrap_or(resume);
         let has_room = client.has_room();
         let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !has_room;
@@ -212,8 +222,23 @@ impl Clients {
         }
     }
 
-    /// Frees the places of list requests that take too long.
+    /// When [`Self::flush`] is due, for a user who may wait for a turn.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.turns.front().map(|(until, _)| *until)
+    }
+
+    /// Frees the turns and the places of requests that take too long.
     fn free_places(&mut self) {
+        while let Some((until, request)) = self.turns.front() {
+            let client = self.clients.get_mut(&request.connection);
+            if let Some(waiting) = client.and_then(|it| it.waiting.get_mut(&request.sequence)) {
+                if Instant::now() < *until {
+                    break;
+                }
+                waiting.taken.turn = None;
+            }
+            self.turns.pop_front();
+        }
         while let Some((since, request)) = self.lists.front()
             && since.elapsed() > LIST_TIME_MAX
         {

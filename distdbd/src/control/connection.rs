@@ -36,9 +36,6 @@ const REQUEST_BYTES: usize = 1024;
 /// A line is about as much work as a short request for each so many bytes.
 const SHORT_REQUEST_BYTES: usize = 512;
 
-/// Parsing a longer line may take more time than a whole turn.
-const COSTLY_LINE_BYTES: usize = 64 * 1024;
-
 /// How long a request without a timeout waits for room.
 const ROOM_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -186,12 +183,8 @@ impl Reader {
             self.refuse(Failure::bad_request("line is longer than the limit of 4,194,304 bytes"));
             return Next::Close;
         }
-        let begun = (line.len() > COSTLY_LINE_BYTES).then(std::time::Instant::now);
-        let parsed = Call::parse(line);
-        if let Some(begun) = begun {
-            self.flow.room.crowd.rest(&self.flow.share, begun.elapsed()).await;
-        }
-        let mut call = match parsed {
+        self.flow.room.crowd.pace(&self.flow.share, line.len()).await;
+        let mut call = match Call::parse(line) {
             Ok(call) => Call { user: Some(Arc::clone(&self.user)), ..call },
             Err(error) => {
                 let LineError { id, failure, close } = *error;

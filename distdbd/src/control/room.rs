@@ -62,7 +62,7 @@ pub(crate) struct Taken {
     /// A place for an answer with many keys.
     pub(super) list: Option<Place>,
     pub(super) _request: Place,
-    /// Its part of the user's turn, until the driver takes it.
+    /// Its part of the user's turn.
     pub(crate) turn: Option<OwnedSemaphorePermit>,
 }
 
@@ -100,6 +100,7 @@ impl Room {
             asked: Arc::default(),
             unread: Arc::default(),
             turn: Arc::new(Semaphore::new(TURN as usize)),
+            next_long_line: Instant::now().into_std().into(),
         };
         Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
     }

@@ -3,22 +3,27 @@
 //! **Places.** Of connections, open requests, long lines and lists, one uid gets at most a quarter,
 //! and all together three quarters. The rest is kept for root and the daemon's own user.
 //!
-//! **Turns.** Each round of the driver takes only a few requests of each uid, however many
-//! connections it has. A costly request takes the whole turn.
+//! **Turns.** Only a few requests of each uid are worked on at a time, however many connections it
+//! has. A costly request takes the whole turn. One that has to wait soon stops counting.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use common::sizes::VALUE_BYTES_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::control::users::Names;
 
-/// The short requests of a user in one round: about a millisecond of work.
-pub(super) const TURN: u32 = 256;
+/// The short requests of a user at a time.
+pub(super) const TURN: u32 = 128;
 
-/// While several users are active, a turn is so many times shorter.
-const CROWDED_COST: u32 = 4;
+/// While several users are active, a turn is so many times shorter; less so for root.
+const CROWDED_COST: u32 = 8;
+
+/// While several users are active, longer lines of one user are taken at 10 MB a second.
+const PACED_BYTES: usize = 32 * 1024;
+const PACED_BYTES_PER_MS: usize = 10_000;
 
 /// How long a user counts as active after a request.
 const ACTIVE: Duration = Duration::from_secs(1);
@@ -96,6 +101,7 @@ pub(super) struct Share {
     pub(super) asked: Arc<AtomicUsize>,
     pub(super) unread: Arc<AtomicUsize>,
     pub(super) turn: Arc<Semaphore>,
+    pub(super) next_long_line: tokio::sync::Mutex<Instant>,
 }
 
 /// The last user that has sent a request, and when another one did before.
@@ -103,10 +109,10 @@ pub(super) struct Share {
 pub(super) struct Crowd(Mutex<(Option<u32>, Option<Instant>)>);
 
 impl Crowd {
-    /// Waits until a round has room for the work of `cost` short requests. The driver drops the
-    /// result when it takes the request.
+    /// Waits until the user's turn has room for the work of `cost` short requests.
     pub(super) async fn turn(&self, share: &Share, cost: usize) -> Option<OwnedSemaphorePermit> {
         let factor = match self.meets_others(share.uid) {
+            true if share.is_privileged => CROWDED_COST / 4,
             true => CROWDED_COST,
             false if share.is_privileged => return None,
             false => 1,
@@ -115,11 +121,14 @@ impl Crowd {
         Arc::clone(&share.turn).acquire_many_owned(cost).await.ok()
     }
 
-    /// After work that could not be divided, leaves the node to the others for much longer.
-    pub(super) async fn rest(&self, share: &Share, worked: Duration) {
-        if !share.is_privileged && self.meets_others(share.uid) {
-            let _turn = share.turn.acquire_many(TURN).await;
-            tokio::time::sleep((worked * 20).min(ACTIVE / 4)).await;
+    /// Waits before a line that is more work than a turn. Such work can't be divided, so it is made
+    /// rare while others are active.
+    pub(super) async fn pace(&self, share: &Share, bytes: usize) {
+        if bytes > PACED_BYTES && !share.is_privileged && self.meets_others(share.uid) {
+            let mut due = share.next_long_line.lock().await;
+            tokio::time::sleep_until((*due).into()).await;
+            let pause_ms = bytes.min(VALUE_BYTES_MAX) / PACED_BYTES_PER_MS;
+            *due = Instant::now() + Duration::from_millis(pause_ms as u64);
         }
     }
 
