@@ -62,8 +62,8 @@ summary() {
 
 finding() {
     local target=$1 log=$2 input
-    sed -n '/panicked at/,/^stack backtrace/p' "$log" | grep -v '^stack backtrace' | head -n 20
-    grep -E '^SUMMARY|^ALARM' "$log" | head -n 2
+    sed -n '/panicked at/,/^stack backtrace/p' "$log" | sed -n '/^stack backtrace/d; 1,20p'
+    grep -E '^SUMMARY|^ALARM|^memory allocation' "$log" | head -n 2 || true
     input=$(sed -nE 's/.*Test unit written to (.*)/\1/p' "$log" | tail -n 1)
     echo "$target has failed; the log is $log. Again, and the smallest such input:"
     echo "  tests/fuzz.sh reproduce $target ${input:-FILE}"

@@ -9,7 +9,7 @@ pub mod token;
 use std::fmt;
 
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::term::Stamp;
@@ -127,7 +127,16 @@ impl Invitation {
 
 /// A cluster's invitations. Invariant: there are at most [`INVITATIONS_MAX`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invitations(OrdMap<InvitationId, Invitation>);
+pub struct Invitations(#[serde(deserialize_with = "one_by_one")] OrdMap<InvitationId, Invitation>);
+
+/// An `OrdMap` would first allocate as many entries as the bytes claim to have.
+fn one_by_one<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<OrdMap<InvitationId, Invitation>, D::Error> {
+    Ok(std::collections::BTreeMap::<InvitationId, Invitation>::deserialize(from)?
+        .into_iter()
+        .collect())
+}
 
 impl Invitations {
     /// The one with this id.
