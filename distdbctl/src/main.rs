@@ -49,6 +49,7 @@ fn main() -> ExitCode {
     connection::configure(&args.globals);
     let mut output = Output::new(&args.globals);
     let outcome = cmd::run(args, &mut output);
+    connection::remote::give_up();
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));
     match outcome {
         Ok(exit) => exit.into(),

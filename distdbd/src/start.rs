@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow, bail, ensure};
 use common::broadcast;
 use common::cluster::hello::is_address;
-use common::identity::ClusterId;
+use common::identity::{ClusterId, PublicKey};
 use common::node::files::{RECORD, Storage};
 use common::node::{Found, Identity};
 use common::sizes::SEGMENT_BYTES_MIN;
@@ -55,9 +55,10 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
     for word in text.split(',').flat_map(str::split_whitespace) {
         if let Some((member, address)) = word.split_once('@') {
             let member = serde_json::from_value(serde_json::json!(member.split_once('.')));
-            seeds
-                .introduced
-                .push(member.with_context(|| format!("{word} is not ID.KEY@HOST:PORT"))?);
+            let is_key = |key: &String| key.len() == PublicKey::default().to_string().len();
+            let member = member.ok().filter(|(_, key)| is_key(key) && is_address(address));
+            let wrong = || format!("--join: {word} is not ID.KEY@HOST:PORT");
+            seeds.introduced.push(member.with_context(wrong)?);
             seeds.addresses.push(address.to_owned());
         } else if is_address(word) {
             seeds.addresses.push(word.to_owned());

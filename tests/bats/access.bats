@@ -236,3 +236,16 @@ END
     expect 68 ctl -H nowhere get k
     [[ $stderr == *'ssh nowhere'* ]]
 }
+
+@test "a watch over ssh goes on after a restart, even if a login takes longer than an attempt" {
+    start_single
+    printf '%s\n' '#!/bin/sh' 'timeout 1.5 tail -f /dev/null' 'exec sh -c "$4"' >bin/ssh
+    chmod +x bin/ssh
+    ctl put k before
+    background distdbctl -H web1 watch k --initial >seen
+    eventually grep -q before seen
+    kill_node node1
+    start_node node1
+    ctl put k after
+    eventually grep -q after seen
+}

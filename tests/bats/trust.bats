@@ -36,6 +36,7 @@ keys() {
     start_single --enable-faults
     denied node2 'member invite' --join "$(address node1)"
     [ ! -e data-node2 ]
+    denied node2 ID.KEY@HOST:PORT --join "00000000000000ab.cut@$(address node1)"
     denied node2 "can't read" --join-file nowhere
     token=$(invite node1 --name node3)
     denied node2 mistyped --join "${token%?}"

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use common::ops::failure::{ErrorCode, Failure};
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,13 @@ pub(crate) enum Greeting {
 /// The processes of `ssh` that were not waited for yet.
 static CHILDREN: Mutex<Vec<Child>> = Mutex::new(Vec::new());
 
+/// A login that goes on between attempts, and since when. Locks and watches reconnect in attempts
+/// that are shorter than a login.
+static LOGIN: Mutex<Option<(Connection, Child, Instant)>> = Mutex::new(None);
+
+/// A login that takes longer is begun again.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
+
 /// If `ssh` has worked before, its failure is an outage, and no mistake.
 static HAS_WORKED: AtomicBool = AtomicBool::new(false);
 
@@ -40,9 +47,10 @@ pub(super) fn open(
     globals: &Globals,
     deadline: Instant,
 ) -> Result<Connection, Problem> {
-    let (stream, mut ssh) = start(host, globals)
+    let login = LOGIN.lock().expect("no holder panics").take();
+    let (mut connection, mut ssh, begun) = login
+        .map_or_else(|| start(host, globals), Ok)
         .map_err(|error| Problem::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
-    let mut connection = Connection::over(stream, Path::new(host));
     // A login script may print something first.
     let greeting = loop {
         match connection.receive(Some(deadline)).map(|line| serde_json::from_slice(&line)) {
@@ -52,13 +60,17 @@ pub(super) fn open(
             Err(lost) => break Err(lost),
         }
     };
+    let has_worked = HAS_WORKED.fetch_or(greeting.is_ok(), Ordering::Relaxed);
+    if has_worked && matches!(greeting, Err(Lost::TimedOut)) && begun.elapsed() < LOGIN_TIME_MAX {
+        *LOGIN.lock().expect("no holder panics") = Some((connection, ssh, begun));
+        return Err(Problem::new(OwnCode::NoDaemon, format!("ssh has not reached {host} yet")));
+    }
     if greeting.is_err() {
         let _ = ssh.kill(); // It may have ended by itself.
     }
     let mut children = CHILDREN.lock().expect("no holder panics");
     children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     children.push(ssh);
-    let has_worked = HAS_WORKED.fetch_or(greeting.is_ok(), Ordering::Relaxed);
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
         Ok(Greeting::Connected) => return Ok(connection),
@@ -74,7 +86,14 @@ pub(super) fn open(
     })
 }
 
-fn start(host: &str, globals: &Globals) -> io::Result<(UnixStream, Child)> {
+/// Ends a login that nobody waits for: it would keep stderr open.
+pub(crate) fn give_up() {
+    if let Some((_, mut ssh, _)) = LOGIN.lock().expect("no holder panics").take() {
+        let _ = ssh.kill(); // It may have ended by itself.
+    }
+}
+
+fn start(host: &str, globals: &Globals) -> io::Result<(Connection, Child, Instant)> {
     let mut words = vec!["distdbctl".to_owned(), "bridge".to_owned()];
     words.extend(globals.socket.iter().map(|it| format!("--socket={}", it.display())));
     words.extend(globals.node.iter().map(|it| format!("--node={it}")));
@@ -85,5 +104,6 @@ fn start(host: &str, globals: &Globals) -> io::Result<(UnixStream, Child)> {
     let theirs = OwnedFd::from(theirs);
     let mut ssh = Command::new("ssh");
     ssh.args(["-T", "--", host, &shell_words::join(words)]);
-    Ok((ours, ssh.stdin(theirs.try_clone()?).stdout(theirs).spawn()?))
+    let ssh = ssh.stdin(theirs.try_clone()?).stdout(theirs).spawn()?;
+    Ok((Connection::over(ours, Path::new(host)), ssh, Instant::now()))
 }
