@@ -117,7 +117,8 @@ pub(crate) enum Format {
 
 /// Reads a command line; `Err` is what clap has to say: a mistake, or the version.
 pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
-    let matches = match command(words).try_get_matches_from(words) {
+    let read = |definition| without_variables(definition, words).try_get_matches_from(words);
+    let matches = match read(narrowed(words)).or_else(|_| read(Args::command())) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             return Ok(Args { globals: Globals::default(), command: Command::Help(help(words)) });
         }
@@ -195,9 +196,21 @@ fn source(command: &mut Command) -> Option<&mut Source> {
     None
 }
 
+/// The definition of only those commands that are among the words: clap would copy the flags of
+/// all commands to each. What this one refuses is read again by the whole, which explains it.
+fn narrowed(words: &[OsString]) -> clap::Command {
+    let whole = Command::augment_subcommands(clap::Command::default());
+    let named = whole.get_subcommands().filter(|command| {
+        let mut names = command.get_all_aliases().chain([command.get_name()]);
+        names.any(|name| words.iter().any(|word| word == name))
+    });
+    let root = Globals::augment_args(clap::Command::new("distdbctl"));
+    root.disable_help_subcommand(true).subcommand_required(true).subcommands(named)
+}
+
 /// The definition, without the variables of flags that are given: clap would refuse a bad
 /// variable although the flag beats it.
-fn command(words: &[OsString]) -> clap::Command {
+fn without_variables(definition: clap::Command, words: &[OsString]) -> clap::Command {
     let flags: Vec<_> = words.iter().take_while(|word| *word != "--").collect();
     let is_given = |arg: &clap::Arg| {
         let long = arg.get_long().map(|long| format!("--{long}"));
@@ -210,7 +223,7 @@ fn command(words: &[OsString]) -> clap::Command {
         arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty())
     };
     let is_unused = |arg: &clap::Arg| is_given(arg) || is_blank(arg);
-    Args::command().mut_args(|arg| if is_unused(&arg) { arg.env(None) } else { arg })
+    definition.mut_args(|arg| if is_unused(&arg) { arg.env(None) } else { arg })
 }
 
 /// What is wrong with a command line that clap refused, as one line.

@@ -1,4 +1,7 @@
 //! The commands, and the flags of each.
+//!
+//! With `defer`, clap builds only the flags of the command that is used. It would take the doc
+//! comment of a struct for the summary of its command, so these have none.
 
 pub(crate) mod access;
 pub(crate) mod check;
@@ -28,6 +31,7 @@ use crate::args::{duration, key_prefix, value_size};
 
 /// What to do.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Store a value
     Put(Put),
@@ -135,7 +139,7 @@ pub(crate) enum Command {
     },
 }
 
-/// `help`, and what `-h` and `--help` stand for.
+// `help`, and what `-h` and `--help` stand for.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Help {
     /// A command or a guide; default: the list of all
@@ -144,7 +148,6 @@ pub(crate) struct Help {
     pub(crate) is_short: bool,
 }
 
-/// `wait`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Wait {
     /// synced, leader, members=N, key KEY or 'revision>=N'
@@ -152,7 +155,6 @@ pub(crate) struct Wait {
     pub(crate) words: Vec<String>,
 }
 
-/// `status`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Status {
     /// Show all nodes with a socket in the runtime directory; exit 7 also if they have different
@@ -161,7 +163,6 @@ pub(crate) struct Status {
     pub(crate) all: bool,
 }
 
-/// `sync`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Sync {
     /// Only keys with this prefix; default: all
@@ -171,7 +172,6 @@ pub(crate) struct Sync {
     pub(crate) dry_run: bool,
 }
 
-/// `call`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Call {
     /// The operation
@@ -180,7 +180,6 @@ pub(crate) struct Call {
     pub(crate) json: Option<String>,
 }
 
-/// `batch`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Batch {
     /// The input file; default, or '-': stdin
@@ -188,7 +187,6 @@ pub(crate) struct Batch {
     pub(crate) file: Option<PathBuf>,
 }
 
-/// `bench`.
 #[derive(Debug, Clone, ClapArgs)]
 pub(crate) struct Bench {
     /// The operation of the clients

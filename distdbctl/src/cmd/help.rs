@@ -53,7 +53,9 @@ pub(crate) fn completion(shell: Shell, output: &mut Output) -> Result<Exit, Prob
                 .mut_args(|it| if it.get_id() == id { it.value_parser(words.clone()) } else { it })
         }
     };
-    let mut command = Args::command()
+    let mut command = Args::command();
+    command.build();
+    let mut command = command
         .mut_subcommand("call", offer("op", OPERATIONS.to_vec()))
         .mut_subcommand("help", offer("topic", topics));
     let mut script = Vec::new();

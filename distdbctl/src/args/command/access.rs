@@ -5,6 +5,7 @@ use common::access::Right;
 
 /// `access`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Access {
     /// Give rights to a user or a group, and print the rules
     Allow {

@@ -10,6 +10,7 @@ use crate::args::duration;
 
 /// `check`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Check {
     /// Check whether all answers fit a single order of operations (raft mode)
     Linearizable {
@@ -35,7 +36,7 @@ pub(crate) enum Check {
     },
 }
 
-/// What clients do meanwhile.
+// What clients do meanwhile.
 #[derive(Debug, Clone, ClapArgs)]
 pub(crate) struct Load {
     /// The number of keys that the clients share

@@ -13,6 +13,7 @@ use crate::args::duration;
 
 /// `member`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Member {
     /// List the members, like the command members; exit 7 if one is not up
     #[command(visible_alias = "ls")]
@@ -58,7 +59,6 @@ pub(crate) enum Member {
     },
 }
 
-/// `member remove` and `member promote`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Change {
     /// The member's name or id
@@ -71,6 +71,7 @@ pub(crate) struct Change {
 
 /// `mode`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Mode {
     /// Print the table of prefixes; the longest matching prefix decides
     #[command(visible_alias = "ls")]
@@ -121,7 +122,6 @@ words! {
     }
 }
 
-/// `explain`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Explain {
     /// The key; default: keys in the mode that the cluster was founded in
@@ -141,7 +141,6 @@ words! {
     }
 }
 
-/// `trace`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Trace {
     /// How far back

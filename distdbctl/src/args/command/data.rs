@@ -12,7 +12,7 @@ use common::ops::request::OnceId;
 use crate::args::command::keys::Freshness;
 use crate::args::duration;
 
-/// Under what a key is written, in raft mode.
+// Under what a key is written, in raft mode.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct Guard {
     /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft mode)
@@ -26,7 +26,7 @@ pub(crate) struct Guard {
     pub(crate) previous: bool,
 }
 
-/// What a put can have besides, in raft mode.
+// What a put can have besides, in raft mode.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct PutGuard {
     /// Only if the key does not exist; else exit 3 (raft mode)
@@ -46,7 +46,7 @@ pub(crate) struct PutGuard {
     pub(crate) lease: Option<LeaseId>,
 }
 
-/// That something is done once.
+// That something is done once.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct Once {
     /// Do it only once per day for this id, even if it is repeated anywhere (raft mode)
@@ -58,7 +58,7 @@ fn once_id(text: &str) -> Result<OnceId, String> {
     OnceId::new(text.into()).ok_or_else(|| "expected 1 to 256 bytes".to_owned())
 }
 
-/// A point of history.
+// A point of history.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
 pub(crate) struct When {
     /// As of this revision (raft mode)
@@ -98,7 +98,6 @@ fn unix_ms(text: &str) -> Result<u64, String> {
     u64::try_from(since_epoch.as_millis()).map_err(|_| wrong())
 }
 
-/// `history`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct History {
     /// The key
@@ -108,7 +107,6 @@ pub(crate) struct History {
     pub(crate) limit: Option<u64>,
 }
 
-/// `diff`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Diff {
     /// The older revision
@@ -120,7 +118,6 @@ pub(crate) struct Diff {
     pub(crate) prefix: Option<OsString>,
 }
 
-/// `revert`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Revert {
     /// The key
@@ -131,7 +128,6 @@ pub(crate) struct Revert {
     pub(crate) once: Once,
 }
 
-/// `compact`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Compact {
     /// The first revision to keep
@@ -142,7 +138,6 @@ pub(crate) struct Compact {
     pub(crate) keep: Option<Duration>,
 }
 
-/// `txn`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Txn {
     /// The transaction, as text or JSON; default, or '-': stdin
@@ -165,6 +160,7 @@ impl Txn {
 
 /// `lease`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Lease {
     /// Create a lease, and print its id
     Grant {
@@ -204,7 +200,6 @@ pub(crate) enum Lease {
     },
 }
 
-/// `export`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Export {
     /// Only keys with this prefix
@@ -213,7 +208,6 @@ pub(crate) struct Export {
     pub(crate) freshness: Freshness,
 }
 
-/// `import`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Import {
     /// The input file; default, or '-': stdin

@@ -8,6 +8,7 @@ use crate::args::{duration_or_zero, offset};
 
 /// `fault`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Fault {
     /// Cut all links
     Isolate(Ways),
@@ -68,7 +69,7 @@ pub(crate) enum Fault {
     },
 }
 
-/// Which way a fault works. Both, if none is named.
+// Which way a fault works. Both, if none is named.
 #[derive(Debug, Clone, Copy, ClapArgs)]
 pub(crate) struct Ways {
     /// Only messages from the peer

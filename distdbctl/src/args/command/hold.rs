@@ -7,7 +7,6 @@ use clap::Args as ClapArgs;
 
 use crate::args::{duration_or_zero, ttl};
 
-/// `lock`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Lock {
     /// The name of the lock, like that of a key
@@ -28,7 +27,6 @@ pub(crate) struct Lock {
     pub(crate) claim: Claim,
 }
 
-/// `elect`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Elect {
     /// The name of the election, like that of a key
@@ -43,7 +41,7 @@ pub(crate) struct Elect {
     pub(crate) claim: Claim,
 }
 
-/// What holding takes.
+// What holding takes.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Claim {
     /// Fail instead of waiting
@@ -63,7 +61,6 @@ pub(crate) struct Claim {
     pub(crate) command: Vec<OsString>,
 }
 
-/// `leader`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Leader {
     /// The name of the election or lock

@@ -11,7 +11,7 @@ use common::ops::keys::Read;
 use crate::args::command::data::{Guard, Once, PutGuard, When};
 use crate::args::dot;
 
-/// What every write takes.
+// What every write takes.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct Writing {
     /// How many nodes must have the write on their disks before it is confirmed (causal mode)
@@ -30,7 +30,7 @@ impl Writing {
     }
 }
 
-/// A value of the command line, or of stdin.
+// A value of the command line, or of stdin.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Source {
     /// The value, up to 1 MiB; default, or '-': stdin
@@ -41,7 +41,6 @@ pub(crate) struct Source {
     pub(crate) is_literal: bool,
 }
 
-/// `put`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Put {
     /// The key: 1 to 1,024 bytes of UTF-8 without control characters
@@ -65,7 +64,6 @@ impl Put {
     }
 }
 
-/// `get`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Get {
     /// The key
@@ -82,7 +80,7 @@ pub(crate) struct Get {
     pub(crate) freshness: Freshness,
 }
 
-/// How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
+// How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
 pub(crate) struct Freshness {
     /// How fresh the answer must be
@@ -111,7 +109,6 @@ words! {
     }
 }
 
-/// `delete`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Delete {
     /// The key
@@ -129,7 +126,6 @@ pub(crate) struct Delete {
     pub(crate) writing: Writing,
 }
 
-/// `list`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct List {
     /// Only keys with this prefix; default: all
@@ -149,7 +145,6 @@ pub(crate) struct List {
     pub(crate) freshness: Freshness,
 }
 
-/// `incr`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Incr {
     /// The counter
@@ -161,7 +156,6 @@ pub(crate) struct Incr {
     pub(crate) writing: Writing,
 }
 
-/// `add` and `remove`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Elements {
     /// The set
@@ -175,6 +169,7 @@ pub(crate) struct Elements {
 
 /// `conflicts`.
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Conflicts {
     /// List the keys with conflicts, and the number of their values; exit 5 if there are any
     #[command(visible_alias = "ls")]
@@ -191,7 +186,6 @@ pub(crate) enum Conflicts {
     Resolve(Resolve),
 }
 
-/// `conflicts resolve`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Resolve {
     /// The key

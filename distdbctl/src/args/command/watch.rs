@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, ValueEnum};
 use common::ops::watching::EventKind;
 
-/// `watch`.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Watch {
     /// The key; default: all keys
