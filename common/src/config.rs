@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::modes::Mode;
+use crate::sizes::LOG_KEPT_BYTES;
 
 /// The part of a daemon's flags that its core needs.
 #[derive(Debug, Clone)]
@@ -51,6 +52,8 @@ pub struct Keeping {
     pub quota_bytes: Option<u64>,
     /// The most bytes that the log takes before a snapshot shortens it, however large the state is.
     pub log_bytes: u64,
+    /// How much of it stays in memory once all members have it, in bytes.
+    pub log_memory_bytes: usize,
 }
 
 impl Keeping {
@@ -75,6 +78,7 @@ impl Default for Keeping {
             bytes: 256 * 1024 * 1024,
             quota_bytes: None,
             log_bytes: u64::MAX,
+            log_memory_bytes: LOG_KEPT_BYTES / 2,
         }
     }
 }

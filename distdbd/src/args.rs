@@ -21,7 +21,8 @@ const AFTER_HELP: &str = "--help shows all flags; 'distdbctl help distdbd' is th
 
 const AFTER_LONG_HELP: &str = "\
 Memory: keys and history are limited by --quota and --history-size. Deleted keys of broadcast mode \
-are kept as well, and snapshots need up to as much again while they are written. Apart from that, a \
+are kept as well, and snapshots need up to as much again while they are written. The log takes up \
+to as much as keys and history while a member is away, and during a start. Apart from that, a \
 node takes at most 640 MiB, plus up to 32 KiB per client and 32 MiB per connected peer.
 
 Users: open requests and unread answers take at most 128 MiB each; one uid may have half of that, \

@@ -98,6 +98,7 @@ fn membership_keeps_its_bytes() {
     assert_message(refused, &format!("0104 {bytes} 0172 00"));
     assert_message(Message::Removed, "010005");
     assert_message(Message::Diverged { index: Index(8) }, "01000608");
+    assert_message(Message::Everywhere(Index(8)), "01000708");
 }
 
 #[test]

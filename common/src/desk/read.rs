@@ -104,7 +104,7 @@ impl Desk {
             Origin::Client(request) => self.read_now(request, way, effects),
             Origin::Peer { node, ask } => {
                 // The node must first know that this much is committed.
-                self.raft.tell_commit();
+                self.raft.tell_commit(node);
                 let outcome = Answered::ReadAt(index);
                 self.tell(node, Message::Answer { ask, outcome }, way, effects);
             }

@@ -9,8 +9,9 @@ use crate::observe::{Event, RaftEvent};
 use crate::protocol::Task;
 use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::log::{Entry, Payload};
-use crate::raft::progress::Pace;
-use crate::raft::{Effects, Raft, Role};
+use crate::raft::message::Message;
+use crate::raft::progress::{Pace, Progress};
+use crate::raft::{Effects, Raft, Role, Way};
 use crate::storage::snapshot::{Kind, is_due, is_passed};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
@@ -29,6 +30,9 @@ const RETRY_SHARE: u32 = 8;
 /// Up to this many bytes of the log are written again, rather than take a snapshot, which may be
 /// large.
 const ANEW_BYTES_MAX: usize = 1024 * 1024;
+
+/// The most entries that one commit drops from memory: it takes about a millisecond.
+const TRIMMED_MAX: u64 = 8_192;
 
 /// The snapshots on the disk, and those being sent.
 #[derive(Debug)]
@@ -66,6 +70,13 @@ impl Snapshots {
     /// A member has connected again: an earlier transfer to it is most likely lost.
     pub(super) fn forget(&mut self, to: NodeId) {
         self.sending.remove(&to);
+    }
+
+    /// Whether the log in memory, which begins after `base`, continues the newest snapshot. If
+    /// not, a new one is taken.
+    pub(super) fn reach(&mut self, base: Index) -> bool {
+        self.is_wanted |= self.index < base && self.writing.is_none();
+        self.index >= base
     }
 
     /// Returns the task that sends the newest snapshot, unless one is under way or has just failed.
@@ -154,6 +165,29 @@ impl Raft {
         self.configurations.compact(self.log.base().index);
     }
 
+    /// Drops old entries from memory without a snapshot, which may wait until the log is as large
+    /// as the state. Entries that a member lacks stay on every node: any may be the next leader,
+    /// and then have no room for a snapshot.
+    pub(super) fn trim_log(&mut self) {
+        let saved = self.unsaved.from.map_or(self.durable, Index::previous);
+        let index = self.everywhere.min(saved).min(self.saved_commit()).min(self.last_applied);
+        let index = index.min(Index(self.log.base().index.0 + TRIMMED_MAX));
+        self.log.release(index, self.config.keeping.log_memory_bytes);
+    }
+
+    /// Tells the members which entries all of them have, if the log is long enough to matter.
+    pub(super) fn tell_everywhere(&mut self, effects: &mut Effects) {
+        if let Role::Leader(leader) = &self.role
+            && self.log.bytes() > self.config.keeping.log_memory_bytes as u64 / 2
+        {
+            let matched = leader.progress.values().map(Progress::match_index);
+            self.everywhere = matched.fold(self.commit_index, Index::min);
+            for member in leader.progress.keys() {
+                self.tell(*member, Message::Everywhere(self.everywhere), Way::Early, effects);
+            }
+        }
+    }
+
     /// A snapshot of causal mode is on the disk.
     pub(super) fn on_causal_written(&mut self) {
         self.snapshots.passed += 1;
@@ -219,7 +253,13 @@ impl Raft {
     pub(super) fn on_snapshot_sent(&mut self, now: Time, to: NodeId, index: Option<Index>) {
         match index {
             Some(_) => self.snapshots.forget(to),
-            None => self.snapshots.retry_later(now, to, self.config.heartbeat_interval),
+            None => {
+                self.snapshots.retry_later(now, to, self.config.heartbeat_interval);
+                // The member may have no room for it, but for a smaller one. The size of a snapshot
+                // that this process did not take is unknown.
+                let (old, new) = (self.snapshots.bytes, self.machine.saved_bytes);
+                self.snapshots.is_wanted |= old == 0 || new < old / 8 * 7;
+            }
         }
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&to) else { return };
@@ -234,7 +274,6 @@ impl Raft {
 mod tests {
     use super::*;
     use crate::protocol::{Effects, Input, Protocol};
-    use crate::raft::message::Message;
     use crate::raft::tests::{append, recover, voters_up_to};
     use crate::term::Term;
 

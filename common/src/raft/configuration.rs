@@ -75,7 +75,7 @@ impl Configuration {
     }
 
     /// All members.
-    pub fn members(&self) -> impl Iterator<Item = (NodeId, &Member)> {
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &Member)> + Clone {
         self.members.iter().map(|(node, member)| (*node, member))
     }
 

@@ -1,4 +1,4 @@
-//! The log in memory. Old entries are dropped once a snapshot covers them.
+//! The log in memory. Old entries are dropped; who needs them gets a snapshot.
 
 use std::collections::VecDeque;
 
@@ -162,10 +162,13 @@ impl Log {
         if let Some(last) = self.entries.drain(..count).next_back() {
             self.start = last.end;
         }
+        if self.entries.capacity() / 4 > self.entries.len() {
+            self.entries.shrink_to_fit();
+        }
         self.base = base;
     }
 
-    /// Drops entries up to `index`, which a snapshot covers, the oldest first, until the rest takes
+    /// Drops entries up to `index`, which are applied, the oldest first, until the rest takes
     /// at most `bytes_kept`.
     pub fn release(&mut self, index: Index, bytes_kept: usize) {
         let mut base = self.base.index;

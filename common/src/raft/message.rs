@@ -47,6 +47,8 @@ pub enum Message {
         /// The index at which the hashes differ.
         index: Index,
     },
+    /// All members have the committed entries up to here, so nobody needs them in memory.
+    Everywhere(Index),
 }
 
 /// The content of AppendEntries.
@@ -101,7 +103,7 @@ impl Message {
             Self::Append(append) => append.term,
             Self::Appended(appended) => appended.term,
             Self::TimeoutNow { term } => *term,
-            Self::Removed | Self::Diverged { .. } => {
+            Self::Removed | Self::Diverged { .. } | Self::Everywhere(_) => {
                 return true;
             }
         };
@@ -134,7 +136,7 @@ impl Message {
                 };
                 appended.term.0 < NUMBER_MAX && outcome
             }
-            Self::Diverged { index } => index.0 < NUMBER_MAX,
+            Self::Diverged { index } | Self::Everywhere(index) => index.0 < NUMBER_MAX,
             Self::Removed => true,
         }
     }

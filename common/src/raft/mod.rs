@@ -26,7 +26,8 @@
 //! 3. **Replication** (`replication`, `append`). A leader begins its term with an entry of its own
 //!    (§8). It appends proposals, and sends them while it syncs its own disk (thesis §10.2.1),
 //!    several messages ahead. A follower accepts entries only after one that both have (§5.3), and
-//!    removes only entries that contradict.
+//!    removes only entries that contradict. A busy leader serves its fastest majority first
+//!    (`thrift`).
 //! 4. **Commit.** An entry of the leader's own term is committed once a majority has it on disk,
 //!    and all earlier ones with it (§5.4.2). Committed entries are applied in order.
 //! 5. **Reads** (`read`). A leader notes its commit index. What is read from a state with that
@@ -80,6 +81,7 @@ mod room;
 mod saving;
 #[cfg(test)]
 pub(crate) mod tests;
+mod thrift;
 mod trace;
 mod transfer;
 
@@ -136,6 +138,8 @@ pub struct Raft {
     unsaved: Unsaved,
     /// The last synced entry.
     durable: Index,
+    /// The last committed entry that all members are known to have.
+    everywhere: Index,
     /// The connected peers, and how long each may be silent when it leads.
     peers: BTreeMap<NodeId, Duration>,
     /// The answer to the leader that is sent after this commit.
@@ -176,7 +180,7 @@ struct Leader {
     progress: BTreeMap<NodeId, Progress>,
     rounds: Rounds,
     transfer: Option<Transfer>,
-    /// Whether to send the commit index even without other messages.
+    /// Whether to send all that was held back.
     is_notice_due: bool,
     /// Whether each member's state equals this node's, as last compared.
     agreement: BTreeMap<NodeId, Compared>,
@@ -199,7 +203,7 @@ enum Timer {
     /// No leader was heard for an election timeout.
     Election,
     Heartbeat,
-    /// The commit index must be sent, since no other message has carried it.
+    /// What was held back must be sent: the commit index, and entries for slower members.
     Notice,
 }
 
@@ -238,6 +242,7 @@ impl Protocol for Raft {
     }
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
+        self.trim_log();
         self.let_disk_log_go(effects);
         self.begin_due_round();
         self.replicate(now, effects);
@@ -276,7 +281,7 @@ impl Raft {
             match timer {
                 Timer::Election => self.on_election_timeout(now, effects),
                 Timer::Heartbeat => self.on_heartbeat_due(now, effects),
-                Timer::Notice => self.tell_commit(),
+                Timer::Notice => self.tell_all(),
             }
         }
     }
@@ -284,6 +289,7 @@ impl Raft {
     fn on_heartbeat_due(&mut self, now: Time, effects: &mut Effects) {
         self.timers.set(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
         self.lead_on(now, effects);
+        self.tell_everywhere(effects);
         // The commit index is saved even if nothing else is, so that a restart finds it.
         if self.unsaved.commit_index < self.commit_index {
             self.save_commit();
@@ -327,6 +333,7 @@ impl Raft {
             Message::Append(append) => self.on_append(now, from, append, effects),
             Message::Appended(appended) => self.on_appended(now, from, appended, effects),
             Message::TimeoutNow { term } => self.on_timeout_now(now, from, term, effects),
+            Message::Everywhere(index) => self.everywhere = index,
             Message::Removed => self.on_removed(effects),
             Message::Diverged { index } => self.on_diverged(now, index, effects),
         }

@@ -33,6 +33,8 @@ pub(super) struct Progress {
     pub(super) round_sent: u64,
     /// The last commit index that it was sent.
     pub(super) commit_sent: Index,
+    /// The messages that it had to answer since the last heartbeat.
+    pub(super) messages: u32,
     /// For a learner: whether it has caught up.
     pub(super) catch_up: CatchUp,
     /// The room on its disk, by its last answer.
@@ -74,6 +76,7 @@ impl Progress {
             round: 0,
             round_sent: 0,
             commit_sent: Index(0),
+            messages: 0,
             catch_up: CatchUp { target: last, since: now },
             room: Room::Free,
         }
@@ -113,6 +116,17 @@ impl Progress {
             }
             Pace::Snapshot => false,
         }
+    }
+
+    /// Whether it has yet to be sent this entry, this commit index or this round.
+    pub(super) fn lacks(&self, entry: Index, commit: Index, round: u64) -> bool {
+        self.next_index <= entry || self.commit_sent < commit || self.round_sent < round
+    }
+
+    /// It was sent a message that it has to answer.
+    pub(super) fn on_told(&mut self, round: u64, commit: Index) {
+        (self.round_sent, self.commit_sent) = (round, commit);
+        self.messages = self.messages.saturating_add(1);
     }
 
     /// Entries up to `last` were sent.

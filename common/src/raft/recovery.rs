@@ -95,6 +95,7 @@ impl Raft {
             role: Role::Follower { leader: None },
             unsaved: Unsaved::default(),
             durable: last.index,
+            everywhere: Index(0),
             peers: BTreeMap::new(),
             acknowledgement: None,
             round: 0,

@@ -46,6 +46,7 @@ impl Raft {
         }
         leader.rounds.is_due = true;
         for progress in leader.progress.values_mut() {
+            progress.messages = 0;
             if progress.pace == (Pace::Probe { is_sent: true }) {
                 progress.pace = Pace::Probe { is_sent: false };
             }
@@ -56,22 +57,11 @@ impl Raft {
 
     /// Sends each member what it lacks: entries, the commit index, the round of reads.
     pub(super) fn replicate(&mut self, now: Time, effects: &mut Effects) {
-        if !self.leads() {
-            return;
-        }
-        let members: Vec<NodeId> = match &self.role {
-            Role::Leader(leader) => leader.progress.keys().copied().collect(),
-            Role::Follower { .. } | Role::PreCandidate { .. } | Role::Candidate { .. } => return,
-        };
         let has_room = self.check_disks(now).is_ok();
-        let mut lacks_notice = false;
-        for member in members {
-            if self.peers.contains_key(&member) {
-                lacks_notice |= self.replicate_to(now, member, has_room, effects);
+        for member in self.choose_members(now) {
+            if self.replicate_to(now, member, has_room, effects) {
+                self.timers.set_first(Timer::Notice, now + NOTICE_DELAY);
             }
-        }
-        if lacks_notice {
-            self.timers.set_first(Timer::Notice, now + NOTICE_DELAY);
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.is_notice_due = false;
@@ -79,9 +69,18 @@ impl Raft {
         }
     }
 
-    /// Sends the commit index to the members: a client waits for it, or no other message has
-    /// carried it.
-    pub fn tell_commit(&mut self) {
+    /// A client of this member waits until it has all that is committed.
+    pub fn tell_commit(&mut self, member: NodeId) {
+        let commit = self.commit_index;
+        if let Role::Leader(leader) = &self.role
+            && leader.progress.get(&member).is_some_and(|it| it.lacks(commit, commit, 0))
+        {
+            self.tell_all();
+        }
+    }
+
+    /// Sends the members what was held back.
+    pub(super) fn tell_all(&mut self) {
         if let Role::Leader(leader) = &mut self.role {
             leader.is_notice_due = true;
         }
@@ -117,6 +116,7 @@ impl Raft {
         };
         if progress.next_index().previous() < base
             && progress.pace != Pace::Snapshot
+            && self.snapshots.reach(base)
             && let Some(task) = self.snapshots.begin_sending(now, to)
         {
             progress.pace = Pace::Snapshot;
@@ -132,14 +132,14 @@ impl Raft {
             }
             let bytes = entries.iter().map(Entry::bytes).sum();
             progress.on_sent(Index(prev.index.0 + entries.len() as u64), bytes);
-            (progress.round_sent, progress.commit_sent) = (round, commit);
+            progress.on_told(round, commit);
             send(prev, entries, is_early, effects);
         }
         let prev = progress.next_index().previous().min(last).max(base);
         let prev = self.log.id_at(prev).expect("it is between the log's ends");
         let (is_begun, is_news) = (progress.round_sent < round, progress.commit_sent < commit);
         if is_begun {
-            (progress.round_sent, progress.commit_sent) = (round, commit);
+            progress.on_told(round, commit);
             send(prev, Vec::new(), is_early, effects);
         } else if is_news && is_notice_due {
             progress.commit_sent = commit;

@@ -92,6 +92,7 @@ fn consensus(message: &Message) -> String {
         Message::Appended(appended) => answered(appended),
         Message::TimeoutNow { term } => format!("TimeoutNow term {}", term.0),
         Message::Removed => "Removed".to_owned(),
+        Message::Everywhere(index) => format!("Everywhere up to {}", index.0),
         Message::Diverged { index } => format!("Diverged at {}", index.0),
     }
 }

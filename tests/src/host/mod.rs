@@ -213,7 +213,11 @@ impl Host {
         self.id = found.identity.as_ref().map_or(fresh, |identity| identity.broadcast.node);
         let Setup { pace, mode, snapshot_every, log_kept_bytes, causal_log_bytes, .. } = self.setup;
         // A short history: it is forgotten all the time.
-        let keeping = Keeping { age: HISTORY_AGE, events: HISTORY_EVENTS, ..Keeping::default() };
+        let mut keeping =
+            Keeping { age: HISTORY_AGE, events: HISTORY_EVENTS, ..Keeping::default() };
+        if log_kept_bytes > 0 {
+            keeping.log_memory_bytes = log_kept_bytes;
+        }
         let config = Config {
             node: self.id,
             key: key_of(self.id.0),

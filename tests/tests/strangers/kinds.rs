@@ -119,7 +119,8 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         }
         Raft::Appended(_) => Raft::TimeoutNow { term },
         Raft::TimeoutNow { .. } => Raft::Diverged { index: Index(1) },
-        Raft::Diverged { .. } => return None,
+        Raft::Diverged { index } => Raft::Everywhere(*index),
+        Raft::Everywhere(_) => return None,
     })
 }
 

@@ -4,6 +4,7 @@
 //! requirement. The tests of [`crate::desk`] use the same [`Members`].
 
 mod elections;
+mod load;
 mod logs;
 
 use std::collections::BTreeMap;

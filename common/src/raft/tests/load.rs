@@ -1,0 +1,84 @@
+//! What a leader saves under load: messages, and memory.
+
+use super::*;
+use crate::raft::thrift::{BUSY_MESSAGES, HOLD_TIME_MAX};
+
+fn write(cluster: &mut Cluster, count: u32, among: &[u64]) {
+    for _ in 0..count {
+        cluster.propose(1);
+        cluster.settle_among(among);
+        among.iter().for_each(|node| apply(cluster, *node));
+    }
+}
+
+fn apply(cluster: &mut Cluster, node: u64) {
+    let raft = cluster.nodes.get_mut(&node).expect("it is up");
+    while raft.next_committed().is_some() {
+        raft.on_applied(|| 0);
+    }
+}
+
+/// Node 3 lacks committed entries.
+fn busy() -> Cluster {
+    let mut cluster = Cluster::led(3);
+    write(&mut cluster, 2 * BUSY_MESSAGES, &[1, 2, 3]);
+    assert_eq!(cluster.raft(1).commit_index, cluster.raft(1).log.last().index);
+    assert!(cluster.log(3).len() < cluster.log(1).len());
+    cluster
+}
+
+#[test]
+fn another_member_soon_takes_the_place_of_the_fastest_if_that_stalls() {
+    let mut cluster = busy();
+    write(&mut cluster, 1, &[1, 3]);
+    cluster.now = cluster.now + HOLD_TIME_MAX;
+    cluster.live(1);
+    cluster.settle_among(&[1, 3]);
+    write(&mut cluster, 1, &[1, 3]);
+    assert_eq!(cluster.raft(1).commit_index, cluster.raft(1).log.last().index);
+}
+
+#[test]
+fn nothing_is_held_back_from_a_member_whose_client_waits() {
+    let mut cluster = busy();
+    cluster.nodes.get_mut(&1).expect("it is up").tell_commit(NodeId(3));
+    cluster.step_all(1, Vec::new());
+    cluster.settle();
+    assert_eq!(cluster.raft(3).commit_index, cluster.raft(1).commit_index);
+}
+
+/// Node 3 has missed 50 entries, of which 10 fit into memory.
+fn lagging() -> Cluster {
+    let mut cluster = Cluster::of(3);
+    cluster.keeping.log_memory_bytes = 10 * (Entry::OVERHEAD + b"command".len());
+    (1..=3).for_each(|node| cluster.restart(node));
+    cluster.elect(1);
+    write(&mut cluster, 50, &[1, 2]);
+    cluster
+}
+
+/// A follower that dropped them, and later led with a full disk, could never bring node 3 up to date.
+#[test]
+fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
+    let mut cluster = lagging();
+    cluster.beat_among(1, &[1, 2]);
+    assert_eq!([1, 2].map(|node| cluster.log(node).len()), [50, 50]);
+    (0..2).for_each(|_| cluster.beat(1));
+    assert_eq!([1, 2].map(|node| cluster.log(node).len()), [10, 10]);
+    cluster.restart(2);
+    assert_eq!(cluster.log(2).len(), 52, "the disk has all");
+}
+
+#[test]
+fn a_leader_that_has_dropped_entries_first_takes_a_snapshot_that_covers_them() {
+    let mut cluster = lagging();
+    // As if node 3 had joined later.
+    cluster.receive(1, 2, Message::Everywhere(Index(50)));
+    cluster.elect_among(2, &[2, 3]);
+    let is_sent = |it: &Cluster| it.tasks.iter().any(|(_, it)| matches!(it, Task::SendSnapshot(_)));
+    assert!(!is_sent(&cluster));
+    let leader = cluster.nodes.get_mut(&2).expect("it is up");
+    let (last, _) = leader.begin_snapshot().expect("it is wanted");
+    cluster.step(2, Input::SnapshotWritten(last.index.0));
+    assert!(is_sent(&cluster));
+}

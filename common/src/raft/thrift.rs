@@ -1,0 +1,45 @@
+//! A busy leader sends at once only to its fastest majority ("thrifty": Moraru, Andersen, Kaminsky
+//! 2013). The others get the same entries a little later, in fewer messages and with fewer syncs:
+//! one of these costs as much as dozens of entries.
+//!
+//! Safety is not at stake: the network may delay any message, too.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use crate::identity::NodeId;
+use crate::raft::progress::Pace;
+use crate::raft::{Raft, Role, Timer};
+use crate::time::Time;
+
+/// A leader is busy after so many messages to a member since its last heartbeat.
+pub(super) const BUSY_MESSAGES: u32 = 8;
+
+/// How long the others wait. It is also the time that is lost if one of the fastest stalls.
+pub(super) const HOLD_TIME_MAX: Duration = Duration::from_millis(5);
+
+impl Raft {
+    /// The members to send to now. Sets the timer for the others.
+    pub(super) fn choose_members(&mut self, now: Time) -> Vec<NodeId> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let is_urgent = leader.is_notice_due || leader.transfer.is_some();
+        let voters = self.configurations.latest();
+        let needed = voters.majority() - usize::from(voters.is_voter(self.config.node));
+        let mut by_speed: Vec<_> =
+            leader.progress.iter().filter(|(id, _)| self.peers.contains_key(id)).collect();
+        by_speed.sort_by_key(|(id, it)| {
+            (Reverse((voters.is_voter(**id), it.match_index(), it.round)), it.heard)
+        });
+        let mut chosen = Vec::new();
+        for (rank, (id, it)) in by_speed.into_iter().enumerate() {
+            if is_urgent || rank < needed || it.messages < BUSY_MESSAGES || it.pace != Pace::Stream
+            {
+                chosen.push(*id);
+            } else if it.lacks(self.log.last().index, self.commit_index, leader.rounds.last) {
+                self.timers.set_first(Timer::Notice, now + HOLD_TIME_MAX);
+            }
+        }
+        chosen.sort_unstable();
+        chosen
+    }
+}
