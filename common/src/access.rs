@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::identity::{NAME_BYTES_MAX, NodeName};
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
@@ -45,7 +46,7 @@ impl fmt::Display for Right {
 
 /// Who made a change: `UID USER@NODE`. It is one text, since each change in history has one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Actor(Arc<str>);
+pub struct Actor(SmolStr);
 
 impl Actor {
     /// The most bytes that one takes.

@@ -16,7 +16,7 @@ pub const NAME_BYTES_MAX: usize = 63;
 ///
 /// Invariant: matches that pattern, so a path can be built from it without a check.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Arc<str>", into = "Arc<str>")]
+#[serde(try_from = "Arc<str>")]
 pub struct NodeName(Arc<str>);
 
 /// An invalid node name.
@@ -53,12 +53,6 @@ impl FromStr for NodeName {
 
     fn from_str(text: &str) -> Result<Self, NodeNameError> {
         Self::try_from(Arc::<str>::from(text))
-    }
-}
-
-impl From<NodeName> for Arc<str> {
-    fn from(name: NodeName) -> Self {
-        name.0
     }
 }
 

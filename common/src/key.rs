@@ -1,19 +1,21 @@
 //! Keys: one line of text each, so that a key is one cell of a table and one line of a list.
 
+pub(crate) mod map;
+
 use std::borrow::Borrow;
 use std::fmt;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use crate::sizes::KEY_BYTES_MAX;
 
 /// The name of a value: UTF-8, 1 to 1,024 bytes, no control characters. Ordered by its bytes.
 ///
-/// Invariant: it keeps to that. A clone shares the text.
+/// Invariant: it keeps to that. A short text is stored in place; clones share a long one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "Arc<str>", into = "Arc<str>")]
-pub struct Key(Arc<str>);
+#[serde(try_from = "SmolStr")]
+pub struct Key(SmolStr);
 
 /// An invalid key or prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -35,10 +37,10 @@ impl Key {
     }
 }
 
-impl TryFrom<Arc<str>> for Key {
+impl TryFrom<SmolStr> for Key {
     type Error = KeyError;
 
-    fn try_from(text: Arc<str>) -> Result<Self, KeyError> {
+    fn try_from(text: SmolStr) -> Result<Self, KeyError> {
         if text.is_empty() {
             return Err(KeyError::Empty);
         }
@@ -51,7 +53,7 @@ impl TryFrom<&str> for Key {
     type Error = KeyError;
 
     fn try_from(text: &str) -> Result<Self, KeyError> {
-        Self::try_from(Arc::<str>::from(text))
+        Self::try_from(SmolStr::new(text))
     }
 }
 
@@ -67,12 +69,6 @@ pub fn check_prefix(text: &str) -> Result<(), KeyError> {
     match text.chars().find(|c| c.is_control()) {
         Some(control) => Err(KeyError::Control(control)),
         None => Ok(()),
-    }
-}
-
-impl From<Key> for Arc<str> {
-    fn from(key: Key) -> Self {
-        key.0
     }
 }
 

@@ -9,7 +9,7 @@ use crate::sizes::VALUE_BYTES_MAX;
 ///
 /// Invariant: no longer than [`VALUE_BYTES_MAX`]. A clone shares the bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Bytes", into = "Bytes")]
+#[serde(try_from = "Bytes")]
 pub struct Value(Bytes);
 
 /// A value longer than [`VALUE_BYTES_MAX`].

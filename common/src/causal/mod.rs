@@ -361,7 +361,13 @@ impl Causal {
 
     /// Sets the members. A write that waited for a former member may now have enough
     /// acknowledgements.
-    pub fn set_members<'a>(&mut self, members: impl Iterator<Item = (NodeId, &'a NodeName)>) {
+    pub fn set_members<'a>(
+        &mut self,
+        members: impl Iterator<Item = (NodeId, &'a NodeName)> + Clone,
+    ) {
+        if self.is_member && members.clone().map(|(id, _)| id).eq(self.members.keys().copied()) {
+            return;
+        }
         let mut next: BTreeMap<NodeId, &NodeName> = members.collect();
         self.is_member = next.contains_key(&self.config.node);
         next.insert(self.config.node, &self.config.name);

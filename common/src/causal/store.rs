@@ -7,7 +7,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::causal::patch::{Patch, Place};
@@ -15,6 +15,7 @@ use crate::causal::tree::{Bucket, HashTree};
 use crate::causal::version::Version;
 use crate::causal::write::Write;
 use crate::key::Key;
+use crate::key::map::KeyMap;
 
 /// The most bytes that a version takes in a snapshot beyond its value: its dot, times, counts and
 /// lengths.
@@ -30,7 +31,7 @@ pub type Versions = Arc<[Version]>;
 /// `versions` and `tree` are computed from `keys`.
 #[derive(Debug, Clone, Default)]
 pub struct Store {
-    keys: OrdMap<Key, Entry>,
+    keys: KeyMap<Entry>,
     /// The keys whose versions do not all have the same value.
     differing: OrdSet<Key>,
     bytes: u64,
@@ -64,32 +65,16 @@ impl Store {
 
     /// Applies a write: removes the versions that it replaces, and adds its own.
     pub fn apply(&mut self, write: &Write) -> Changed {
-        let added = Version::of(write);
-        let Some(entry) = self.keys.get_mut(&write.key) else {
-            return self.load(write.key.clone(), added.into_iter().collect());
-        };
         let stays =
             |version: &&Version| !write.replaces.contains(&version.dot) && version.dot != write.dot;
-        let mut versions: Vec<Version> = entry.versions.iter().filter(stays).cloned().collect();
-        versions.extend(added);
-        if versions.is_empty() {
-            return self.load(write.key.clone(), versions);
-        }
-        let place = place_of(&write.key);
-        let after = Entry::new(place, versions);
-        let before = std::mem::replace(entry, after.clone());
-        self.settle(&write.key, place, Some(before), Some(after))
+        self.set(&write.key, |all| {
+            all.iter().filter(stays).cloned().chain(Version::of(write)).collect()
+        })
     }
 
     /// Sets the versions of a key; an empty list removes the key.
     pub fn load(&mut self, key: Key, versions: Vec<Version>) -> Changed {
-        let place = place_of(&key);
-        let after = (!versions.is_empty()).then(|| Entry::new(place, versions));
-        let before = match &after {
-            Some(entry) => self.keys.insert(key.clone(), entry.clone()),
-            None => self.keys.remove(&key),
-        };
-        self.settle(&key, place, before, after)
+        self.set(&key, |_| versions)
     }
 
     /// Applies a change. The versions that it adds must not be here yet.
@@ -98,35 +83,32 @@ impl Store {
             let key = &of_key[0].0;
             let stays =
                 |version: &&Version| of_key.binary_search_by_key(&version.dot, |it| it.1).is_err();
-            let kept = self.get(key).iter().filter(stays).cloned().collect();
-            self.load(key.clone(), kept);
+            self.set(key, |all| all.iter().filter(stays).cloned().collect());
         }
         for of_key in patch.added.chunk_by(|(key, _), (next, _)| key == next) {
             let key = &of_key[0].0;
             let added = of_key.iter().map(|(_, version)| version);
-            let all = self.get(key).iter().chain(added).cloned().collect();
-            self.load(key.clone(), all);
+            self.set(key, |all| all.iter().cloned().chain(added.cloned()).collect());
         }
     }
 
-    /// Updates the totals after a key's versions have changed.
-    fn settle(
-        &mut self,
-        key: &Key,
-        place: u64,
-        before: Option<Entry>,
-        after: Option<Entry>,
-    ) -> Changed {
-        let bucket = Bucket::at_hash(place);
+    /// Gives a key the versions that `next` makes of its old ones.
+    fn set(&mut self, key: &Key, next: impl FnOnce(&[Version]) -> Vec<Version>) -> Changed {
+        let (place, mut after) = (place_of(key), None);
+        let before = self.keys.set(key, |before| {
+            let versions = next(before.map_or(&[], |entry| &entry.versions));
+            after = (!versions.is_empty()).then(|| Entry::new(place, versions));
+            after.clone()
+        });
+        let hash = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.hash);
+        self.tree.add(Bucket::at_hash(place), hash(&after).wrapping_sub(hash(&before)));
         if let Some(before) = &before {
             self.bytes -= weight(key, &before.versions);
             self.versions -= before.versions.len() as u64;
-            self.tree.remove(bucket, before.hash);
         }
         if let Some(after) = &after {
             self.bytes += weight(key, &after.versions);
             self.versions += after.versions.len() as u64;
-            self.tree.add(bucket, after.hash);
         }
         match (
             before.as_ref().is_some_and(Entry::differs),
@@ -146,8 +128,7 @@ impl Store {
         prefix: &'a str,
         start: Option<&str>,
     ) -> impl Iterator<Item = (&'a Key, &'a [Version])> + use<'a> {
-        let from = start.map_or(prefix, |start| start.max(prefix));
-        self.between(Bound::Included(from), prefix)
+        self.keys.range(prefix, start).map(|(key, entry)| (key, &*entry.versions))
     }
 
     /// The keys with `prefix` after `after`.
@@ -156,18 +137,7 @@ impl Store {
         prefix: &'a str,
         after: Option<&'a Key>,
     ) -> impl Iterator<Item = (&'a Key, &'a [Version])> {
-        let from = after.map_or(Bound::Included(prefix), |key| Bound::Excluded(key.as_str()));
-        self.between(from, prefix)
-    }
-
-    fn between<'a>(
-        &'a self,
-        from: Bound<&str>,
-        prefix: &'a str,
-    ) -> impl Iterator<Item = (&'a Key, &'a [Version])> + use<'a> {
-        let keys = self.keys.range::<_, str>((from, Bound::Unbounded));
-        keys.map(|(key, entry)| (key, &*entry.versions))
-            .take_while(move |(key, _)| key.as_str().starts_with(prefix))
+        self.from(prefix, after.map(Key::as_str)).skip_while(move |(key, _)| Some(*key) == after)
     }
 
     /// The versions of all keys after the place `after`.
@@ -175,8 +145,7 @@ impl Store {
         &'a self,
         after: Option<&'a Place>,
     ) -> impl Iterator<Item = (&'a Key, &'a Version)> {
-        let from = after.map_or(Bound::Unbounded, |place| Bound::Included(&place.key));
-        let keys = self.keys.range::<_, Key>((from, Bound::Unbounded));
+        let keys = self.keys.range("", after.map(|place| place.key.as_str()));
         let all =
             keys.flat_map(|(key, entry)| entry.versions.iter().map(move |version| (key, version)));
         all.skip_while(move |(key, version)| after.is_some_and(|place| place.reaches(key, version)))
@@ -189,7 +158,7 @@ impl Store {
 
     /// All keys.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &[Version])> {
-        self.keys.iter().map(|(key, entry)| (key, &*entry.versions))
+        self.from("", None)
     }
 
     /// The number of keys.
@@ -231,7 +200,7 @@ impl Entry {
     }
 
     fn differs(&self) -> bool {
-        self.versions.iter().any(|version| version.value != self.versions[0].value)
+        self.versions[1..].iter().any(|version| version.value != self.versions[0].value)
     }
 }
 

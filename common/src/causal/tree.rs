@@ -77,18 +77,13 @@ struct Branch {
 }
 
 impl HashTree {
-    /// An entry with this hash was added to a bucket.
+    /// Adds the hash of an entry to its bucket. The negative of the hash takes it out again.
     pub fn add(&mut self, bucket: Bucket, hash: u64) {
         let branch = self.branches.entry(bucket.branch()).or_default();
         branch.change(bucket.leaf(), hash);
         if branch.filled == 0 {
             self.branches.remove(&bucket.branch());
         }
-    }
-
-    /// An entry with this hash was removed from a bucket.
-    pub fn remove(&mut self, bucket: Bucket, hash: u64) {
-        self.add(bucket, hash.wrapping_neg());
     }
 
     /// The hashes of the 256 branches; zero for an empty branch.
@@ -239,9 +234,9 @@ mod tests {
             let before = some.clone();
             gone.iter().for_each(|(bucket, hash)| some.add(*bucket, *hash));
             prop_assert_eq!(&before, &tree(&kept), "a clone is a snapshot");
-            gone.iter().for_each(|(bucket, hash)| some.remove(*bucket, *hash));
+            gone.iter().for_each(|(bucket, hash)| some.add(*bucket, hash.wrapping_neg()));
             prop_assert_eq!(&some, &before);
-            kept.iter().for_each(|(bucket, hash)| some.remove(*bucket, *hash));
+            kept.iter().for_each(|(bucket, hash)| some.add(*bucket, hash.wrapping_neg()));
             prop_assert_eq!(&some, &HashTree::default());
         }
 

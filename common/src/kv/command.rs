@@ -4,6 +4,7 @@
 //! every member. A client's request has the same fields as in its line, by the same definition.
 
 use bytes::Bytes;
+use postcard::ser_flavors::Size;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -14,6 +15,7 @@ use crate::ops::request::{OnceId, Request, RequestTag};
 
 /// A change of the state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
 pub enum Command {
     /// A client's request.
     Asked(Request),
@@ -85,9 +87,11 @@ pub struct Proposal<'a> {
 impl Command {
     /// The bytes for the log.
     pub fn encode(&self, origin: &Origin) -> Bytes {
-        let bytes = postcard::to_stdvec(&(origin, self)).expect("a command has no unsized part");
-        // The log keeps these bytes, so they should not have the vector's spare room.
-        bytes.into_boxed_slice().into()
+        // The log keeps these bytes, so they should have no spare room.
+        let size = postcard::serialize_with_flavor(&(origin, self), Size::default());
+        let bytes =
+            size.and_then(|size| postcard::to_extend(&(origin, self), Vec::with_capacity(size)));
+        bytes.expect("a command has no unsized part").into()
     }
 }
 

@@ -346,7 +346,7 @@ impl State {
             self.rules.len() as u64,
             self.log_ms,
         ];
-        xxh3_64(&parts.map(u64::to_le_bytes).concat())
+        xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
     }
 }
 

@@ -1,25 +1,27 @@
 //! The keys of the replicated state, with their values and revisions.
 
-use std::ops::Bound;
-use std::sync::Arc;
+use std::ops::Deref;
 
 use bytes::Bytes;
-use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use triomphe::ThinArc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::key::map::KeyMap;
 use crate::kv::bytes_shared;
 use crate::kv::page::Row;
 use crate::value::Value;
 
-/// The value of a key, with its revisions.
+/// The value of a key, with its revisions, in one allocation: there may be millions. The store,
+/// history and answers share it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item(ThinArc<Head, u8>);
+
+/// What is known of a value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Item {
-    /// In as little memory as possible: there may be millions.
-    #[serde(with = "bytes_shared")]
-    value: Arc<[u8]>,
+pub struct Head {
     /// The revision that created the key.
     pub create_revision: u64,
     /// The revision of its last write.
@@ -45,7 +47,7 @@ pub struct Writing<'a> {
 /// Invariant: `bytes` and `hash` are computed from `items`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Store {
-    items: OrdMap<Key, Item>,
+    items: KeyMap<Item>,
     bytes: u64,
     hash: u64,
 }
@@ -59,35 +61,37 @@ impl Store {
     /// Stores a value. Returns the old item and the new one.
     pub fn put(&mut self, key: &Key, writing: Writing<'_>) -> (Option<Item>, Item) {
         let Writing { value, lease, revision } = writing;
-        let value: Arc<[u8]> = Arc::from(value);
-        let Some(item) = self.items.get_mut(key) else {
-            let (create_revision, mod_revision, version) = (revision, revision, 1);
-            let item = Item { value, create_revision, mod_revision, version, lease };
-            self.load(key.clone(), item.clone());
-            return (None, item);
-        };
-        let (create_revision, version) = (item.create_revision, item.version + 1);
-        let after = Item { value, create_revision, mod_revision: revision, version, lease };
-        let before = std::mem::replace(item, after.clone());
-        self.bytes = self.bytes + weight(key, &after) - weight(key, &before);
-        self.hash = self.hash.wrapping_add(hash(key, &after)).wrapping_sub(hash(key, &before));
-        (Some(before), after)
+        let mut after = None;
+        let before = self.items.set(key, |before| {
+            let (create_revision, version) =
+                before.map_or((revision, 1), |item| (item.create_revision, item.version + 1));
+            let head = Head { create_revision, mod_revision: revision, version, lease };
+            after = Some(Item::new(head, value));
+            after.clone()
+        });
+        self.count(key, before.as_ref(), after.as_ref());
+        (before, after.expect("it was just stored"))
     }
 
     /// Stores an item unchanged. Its key must not exist yet.
     pub fn load(&mut self, key: Key, item: Item) {
-        self.bytes += weight(&key, &item);
-        self.hash = self.hash.wrapping_add(hash(&key, &item));
-        let before = self.items.insert(key, item);
+        self.count(&key, None, Some(&item));
+        let before = self.items.set(&key, |_| Some(item));
         debug_assert!(before.is_none(), "a key is loaded once");
     }
 
     /// Removes a key. Returns its item.
     pub fn remove(&mut self, key: &Key) -> Option<Item> {
-        let before = self.items.remove(key)?;
-        self.bytes -= weight(key, &before);
-        self.hash = self.hash.wrapping_sub(hash(key, &before));
-        Some(before)
+        let before = self.items.set(key, |_| None);
+        self.count(key, before.as_ref(), None);
+        before
+    }
+
+    fn count(&mut self, key: &Key, before: Option<&Item>, after: Option<&Item>) {
+        let of = |item: Option<&Item>| item.map_or((0, 0), |it| (weight(key, it), hash(key, it)));
+        let (before, after) = (of(before), of(after));
+        self.bytes = self.bytes + after.0 - before.0;
+        self.hash = self.hash.wrapping_add(after.1).wrapping_sub(before.1);
     }
 
     /// The keys with `prefix` that are not below `start`.
@@ -96,16 +100,12 @@ impl Store {
         prefix: &'a str,
         start: Option<&str>,
     ) -> impl Iterator<Item = (&'a Key, &'a Item)> {
-        let from = start.map_or(prefix, |start| start.max(prefix));
-        let bounds = (Bound::Included(from), Bound::Unbounded);
-        self.items
-            .range::<_, str>(bounds)
-            .take_while(move |(key, _)| key.as_str().starts_with(prefix))
+        self.items.range(prefix, start)
     }
 
     /// All keys.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Item)> {
-        self.items.iter()
+        self.range("", None)
     }
 
     /// The number of keys.
@@ -125,6 +125,11 @@ impl Store {
 }
 
 impl Item {
+    /// An item with a copy of `value`.
+    pub fn new(head: Head, value: &[u8]) -> Self {
+        Self(ThinArc::from_header_and_slice(head, value))
+    }
+
     /// Its row on a page.
     pub(crate) fn row<'a>(&self, key: &'a Key) -> Row<'a> {
         Row {
@@ -139,23 +144,53 @@ impl Item {
 
     /// The value, which shares the bytes.
     pub fn value(&self) -> Value {
-        let bytes = Bytes::from_owner(Arc::clone(&self.value));
+        let bytes = Bytes::from_owner(self.clone());
         Value::try_from(bytes).expect("what is stored was a value")
     }
 
     /// The value's bytes.
     pub fn bytes(&self) -> &[u8] {
-        &self.value
+        &self.0.slice
+    }
+}
+
+impl AsRef<[u8]> for Item {
+    fn as_ref(&self) -> &[u8] {
+        self.bytes()
+    }
+}
+
+impl Deref for Item {
+    type Target = Head;
+
+    fn deref(&self) -> &Head {
+        &self.0.header.header
+    }
+}
+
+/// An item in a snapshot.
+#[derive(Serialize, Deserialize)]
+struct Saved<'a>(#[serde(serialize_with = "bytes_shared::serialize")] &'a [u8], Head);
+
+impl Serialize for Item {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        Saved(self.bytes(), Head::clone(self)).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Item {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Saved::deserialize(from).map(|Saved(value, head)| Self::new(head, value))
     }
 }
 
 fn weight(key: &Key, item: &Item) -> u64 {
-    (key.as_str().len() + item.value.len()) as u64
+    (key.as_str().len() + item.bytes().len()) as u64
 }
 
 fn hash(key: &Key, item: &Item) -> u64 {
     let place = xxh3_64_with_seed(key.as_str().as_bytes(), item.mod_revision);
     let history = place ^ item.create_revision.rotate_left(32) ^ item.version.rotate_left(16);
     let lease = item.lease.map_or(0, |lease| lease.0.rotate_left(8));
-    xxh3_64_with_seed(&item.value, history ^ lease)
+    xxh3_64_with_seed(item.bytes(), history ^ lease)
 }

@@ -19,7 +19,7 @@ use common::kv::lock::Turn;
 use common::kv::once::ONCE_MS;
 use common::kv::outcome::{Outcome, Refused};
 use common::kv::state::Applied;
-use common::kv::store::{Item, Store, Writing};
+use common::kv::store::{Head, Item};
 use common::modes::{Mode, ModeTable};
 use common::ops::locks::Sharing;
 use common::ops::request::OnceId;
@@ -316,13 +316,13 @@ impl Model {
     /// Stores a value at the revision that is being made.
     pub(crate) fn store(&mut self, key: &Key, value: &[u8], lease: Option<LeaseId>) {
         let revision = self.revision() + 1;
-        let writing = Writing { value, lease, revision };
-        let (_, mut item) = Store::default().put(key, writing);
+        let mut head =
+            Head { create_revision: revision, mod_revision: revision, version: 1, lease };
         if let Some(before) = self.keys.get(key) {
-            item.create_revision = before.create_revision;
-            item.version = before.version + 1;
+            head.create_revision = before.create_revision;
+            head.version = before.version + 1;
         }
-        self.keys.insert(key.clone(), item);
+        self.keys.insert(key.clone(), Item::new(head, value));
         self.end_own_leases();
     }
 

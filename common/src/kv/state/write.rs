@@ -67,7 +67,7 @@ impl State {
         is_asked: bool,
         step: &Execution<'_>,
     ) -> Result<(), Refused> {
-        let held = self.store.get(key).filter(|_| is_asked);
+        let held = is_asked.then(|| self.store.get(key)).flatten();
         let bytes = held.map_or(0, |item| item.bytes().len() as u64);
         if bytes <= step.outcome_max { Ok(()) } else { Err(Refused::TooLarge) }
     }
@@ -158,6 +158,9 @@ impl State {
 
     fn check(&self, key: &Key, conditions: &Conditions) -> Result<(), Refused> {
         self.check_fence(conditions)?;
+        if conditions.is_fence() {
+            return Ok(());
+        }
         let Conditions { if_absent, if_exists, if_revision, if_value, fence: _ } = conditions;
         let held = self.store.get(key);
         let mod_revision = held.map_or(0, |item| item.mod_revision);

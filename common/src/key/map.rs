@@ -1,0 +1,215 @@
+//! The ordered map of the stores: a B+tree whose clones share all nodes that neither has changed.
+//!
+//! A node takes only the memory that its rows need. The nodes of `imbl` have a fixed size, and stay
+//! half empty if keys come in order, as they do from every snapshot: 50 bytes more for each key.
+//!
+//! Nodes are not merged, but removed when they are empty (Johnson and Shasha 1993: free-at-empty).
+
+use std::sync::Arc;
+
+use crate::key::Key;
+
+/// The most rows of a node. The first write after a clone copies that many on each level.
+const ROWS_MAX: usize = 32;
+
+/// A node grows and shrinks in steps of so many rows.
+const ROWS_STEP: usize = 4;
+
+/// Values by their keys, in the order of bytes. A clone takes no time.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyMap<V> {
+    root: Arc<Node<V>>,
+    len: usize,
+}
+
+/// Invariants: only a leaf at the root may be empty. A child has the keys from that of its row up
+/// to that of the next; the first child also has all smaller ones.
+#[derive(Debug, Clone)]
+enum Node<V> {
+    Leaf(Vec<(Key, V)>),
+    Branch(Vec<(Key, Arc<Self>)>),
+}
+
+impl<V: Clone> KeyMap<V> {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn get(&self, key: &Key) -> Option<&V> {
+        let (rows, _) = self.leaf(key.as_str());
+        find(rows, key.as_str()).ok().map(|at| &rows[at].1)
+    }
+
+    /// Sets the value that `next` makes of the old one; `None` removes the key. Returns the old one.
+    pub(crate) fn set(
+        &mut self,
+        key: &Key,
+        next: impl FnOnce(Option<&V>) -> Option<V>,
+    ) -> Option<V> {
+        let root = Arc::make_mut(&mut self.root);
+        let before = root.set(key, |before| next(before).inspect(|_| self.len += 1));
+        self.len -= usize::from(before.is_some());
+        if let Some(right) = root.split() {
+            self.root = Arc::new(Node::Branch(vec![(key.clone(), Arc::clone(&self.root)), right]));
+        }
+        while let Node::Branch(rows) = &*self.root
+            && let [(_, only)] = rows.as_slice()
+        {
+            self.root = Arc::clone(only);
+        }
+        before
+    }
+
+    /// The rows with `prefix` that are not below `start`.
+    pub(crate) fn range<'a>(
+        &'a self,
+        prefix: &'a str,
+        start: Option<&str>,
+    ) -> impl Iterator<Item = (&'a Key, &'a V)> + use<'a, V> {
+        let from = start.map_or(prefix, |start| start.max(prefix));
+        let (rows, next) = self.leaf(from);
+        let first = (&rows[find(rows, from).unwrap_or_else(|at| at)..], next);
+        std::iter::successors(Some(first), |(_, next)| next.map(|key| self.leaf(key.as_str())))
+            .flat_map(|(rows, _)| rows.iter().map(|(key, value)| (key, value)))
+            .take_while(move |(key, _)| prefix.is_empty() || key.as_str().starts_with(prefix))
+    }
+
+    /// The rows among which `key` would be, and the key at which the next leaf begins.
+    fn leaf(&self, key: &str) -> (&[(Key, V)], Option<&Key>) {
+        let (mut node, mut next) = (&*self.root, None);
+        loop {
+            match node {
+                Node::Leaf(rows) => return (rows, next),
+                Node::Branch(rows) => {
+                    let at = child(rows, key);
+                    (node, next) = (&rows[at].1, rows.get(at + 1).map(|(key, _)| key).or(next));
+                }
+            }
+        }
+    }
+}
+
+impl<V> Default for KeyMap<V> {
+    fn default() -> Self {
+        Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
+    }
+}
+
+impl<V: Clone + PartialEq> PartialEq for KeyMap<V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.range("", None).eq(other.range("", None))
+    }
+}
+
+impl<V: Clone + Eq> Eq for KeyMap<V> {}
+
+impl<V: Clone> Node<V> {
+    fn set(&mut self, key: &Key, next: impl FnOnce(Option<&V>) -> Option<V>) -> Option<V> {
+        match self {
+            Self::Leaf(rows) => match find(rows, key.as_str()) {
+                Ok(at) => Some(match next(Some(&rows[at].1)) {
+                    Some(after) => std::mem::replace(&mut rows[at].1, after),
+                    None => remove(rows, at),
+                }),
+                Err(at) => {
+                    insert(rows, at, (key.clone(), next(None)?));
+                    None
+                }
+            },
+            Self::Branch(rows) => {
+                let at = child(rows, key.as_str());
+                let child = Arc::make_mut(&mut rows[at].1);
+                let before = child.set(key, next);
+                if child.len() == 0 {
+                    remove(rows, at);
+                } else if let Some(right) = child.split() {
+                    insert(rows, at + 1, right);
+                }
+                before
+            }
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Leaf(rows) => rows.len(),
+            Self::Branch(rows) => rows.len(),
+        }
+    }
+
+    /// Takes the second half out of a full node, as a row for its parent.
+    fn split(&mut self) -> Option<(Key, Arc<Self>)> {
+        fn half<T: Clone, N>(
+            rows: &mut Vec<(Key, T)>,
+            node: fn(Vec<(Key, T)>) -> N,
+        ) -> (Key, Arc<N>) {
+            let right = rows.split_off(ROWS_MAX / 2);
+            // An allocator that is asked to shrink a block by half may keep all of it.
+            *rows = rows.to_vec();
+            (right[0].0.clone(), Arc::new(node(right)))
+        }
+        (self.len() == ROWS_MAX).then(|| match self {
+            Self::Leaf(rows) => half(rows, Self::Leaf),
+            Self::Branch(rows) => half(rows, Self::Branch),
+        })
+    }
+}
+
+fn find<T>(rows: &[(Key, T)], key: &str) -> Result<usize, usize> {
+    rows.binary_search_by(|(its, _)| its.as_str().cmp(key))
+}
+
+fn child<T>(rows: &[(Key, T)], key: &str) -> usize {
+    rows[1..].partition_point(|(its, _)| its.as_str() <= key)
+}
+
+fn insert<T>(rows: &mut Vec<T>, at: usize, row: T) {
+    if rows.len() == rows.capacity() {
+        rows.reserve_exact(ROWS_STEP);
+    }
+    rows.insert(at, row);
+}
+
+fn remove<T>(rows: &mut Vec<(Key, T)>, at: usize) -> T {
+    rows.shrink_to(rows.len().next_multiple_of(ROWS_STEP));
+    rows.remove(at).1
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn key(number: usize) -> Key {
+        format!("{number:05}").as_str().try_into().expect("a key")
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(48))]
+
+        /// Runs of keys are long enough to make three levels, and to empty whole branches.
+        #[test]
+        fn it_is_an_ordered_map_and_its_clones_never_change(
+            runs in prop::collection::vec((0..3_000_usize, 0..2_000_usize, 1..4_usize, any::<Option<u8>>()), 1..12)
+        ) {
+            let (mut map, mut model, mut clones) = (KeyMap::default(), BTreeMap::new(), Vec::new());
+            for (first, count, step, value) in runs.into_iter().chain([(0, 5_000, 1, None)]) {
+                for key in (first..first + count).step_by(step).map(key) {
+                    let before = model.remove(&key);
+                    prop_assert_eq!(map.get(&key).copied(), before);
+                    prop_assert_eq!(map.set(&key, |_| value), before);
+                    model.extend(value.map(|value| (key, value)));
+                }
+                clones.push((map.clone(), model.clone(), key(first)));
+            }
+            for (map, model, start) in clones {
+                prop_assert!(map.len() == model.len() && map.range("", None).eq(&model));
+                let expected = model.range(start.clone()..).filter(|(it, _)| it.as_str().starts_with("01"));
+                prop_assert!(map.range("01", Some(start.as_str())).eq(expected));
+            }
+        }
+    }
+}
