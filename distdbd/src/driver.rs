@@ -9,6 +9,7 @@ mod audit;
 mod delivery;
 mod ending;
 mod inviting;
+mod waiting;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -33,7 +34,7 @@ use crate::control::clients::Clients;
 use crate::control::socket::Socket;
 use crate::disk::DataDir;
 use crate::disk::keyring::Keyring;
-use crate::driver::delivery::ROOM_INTERVAL;
+use crate::driver::waiting::{Waiting, Wake};
 use crate::fault::Faults;
 use crate::peers::{PeerInput, Peers, View};
 use crate::process::{EndSignals, Supervisor};
@@ -53,8 +54,8 @@ const _: () = assert!(BATCH_BYTES_MAX + ENTRY_BYTES_MAX <= RAFT_RECORD_BYTES_MAX
 /// The same in time: some requests, such as lists, take milliseconds.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
 
-/// How often to check whether a slow client has read the lines of its watches.
-const HUNGER_INTERVAL: Duration = Duration::from_millis(5);
+/// While inputs keep coming, the sockets are read again so often before a commit.
+const LOOKS_MAX: u32 = 3;
 
 /// The most clients whose watches are sent missing changes before other work continues: each may
 /// get a line of the maximum length.
@@ -97,30 +98,6 @@ pub(crate) struct Driver {
     pub(crate) ending: Option<Instant>,
 }
 
-/// What the loop waits for.
-#[expect(clippy::large_enum_variant, reason = "requests are what it wakes for most")]
-enum Wake {
-    Peer(PeerInput),
-    Client(ClientInput),
-    Written(Written),
-    Deadline,
-    Drained,
-    /// A client may have room for more lines.
-    Room,
-    Signal(&'static str),
-}
-
-impl Wake {
-    /// How much it may add to the log, in bytes.
-    fn bytes(&self) -> usize {
-        match self {
-            Self::Peer(input) => input.bytes(),
-            Self::Client(input) => input.bytes(),
-            Self::Written(_) | Self::Deadline | Self::Drained | Self::Room | Self::Signal(_) => 0,
-        }
-    }
-}
-
 impl Driver {
     /// Runs the node until it is told to stop.
     ///
@@ -134,12 +111,13 @@ impl Driver {
         self.commit(effects)?;
         self.supervisor.ready();
         self.report()?;
+        let mut waiting = Waiting::new();
         loop {
             if std::mem::take(&mut self.must_yield) || self.clients.has_more() {
                 // The tasks of connections come first.
                 tokio::task::yield_now().await;
             }
-            let wake = self.wait(&mut signals).await;
+            let wake = self.wait(&mut signals, &mut waiting).await;
             let bytes = wake.bytes();
             let mut effects = Effects::default();
             self.look_for_room(bytes, &mut effects)?;
@@ -157,7 +135,7 @@ impl Driver {
                 }
                 Wake::Deadline | Wake::Drained | Wake::Room => {}
             }
-            self.drain(bytes, &mut effects)?;
+            self.drain(bytes, &mut effects).await?;
             self.feed(&mut effects);
             // Under load the loop never waits for the alarm, but heartbeats are still due.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
@@ -187,41 +165,6 @@ impl Driver {
         self.node.step(self.now(), Input::Wall(unix_ms), effects);
     }
 
-    async fn wait(&mut self, signals: &mut EndSignals) -> Wake {
-        let congested = self.peers.are_congested();
-        let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
-        let room = self.full_since.map(|since| since + ROOM_INTERVAL);
-        let turn = self.clients.deadline().map(Instant::from_std);
-        let (is_hungry, has_room) = self.hunger();
-        let look = (is_hungry && !has_room).then(|| Instant::now() + HUNGER_INTERVAL);
-        let deadline = [deadline, room, look, turn, self.ending].into_iter().flatten().min();
-        let alarm = async {
-            match deadline {
-                Some(deadline) => tokio::time::sleep_until(deadline).await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            biased;
-            name = signals.next() => Wake::Signal(name),
-            Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
-            Some(input) = self.client_inputs.recv(), if !congested => Wake::Client(input),
-            Some(outcome) = self.written.recv() => Wake::Written(outcome),
-            () = alarm => Wake::Deadline,
-            () = self.drained.notified(), if congested => Wake::Drained,
-            // Let the tasks of all connections run before the next part.
-            () = tokio::task::yield_now(), if has_room || self.clients.has_more() => Wake::Room,
-        }
-    }
-
-    /// Whether there are watches that lack changes, and whether any of their clients has room for
-    /// more.
-    fn hunger(&self) -> (bool, bool) {
-        let mut hungry = self.node.catching_up().peekable();
-        let is_hungry = hungry.peek().is_some();
-        (is_hungry, hungry.any(|connection| self.clients.has_room(connection)))
-    }
-
     /// Sends missing changes to watches whose clients read, in turns.
     fn feed(&mut self, effects: &mut Effects<Node>) {
         let (before, behind): (Vec<u64>, Vec<u64>) =
@@ -236,8 +179,8 @@ impl Driver {
 
     /// Takes the other waiting inputs, up to the limits, so that they share one commit. `bytes` is
     /// the size of those already taken.
-    fn drain(&mut self, mut bytes: usize, effects: &mut Effects<Node>) -> io::Result<()> {
-        let begun = Instant::now();
+    async fn drain(&mut self, mut bytes: usize, effects: &mut Effects<Node>) -> io::Result<()> {
+        let (begun, mut looks, mut has_company) = (Instant::now(), 0, false);
         for _ in 0..BATCH_INPUTS_MAX {
             let mut is_idle = true;
             if let Ok(input) = self.peer_inputs.try_recv() {
@@ -255,8 +198,14 @@ impl Driver {
                 is_idle = false;
             }
             let is_late = begun.elapsed() > BATCH_TIME_MAX;
-            if is_idle || is_late || bytes > BATCH_BYTES_MAX {
+            if is_late || bytes > BATCH_BYTES_MAX || is_idle && (!has_company || looks == LOOKS_MAX)
+            {
                 break;
+            }
+            has_company = !is_idle;
+            if is_idle {
+                looks += 1;
+                tokio::task::yield_now().await;
             }
         }
         Ok(())

@@ -169,12 +169,18 @@ fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_room() {
 /// D4: a new node whose disk is too small for the state says so, and joins once there are fewer keys.
 #[test]
 fn a_newcomer_with_too_small_a_disk_waits_for_room() {
-    let Some(disk) = Mount::small(16 * 1024) else { return };
+    // The leader has all of the shorter log in memory, and sends a snapshot for the longer one.
+    for value_kib in [800, 900] {
+        join_with_small_disk(&"v".repeat(value_kib * 1024));
+    }
+}
+
+fn join_with_small_disk(value: &str) {
+    let Some(disk) = Mount::small(14 * 1024) else { return };
     let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
     let leader = cluster.add();
-    let value = "v".repeat(900 * 1024);
     for n in 0..20 {
-        cluster.client(leader).put(&format!("k{n}"), &value).expect("the leader has room");
+        cluster.client(leader).put(&format!("k{n}"), value).expect("the leader has room");
     }
     let small = cluster.add_at(disk.path().join("data"), &[]);
     eventually("it says what it lacks", || {

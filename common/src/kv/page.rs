@@ -5,7 +5,7 @@ use crate::key::Key;
 use crate::ops::bytes::ESCAPE_BYTES;
 use crate::ops::keys::{Range, at_most};
 use crate::ops::reply::{Item, List};
-use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
+use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
 /// The most keys on a page, so that other clients do not have to wait.
@@ -18,10 +18,11 @@ pub(crate) const PAGE_BYTES_MAX: usize = 96 * 1024;
 /// The bytes that an item takes in a line beyond key and value: names and numbers.
 pub(crate) const ITEM_LINE_BYTES: usize = 192;
 
-const _: () = assert!(
-    ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES + VALUE_JSON_BYTES_MAX
-        < ANSWER_BYTES_MAX - 2 * KEY_BYTES_MAX
-);
+/// What a page of a list may take in its line. So one with fewer items has room for longer ones.
+const LIST_BYTES_MAX: usize = ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
+
+const _: () =
+    assert!(LIST_BYTES_MAX + VALUE_JSON_BYTES_MAX < CONTENTS_BYTES_MAX - 5 * KEY_BYTES_MAX);
 
 /// A key and what it holds.
 #[derive(Debug, Clone)]
@@ -66,10 +67,10 @@ pub fn page<'a>(range: &Range, rows: impl Iterator<Item = Row<'a>>) -> List {
     }
     let mut items = Vec::new();
     let mut bytes = 0;
-    while items.len() < PAGE_ITEMS_MAX.min(limit) && bytes < PAGE_BYTES_MAX {
+    while items.len() < PAGE_ITEMS_MAX.min(limit) && bytes < LIST_BYTES_MAX {
         let Some(row) = rows.next() else { break };
-        bytes += row.key.as_str().len();
-        bytes += if range.keys_only { 0 } else { row.value.as_bytes().len() };
+        let value = if range.keys_only { 0 } else { row.value.as_bytes().len() };
+        bytes += ITEM_LINE_BYTES + ESCAPE_BYTES * (row.key.as_str().len() + value);
         items.push(row.into_item(!range.keys_only));
     }
     let next = rows.next().map(|row| row.key.clone());

@@ -177,6 +177,9 @@ impl Watches {
         changes: impl IntoIterator<Item = impl Borrow<Change>>,
         mut tell: impl FnMut(RequestId, Answer),
     ) {
+        if self.is_empty() {
+            return;
+        }
         let Self { all, live, notes, asking, .. } = self;
         let (groups, notes) = (live.entry(mode).or_default(), notes.entry(mode).or_default());
         if groups.is_empty() && notes.lacking().next().is_none() {

@@ -29,6 +29,10 @@ impl TextBytes {
         self.0.len()
     }
 
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// The text.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("it came from a text, or split checked that")
@@ -103,6 +107,14 @@ fn escaped_bytes(text: &[u8]) -> usize {
     let (words, rest) = text.as_chunks();
     let escaped = words.iter().filter(|word| has_escape(u64::from_ne_bytes(**word))).flatten();
     text.len() + escaped.chain(rest).map(added).sum::<usize>()
+}
+
+/// Whether JSON has to escape any byte of a text.
+pub(super) fn needs_escape(text: &[u8]) -> bool {
+    let (words, rest) = text.as_chunks();
+    // Without an early end, the compiler checks several words at a time.
+    words.iter().fold(false, |has, word| has | has_escape(u64::from_ne_bytes(*word)))
+        || escaped_bytes(rest) > rest.len()
 }
 
 /// Whether any of eight bytes is a control character, a quote or a backslash.

@@ -11,6 +11,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use crate::ops::bytes::needs_escape;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::members::json::Json;
 use crate::sizes::FIELD_BYTES_MAX;
@@ -121,7 +122,10 @@ impl<'a> Members<'a> {
 
     /// Takes a member's JSON.
     fn json(&mut self, name: &str, suffix: &str) -> Result<Option<Json<'a>>, Failure> {
-        let is_it = |(its, _): &(Cow<'_, str>, _)| its.strip_suffix(suffix) == Some(name);
+        let is_it = |(its, _): &(Cow<'_, str>, _)| {
+            its.len() == name.len() + suffix.len()
+                && its.bytes().eq(name.bytes().chain(suffix.bytes()))
+        };
         let Some(at) = self.left.iter().position(is_it) else { return Ok(None) };
         let (_, json) = self.left.swap_remove(at);
         if self.left.iter().any(is_it) {
@@ -203,9 +207,16 @@ pub(crate) struct Object(Vec<u8>);
 impl Object {
     /// The bytes of an object with the members that `fill` writes.
     pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Vec<u8> {
-        let mut object = Self(Vec::with_capacity(256));
+        let mut bytes = Vec::with_capacity(256);
+        Self::append(&mut bytes, fill);
+        bytes
+    }
+
+    /// Appends such an object.
+    pub(crate) fn append(bytes: &mut Vec<u8>, fill: impl FnOnce(&mut Self)) {
+        let mut object = Self(std::mem::take(bytes));
         object.nest(fill);
-        object.0
+        *bytes = object.0;
     }
 
     fn nest(&mut self, fill: impl FnOnce(&mut Self)) {
@@ -214,6 +225,7 @@ impl Object {
         self.0.push(b'}');
     }
 
+    #[inline(always)] // Names are constants, and are then copied without a call.
     fn name(&mut self, name: &str, suffix: &str) {
         if self.0.last() != Some(&b'{') {
             self.0.push(b',');
@@ -225,19 +237,46 @@ impl Object {
     }
 
     /// Writes a member with serde.
+    #[inline(always)]
     pub(crate) fn json(&mut self, name: &str, suffix: &str, value: &(impl Serialize + ?Sized)) {
         self.name(name, suffix);
         serde_json::to_writer(&mut self.0, value).expect("strings and numbers serialize");
     }
 
-    fn objects<T: Group>(&mut self, name: &str, all: &[T]) {
+    /// The same, if there is a value.
+    pub(crate) fn some(&mut self, name: &str, value: Option<&impl Serialize>) {
+        value.into_iter().for_each(|value| self.json(name, "", value));
+    }
+
+    /// Writes a member that is JSON already.
+    pub(crate) fn raw(&mut self, name: &str, json: &[u8]) {
+        self.name(name, "");
+        self.0.extend_from_slice(json);
+    }
+
+    /// Writes a string from its UTF-8.
+    pub(crate) fn text(&mut self, name: &str, text: &[u8]) {
+        if needs_escape(text) {
+            return self.json(name, "", &String::from_utf8_lossy(text));
+        }
+        self.raw(name, b"\"");
+        self.0.extend_from_slice(text);
+        self.0.push(b'"');
+    }
+
+    pub(crate) fn object(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {
+        self.name(name, "");
+        self.nest(fill);
+    }
+
+    pub(crate) fn objects<T>(&mut self, name: &str, all: &[T], write: impl Fn(&T, &mut Self)) {
         self.name(name, "");
         self.0.push(b'[');
         for (at, one) in all.iter().enumerate() {
             if at > 0 {
                 self.0.push(b',');
             }
-            self.nest(|object| one.write(object));
+            self.nest(|object| write(one, object));
         }
         self.0.push(b']');
     }

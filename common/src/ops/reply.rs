@@ -1,6 +1,7 @@
 //! The answers of nodes.
 
 mod kv;
+mod line;
 
 pub use kv::{
     Claimed, Compacted, Diff, Difference, History, Holder, Lease, Leases, OpDone, Revoked, TxnDone,

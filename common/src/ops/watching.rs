@@ -12,6 +12,7 @@ use crate::ops::Id;
 use crate::ops::access::By;
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::failure::Failure;
+use crate::ops::members::Object;
 use crate::sizes::CONTENTS_BYTES_MAX;
 
 /// A watch has begun.
@@ -201,22 +202,13 @@ impl WatchLine {
             serde_json::to_writer(line, self).expect("strings and numbers serialize");
             return;
         };
-        line.extend(b"{");
-        if let Some(id) = id {
-            line.extend(b"\"id\":");
-            serde_json::to_writer(&mut *line, id).expect("a string or a number");
-            line.extend(b",");
-        }
-        line.extend(b"\"events\":");
-        line.extend(events.json());
-        line.extend(b",\"revision\":");
-        serde_json::to_writer(&mut *line, revision).expect("a number");
-        line.extend(if *more { &b",\"more\":true"[..] } else { b"" });
-        if let Some(mode) = mode {
-            line.extend(b",\"mode\":");
-            serde_json::to_writer(&mut *line, mode).expect("a word");
-        }
-        line.extend(b"}");
+        Object::append(line, |line| {
+            line.some("id", id.as_ref());
+            line.raw("events", events.json());
+            line.json("revision", "", revision);
+            line.some("more", more.then_some(more));
+            line.some("mode", mode.as_ref());
+        });
     }
 }
 

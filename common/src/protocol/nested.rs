@@ -1,5 +1,7 @@
 //! Protocols inside a protocol: their effects become its own.
 
+use std::mem::swap;
+
 use crate::protocol::Change;
 use crate::protocol::{Effects, Envelope, Protocol, Task};
 
@@ -15,22 +17,25 @@ impl<P: Protocol> Effects<P> {
     ) -> (T, Vec<Change>) {
         let (clock, allowance) = (self.clock, self.allowance);
         let mut inner = Effects::<Q> { clock, allowance, ..Effects::default() };
+        self.trade(&mut inner);
         let result = step(&mut inner);
+        self.trade(&mut inner);
         self.allowance = inner.allowance;
         let outward = |Envelope { to, message: m }| Envelope { to, message: message(m) };
         self.records.extend(inner.records.into_iter().map(record));
-        if !inner.early.messages.is_empty() {
-            self.tell_early();
-        }
-        self.early.events.extend(inner.early.events);
         self.early.messages.extend(inner.early.messages.into_iter().map(outward));
-        self.early.answers.extend(inner.early.answers);
         self.tasks.extend(inner.tasks.into_iter().map(|task| task.map(snapshot)));
         self.messages.extend(inner.messages.into_iter().map(outward));
         self.disconnects.extend(inner.disconnects);
-        self.answers.extend(inner.answers);
-        self.events.extend(inner.events);
         (result, inner.changes)
+    }
+
+    /// Lends the lists that are the same for all protocols, or takes them back: nothing is copied.
+    fn trade<Q: Protocol>(&mut self, inner: &mut Effects<Q>) {
+        swap(&mut self.early.answers, &mut inner.early.answers);
+        swap(&mut self.early.events, &mut inner.early.events);
+        swap(&mut self.answers, &mut inner.answers);
+        swap(&mut self.events, &mut inner.events);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Requests that wait for something, each with its deadline.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::RequestId;
-use crate::time::{Time, Timers};
+use crate::time::Time;
 
 /// This many requests of each connection may always wait.
 const ALWAYS_WAITING: usize = 4;
@@ -12,13 +12,14 @@ const ALWAYS_WAITING: usize = 4;
 /// their deadlines.
 #[derive(Debug)]
 pub(crate) struct Waiting<W> {
-    all: BTreeMap<RequestId, W>,
-    deadlines: Timers<RequestId>,
+    /// Boxed, because the map moves its values around.
+    all: BTreeMap<RequestId, Box<(W, Option<Time>)>>,
+    deadlines: BTreeSet<(Time, RequestId)>,
 }
 
 impl<W> Default for Waiting<W> {
     fn default() -> Self {
-        Self { all: BTreeMap::new(), deadlines: Timers::default() }
+        Self { all: BTreeMap::new(), deadlines: BTreeSet::new() }
     }
 }
 
@@ -30,30 +31,35 @@ impl<W> Waiting<W> {
     }
 
     pub(crate) fn add(&mut self, request: RequestId, wait: W, deadline: Option<Time>) {
-        self.all.insert(request, wait);
-        match deadline {
-            Some(deadline) => self.deadlines.set(request, deadline),
-            None => self.deadlines.cancel(request),
-        }
+        let before = self.all.insert(request, Box::new((wait, deadline)));
+        self.reorder(request, before.and_then(|it| it.1), deadline);
     }
 
     pub(crate) fn take(&mut self, request: RequestId) -> Option<W> {
-        self.deadlines.cancel(request);
-        self.all.remove(&request)
+        let taken = self.all.remove(&request)?;
+        self.reorder(request, taken.1, None);
+        Some(taken.0)
+    }
+
+    fn reorder(&mut self, request: RequestId, from: Option<Time>, to: Option<Time>) {
+        if let Some(from) = from {
+            self.deadlines.remove(&(from, request));
+        }
+        self.deadlines.extend(to.map(|to| (to, request)));
     }
 
     pub(crate) fn get(&self, request: RequestId) -> Option<&W> {
-        self.all.get(&request)
+        self.all.get(&request).map(|it| &it.0)
     }
 
     pub(crate) fn get_mut(&mut self, request: RequestId) -> Option<&mut W> {
-        self.all.get_mut(&request)
+        self.all.get_mut(&request).map(|it| &mut it.0)
     }
 
     /// The requests of a connection.
-    pub(crate) fn of(&self, connection: u64) -> btree_map::Range<'_, RequestId, W> {
+    pub(crate) fn of(&self, connection: u64) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
         let id = |sequence| RequestId { connection, sequence };
-        self.all.range(id(0)..=id(u64::MAX))
+        self.all.range(id(0)..=id(u64::MAX)).map(|(id, it)| (id, &it.0))
     }
 
     /// The first request of a connection that fits.
@@ -67,8 +73,11 @@ impl<W> Waiting<W> {
     }
 
     /// The earlier requests of the same connection.
-    pub(crate) fn before(&self, request: RequestId) -> btree_map::Range<'_, RequestId, W> {
-        self.all.range(RequestId { sequence: 0, ..request }..request)
+    pub(crate) fn before(
+        &self,
+        request: RequestId,
+    ) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
+        self.all.range(RequestId { sequence: 0, ..request }..request).map(|(id, it)| (id, &it.0))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -81,22 +90,25 @@ impl<W> Waiting<W> {
 
     /// The next deadline.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.deadlines.next()
+        self.deadlines.first().map(|(at, _)| *at)
     }
 
     /// A request that has reached its deadline. It still waits, without one.
     pub(crate) fn next_late(&mut self, now: Time) -> Option<RequestId> {
-        self.deadlines.take_due(now)
+        self.deadline().filter(|at| *at <= now)?;
+        self.deadlines.pop_first().map(|(_, request)| request)
     }
 
     /// Sets a new deadline.
     pub(crate) fn postpone(&mut self, request: RequestId, deadline: Time) {
-        self.deadlines.set(request, deadline);
+        let Some(it) = self.all.get_mut(&request) else { return };
+        let before = it.1.replace(deadline);
+        self.reorder(request, before, Some(deadline));
     }
 
     /// Removes all.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = (RequestId, W)> + use<W> {
-        std::mem::take(self).all.into_iter()
+        std::mem::take(self).all.into_iter().map(|(id, it)| (id, it.0))
     }
 }
 

@@ -4,7 +4,7 @@
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -17,6 +17,7 @@ use common::ops::request::{Call, Request};
 use common::ops::status::PeerCredentials;
 use common::ops::watching::WatchLine;
 use common::protocol::{Answer, RequestId};
+use rustc_hash::FxHashMap;
 
 use crate::control::flow::Flow;
 use crate::control::length::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
@@ -85,7 +86,7 @@ struct Waiting {
 #[derive(Debug)]
 pub(crate) struct Clients {
     room: Arc<Room>,
-    clients: HashMap<u64, Client>,
+    clients: FxHashMap<u64, Client>,
     /// Connections with unsent lines of this commit.
     written_to: Vec<u64>,
     /// Other connections with unsent lines: long ones, for which clients may need time.
@@ -105,7 +106,7 @@ impl Clients {
     pub(crate) fn new(room: Arc<Room>) -> Self {
         Self {
             room,
-            clients: HashMap::new(),
+            clients: FxHashMap::default(),
             written_to: Vec::new(),
             later: VecDeque::new(),
             buffer: Lines::default(),

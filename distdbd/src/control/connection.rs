@@ -154,10 +154,18 @@ impl Reader {
     async fn take_lines(&mut self, incoming: &mut Incoming) -> Next {
         let Incoming { bytes, searched, place } = incoming;
         let mut taken = 0;
-        while let Some(at) = memchr::memchr(b'\n', &bytes[*searched..]) {
+        while *searched < bytes.len() {
+            // A request without an id is answered before the next is looked at. Most clients wait
+            // for that themselves, and then this task need not wake for the answer.
+            let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
+            if unless_wanted(place.as_ref(), pin!(answered)).await.is_none() {
+                return self.give_way();
+            }
+            let Some(at) = memchr::memchr(b'\n', &bytes[*searched..]) else { break };
             let line = &bytes[taken..*searched + at];
             taken += line.len() + 1;
             *searched = taken;
+            self.flow.room.crowd.pace(&self.flow.share, line.len()).await;
             let next = unless_wanted(place.as_ref(), pin!(self.on_line(line))).await;
             match next {
                 Some(Next::Read) => {}
@@ -183,7 +191,6 @@ impl Reader {
             self.refuse(Failure::bad_request("line is longer than the limit of 4,194,304 bytes"));
             return Next::Close;
         }
-        self.flow.room.crowd.pace(&self.flow.share, line.len()).await;
         let mut call = match Call::parse(line) {
             Ok(call) => Call { user: Some(Arc::clone(&self.user)), ..call },
             Err(error) => {
@@ -220,9 +227,6 @@ impl Reader {
         }
         if self.inputs.send(ClientInput::Request { id, call, taken }).await.is_err() {
             return Next::Close;
-        }
-        if is_nameless {
-            self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0).await;
         }
         self.leave_room().await
     }

@@ -21,9 +21,6 @@ const WRITE_BYTES: usize = 64 * 1024;
 /// The approximate size of the queue for a client that reads slowly.
 pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
-/// A larger buffer is freed after use.
-const BUFFER_BYTES_KEPT: usize = 64 * 1024;
-
 /// A line on its way to a client.
 #[derive(Debug)]
 pub(crate) enum Outgoing {
@@ -46,7 +43,6 @@ enum Queued {
 #[derive(Debug, Default)]
 pub(crate) struct Lines {
     pub(super) bytes: Vec<u8>,
-    sent: usize,
     pub(super) requests: usize,
     pub(super) nameless: usize,
     pub(super) watch_lines: usize,
@@ -67,8 +63,7 @@ impl Lines {
                     self.requests += 1;
                     self.nameless += usize::from(id.is_none());
                 }
-                serde_json::to_writer(&mut self.bytes, &ReplyLine::new(id, header, outcome))
-                    .expect("strings and numbers serialize, and memory takes them");
+                ReplyLine::new(id, header, outcome).append_to(&mut self.bytes);
             }
             Outgoing::Watch(line, bytes) => {
                 if let WatchLine::End { id, .. } = &line {
@@ -99,11 +94,11 @@ impl Lines {
         self.unread = unread;
     }
 
-    /// Removes all lines.
+    /// Removes all lines, and keeps the memory unless they were long.
     fn clear(&mut self) {
         let mut bytes = std::mem::take(&mut self.bytes);
         bytes.clear();
-        bytes.shrink_to(BUFFER_BYTES_KEPT);
+        bytes.shrink_to(QUEUE_BYTES);
         *self = Self { bytes, ..Self::default() };
     }
 }
@@ -168,11 +163,14 @@ impl Outlet {
                 buffer.append(line);
             }
             // If the socket is broken or not ready, the queue's writer will notice.
-            buffer.sent = self.stream.try_write(&buffer.bytes).unwrap_or(0);
-            if buffer.sent == buffer.bytes.len() {
+            let sent = self.stream.try_write(&buffer.bytes).unwrap_or(0);
+            if sent == buffer.bytes.len() {
                 self.flow.count(buffer);
             } else {
-                self.queue(Queued::Lines(std::mem::take(buffer)));
+                self.queue(Queued::Lines(Lines {
+                    bytes: buffer.bytes[sent..].to_vec(),
+                    ..*buffer
+                }));
             }
         }
         while self.flow.unread.bytes() < bytes_max
@@ -198,29 +196,28 @@ pub(super) struct Writer {
 impl Writer {
     /// Writes until the driver and the reader have dropped their ends, or the client disconnects.
     pub(super) async fn run(mut self) {
-        let mut buffer = Lines::default();
         while let Some(line) = self.lines.recv().await {
+            let mut buffer = Lines::default();
             buffer.append_queued(line);
             while !buffer.is_full() {
                 let Ok(line) = self.lines.try_recv() else { break };
                 buffer.append_queued(line);
             }
-            if self.write(&mut buffer).await.is_err() {
+            if self.write(&buffer.bytes).await.is_err() {
                 self.flow.broken.cancel();
                 return;
             }
             self.flow.unread.give_back(buffer.unread);
             self.flow.count(&buffer);
-            buffer.clear();
         }
     }
 
-    async fn write(&self, lines: &mut Lines) -> std::io::Result<()> {
-        while lines.sent < lines.bytes.len() {
+    async fn write(&self, mut bytes: &[u8]) -> std::io::Result<()> {
+        while !bytes.is_empty() {
             self.stream.writable().await?;
-            match self.stream.try_write(&lines.bytes[lines.sent..]) {
+            match self.stream.try_write(bytes) {
                 Ok(sent) => {
-                    lines.sent += sent;
+                    bytes = &bytes[sent..];
                     self.flow.note_read();
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}

@@ -1,12 +1,14 @@
 //! Adds to the core's answers what only the daemon knows.
 
-use common::ops::cluster::Explain;
+use common::ops::cluster::{Explain, Fact};
 use common::ops::reply::Reply;
 use common::ops::status::{PeerState, Status};
 
 /// What the daemon knows.
 pub(super) struct Additions<'a> {
     pub(super) wal_bytes: u64,
+    /// Whether the leader's last snapshot did not fit on the disk.
+    pub(super) lacks_room: bool,
     pub(super) has_faults: bool,
     /// Why the member with this name is not connected.
     pub(super) trouble: &'a dyn Fn(&str) -> Option<String>,
@@ -32,6 +34,13 @@ impl Additions<'_> {
     }
 
     fn add_to_explain(&self, explain: &mut Explain) {
+        if self.lacks_room && !explain.ok {
+            let is = "the leader's last one did not fit on this node's disk".to_owned();
+            explain.facts.push(Fact { what: "snapshot".to_owned(), is, ok: false });
+            let how =
+                "free disk space on this node, or delete keys and run distdbctl compact --keep 1s";
+            explain.next = Some(how.to_owned());
+        }
         for fact in explain.facts.iter_mut().filter(|fact| !fact.ok) {
             let name = fact.what.strip_prefix("peer ");
             if let Some(reason) = name.and_then(self.trouble) {

@@ -1,6 +1,7 @@
 //! Carries out the effects of the core's steps.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use common::identity::NodeId;
@@ -81,7 +82,8 @@ impl Driver {
             };
             let has_faults = self.faults.are_enabled();
             let wal_bytes = self.storage.wal_bytes();
-            Additions { wal_bytes, has_faults, trouble: &trouble }.add_to(reply);
+            let lacks_room = shared.lacks_room.load(Ordering::Relaxed);
+            Additions { wal_bytes, lacks_room, has_faults, trouble: &trouble }.add_to(reply);
         }
         if let Some(ended) = self.clients.answer(request, answer) {
             let mut effects = Effects::default();

@@ -38,6 +38,8 @@ pub(crate) struct Link {
     pub(crate) name: NodeName,
     /// Unique among all links of the process.
     pub(crate) serial: u64,
+    /// Frames that are not sealed yet.
+    pub(super) piece: Vec<u8>,
     tls: Tls,
     stream: Arc<OwnedWriteHalf>,
     queue: mpsc::UnboundedSender<Piece>,
@@ -54,8 +56,18 @@ struct Piece {
 }
 
 impl Link {
+    /// Sends the piece if it has more than so many bytes.
+    pub(super) fn flush(&mut self, bytes_max: usize, faults: &Faults) {
+        if self.piece.len() > bytes_max {
+            let fate = faults.fate(&self.name, Heading::Out);
+            (0..fate.copies).for_each(|_| self.send(&self.piece, fate.delay));
+            self.piece.clear();
+            self.piece.shrink_to(PIECE_BYTES_MAX);
+        }
+    }
+
     /// Writes as much as the socket accepts, unless earlier messages are waiting.
-    pub(crate) fn send(&self, plain: &[u8], delay: Duration) {
+    fn send(&self, plain: &[u8], delay: Duration) {
         let mut bytes = Bytes::from(self.tls.seal(plain));
         if delay.is_zero() && self.queued_bytes() == 0 {
             // If the socket is broken or not ready, the queue's writer will notice.
@@ -101,6 +113,7 @@ pub(super) async fn start(
     let link = Link {
         name: name.clone(),
         serial,
+        piece: Vec::new(),
         tls: tls.clone(),
         stream: Arc::clone(&write_half),
         queue,

@@ -17,7 +17,7 @@ pub(crate) mod snapshot;
 pub(crate) mod verify;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
@@ -28,13 +28,13 @@ use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
 use common::node::{Message, Node};
 use common::peer::frame;
-use common::protocol::{Envelope, Recipients};
+use common::protocol::Envelope;
 use common::raft::Raft;
 use common::sizes::LONG_FRAMES_MAX;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::fault::{Faults, Heading};
+use crate::fault::Faults;
 use crate::peers::dial::DialEvent;
 use crate::peers::link::Link;
 use crate::tls::NodeKey;
@@ -210,6 +210,8 @@ pub(crate) struct Shared {
     joining: Arc<tokio::sync::Mutex<()>>,
     /// A place to receive one snapshot at a time.
     pub(crate) receiving: Arc<Semaphore>,
+    /// Whether the last of these did not fit on the disk.
+    pub(crate) lacks_room: Arc<AtomicBool>,
     /// Places for checking the addresses of joining nodes.
     probes: Arc<Semaphore>,
     /// Places for long frames.
@@ -238,6 +240,7 @@ impl Shared {
             files,
             joining: Arc::default(),
             receiving: snapshot::receiving(),
+            lacks_room: Arc::default(),
             probes: Arc::new(Semaphore::new(probes_max)),
             long_frames: Arc::new(Semaphore::new(LONG_FRAMES_MAX)),
             drained: Arc::default(),
@@ -268,11 +271,13 @@ impl Shared {
 pub(crate) struct Peers {
     links: BTreeMap<NodeId, Link>,
     shared: Shared,
+    /// The buffer for the message that is being sent.
+    frame: Vec<u8>,
 }
 
 impl Peers {
     pub(crate) fn new(shared: Shared) -> Self {
-        Self { links: BTreeMap::new(), shared }
+        Self { links: BTreeMap::new(), shared, frame: Vec::new() }
     }
 
     /// What the tasks around the links share.
@@ -303,34 +308,26 @@ impl Peers {
         let _ = self.shared.dial.send(event);
     }
 
-    /// Sends `messages` with the node's Lamport clock; each is encoded only once. Consecutive
-    /// messages to the same peers are sent as one piece.
-    pub(crate) fn send(&self, clock: u64, messages: Vec<Envelope<Message>>) {
+    /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer gets
+    /// all of its own in one piece, unless they are long.
+    pub(crate) fn send(&mut self, clock: u64, messages: Vec<Envelope<Message>>) {
+        let Self { links, shared: Shared { faults, .. }, frame } = self;
         self.shared.clock.store(clock, Ordering::Relaxed);
-        let one_by_one = self.shared.faults.are_active();
-        let mut piece = Vec::new();
-        let mut messages = messages.into_iter().peekable();
-        while let Some(Envelope { to, message }) = messages.next() {
-            if piece.is_empty() {
-                frame::encode_clock(clock, &mut piece);
+        let bytes_max = if faults.are_active() { 0 } else { PIECE_BYTES_MAX };
+        for Envelope { to, message } in &messages {
+            frame::encode(message, frame);
+            for peer in to.as_slice() {
+                let Some(link) = links.get_mut(peer) else { continue };
+                if link.piece.is_empty() {
+                    frame::encode_clock(clock, &mut link.piece);
+                }
+                link.piece.extend_from_slice(frame);
+                link.flush(bytes_max, faults);
             }
-            frame::encode(&message, &mut piece);
-            let goes_on = messages.peek().is_some_and(|next| next.to == to);
-            if one_by_one || !goes_on || piece.len() >= PIECE_BYTES_MAX {
-                self.send_piece(&to, &piece);
-                piece.clear();
-            }
+            frame.clear();
         }
-    }
-
-    fn send_piece(&self, to: &Recipients, piece: &[u8]) {
-        for peer in to.as_slice() {
-            let Some(link) = self.links.get(peer) else { continue };
-            let fate = self.shared.faults.fate(&link.name, Heading::Out);
-            for _ in 0..fate.copies {
-                link.send(piece, fate.delay);
-            }
-        }
+        links.values_mut().for_each(|link| link.flush(0, faults));
+        frame.shrink_to(PIECE_BYTES_MAX);
     }
 
     /// Whether so much is waiting for a peer that clients must not be read.

@@ -14,14 +14,15 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use common::cluster::hello::{Hello, Purpose, Received, Relation};
 use common::identity::NodeId;
 use common::peer::frame::{self, Kind};
-use common::storage::Owner;
 use common::storage::snapshot::SnapshotError;
+use common::storage::{Owner, is_full};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::disk::snapshot::{self, Incoming};
@@ -137,6 +138,8 @@ async fn take(
         }
         Err(error) => Err(error),
     };
+    let lacks_room = matches!(&outcome, Err(TransferError::Io(it) | TransferError::Snapshot(SnapshotError::Io(it))) if is_full(it));
+    shared.lacks_room.store(lacks_room, Ordering::Relaxed);
     if let Err(error) = outcome {
         tracing::warn!(peer = %name, %error, "snapshot transfer failed");
     }

@@ -120,7 +120,7 @@ impl<T: Group> Member for Vec<T> {
     }
 
     fn put(&self, name: &str, to: &mut Object) {
-        to.objects(name, self);
+        to.objects(name, self, T::write);
     }
 }
 

@@ -1,0 +1,92 @@
+//! Writes replies. Keys and values go straight into the line: serde would look at each of their
+//! bytes, which takes longer than all the rest of a read.
+
+use crate::ops::members::{Member, Object};
+use crate::ops::reply::{Get, Item, List, Reply, ReplyLine};
+
+impl ReplyLine<Reply> {
+    /// Appends the line's JSON, without its newline.
+    pub fn append_to(&self, bytes: &mut Vec<u8>) {
+        let Self { id, ok, header, result, error } = self;
+        Object::append(bytes, |line| {
+            line.some("id", id.as_ref());
+            ok.put("ok", line);
+            line.json("header", "", header);
+            line.some("error", error.as_ref());
+            match result {
+                Some(Reply::Get(get)) => line.object("result", |result| get.write(result)),
+                Some(Reply::List(list)) => line.object("result", |result| list.write(result)),
+                other => line.some("result", other.as_ref()),
+            }
+        });
+    }
+}
+
+impl Get {
+    fn write(&self, to: &mut Object) {
+        let Self { found, item, conflict, siblings, context } = self;
+        found.put("found", to);
+        item.iter().for_each(|item| item.write(to));
+        to.some("conflict", conflict.then_some(conflict));
+        to.some("siblings", Some(siblings).filter(|all| !all.is_empty()));
+        to.some("context", context.as_ref());
+    }
+}
+
+impl List {
+    fn write(&self, to: &mut Object) {
+        let Self { items, count, more, next, context } = self;
+        to.objects("items", items, Item::write);
+        count.put("count", to);
+        more.put("more", to);
+        to.some("next", next.as_ref());
+        to.some("context", context.as_ref());
+    }
+}
+
+impl Item {
+    fn write(&self, to: &mut Object) {
+        let Self { key, value, value_b64, create_revision, mod_revision, version, lease } = self;
+        to.text("key", key.as_str().as_bytes());
+        value.iter().for_each(|value| to.text("value", value.as_bytes()));
+        to.some("value_b64", value_b64.as_ref());
+        to.json("create_revision", "", create_revision);
+        to.json("mod_revision", "", mod_revision);
+        to.json("version", "", version);
+        to.some("lease", lease.as_ref());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::identity::LeaseId;
+    use crate::key::Key;
+    use crate::ops::Id;
+    use crate::ops::failure::Failure;
+    use crate::ops::reply::Header;
+
+    proptest! {
+        #[test]
+        fn a_line_is_what_serde_would_write(
+            key in "[ -~ä]{1,30}",
+            value in prop::option::of(prop::collection::vec(0x1d..0x82_u8, 0..40)),
+            (number, flag, context) in any::<(Option<u64>, bool, Option<String>)>(),
+        ) {
+            let key = Key::try_from(key.as_str()).expect("a key");
+            let value = value.map(|bytes| bytes.try_into().expect("short"));
+            let item = Item { lease: number.map(LeaseId), ..Item::new(key.clone(), value, 1, 2, 3) };
+            let items = vec![item; usize::from(flag) * 2];
+            let get = Get { conflict: flag, context: context.clone(), ..Get::of(items.first().cloned()) };
+            let list = List { items, count: 2, more: flag, next: flag.then_some(key), context };
+            for outcome in [Ok(Reply::Get(get.into())), Ok(Reply::List(list)), Err(Failure::bad_request("no"))] {
+                let header = Header::of("n1".parse().expect("a name"));
+                let (line, mut bytes) = (ReplyLine::new(number.map(Id::Unsigned), header, outcome), Vec::new());
+                line.append_to(&mut bytes);
+                prop_assert_eq!(String::from_utf8(bytes).ok(), serde_json::to_string(&line).ok());
+            }
+        }
+    }
+}

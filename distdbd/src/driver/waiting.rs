@@ -1,0 +1,115 @@
+//! How the loop waits for its next input.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use common::protocol::Protocol;
+use common::time::Time;
+use tokio::time::{Instant, Sleep};
+
+use crate::control::ClientInput;
+use crate::driver::Driver;
+use crate::driver::delivery::ROOM_INTERVAL;
+use crate::peers::PeerInput;
+use crate::process::EndSignals;
+use crate::upkeep::Written;
+
+/// How often to check whether a slow client has read the lines of its watches.
+const HUNGER_INTERVAL: Duration = Duration::from_millis(5);
+
+/// How long a busy node polls before it sleeps: being woken takes about as long.
+const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
+
+/// A node is busy after so many waits in a row that were shorter than this. A heartbeat causes
+/// fewer, so a quiet node does not poll.
+const SHORT_WAITS: u32 = 16;
+const SHORT_WAIT: Duration = Duration::from_millis(1);
+
+/// What the loop waits for.
+#[expect(clippy::large_enum_variant, reason = "requests are what it wakes for most")]
+pub(super) enum Wake {
+    Peer(PeerInput),
+    Client(ClientInput),
+    Written(Written),
+    Deadline,
+    Drained,
+    /// A client may have room for more lines.
+    Room,
+    Signal(&'static str),
+}
+
+impl Wake {
+    /// How much it may add to the log, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Peer(input) => input.bytes(),
+            Self::Client(input) => input.bytes(),
+            Self::Written(_) | Self::Deadline | Self::Drained | Self::Room | Self::Signal(_) => 0,
+        }
+    }
+}
+
+/// What the loop keeps from one wait to the next.
+pub(super) struct Waiting {
+    alarm: Pin<Box<Sleep>>,
+    /// The short waits in a row.
+    short: u32,
+}
+
+impl Waiting {
+    pub(super) fn new() -> Self {
+        Self { alarm: Box::pin(tokio::time::sleep(Duration::ZERO)), short: 0 }
+    }
+}
+
+impl Driver {
+    pub(super) async fn wait(&mut self, signals: &mut EndSignals, waiting: &mut Waiting) -> Wake {
+        let congested = self.peers.are_congested();
+        let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
+        let room = self.full_since.map(|since| since + ROOM_INTERVAL);
+        let turn = self.clients.deadline().map(Instant::from_std);
+        let (is_hungry, has_room) = self.hunger();
+        let look = (is_hungry && !has_room).then(|| Instant::now() + HUNGER_INTERVAL);
+        let deadline = [deadline, room, look, turn, self.ending].into_iter().flatten().min();
+        let Waiting { alarm, short } = waiting;
+        // Setting the alarm may take a system call. If it rings too early, it is just set again.
+        if let Some(deadline) = deadline.filter(|it| *it < alarm.deadline() || alarm.is_elapsed()) {
+            alarm.as_mut().reset(deadline);
+        }
+        let (begun, has_work) = (Instant::now(), has_room || self.clients.has_more());
+        if *short == SHORT_WAITS && !has_work {
+            self.stay_awake(begun + AWAKE_TIME_MAX).await;
+        }
+        let wake = tokio::select! {
+            biased;
+            name = signals.next() => Wake::Signal(name),
+            Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
+            Some(input) = self.client_inputs.recv(), if !congested => Wake::Client(input),
+            Some(outcome) = self.written.recv() => Wake::Written(outcome),
+            () = alarm, if deadline.is_some() => Wake::Deadline,
+            () = self.drained.notified(), if congested => Wake::Drained,
+            // Let the tasks of all connections run before the next part.
+            () = tokio::task::yield_now(), if has_work => Wake::Room,
+        };
+        *short = if begun.elapsed() < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
+        wake
+    }
+
+    /// Polls the sockets until there is an input. Other processes come first: the one that is
+    /// waited for may need this processor.
+    async fn stay_awake(&mut self, until: Instant) {
+        while self.peer_inputs.is_empty() && self.client_inputs.is_empty() && Instant::now() < until
+        {
+            std::thread::yield_now();
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Whether there are watches that lack changes, and whether any of their clients has room for
+    /// more.
+    fn hunger(&self) -> (bool, bool) {
+        let mut hungry = self.node.catching_up().peekable();
+        let is_hungry = hungry.peek().is_some();
+        (is_hungry, hungry.any(|connection| self.clients.has_room(connection)))
+    }
+}
