@@ -131,8 +131,11 @@ mutants: ## plant bugs one by one, and see that the checks named for each catch 
 	cargo build --locked --quiet --workspace --bin mutants
 	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE),$(MUTANTS))
 
-bench: build ## measure a cluster of three on this machine
-	@DISTDB_BIN=$(RELEASE) tests/cluster.sh bench
+bench: build ## measure a cluster of three on this machine, beside etcd if it is installed; 4 minutes
+	@.ci/tools jq
+	@# It needs no crate, and cargo would first build the whole test kit.
+	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
+	@DISTDB_BIN=$(RELEASE) tests/bench.sh
 
 measure: build ## measure failover, a million keys, restarts and requests in raft mode; 10 minutes
 	@.ci/tools jq

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# Starts, stops and measures a cluster on this machine, for people to play with:
+# Starts and stops a cluster on this machine, for people to play with:
 #   tests/cluster.sh start [N]   N nodes (3), each below RUN/NAME; running ones are left alone
 #   tests/cluster.sh stop        just those
-#   tests/cluster.sh bench       figures of a cluster of its own
 # DISTDB_BIN is where the binaries are; RUN is $DISTDB_RUN, or ./run.
 set -euo pipefail
 
@@ -172,25 +171,6 @@ stop() {
     echo "${#stopping[@]} nodes stopped"
 }
 
-# One row of the table of figures.
-measure() {
-    local what=$1
-    shift
-    printf '%s\n' "--- $what"
-    ctl node1 bench "$@" --duration 5s --value-size 256 --keys 10000
-}
-
-bench() {
-    run=$(mktemp -d "${TMPDIR:-/tmp}/distdb-bench-XXXXXX")
-    trap 'stop >/dev/null; rm -rf "$run"' EXIT
-    start 3
-    measure 'put, 1 client' --op put --clients 1
-    measure 'put, 64 clients' --op put --clients 64
-    measure 'put, 1000 clients' --op put --clients 1000
-    measure 'linearizable get, 64 clients' --op get --clients 64
-    measure 'stale get, 64 clients' --op get --read stale --clients 64
-}
-
 main() {
     local count=${2:-3}
     [[ $count =~ ^[1-9][0-9]{0,2}$ ]] || die "N is $count; expected 1 to 999"
@@ -206,8 +186,7 @@ main() {
                 stop
             fi
             ;;
-        bench) bench ;;
-        *) die 'usage: cluster.sh start [N] | stop | bench' ;;
+        *) die 'usage: cluster.sh start [N] | stop' ;;
     esac
 }
 

@@ -33,8 +33,9 @@ use crate::output::Output;
 use crate::place;
 use crate::problem::Problem;
 
-/// The minimum number of clients that delete the keys afterwards.
-const CLEARING_CLIENTS: usize = 64;
+/// The minimum number of clients that store the keys first, and delete them afterwards: who
+/// measures one client has not asked to wait for it.
+const HELPERS: usize = 64;
 
 pub(crate) fn bench(
     globals: &Globals,
@@ -52,10 +53,17 @@ pub(crate) fn bench(
         }
         return print(&report, output).map(|()| Exit::DONE);
     }
-    let mut engine = Engine::connect(sockets, usize::from(bench.clients), globals.timeout)?;
+    let clients = usize::from(bench.clients);
+    let mut engine = Engine::connect(sockets, clients, globals.timeout)?;
     let mut limits = Limits { end: None, timeout: globals.timeout, applied: Applied::Unknown };
+    let helpers =
+        || Engine::connect(place::several(globals)?, clients.max(HELPERS), globals.timeout);
     if bench.op != Operation::Put {
-        let tally = engine.run(&mut Load::fill(bench), &limits, |_, _| ())?;
+        let tally = helpers().as_mut().unwrap_or(&mut engine).run(
+            &mut Load::fill(bench),
+            &limits,
+            |_, _| (),
+        )?;
         if let Some(problem) = refused(&tally) {
             return Err(problem);
         }
@@ -73,10 +81,7 @@ pub(crate) fn bench(
     print(&report, output)?;
     if !bench.keep {
         limits.end = None;
-        // As many as there may be: who measures one client has not asked to wait for it.
-        let clients = usize::from(bench.clients).max(CLEARING_CLIENTS);
-        let more = Engine::connect(place::several(globals)?, clients, globals.timeout);
-        let mut engine = more.unwrap_or(engine); // Not all nodes may be there by now.
+        let mut engine = helpers().unwrap_or(engine); // Not all nodes may be there by now.
         let cleared = engine.run(&mut Load::clear(bench), &limits, |_, _| ())?;
         if let Some(problem) = refused(&cleared) {
             output.note(&format!("could not delete all benchmark keys: {}", problem.message));

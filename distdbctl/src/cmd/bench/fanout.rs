@@ -30,6 +30,9 @@ const READ_BYTES: usize = 256 * 1024;
 /// How long the last changes may be on their way.
 const TAIL: Duration = Duration::from_secs(2);
 
+/// How far the writer may be ahead of the watchers. Nodes end watches that are too far behind.
+const LAG_PUTS: u64 = 128;
+
 /// How often to check whether the time is up.
 const TICK_MS: u16 = 50;
 
@@ -176,9 +179,11 @@ impl<'a> Fanout<'a> {
         self.outstanding == 0 && self.events >= expected && self.unsent.is_empty()
     }
 
-    /// Keeps as many puts outstanding as there are to be clients.
+    /// Keeps as many puts outstanding as there are to be clients, unless the watchers fall behind.
     fn write(&mut self) -> Result<(), Problem> {
-        while self.outstanding < u64::from(self.bench.clients) {
+        let clients = u64::from(self.bench.clients);
+        let lag = self.puts.saturating_sub(self.events / u64::from(self.bench.watchers));
+        while self.outstanding < clients && (lag <= clients.max(LAG_PUTS) || self.ended > 0) {
             self.unsent.extend_from_slice(&self.line);
             self.outstanding += 1;
         }

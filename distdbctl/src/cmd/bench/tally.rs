@@ -57,7 +57,7 @@ impl Tally {
     /// have no `id`, so `ok` comes first.
     pub(super) fn count(&mut self, answer: &[u8], latency: Duration, now: Instant) -> bool {
         let beginning = &answer[..answer.len().min(OK_BYTES_MAX)];
-        if memchr::memmem::find(beginning, b"\"ok\":true").is_none() {
+        if !beginning.windows(9).any(|word| word == b"\"ok\":true") {
             let problem = match decode::result::<IgnoredAny>(answer) {
                 Ok(_) => decode::contradictory(),
                 Err(problem) => problem,

@@ -1,0 +1,116 @@
+#!/usr/bin/env bash
+# Measures three nodes on this machine, in turns with three of etcd if that is installed, and prints
+# a table of medians. Clients are spread over the nodes; a single one asks the leader.
+#   tests/bench.sh [ROW...]   only the rows whose names contain one of these texts
+# DISTDB_BIN is where the binaries are. RUNS (3) and BENCH_SECONDS (3) say how long it takes.
+set -euo pipefail
+shopt -s inherit_errexit
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+export DISTDB_BIN=${DISTDB_BIN:-$root/target/release} LC_ALL=C ETCDCTL_API=3
+PATH=$DISTDB_BIN:$PATH
+RUNS=${RUNS:-3}
+BENCH_SECONDS=${BENCH_SECONDS:-3}
+# A range begins at any of the 10,000 keys, so those near the end have fewer than 1,000.
+RANGE_KEYS=950
+COMMANDS=100
+
+dir=$(mktemp -d "${TMPDIR:-/tmp}/distdb-bench-XXXXXX")
+export DISTDB_RUN=$dir DISTDB_RUNTIME_DIR=$dir
+unset DISTDB_SOCKET DISTDB_HOST DISTDB_SESSION
+wanted=$(printf '%s\n' "$@")
+etcds=()
+members=()
+
+clean() {
+    "$root/tests/cluster.sh" stop >/dev/null
+    [ ${#etcds[@]} = 0 ] || kill -KILL "${etcds[@]}"
+    rm -rf "$dir"
+}
+
+# On a loopback address of its own, where ports are free.
+start_etcd() {
+    local host=127.$((RANDOM % 200 + 1)).$((RANDOM % 200)).1 n peers=''
+    for n in 1 2 3; do peers+=,e$n=http://$host:2480$n; done
+    for n in 1 2 3; do
+        members+=("$host:2479$n")
+        # The first one loses its patience first, and leads.
+        etcd --name e$n --data-dir "$dir/e$n" --initial-cluster "${peers#,}" \
+            --initial-election-tick-advance=false --election-timeout $((n == 1 ? 1000 : 10000)) \
+            --{listen,initial-advertise}-peer-urls="http://$host:2480$n" \
+            --{listen,advertise}-client-urls="http://$host:2479$n" >"$dir/e$n.log" 2>&1 &
+        etcds+=($!)
+        disown
+    done
+    for n in {1..20}; do
+        ! etcd_load fill 200 60 "${members[0]}" 2>/dev/null || return 0
+        sleep 0.5
+    done
+    tail -n 5 "$dir/e1.log" >&2
+    return 1
+}
+
+# How often a second a command runs.
+commands() {
+    local begun=${EPOCHREALTIME/./} n
+    for ((n = 0; n < COMMANDS; n++)); do "$@" >/dev/null; done
+    echo $((COMMANDS * 1000000 / (${EPOCHREALTIME/./} - begun)))
+}
+
+ours() {
+    local flags=(--op "$1" --clients "$2")
+    case $1 in
+        true) commands "$(type -P true)" && return ;;
+        command) commands distdbctl --node node1 put name alice && return ;;
+        watch) flags=(--op watch --watchers "$2") ;;
+        causal | broadcast) flags=(--key-prefix "$1/" --clients "$2") ;;
+    esac
+    distdbctl --node node1,node2,node3 bench --keep --duration "$BENCH_SECONDS" -o json "${flags[@]}" |
+        jq '.per_second // .events_per_second'
+}
+
+theirs() {
+    [ ${#members[@]} -gt 0 ] || return 0
+    case $1 in
+        true | causal | broadcast) ;;
+        command) ! hash etcdctl 2>/dev/null || commands etcdctl --endpoints "${members[0]}" put name alice ;;
+        *) etcd_load "$1" "$2" "$BENCH_SECONDS" "${members[@]}" ;;
+    esac
+}
+
+row() {
+    local name=$1 op=$2 count=${3:-1} each=${4:-1} run one other
+    grep -qF -- "$wanted" <<<"$name" || return 0
+    for ((run = 0; run < RUNS; run++)); do
+        one=$(ours "$op" "$count")
+        other=$(theirs "$op" "$count")
+        echo "[$one, ${other:-null}]"
+    done | jq -rs --argjson each "$each" '
+        def median(f): map(f) | sort | .[length / 2 | floor];
+        (median(.[0]) * $each | round),
+        if .[0][1] then (median(.[1]) * $each | round), (median(.[0] / .[1]) * 10 | round / 10)
+        else "-", "-" end' | xargs printf "$format" "$name"
+}
+
+trap clean EXIT
+trap 'exit 130' INT TERM
+ulimit -n "$(ulimit -Hn)"
+"$root/tests/cluster.sh" start 3 >/dev/null
+for mode in causal broadcast; do distdbctl --node node1 mode set $mode/ $mode >/dev/null; done
+! hash etcd 2>/dev/null || start_etcd
+format='| %-30s | %9s | %9s | %5s |\n'
+echo "$(nproc) cores, 10,000 keys of 256 B, synced; medians of $RUNS runs of $BENCH_SECONDS s"
+xargs printf "$format" <<<"'per second' distdb etcd ratio --- --: --: --:"
+row 'puts, 1 client' put 1
+row 'puts, 64 clients' put 64
+row 'puts, 1000 clients' put 1000
+row 'linearizable gets, 1 client' get 1
+row 'linearizable gets, 64 clients' get 64
+row 'compare and swap, 64 clients' cas 64
+row 'keys in ranges, 8 clients' range 8 $RANGE_KEYS
+row 'events to 100 watchers' watch 100
+row 'events to 1000 watchers' watch 1000
+row 'causal puts, 64 clients' causal 64
+row 'broadcast puts, 64 clients' broadcast 64
+row 'put as a command' command
+row 'true as a command' true
