@@ -83,9 +83,10 @@ impl Driver {
         let wake = tokio::select! {
             biased;
             name = signals.next() => Wake::Signal(name),
+            // Before the inputs: under load, polling always finds one.
+            Some(outcome) = self.written.recv() => Wake::Written(outcome),
             Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
             Some(input) = self.client_inputs.recv(), if !congested => Wake::Client(input),
-            Some(outcome) = self.written.recv() => Wake::Written(outcome),
             () = alarm, if deadline.is_some() => Wake::Deadline,
             () = self.drained.notified(), if congested => Wake::Drained,
             // Let the tasks of all connections run before the next part.
