@@ -180,7 +180,9 @@ EVENTS
 
 @test "L14: a link that works one way only is told as such, also once it is given up" {
     start_cluster 3 --enable-faults
+    hears() { [ "$(suspicion "$1" "$2" hears_us)" = true ]; }
     eventually trusts node2 node1
+    eventually hears node2 node1
     hears_not() { [ "$(suspicion "$1" "$2" hears_us)" = false ]; }
     is_down() { [ "$(told ".result.peers[] | select(.name == \"$2\").state" "$1" status)" = down ]; }
     ctl --node node1 fault partition node2 --out >/dev/null
@@ -190,14 +192,14 @@ EVENTS
     hears_not node1 node2
     run ctl --node node1 explain k
     [[ $output == *node2*'does not hear this node'* ]]
-    run ctl --node node2 explain k
-    [[ $output == *node1*suspected* && $output != *'does not hear this node'* ]]
+    # On a busy machine, node3 may rightly suspect node2 for a while.
+    output=$(ctl --node node2 explain k | grep 'peer node1')
+    [[ $output == *suspected* && $output != *'does not hear this node'* ]]
     # Writes go round by node3.
     ctl --node node1 put k v
     eventually holds node2 k v
     ctl --node node1 fault heal >/dev/null
     eventually trusts node2 node1
-    hears() { [ "$(suspicion "$1" "$2" hears_us)" = true ]; }
     eventually hears node1 node2
     eventually hears node2 node1
     ctl --node node1 fault partition node2 --in >/dev/null

@@ -23,10 +23,9 @@ const BACKOFF_MAX: u32 = 64;
 /// arrived or are lost.
 const MARKS_MAX: usize = 256;
 
-/// A member does not hear this node if this many of its heartbeats name the same last one, although
-/// later ones were sent. With the default timeouts, this is noticed before the connection is given
-/// up.
-const DEAF_BEATS: u32 = 5;
+/// A member does not hear this node if it still names the same last heartbeat after this many more
+/// were sent. With the default timeouts, this is noticed before the connection is given up.
+const DEAF_BEATS: u64 = 5;
 
 /// A connected member.
 #[derive(Debug, Default)]
@@ -49,9 +48,10 @@ pub(super) struct Peer {
     pub(super) beat: u64,
     /// The nodes that it hears.
     pub(super) hears: BTreeSet<NodeId>,
-    /// The last heartbeat of this node that it has received, and how many of its own heartbeats
-    /// have named that one although there were later ones.
-    heard: (u64, u32),
+    /// The last heartbeat of this node that it has received, and the last one that was sent when it
+    /// first said so.
+    heard: (u64, u64),
+    is_deaf: bool,
     /// Its wall clock at its last heartbeat, and when that arrived.
     pub(super) wall: Option<(Time, u64)>,
     /// Whether it serves clients.
@@ -112,18 +112,16 @@ impl Peer {
     /// The member's heartbeat names the last heartbeat of this node that it has received; `None` if
     /// it suspects this node. The last one sent is `sent`.
     pub(super) fn note_heard(&mut self, number: Option<u64>, sent: u64) {
-        self.heard = match number {
-            None => (0, DEAF_BEATS),
-            Some(number) if number == self.heard.0 && number < sent => {
-                (number, self.heard.1.saturating_add(1))
-            }
-            Some(number) => (number, 0),
-        };
+        if let Some(number) = number.filter(|it| *it != self.heard.0 || self.heard.1 == 0) {
+            self.heard = (number, sent);
+        }
+        // Its heartbeats are not counted: after a pause of this node, many come at once.
+        self.is_deaf = number.is_none() || sent >= self.heard.1 + DEAF_BEATS;
     }
 
     /// Whether it hears this node, by its heartbeats.
     pub(super) fn hears_us(&self) -> Option<bool> {
-        self.greeted.then_some(self.heard.1 < DEAF_BEATS)
+        self.greeted.then_some(!self.is_deaf)
     }
 
     /// The member has received heartbeat `number`, and so everything sent before it that was not
@@ -184,6 +182,10 @@ mod tests {
             peer.note_heard(Some(19), 19);
         }
         assert_eq!(peer.hears_us(), Some(true), "this node stood still");
+        for _ in 0..20 {
+            peer.note_heard(Some(19), 20);
+        }
+        assert_eq!(peer.hears_us(), Some(true), "its next heartbeat has waited for a slow sync");
         for sent in 20..25 {
             peer.note_heard(Some(19), sent);
         }
