@@ -27,7 +27,7 @@ BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
 UNITS := lib/systemd/system
 
 .PHONY: build test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    soak compare-etcd mutants bench measure install manual clean help
+    soak upgrade compare-etcd mutants bench measure install manual clean help
 
 build: ## build the release binaries (the default)
 	@.ci/tools cargo cc
@@ -61,7 +61,7 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	@.ci/advisories
 	@if command -v shellcheck >/dev/null; then \
 	    shellcheck --external-sources $(SCRIPTS); \
-	    shellcheck --exclude=$(BATS_EXCLUDED) tests/bats/*.bats; \
+	    shellcheck --exclude=$(BATS_EXCLUDED) tests/*.bats tests/bats/*.bats; \
 	else \
 	    echo 'warning: shellcheck is missing; shell scripts were not checked' >&2; \
 	fi
@@ -122,6 +122,15 @@ soak: ## run real clusters under faults of all kinds for MINUTES=30, drawn from 
 	cargo run --release --locked --quiet -p tests --bin soak -- --minutes $(MINUTES) \
 	    $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
+upgrade: ## roll three nodes to a patched next version and back, under load
+	@.ci/tools cargo cc bats socat jq
+	cargo build --locked --workspace
+	rm -rf $(BUILT)/next/tree && mkdir -p $(BUILT)/next/tree
+	git ls-files | xargs cp --parents -pt $(BUILT)/next/tree
+	patch -sp1 -d $(BUILT)/next/tree <tests/next-version.patch
+	cargo build --locked -p distdbd --manifest-path $(BUILT)/next/tree/Cargo.toml --target-dir $(BUILT)/next
+	DISTDB_BIN=$(BUILT)/debug DISTDB_NEXT=$(BUILT)/next/debug bats tests/upgrade.bats
+
 compare-etcd: ## ask distdb and a real etcd the same OPS=20000 random things, from SEED=1 on, and show where they differ
 	@.ci/tools cargo cc etcd
 	cargo build --release --locked -p distdbd
@@ -142,7 +151,7 @@ measure: build ## measure failover, a million keys, restarts and requests in raf
 	@DISTDB_BIN=$(RELEASE) tests/measure.sh
 
 # With sudo, cargo is often out of reach: then what was built before is installed.
-install: ## install below DESTDIR and PREFIX=/usr/local, systemd unit included
+install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	@if command -v cargo >/dev/null || [ ! -x $(RELEASE)/distdbd ]; then $(MAKE) --no-print-directory build; fi
 	install -d $(DESTDIR)/etc/distdb
 	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/$(UNITS) \
@@ -151,8 +160,9 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd unit included
 	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
 	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
 	install -m 0755 $(RELEASE)/distdbd $(RELEASE)/distdbctl $(DESTDIR)$(PREFIX)/bin
-	sed 's|/usr/local/|$(PREFIX)/|' distdbd/systemd/distdbd@.service \
-	    >$(DESTDIR)$(PREFIX)/$(UNITS)/distdbd@.service
+	for unit in distdbd/systemd/*@.*; do \
+	    sed 's|/usr/local/|$(PREFIX)/|' $$unit >$(DESTDIR)$(PREFIX)/$(UNITS)/$${unit##*/}; \
+	done
 	install -m 0644 distdbd/systemd/distdb.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/distdb.conf
 	install -m 0644 distdbd/systemd/node.env.example distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE \
 	    $(DESTDIR)$(PREFIX)/share/doc/distdb

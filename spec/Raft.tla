@@ -559,15 +559,23 @@ InstallSnapshot(n, m) ==
 (***************************************************************************)
 (* Membership, one server at a time (thesis 4).  A node joins as a learner *)
 (* and is promoted; one that was removed never comes back under its id.    *)
+(* An observer is a learner here.  It takes the seat of a voter in two     *)
+(* entries: Promote, then Demote.                                          *)
 (***************************************************************************)
 AddLearner(c, x) == [c EXCEPT !.learners = @ \cup {x}]
 Promote(c, x) == [c EXCEPT !.voters = @ \cup {x}, !.learners = @ \ {x}]
+Demote(c, x) == [c EXCEPT !.voters = @ \ {x}, !.learners = @ \cup {x}]
 Remove(c, x) == [voters |-> c.voters \ {x}, learners |-> c.learners \ {x},
                  removed |-> c.removed \cup {x}]
 
 Successors(c) ==
     {AddLearner(c, x) : x \in Node \ (Members(c) \cup IF Bug = "ReAdd" THEN {} ELSE c.removed)}
     \cup {Promote(c, x) : x \in c.learners}
+    \cup {Demote(c, x) : x \in {y \in c.voters : c.voters # {y}}}
+    \cup {Demote(Promote(c, x), y) : x \in IF Bug = "SwapAtOnce" THEN c.learners ELSE {},
+                                     y \in c.voters}
+    \cup {[c EXCEPT !.voters = {x}, !.learners = Members(c) \ {x}] :
+              x \in IF Bug = "DemoteAtOnce" THEN c.voters ELSE {}}
     \cup {Remove(c, x) : x \in {y \in Members(c) : c.voters # {y}}}
 
 \* One change at a time, and none before this term has committed an entry

@@ -81,7 +81,7 @@ stop() {
 
 start_three() {
     local name
-    start node1 --bootstrap
+    start node1 --bootstrap --seats 5
     for name in node2 node3; do
         start "$name" --join "$(ctl --node node1 member invite)"
     done

@@ -22,6 +22,8 @@ pub struct Config {
     pub election_timeout: Duration,
     /// The default mode of a cluster that this node founds.
     pub mode: Mode,
+    /// Who votes.
+    pub seating: Seating,
     /// Applied entries between two snapshots.
     pub snapshot_every: u64,
     /// How much of the log is kept after a snapshot, in bytes: a member that was away briefly gets
@@ -36,6 +38,20 @@ pub struct Config {
     pub seed: u64,
     /// Whether the node is traced: then it observes more than logs need.
     pub is_traced: bool,
+}
+
+/// How many members vote, and for how long.
+#[derive(Debug, Clone, Copy)]
+pub struct Seating {
+    /// The number of voters in a cluster that this node founds.
+    pub seats: usize,
+    /// While this node leads, a voter that is away for this long loses its seat to an observer.
+    pub seat_after: Duration,
+}
+
+impl Seating {
+    /// Every member votes.
+    pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
 /// How much history is kept, and how much room everything may take.

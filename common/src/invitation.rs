@@ -19,7 +19,7 @@ use crate::term::Stamp;
 pub const INVITATIONS_MAX: usize = 256;
 
 /// The most bytes that an invitation takes in a record, without the nodes that have used it.
-pub const INVITATION_BYTES_MAX: usize = 32 + NAME_BYTES_MAX + 4 + 5 * 10;
+pub const INVITATION_BYTES_MAX: usize = 32 + NAME_BYTES_MAX + 5 + 5 * 10;
 
 /// The SHA-256 of a token's secret.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +64,8 @@ pub struct Invitation {
     /// Always empty without a log: nobody could count.
     pub used_by: Vec<(NodeId, PublicKey)>,
     pub is_withdrawn: bool,
+    /// Whether its nodes never take a seat.
+    pub is_observer: bool,
 }
 
 /// Why an invitation does not let a node in.

@@ -11,6 +11,7 @@
 //!
 //! ```text
 //! node: one node: routes each key to its mode, serves watches, keeps its files
+//! backup: the contents of a node as a file, and the way back
 //! broadcast, causal, desk: the three labs; none of them imports another
 //! raft: consensus on a log whose commands it does not read
 //! kv: the state that raft mode replicates: keys and their history, leases, locks, watches
@@ -46,6 +47,7 @@
 //! - Everything has a limit. Those in bytes are in one table, [`sizes`].
 
 pub mod access;
+pub mod backup;
 pub mod broadcast;
 pub mod causal;
 pub mod check;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Add;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A time on a node's monotonic clock. The driver chooses the origin, so times of two nodes can't
 /// be compared.
@@ -31,6 +31,39 @@ impl Add<Duration> for Time {
     fn add(self, duration: Duration) -> Self {
         Self(self.0.saturating_add(duration))
     }
+}
+
+/// Reads a point in time as people write it. Returns milliseconds since 1970.
+///
+/// # Errors
+///
+/// What is expected instead.
+pub fn read_unix_ms(text: &str, now: SystemTime) -> Result<u64, String> {
+    let wrong =
+        || "expected a time such as '10 min ago', 2026-01-31T12:00:00Z or @SECONDS".to_owned();
+    let text = text.trim();
+    let since_epoch = if let Some(seconds) = text.strip_prefix('@') {
+        let (whole, part) = seconds.split_once('.').unwrap_or((seconds, "0"));
+        let is_part = part.len() <= 3 && part.bytes().all(|byte| byte.is_ascii_digit());
+        let part = format!("{part:0<3}").parse().ok().filter(|_| is_part).ok_or_else(wrong)?;
+        Duration::from_secs(whole.parse().map_err(|_| wrong())?) + Duration::from_millis(part)
+    } else {
+        let time = match text.strip_suffix("ago") {
+            Some(age) => {
+                let age = humantime::parse_duration(age.trim()).map_err(|_| wrong())?;
+                now.checked_sub(age).ok_or_else(wrong)?
+            }
+            None => humantime::parse_rfc3339_weak(text).map_err(|_| wrong())?,
+        };
+        time.duration_since(UNIX_EPOCH).map_err(|_| wrong())?
+    };
+    u64::try_from(since_epoch.as_millis()).map_err(|_| wrong())
+}
+
+/// Milliseconds since 1970, for people. Times after the year 9999 are shown as its end.
+pub fn show_unix_ms(unix_ms: u64) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(253_402_300_799_999));
+    humantime::format_rfc3339_millis(time).to_string()
 }
 
 /// A duration in whole milliseconds, or the most that 64 bits hold.

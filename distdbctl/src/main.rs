@@ -24,6 +24,7 @@ mod output;
 mod pages;
 mod place;
 mod problem;
+mod replacement;
 mod session;
 mod signals;
 mod stage;

@@ -78,6 +78,8 @@ pub(crate) enum OwnCode {
     Input,
     /// Standard output or a file can't be written.
     Output,
+    /// A backup is damaged or cut off.
+    Damaged,
     /// Stdout was closed. Silent, unless a write may have been applied.
     ClosedPipe,
     /// The node says something that this client does not understand.
@@ -149,6 +151,7 @@ impl Problem {
             OwnCode::Disconnected => Exit::UNAVAILABLE,
             OwnCode::WaitedInVain => Exit::TIMED_OUT,
             OwnCode::Input => Exit::NO_INPUT,
+            OwnCode::Damaged => Exit::FOUND_SOMETHING,
             OwnCode::Output => Exit::NO_OUTPUT,
             OwnCode::ClosedPipe => Exit::DONE,
             OwnCode::Protocol => Exit::PROTOCOL,

@@ -153,6 +153,7 @@ impl<'a> Reader<'a> {
             "Request" => "operations",
             "OpDone" => "results, each with its `op`",
             "ErrorCode" => "an error code",
+            "serde_json::Value" => "object",
             "Vec<Value>" => "list of objects",
             _ => "",
         };

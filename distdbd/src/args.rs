@@ -1,23 +1,27 @@
 //! The command line, and the settings that follow from it.
 
 use std::env;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use clap::{CommandFactory, FromArgMatches, Parser, ValueEnum};
+use clap::{FromArgMatches, Parser, ValueEnum};
 use common::cluster::hello::is_address;
 use common::config::Keeping;
 use common::identity::NodeName;
 use common::modes::Mode;
+use common::ops::keys::Moment;
 use common::sizes::SEGMENT_BYTES_MIN;
+use common::time::read_unix_ms;
 
 /// The flags that `-h` shows.
 const EVERYDAY: [&str; 6] = ["node", "listen", "bootstrap", "join", "advertise", "data_dir"];
 
-const AFTER_HELP: &str = "--help shows all flags; 'distdbctl help distdbd' is the manual.";
+const AFTER_HELP: &str = "\
+--help shows all flags; 'distdbctl help distdbd' is the manual.
+If the majority is gone for good, see 'distdbd recover -h'.";
 
 const AFTER_LONG_HELP: &str = "\
 Memory: keys and history are limited by --quota and --history-size. Deleted keys of broadcast mode \
@@ -37,7 +41,7 @@ yet, try again; 78 the configuration or the data directory is wrong.
 'distdbctl help distdbd' is the manual: examples, systemd, members, disks, backups, files.";
 
 /// The daemon of distdb, a replicated key-value store: one per node
-#[derive(Debug, Parser)]
+#[derive(Debug, Clone, Parser)]
 #[command(name = "distdbd", version, max_term_width = 100)]
 #[command(after_help = AFTER_HELP, after_long_help = AFTER_LONG_HELP)]
 pub(crate) struct Args {
@@ -63,6 +67,20 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_JOIN_FILE", value_name = "FILE")]
     pub(crate) join_file: Option<PathBuf>,
 
+    /// Found a new cluster out of a backup, if the data directory is empty: a file, or a directory of
+    /// 'distdbctl backup --follow'
+    #[arg(long, env = "DISTDB_RESTORE", value_name = "PATH")]
+    pub(crate) restore: Option<PathBuf>,
+
+    /// The moment to restore: a revision, '10 min ago', 2026-01-31T12:00:00Z or @SECONDS [default: the
+    /// newest]
+    #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", requires = "restore", value_parser = moment)]
+    pub(crate) at: Option<Moment>,
+
+    /// Exit when the backup is restored, and its hash was compared
+    #[arg(long, env = "DISTDB_RESTORE_ONLY", requires = "restore", value_parser = switch)]
+    pub(crate) restore_only: bool,
+
     /// The address that peers connect to, if it is not --listen
     #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = reachable)]
     pub(crate) advertise: Option<String>,
@@ -84,6 +102,14 @@ pub(crate) struct Args {
     /// The default mode of keys in a new cluster; nodes that join use that of their cluster
     #[arg(long, env = "DISTDB_MODE", value_enum, default_value_t = ModeArg::Raft)]
     pub(crate) mode: ModeArg,
+
+    /// How many members vote in a new cluster; 'distdbctl member seats' changes it later
+    #[arg(long, env = "DISTDB_SEATS", value_name = "N", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(crate) seats: u8,
+
+    /// A voter that is away for this long loses its seat to an observer. The leader's value counts
+    #[arg(long, env = "DISTDB_SEAT_AFTER", value_name = "DURATION", default_value = "10m", value_parser = age)]
+    pub(crate) seat_after: Duration,
 
     /// The interval between heartbeats
     #[arg(long, env = "DISTDB_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms", value_parser = duration)]
@@ -203,6 +229,11 @@ fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
+fn moment(text: &str) -> Result<Moment, String> {
+    let time = |_| read_unix_ms(text, SystemTime::now()).map_err(|it| it + ", or a revision");
+    text.parse().map(Moment::Revision).or_else(|error| time(error).map(Moment::UnixMs))
+}
+
 fn address(text: &str) -> Result<String, String> {
     if is_address(text) { Ok(text.to_owned()) } else { Err("expected HOST:PORT".to_owned()) }
 }
@@ -286,24 +317,6 @@ impl Args {
         }
     }
 
-    /// Reads command line and environment. An empty variable counts as not set: unit files have
-    /// many of these.
-    pub(crate) fn read() -> Result<Self, clap::Error> {
-        let is_blank = |name: &OsStr| env::var_os(name).is_some_and(|value| value.is_empty());
-        let mut command = Self::command().mut_args(|arg| match arg.get_env() {
-            Some(name) if is_blank(name) => arg.env(None),
-            Some(_) | None => arg,
-        });
-        command = command.mut_args(|arg| {
-            let is_rare = !EVERYDAY.contains(&arg.get_id().as_str());
-            arg.hide_short_help(is_rare).hide_env_values(true)
-        });
-        if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
-            command = command.term_width(80);
-        }
-        Self::from_arg_matches(&command.try_get_matches()?)
-    }
-
     /// Checks the rules that involve more than one flag.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         anyhow::ensure!(
@@ -323,6 +336,25 @@ impl Args {
         );
         Ok(())
     }
+}
+
+/// Reads command line and environment. An empty variable counts as not set: unit files have many of
+/// these.
+pub(crate) fn read<A: FromArgMatches>(
+    command: clap::Command,
+    words: impl Iterator<Item = OsString>,
+) -> Result<A, clap::Error> {
+    let is_blank = |name: &OsStr| env::var_os(name).is_some_and(|value| value.is_empty());
+    let mut command = command.mut_args(|arg| {
+        let is_rare = arg.get_env().is_some() || arg.get_id() == "check_config";
+        let is_rare = is_rare && !EVERYDAY.contains(&arg.get_id().as_str());
+        let arg = if arg.get_env().is_some_and(is_blank) { arg.env(None) } else { arg };
+        arg.hide_short_help(is_rare).hide_env_values(true)
+    });
+    if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
+        command = command.term_width(80);
+    }
+    A::from_arg_matches(&command.try_get_matches_from(words)?)
 }
 
 #[cfg(test)]

@@ -6,9 +6,11 @@
 
 mod additions;
 mod audit;
+pub(crate) mod backups;
 mod delivery;
 mod ending;
 mod inviting;
+pub(crate) mod report;
 mod waiting;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -34,6 +36,7 @@ use crate::control::clients::Clients;
 use crate::control::socket::Socket;
 use crate::disk::DataDir;
 use crate::disk::keyring::Keyring;
+use crate::driver::backups::Backups;
 use crate::driver::waiting::{Waiting, Wake};
 use crate::fault::Faults;
 use crate::peers::{PeerInput, Peers, View};
@@ -73,11 +76,14 @@ pub(crate) struct Driver {
     /// The origin of the core's time.
     pub(crate) origin: Instant,
     pub(crate) clients: Clients,
+    pub(crate) backups: Backups,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
     /// A user has had a turn, so the sockets of all others are read before the next round.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
+    /// Its other end, for answers that are made beside the loop.
+    pub(crate) answers: mpsc::Sender<ClientInput>,
     pub(crate) peers: Peers,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
     /// Nodes that have asked to join, and wait for the answer.
@@ -94,6 +100,8 @@ pub(crate) struct Driver {
     pub(crate) client_writers: TaskTracker,
     pub(crate) supervisor: Supervisor,
     pub(crate) witness: Witness,
+    /// The flags, for bug reports.
+    pub(crate) settings: Vec<String>,
     /// When the process must end; `None` before that has begun.
     pub(crate) ending: Option<Instant>,
 }
@@ -246,6 +254,7 @@ impl Driver {
             PeerInput::Reception(reception) => {
                 self.node.step(now, Input::Reception(reception), effects);
             }
+            PeerInput::Inspected(answer) => drop(answer.send(self.own_report())),
             PeerInput::Removed => self.node.step(now, Input::Removed, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
@@ -273,10 +282,14 @@ impl Driver {
                     self.on_request(id, call, effects);
                 }
             }
+            ClientInput::Answered { id, outcome } => {
+                effects.answer(id, Answer::Reply(self.node.header(), outcome));
+            }
             // While the process ends, clients are no longer read, but waiting requests are still
             // answered.
             ClientInput::Closed { .. } if self.ending.is_some() => {}
             ClientInput::Closed { connection } => {
+                self.backups.on_closed(connection);
                 for request in self.clients.on_closed(connection) {
                     self.secrets.remove(&request);
                     self.node.step(self.now(), Input::Abandoned(request), effects);
@@ -285,11 +298,14 @@ impl Driver {
         }
     }
 
-    /// Faults belong to the links, and recent events to the witness. Everything else goes to the
-    /// core.
+    /// Faults, recent events, reports and the pieces of backups are the daemon's.
+    /// Everything else goes to the core.
     fn on_request(&mut self, id: RequestId, mut call: Call, effects: &mut Effects<Node>) {
         audit::log(&self.node, &mut call);
-        let is_ours = matches!(call.request, Request::Fault(_) | Request::Trace(_));
+        let is_ours = matches!(
+            call.request,
+            Request::Fault(_) | Request::Trace(_) | Request::BackupMore(_) | Request::Inspect(_)
+        );
         let outcome = if is_ours && let Err(failure) = self.node.permit(&mut call) {
             Err(failure)
         } else if let Request::Fault(fault) = &call.request {
@@ -298,7 +314,16 @@ impl Driver {
             self.faults.apply(fault.as_ref(), is_member).map(Reply::Fault)
         } else if let Request::Trace(recent) = &call.request {
             Ok(Reply::Trace(self.witness.recent(self.origin.elapsed(), recent.clone())))
+        } else if let Request::Inspect(inspect) = &call.request {
+            let Some(outcome) = self.inspect(id, inspect) else { return };
+            outcome
+        } else if let Request::BackupMore(more) = call.request {
+            let Err(failure) = self.backups.go_on(id, more) else { return };
+            Err(failure)
         } else {
+            if let Request::Backup(backup) = &call.request {
+                self.backups.asked.insert(id, backup.clone());
+            }
             return self.node.step(self.now(), Input::Request { id, call }, effects);
         };
         effects.answer(id, Answer::Reply(self.node.header(), outcome));

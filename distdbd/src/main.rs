@@ -5,7 +5,8 @@
 //!   channels, and carries out the results.
 //! - [`control`] is the Unix socket for clients, [`peers`] the TCP port and the links.
 //! - [`tls`] encrypts the links and shows who is at their ends; [`proof`] shows who is invited.
-//! - [`start`] decides between resuming, founding and joining.
+//! - [`start`] decides between resuming, founding and joining; [`restore`] founds from a backup, and
+//!   [`recover`] goes on without the majority.
 //! - [`disk`] has the files of a node, [`upkeep`] writes snapshots in the background, and [`place`]
 //!   finds the directories.
 //! - [`process`] deals with systemd and shells, [`witness`] with logs and traces, and [`fault`]
@@ -26,6 +27,8 @@ mod place;
 mod process;
 mod proof;
 mod recorder;
+mod recover;
+mod restore;
 mod start;
 mod tls;
 mod trace;
@@ -41,27 +44,33 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
-use common::config::Config;
-use common::node::{Identity, Node};
+use clap::CommandFactory;
+use common::config::{Config, Seating};
+use common::node::{Found, Identity, Node};
 use common::sizes::LOG_KEPT_BYTES;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use crate::args::{Args, Fsync, LogFormat};
 use crate::control::Control;
 use crate::control::clients::Clients;
 use crate::control::socket::{self, Access, Socket};
 use crate::descriptors::Descriptors;
+use crate::disk::keyring::Keyring;
 use crate::driver::Driver;
+use crate::driver::backups::Backups;
+use crate::driver::report::{self, LogEnd};
 use crate::fault::Faults;
 use crate::peers::dial::Dialler;
 use crate::peers::join::Seeds;
 use crate::peers::{Peers, Shared, View, accept};
 use crate::place::SocketDir;
 use crate::process::{EndSignals, Failure, Supervisor};
+use crate::recover::Recover;
 use crate::start::Start;
 use crate::upkeep::{Files, Upkeep};
 use crate::witness::Witness;
@@ -71,16 +80,38 @@ use crate::witness::Witness;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    let args = match Args::read() {
-        Ok(args) => args,
+    let mut words: Vec<_> = std::env::args_os().collect();
+    let has_step = words.iter().any(|word| word == "--plan" || word == "--apply");
+    let at = words.windows(2).position(|pair| pair[0] != "--node" && pair[1] == "recover");
+    if let Some(at) = at.filter(|at| *at == 0 || has_step) {
+        words.remove(at + 1);
+        let command = Recover::command()
+            .mut_arg("listen", |it| it.required(false).default_value("").hide(true));
+        return conclude(
+            args::read(command, words.into_iter()),
+            |it: &Recover| &it.args,
+            Recover::run,
+        );
+    }
+    conclude(args::read(Args::command(), words.into_iter()), |args| args, run)
+}
+
+/// Runs what the command line asks for, and says why it has failed.
+fn conclude<A>(
+    read: Result<A, clap::Error>,
+    args_of: fn(&A) -> &Args,
+    run: fn(&A) -> Result<(), Failure>,
+) -> ExitCode {
+    let asked = match read {
+        Ok(asked) => asked,
         Err(error) => {
             // If this fails, nobody reads the output of --help.
             let _ = error.print();
             return ExitCode::from(if error.use_stderr() { 78 } else { 0 });
         }
     };
-    start_logging(&args);
-    let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&args)));
+    start_logging(args_of(&asked));
+    let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&asked)));
     let failure = match outcome {
         Ok(Ok(())) => return ExitCode::SUCCESS,
         Ok(Err(failure)) => failure,
@@ -96,7 +127,7 @@ fn main() -> ExitCode {
 
 fn start_logging(args: &Args) {
     let logs = tracing_subscriber::fmt()
-        .with_writer(io::stderr)
+        .with_writer(io::stderr.and((|| LogEnd).with_max_level(tracing::Level::INFO)))
         .with_max_level(args.log_level)
         .with_target(false)
         .with_ansi(false)
@@ -122,7 +153,10 @@ fn run(args: &Args) -> Result<(), Failure> {
     if args.check_config {
         return Ok(());
     }
-    let start = start::open(args, &data_dir, &seeds)?;
+    let start = restore::open(args, &data_dir, &seeds)?;
+    if args.restore_only {
+        return Ok(());
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -183,26 +217,44 @@ fn advertised(args: &Args, bound: SocketAddr) -> String {
     args.advertise.clone().unwrap_or_else(|| bound.to_string())
 }
 
-fn config(args: &Args, start: &Start, address: String) -> Config {
-    let known = start.found.identity.as_ref().map(|identity| identity.broadcast.node);
-    let keeping = args.keeping().on(start.storage.disk().total_bytes());
+/// The node's core, as it was found on a disk of this size.
+fn core(
+    args: &Args,
+    found: Found,
+    keyring: &Keyring,
+    disk_bytes: u64,
+    address: String,
+) -> Result<Node, Failure> {
+    let known = found.identity.as_ref().map(|identity| identity.broadcast.node);
+    let keeping = args.keeping().on(disk_bytes);
     let log_kept_bytes = usize::try_from(keeping.log_bytes)
         .map_or(LOG_KEPT_BYTES, |bytes| bytes.min(LOG_KEPT_BYTES));
-    Config {
-        node: known.unwrap_or(start.keyring.first_id()),
-        key: start.keyring.used.public,
+    let config = Config {
+        node: known.unwrap_or(keyring.first_id()),
+        key: keyring.used.public,
         name: args.node.clone(),
         address,
         heartbeat_interval: args.heartbeat_interval,
         election_timeout: args.election_timeout,
         mode: args.mode.into(),
+        seating: Seating { seats: args.seats.into(), seat_after: args.seat_after },
         snapshot_every: args.snapshot_every,
         log_kept_bytes,
         causal_log_bytes: log_kept_bytes,
         keeping,
         seed: rand::random(),
         is_traced: args.trace.is_some(),
+    };
+    let node = Node::recover(config, found).context("the data directory is inconsistent");
+    let node = node.map_err(Failure::Broken)?;
+    if let Some(raft) = node.raft().filter(|raft| raft.is_outdated()) {
+        let version = raft.version();
+        return Err(Failure::Configuration(anyhow!(
+            "the cluster was upgraded to version {version}, and there is no way back; install the \
+             newer distdbd"
+        )));
     }
+    Ok(node)
 }
 
 async fn serve(
@@ -213,16 +265,13 @@ async fn serve(
     (socket, clients_listener): (Socket, tokio::net::UnixListener),
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
-    let config = config(args, &start, peer_port.address);
     let Start { storage, found, keyring } = start;
     let signals =
         EndSignals::listen().context("can't install signal handlers").map_err(Failure::Broken)?;
-    let witness = Witness::new(args.node.clone(), config.node, args.trace.as_deref())
+    let mut node = core(args, found, &keyring, storage.disk().total_bytes(), peer_port.address)?;
+    let witness = Witness::new(args.node.clone(), node.hello().node, args.trace.as_deref())
         .context("can't open the trace file")
         .map_err(Failure::at_start)?;
-    let mut node = Node::recover(config, found)
-        .context("the data directory is inconsistent")
-        .map_err(Failure::Broken)?;
     node.hear(witness.clock());
     let faults = Faults::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
@@ -239,7 +288,7 @@ async fn serve(
     let control = Control {
         listener: clients_listener,
         node: args.node.clone(),
-        inputs,
+        inputs: inputs.clone(),
         room: Arc::clone(&room),
         stop: stop.clone(),
         writers: client_writers.clone(),
@@ -254,6 +303,8 @@ async fn serve(
         written,
         origin: Instant::now(),
         clients: Clients::new(room),
+        backups: Backups::new(inputs.clone()),
+        answers: inputs,
         fed: 0,
         must_yield: false,
         client_inputs,
@@ -269,6 +320,7 @@ async fn serve(
         client_writers,
         supervisor: Supervisor::default(),
         witness,
+        settings: report::settings(args),
         ending: None,
     };
     drive(driver, dialler, signals).await

@@ -15,6 +15,8 @@ pub(crate) enum Failure {
     Configuration(anyhow::Error),
     /// 71: the system is not ready yet. Start the daemon again later.
     Unready(anyhow::Error),
+    /// 7: `recover` would lose writes without need.
+    Unwise(anyhow::Error),
     /// 70: a disk has failed or its data is damaged, or there is a bug in the daemon.
     Broken(anyhow::Error),
 }
@@ -43,13 +45,17 @@ impl Failure {
         match self {
             Self::Configuration(_) => ExitCode::from(78),
             Self::Unready(_) => ExitCode::from(71),
+            Self::Unwise(_) => ExitCode::from(7),
             Self::Broken(_) => ExitCode::from(70),
         }
     }
 
     pub(crate) fn error(&self) -> &anyhow::Error {
         match self {
-            Self::Configuration(error) | Self::Unready(error) | Self::Broken(error) => error,
+            Self::Configuration(error)
+            | Self::Unready(error)
+            | Self::Unwise(error)
+            | Self::Broken(error) => error,
         }
     }
 }

@@ -35,6 +35,11 @@ pub(crate) fn seeds(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> {
         !(joins && args.bootstrap),
         "--bootstrap creates a cluster and --join joins one; use only one of them"
     );
+    ensure!(
+        !(joins && args.restore.is_some()),
+        "--restore creates a cluster and --join joins one; restore on one node, and let the others \
+         join it"
+    );
     let seeds = read_seeds(args)?;
     ensure!(
         !joins || seeds.token.is_some(),
@@ -73,22 +78,28 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
 }
 
 /// Opens the data directory, and reads the node's files.
-pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
+pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Found), Failure> {
     let sync = args.fsync == Fsync::Always;
-    if !sync {
+    let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
+    let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
+    let opened = Storage::open(disk, &args.node, segment_bytes);
+    let (storage, found, warnings) =
+        opened.map_err(|error| disk::failure(path, &args.node, error))?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok((storage, found))
+}
+
+/// The same, and decides between resuming, founding and joining.
+pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
+    if args.fsync == Fsync::Never {
         tracing::warn!(
             "--fsync never is for tests only: a system crash may lose acknowledged writes and let \
              this node vote twice in a term"
         );
     }
-    let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
-    let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
-    let opened = Storage::open(disk, &args.node, segment_bytes);
-    let (storage, mut found, warnings) =
-        opened.map_err(|error| disk::failure(path, &args.node, error))?;
-    for warning in warnings {
-        tracing::warn!("{warning}");
-    }
+    let (storage, mut found) = read(args, path)?;
     let (node, listen) = (&args.node, &args.listen);
     let known = found.identity.as_ref().map(|identity| &identity.broadcast);
     match (known, &seeds.token) {

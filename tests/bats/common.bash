@@ -172,7 +172,7 @@ restart_cluster() {
 start_cluster() {
     local count=$1 i
     shift
-    start_node node1 --bootstrap "$@"
+    DISTDB_SEATS=$((count > 3 ? count : 3)) start_node node1 --bootstrap "$@"
     for ((i = 2; i <= count; i++)); do
         spawn_node "node$i" --join "$(invite node1)" "$@"
     done

@@ -182,9 +182,9 @@ prepare() {
     expect 0 ctl put text $'a\tb\nc'
     expect 0 ctl put empty ''
     expect 0 ctl put leased v --ttl 1m
-    ctl export >all.ndjson 2>err
-    grep -q leases err
-    [ "$(wc -l <all.ndjson)" = 4 ]
+    ctl export >all.ndjson
+    grep -q ttl_ms all.ndjson
+    [ "$(wc -l <all.ndjson)" = 5 ]
     expect 0 ctl delete --all
     expect 0 ctl import all.ndjson
     ctl get binary -o raw | cmp - bytes
@@ -220,7 +220,7 @@ EOF
     for session in '' seen; do
         for command in 'list key/' 'export key/'; do
             # shellcheck disable=SC2086
-            ctl --session "$session" $command >listed
+            ctl --session "$session" $command | grep key/ >listed
             [ "$(wc -l <listed)" = 3001 ]
             first=$(head -n 1 listed | grep -oE '[0-9]+"?}?$' | tr -dc 0-9)
             last=$(tail -n 1 listed | grep -oE '[0-9]+"?}?$' | tr -dc 0-9)

@@ -68,6 +68,8 @@ mode=raft
         example=${written/5f0c93e1a7b2d648/$invitation}
         # A watch goes on until it is cancelled.
         printf '%s\n' "$example" '{"op":"cancel","target":7}' | say node1 >answers
+        # The first piece holds all of a backup that is so small.
+        [[ $example != *backup_more* ]] || ! grep not_found answers || continue
         # Learners get their vote by themselves, so there is none to promote.
         [[ $example != *member_promote* ]] || ! grep "already a voter" answers || continue
         head -n 1 answers | jq -e .ok || { cat answers && false; }

@@ -148,11 +148,9 @@ has_all_of() {
 
 @test "import leaves out what a mode does not take, says so, and stores the rest" {
     start_three_modes
-    printf '{"key":"%s/key","value":"v"}\n' causal tags raft >lines
+    printf '{"key":"%s/key","value":"%s"}\n' count 'no number' causal v raft v >lines
     expect 65 ctl --node node1 import lines
-    [[ $stderr == *'keys not imported: 2; first error: line 1, key causal/key'* ]]
-    expect 65 ctl --node node1 import lines --on-conflict overwrite
-    [[ $stderr == *'keys not imported: 1; first error: line 2, key tags/key'* ]]
+    [[ $stderr == *'keys not imported: 1; first error: line 1, key count/key'* ]]
     for key in causal/key raft/key; do
         [ "$(ctl --node node1 get $key)" = v ]
     done

@@ -113,7 +113,7 @@ fn cite(folder: &Path, cited: &mut BTreeSet<String>) -> Result<(), Box<dyn Error
             }
             continue;
         }
-        let text = String::from_utf8_lossy(&fs::read(path)?).into_owned();
+        let text = String::from_utf8(fs::read(path)?).unwrap_or_default();
         let (text, _) = text.split_once(PITFALLS).unwrap_or((&text, ""));
         let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
         cited.extend(words.filter(|word| is_pitfall(word)).map(str::to_owned));

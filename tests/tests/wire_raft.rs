@@ -76,7 +76,7 @@ fn replication_keeps_its_bytes() {
             round: 9,
             has_room: true,
         }),
-        "01000202010403020002010107026e3101 KEY 00020200000163040901",
+        "01000202010403020002010107026e3101 KEY 00004001020200000163040901",
     );
     let appended = |outcome, checkpoint, room| {
         Message::Appended(Appended { term, round: 9, outcome, checkpoint, room })
@@ -98,6 +98,11 @@ fn membership_keeps_its_bytes() {
     assert_message(refused, &format!("0104 {bytes} 0172 00"));
     assert_message(Message::Removed, "010005");
     assert_message(Message::Diverged { index: Index(8) }, "01000608");
+    assert_message(Message::FeedFrom(NodeId(7)), "01000807");
+    assert_message(Message::Hungry(Index(8)), "01000908");
+    let (term, prev, commit, entries) = (Term(2), id(1, 4), Index(4), Vec::new());
+    let fed = Append { term, prev, entries, commit, round: 0, has_room: true };
+    assert_message(Message::Fed(fed), "01000a02010400040001");
     assert_message(Message::Everywhere(Index(8)), "01000708");
 }
 
@@ -143,7 +148,7 @@ fn a_frame_of_the_log_keeps_its_bytes() {
     let record = Record { term: Term(2), voted_for: Some(NodeId(7)), commit_index: Index(4), tail };
     assert_eq!(
         hex(&record),
-        "0201070401010403020002010107026e3101 KEY 00020200000163".replace(' ', "")
+        "0201070401010403020002010107026e3101 KEY 00004001020200000163".replace(' ', "")
     );
     let bytes = postcard::to_stdvec(&record).expect("no unsized part");
     assert_eq!(postcard::from_bytes(&bytes), Ok(record));

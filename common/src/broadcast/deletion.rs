@@ -112,6 +112,7 @@ mod tests {
             heartbeat_interval: std::time::Duration::from_millis(100),
             election_timeout: std::time::Duration::from_millis(500),
             mode: Mode::Broadcast,
+            seating: crate::config::Seating::ALL,
             snapshot_every: 1,
             log_kept_bytes: 0,
             causal_log_bytes: 0,

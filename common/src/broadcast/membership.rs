@@ -15,7 +15,7 @@ impl Broadcast {
     /// How this node introduces itself to a peer.
     pub fn hello(&self) -> Hello {
         Hello {
-            protocol_min: hello::PROTOCOL,
+            protocol_min: hello::PROTOCOL_MIN,
             protocol_max: hello::PROTOCOL,
             cluster: self.cluster,
             node: self.config.node,
@@ -309,6 +309,7 @@ mod tests {
             heartbeat_interval: second,
             election_timeout: second * 5,
             mode: Mode::Broadcast,
+            seating: crate::config::Seating::ALL,
             snapshot_every: 1,
             log_kept_bytes: 0,
             causal_log_bytes: 1_000_000,

@@ -239,6 +239,13 @@ impl Broadcast {
         }
     }
 
+    /// Begins with the keys of a backup.
+    pub(crate) fn restore(&mut self, store: Store) {
+        let clocks = store.entries_after(None).map(|(_, entry)| entry.version.clock);
+        self.see_clock(clocks.max().unwrap_or(0));
+        self.store = store;
+    }
+
     /// Whether the node serves clients.
     pub fn is_ready(&self) -> bool {
         self.ready

@@ -1,13 +1,11 @@
 //! The keys of a node, each with its latest write. Deletions are remembered.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
-
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::clock::version::Version;
 use crate::key::Key;
+use crate::key::map::KeyMap;
 use crate::value::Value;
 
 /// A write of a key: what is stored, broadcast and synced.
@@ -40,13 +38,13 @@ pub enum Merged {
     Lost,
 }
 
-/// The keys of a node, in the order of their bytes.
+/// The keys of a node, in the order of their bytes. A clone takes no time.
 ///
 /// Invariants: an entry's version only grows; `keys`, `tombstones`, `bytes` and `hash` are computed
 /// from `entries`.
 #[derive(Debug, Default, Clone)]
 pub struct Store {
-    entries: BTreeMap<Key, Entry>,
+    entries: KeyMap<Entry>,
     keys: u64,
     tombstones: u64,
     bytes: u64,
@@ -74,22 +72,19 @@ impl Store {
     /// stores that have merged the same writes are equal, in whatever order they came.
     pub fn merge(&mut self, write: Write) -> Merged {
         let Write { key, entry } = write;
-        if let Some(held) = self.entries.get_mut(&key) {
-            if entry.version <= held.version {
-                return Merged::Lost;
-            }
-            let (added, removed) = (entry_hash(&key, &entry), entry_hash(&key, held));
-            self.hash = self.hash.wrapping_add(added).wrapping_sub(removed);
-            let key_bytes = key.as_str().len();
-            let new = Weight::of(key_bytes, &entry);
-            let before = std::mem::replace(held, entry);
-            self.shift(new, Weight::of(key_bytes, &before));
-            return Merged::Won(before.value);
+        let key_bytes = key.as_str().len();
+        let of = |entry: &Entry| (entry_hash(&key, entry), Weight::of(key_bytes, entry));
+        let (version, added) = (entry.version, of(&entry));
+        let is_later = |held: &&Entry| version <= held.version;
+        let before =
+            self.entries.set(&key, |held| Some(held.filter(is_later).cloned().unwrap_or(entry)));
+        if before.as_ref().filter(is_later).is_some() {
+            return Merged::Lost;
         }
-        self.hash = self.hash.wrapping_add(entry_hash(&key, &entry));
-        self.shift(Weight::of(key.as_str().len(), &entry), Weight::default());
-        self.entries.insert(key, entry);
-        Merged::Won(None)
+        let removed = before.as_ref().map(of).unwrap_or_default();
+        self.hash = self.hash.wrapping_add(added.0).wrapping_sub(removed.0);
+        self.shift(added.1, removed.1);
+        Merged::Won(before.and_then(|before| before.value))
     }
 
     fn shift(&mut self, added: Weight, removed: Weight) {
@@ -104,17 +99,20 @@ impl Store {
         prefix: &'a str,
         start: Option<&str>,
     ) -> impl Iterator<Item = (&'a Key, &'a Entry, &'a Value)> {
-        let from = start.map_or(prefix, |start| start.max(prefix));
         self.entries
-            .range::<str, _>((Bound::Included(from), Bound::Unbounded))
-            .take_while(move |(key, _)| key.as_str().starts_with(prefix))
+            .range(prefix, start)
             .filter_map(|(key, entry)| Some((key, entry, entry.value.as_ref()?)))
     }
 
     /// All entries after `after`, deletions included.
     pub fn entries_after(&self, after: Option<&Key>) -> impl Iterator<Item = (&Key, &Entry)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.entries.range::<Key, _>((from, Bound::Unbounded))
+        let from = self.entries.range("", after.map(Key::as_str));
+        from.skip_while(move |(key, _)| Some(*key) == after)
+    }
+
+    /// The keys whose entries differ from those in an earlier clone.
+    pub(crate) fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Key> {
+        self.entries.differing(&earlier.entries).into_iter()
     }
 
     /// The number of existing keys.
@@ -202,8 +200,12 @@ mod tests {
     }
 
     fn counted(store: &Store) -> (u64, u64, u64) {
-        let live = store.entries.values().filter(|entry| entry.value.is_some()).count() as u64;
-        let hash = store.entries.iter().map(|(k, e)| entry_hash(k, e));
+        let live = store
+            .entries_after(None)
+            .map(|(_, entry)| entry)
+            .filter(|entry| entry.value.is_some())
+            .count() as u64;
+        let hash = store.entries_after(None).map(|(k, e)| entry_hash(k, e));
         (live, store.entries.len() as u64 - live, hash.fold(0, u64::wrapping_add))
     }
 
@@ -222,7 +224,10 @@ mod tests {
         /// A sync merges one store into another; the chunks may be grouped in any way.
         #[test]
         fn merging_is_associative(a in writes(), b in writes(), c in writes()) {
-            let flat = |store: Store| store.entries.into_iter().map(|(key, entry)| Write { key, entry });
+            let flat = |store: Store| {
+                let write = |(key, entry): (&Key, &Entry)| Write { key: key.clone(), entry: entry.clone() };
+                store.entries.range("", None).map(write).collect::<Vec<_>>().into_iter()
+            };
             let bc = merged(flat(merged(b.clone())).chain(flat(merged(c.clone()))));
             let left = merged(flat(merged(a.iter().cloned().chain(b))).chain(flat(merged(c))));
             let right = merged(flat(merged(a)).chain(flat(bc)));

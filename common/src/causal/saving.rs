@@ -157,16 +157,21 @@ impl Causal {
         }
         (self.snapshots.is_writing, self.snapshots.written_bytes) = (true, 0);
         effects.observe(CausalEvent::TakeCausalSnapshot { position: self.position });
-        effects.task(Task::WriteSnapshot(Box::new(Snapshot {
+        let (log, sessions) = (self.log.iter().cloned().collect(), self.sessions.clone());
+        effects.task(Task::WriteSnapshot(Box::new(Snapshot { log, sessions, ..self.keys_now() })));
+    }
+
+    /// The keys and the clocks, without what only this node needs. It takes no time.
+    pub(crate) fn keys_now(&self) -> Snapshot {
+        Snapshot {
             position: self.position,
             clock: self.clock.clone(),
             lamport: self.lamport,
             time: self.hybrid.latest(),
             ready: self.ready,
-            log: self.log.iter().cloned().collect(),
-            sessions: self.sessions.clone(),
             store: self.store.clone(),
-        })));
+            ..Snapshot::default()
+        }
     }
 
     /// A snapshot of Raft is on the disk.

@@ -18,7 +18,7 @@ use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
 
 /// The state after some steps. It is only for this node's own disk: peers get writes, or the parts
 /// that their state lacks.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Snapshot {
     /// The last step that it covers.
     pub position: u64,

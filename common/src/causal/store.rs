@@ -42,7 +42,7 @@ pub struct Store {
 /// The versions of a key.
 ///
 /// Invariant: `hash` is computed from key and versions.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq)]
 struct Entry {
     versions: Versions,
     hash: u64,
@@ -159,6 +159,11 @@ impl Store {
     /// All keys.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &[Version])> {
         self.from("", None)
+    }
+
+    /// The keys whose versions differ from those in an earlier clone.
+    pub(crate) fn changed_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a Key> {
+        self.keys.differing(&earlier.keys).into_iter()
     }
 
     /// The number of keys.

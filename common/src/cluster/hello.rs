@@ -7,8 +7,12 @@ use serde::{Deserialize, Serialize};
 use crate::identity::{ClusterId, Incarnation, Keys, NodeId, NodeName, PublicKey};
 use crate::modes::Mode;
 
-/// The version of the peer protocol that this node speaks, and the only one.
+/// The newest version that this node knows: of entries, messages and files. It uses a version only
+/// once the cluster has agreed on it ([`crate::raft::configuration::Configuration::version`]).
 pub const PROTOCOL: u32 = 1;
+
+/// The oldest version that it can run beside: at most the one before the newest.
+pub const PROTOCOL_MIN: u32 = 1;
 
 /// A hello is small; a longer first frame is garbage.
 pub const HELLO_BYTES_MAX: usize = 4_096;
@@ -55,6 +59,8 @@ pub enum Purpose {
     /// A request to join the cluster. The answer is one [`crate::cluster::joining::Reception`];
     /// then the connection ends.
     Join,
+    /// The report of the node that is dialled, for `debug bundle`; then the connection ends.
+    Report,
 }
 
 /// What another node is in relation to this one.
@@ -95,7 +101,9 @@ pub struct Received {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// There is no common version.
-    #[error("it speaks peer protocol {0} to {1}, this node speaks {PROTOCOL}")]
+    #[error(
+        "it speaks peer protocol {0} to {1}, this node up to {PROTOCOL}; upgrade the older one"
+    )]
     Version(u32, u32),
     /// The address leads back to this node.
     #[error("it is this node itself")]
@@ -134,7 +142,7 @@ impl Hello {
     /// [`HelloError`], which is sent to the peer. It contains nothing that the peer has not said
     /// itself.
     pub fn check(&self, theirs: &Self, relation: Relation) -> Result<(), HelloError> {
-        if theirs.protocol_min > PROTOCOL || theirs.protocol_max < PROTOCOL {
+        if theirs.protocol_min > self.protocol_max || theirs.protocol_max < self.protocol_min {
             return Err(HelloError::Version(theirs.protocol_min, theirs.protocol_max));
         }
         self.check_relation(theirs, relation)?;

@@ -1,5 +1,6 @@
 //! Answers to clients, and the reasons for failures.
 
+use crate::cluster::hello::PROTOCOL;
 use crate::desk::request::Pending;
 use crate::desk::{Desk, Effects};
 use crate::modes::Mode;
@@ -17,6 +18,14 @@ impl Desk {
     pub fn check_standing(&self) -> Result<(), Failure> {
         let name = &self.config.name;
         match self.raft.standing() {
+            Standing::Good if self.raft.is_outdated() => {
+                let version = self.raft.version();
+                let message = format!(
+                    "the cluster is at version {version}, and {name} knows only {PROTOCOL}"
+                );
+                Err(Failure::new(ErrorCode::Version, message)
+                    .with_hint("install the newer distdbd"))
+            }
             Standing::Good => Ok(()),
             Standing::Removed => {
                 Err(Failure::new(ErrorCode::Removed, format!("{name} is no longer a member")))

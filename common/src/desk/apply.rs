@@ -12,7 +12,6 @@ use crate::identity::NodeId;
 use crate::kv::outcome::Outcome;
 use crate::kv::state::Applied;
 use crate::observe::Event;
-use crate::ops::cluster::MemberChanged;
 use crate::protocol::RequestId;
 use crate::raft::log::Payload;
 use crate::raft::{Machine, Way};
@@ -43,11 +42,11 @@ pub(super) struct Proposed {
 struct Proposal {
     origin: Origin,
     /// What to answer if it changes the members.
-    change: Option<Box<MemberChanged>>,
+    change: Option<Box<Answered>>,
 }
 
 impl Proposed {
-    pub(super) fn add(&mut self, entry: EntryId, origin: Origin, change: Option<MemberChanged>) {
+    pub(super) fn add(&mut self, entry: EntryId, origin: Origin, change: Option<Answered>) {
         let proposal = Proposal { origin, change: change.map(Box::new) };
         self.waiting.insert((entry.index, entry.term), proposal);
     }
@@ -147,7 +146,7 @@ impl Desk {
                     let (outcome, duplicate) = (outcome.clone(), *duplicate);
                     Answered::Applied { outcome, duplicate, revision: self.state.revision }
                 }
-                (None, Some(change)) if proposed == id => Answered::Member(*change),
+                (None, Some(change)) if proposed == id => *change,
                 // A different entry was committed at this index: this one will never be applied
                 // (R12).
                 _ => Answered::NotLeader,

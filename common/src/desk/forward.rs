@@ -147,6 +147,7 @@ impl Desk {
                 let reply = crate::ops::cluster::Transferred { leader };
                 self.succeed(id, Reply::Transferred(reply), way, effects);
             }
+            Answered::Settings(it) => self.succeed(id, Reply::Settings(it), way, effects),
             Answered::NotLeader => self.on_passed_back(id),
             Answered::Refused { code, applied, message, hint, retry_after_ms } => {
                 let applied = Some(applied);

@@ -49,7 +49,7 @@ impl Desk {
             return Ok(Some(Answered::Transferred(self.config.name.clone())));
         }
         if target.is_some_and(|target| !self.raft.configuration().is_voter(target)) {
-            return Err(Failure::bad_request("a learner can't become leader"));
+            return Err(Failure::bad_request("only a voter can become leader"));
         }
         self.check_reserves(now, self.raft.configuration())?;
         let chosen = self.hand_over(now, target, effects)?;

@@ -126,7 +126,9 @@ impl Desk {
         invitation.check(self.clock.stamp(), (*node, *key), name, holder.is_some())?;
         raft.check_disks(now).map_err(Refusal::for_now)?;
         let Some(holder) = holder else {
-            let next = members.after(&Change::Add { node: *node, name: name.clone(), key: *key });
+            let (node, name, key, is_observer) =
+                (*node, name.clone(), *key, invitation.is_observer);
+            let next = members.after(&Change::Add { node, name, key, is_observer });
             let is_full = "the cluster already has the maximum number of members";
             return next.map(Some).ok_or_else(|| Refusal::for_now(is_full));
         };

@@ -53,7 +53,7 @@ impl Desk {
                 let (keys, more) = (Some(keys), next.is_some());
                 Reply::Lease(Lease { keys, more, next, ..told(state, *id, lease) })
             }
-            Request::LeaseList(LeaseList { start }) => {
+            Request::LeaseList(LeaseList { start, .. }) => {
                 let mut leases = state.leases.since(*start);
                 let page = leases.by_ref().take(PAGE_ITEMS_MAX);
                 let page = page.map(|(id, lease)| told(state, id, lease)).collect();

@@ -54,6 +54,12 @@ impl Desk {
             Request::TransferLeader(TransferLeader { member }) => {
                 self.transfer(now, origin, member.as_deref(), effects)
             }
+            Request::MemberSeats(it) => self
+                .next_seats(it.seats)
+                .and_then(|it| self.change_settings(now, origin, &it, effects)),
+            Request::UpgradeFinalize => {
+                self.next_version().and_then(|it| self.change_settings(now, origin, &it, effects))
+            }
             other => Err(unknown(other.name())),
         };
         match outcome {
@@ -61,6 +67,11 @@ impl Desk {
             Ok(None) => {} // Answered when it is done.
             Err(failure) => self.respond(origin, refused(failure), Way::Early, effects),
         }
+    }
+
+    /// If this node leads: shuts out a node that the log does not have.
+    pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
+        self.with_raft(effects, |raft, inner| raft.expel(now, node, inner));
     }
 
     fn change_member(
@@ -76,6 +87,11 @@ impl Desk {
         let Some(next) = self.raft.configuration().after(&change) else {
             return Err(Failure::bad_request(format!("{member} is already a voter")));
         };
+        if matches!(change, Change::Promote(_)) && next.voters().count() > next.seats() {
+            let message = format!("all {} seats are taken", next.seats());
+            let failure = Failure::new(ErrorCode::ConditionFailed, message);
+            return Err(failure.with_hint("add one with distdbctl member seats"));
+        }
         let told = self.consequences(now, node, &next);
         if !told.safe && self.raft.is_yet_to_hear(now) {
             let message = "the leader was just elected and has not heard from all voters yet";
@@ -100,7 +116,11 @@ impl Desk {
         }
         let entry =
             self.with_raft(effects, |raft, inner| raft.propose_configuration(now, next, inner));
-        self.proposed.add(entry, origin, Some(MemberChanged { changed: true, ..told }));
+        self.proposed.add(
+            entry,
+            origin,
+            Some(Answered::Member(MemberChanged { changed: true, ..told })),
+        );
         Ok(None)
     }
 

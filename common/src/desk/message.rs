@@ -8,7 +8,7 @@ use crate::cluster::joining::Refusal;
 use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::invitation::Ticket;
 use crate::kv::outcome::Outcome;
-use crate::ops::cluster::MemberChanged;
+use crate::ops::cluster::{MemberChanged, Settings};
 use crate::ops::failure::{Applied, ErrorCode};
 use crate::ops::request::Request;
 use crate::raft;
@@ -95,6 +95,8 @@ pub enum Answered {
         hint: Option<Box<str>>,
         retry_after_ms: Option<u64>,
     },
+    /// The settings after the request.
+    Settings(Settings),
 }
 
 impl From<raft::message::Message> for Message {

@@ -35,6 +35,7 @@ mod read;
 mod report;
 mod request;
 mod room;
+mod settings;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -85,6 +86,8 @@ pub struct Desk {
     requests: Requests,
     /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
     asked: BTreeMap<NodeId, u64>,
+    /// The newest version that each connected peer knows.
+    versions: BTreeMap<NodeId, u32>,
     proposed: Proposed,
     reads: Reads,
     handover: Handover,
@@ -133,6 +136,7 @@ impl Protocol for Desk {
                 self.on_tick(now, effects);
             }
             Input::PeerDown(peer) => {
+                self.versions.remove(&peer);
                 self.step_raft(now, Input::PeerDown(peer), effects);
                 let lost = self.requests.on_unreachable(peer);
                 self.on_lost(lost, effects);
@@ -140,6 +144,7 @@ impl Protocol for Desk {
             }
             Input::PeerUp(hello) => {
                 self.asked.remove(&hello.node);
+                self.versions.insert(hello.node, hello.protocol_max);
                 self.step_raft(now, Input::PeerUp(hello), effects);
             }
             other => {
@@ -201,6 +206,7 @@ impl Desk {
             timers: Timers::default(),
             requests: Requests::new(draw),
             asked: BTreeMap::new(),
+            versions: BTreeMap::new(),
             proposed: Proposed::default(),
             reads: Reads::default(),
             handover: Handover::default(),

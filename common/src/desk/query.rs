@@ -10,6 +10,7 @@ use crate::kv::page::page;
 use crate::modes::ModeRow;
 use crate::ops::access::AccessRules;
 use crate::ops::admin::ModeSet;
+use crate::ops::backup::BackupPiece;
 use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Get, Range};
@@ -123,6 +124,8 @@ impl Desk {
                 Ok(Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) }))
             }
             Request::Modes => Ok(Reply::Modes(Modes { modes: self.mode_rows(), changed: None })),
+            // The state is fresh enough now. The daemon takes it, with the keys of other modes.
+            Request::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
             Request::AccessList => {
                 Ok(Reply::AccessRules(AccessRules { rules: self.state.rules.rows().collect() }))
             }

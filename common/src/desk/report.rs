@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::cluster::hello::PROTOCOL;
 use crate::desk::Desk;
 use crate::identity::NodeId;
 use crate::modes::Mode;
@@ -45,6 +46,7 @@ impl Desk {
         status.stored_bytes += state.store.bytes();
         status.log_bytes = raft.log().bytes();
         status.disk_full = raft.room() != Room::Free;
+        let (_, held_back_by) = self.held_back();
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),
             history_events: state.history.len() as u64,
@@ -54,6 +56,10 @@ impl Desk {
             claims: state.locks.claims(),
             once_ids: state.once.len() as u64,
             log_ms: state.log_ms,
+            seats: raft.configuration().seats(),
+            cluster_version: raft.version(),
+            node_version: PROTOCOL,
+            held_back_by,
         });
         for peer in &mut status.peers {
             let node = raft.configuration().named(&peer.name);

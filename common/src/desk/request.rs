@@ -169,7 +169,8 @@ impl Desk {
         call: Call,
         effects: &mut Effects,
     ) {
-        if let Err(failure) = self.check_standing() {
+        if let Err(failure) = self.check_standing().and_then(|()| self.check_version(&call.request))
+        {
             self.refuse(id, failure, effects);
             return;
         }

@@ -72,6 +72,13 @@ impl Desk {
         }
     }
 
+    /// The state after the whole log, whether that is committed or not.
+    pub(crate) fn into_last_state(mut self) -> State {
+        self.raft.commit_all();
+        self.apply_silently();
+        self.state
+    }
+
     /// A snapshot has arrived, and is on the disk.
     pub(super) fn on_snapshot(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) {
         let Snapshot { last, configuration, state } = snapshot;

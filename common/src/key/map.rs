@@ -5,6 +5,7 @@
 //!
 //! Nodes are not merged, but removed when they are empty (Johnson and Shasha 1993: free-at-empty).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::key::Key;
@@ -86,6 +87,34 @@ impl<V: Clone> KeyMap<V> {
                 }
             }
         }
+    }
+}
+
+impl<V: PartialEq> KeyMap<V> {
+    /// The keys that have another value in `other`, or are in only one of the two. Shared nodes are
+    /// skipped, so between clones it takes as long as there are changes.
+    pub(crate) fn differing<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a Key> {
+        let mut sides = [vec![&*self.root], vec![&*other.root]];
+        while sides.iter().flatten().any(|node| matches!(node, Node::Branch(_))) {
+            let below = |node: &'a Node<V>| match node {
+                Node::Leaf(_) => vec![node],
+                Node::Branch(rows) => rows.iter().map(|(_, child)| &**child).collect(),
+            };
+            sides = sides.map(|side| side.into_iter().flat_map(below).collect());
+            let [ours, theirs]: [BTreeSet<*const Node<V>>; 2] = sides
+                .each_ref()
+                .map(|side| side.iter().map(|it| std::ptr::from_ref(*it)).collect());
+            let is_shared = |node| ours.contains(&node) && theirs.contains(&node);
+            sides.iter_mut().for_each(|side| side.retain(|it| !is_shared(std::ptr::from_ref(*it))));
+        }
+        let rows = |node: &'a Node<V>| match node {
+            Node::Leaf(rows) => rows.as_slice(),
+            Node::Branch(_) => &[],
+        };
+        let [ours, theirs]: [BTreeMap<&Key, &V>; 2] =
+            sides.map(|side| side.into_iter().flat_map(rows).map(|(key, it)| (key, it)).collect());
+        let keys = ours.keys().chain(theirs.keys()).copied();
+        keys.filter(|key| ours.get(key) != theirs.get(key)).collect()
     }
 }
 
@@ -177,8 +206,6 @@ fn remove<T>(rows: &mut Vec<(Key, T)>, at: usize) -> T {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::prelude::*;
 
     use super::*;
@@ -204,6 +231,10 @@ mod tests {
                     model.extend(value.map(|value| (key, value)));
                 }
                 clones.push((map.clone(), model.clone(), key(first)));
+            }
+            for ((old, was, _), (new, is, _)) in clones.iter().zip(&clones[1..]) {
+                let changed = was.keys().chain(is.keys()).filter(|key| was.get(*key) != is.get(*key));
+                prop_assert_eq!(new.differing(old), changed.collect::<BTreeSet<_>>());
             }
             for (map, model, start) in clones {
                 prop_assert!(map.len() == model.len() && map.range("", None).eq(&model));

@@ -50,11 +50,18 @@ pub struct Leases {
 /// A lease in a snapshot. Its keys and claims name it themselves.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Row {
-    id: LeaseId,
+    pub(crate) id: LeaseId,
     ttl_ms: u64,
     ends_ms: u64,
     is_own: bool,
     owner: Option<Actor>,
+}
+
+impl Row {
+    /// A lease of which only the id is known.
+    pub(crate) fn bare(id: LeaseId, ttl_ms: u64, now_ms: u64) -> Self {
+        Self { id, ttl_ms, ends_ms: now_ms.saturating_add(ttl_ms), is_own: false, owner: None }
+    }
 }
 
 impl Leases {

@@ -10,6 +10,7 @@ use crate::key::Key;
 use crate::kv::page::ITEM_LINE_BYTES;
 use crate::kv::store::Item;
 use crate::modes::Mode;
+use crate::ops::backup::BackedUp;
 use crate::ops::bytes;
 use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
 use crate::ops::trust::{Invited, Withdrawn};
@@ -105,6 +106,8 @@ pub enum Outcome {
     Withdrawn(InvitationId),
     /// The access rules were changed.
     RulesSet,
+    /// A backup was reported at this time.
+    BackedUp(u64),
 }
 
 /// The outcome of an operation in a transaction.
@@ -176,6 +179,7 @@ impl Outcome {
                 Reply::Invited(Invited { token: String::new(), invitation, index })
             }
             Self::Withdrawn(invitation) => Reply::Withdrawn(Withdrawn { invitation }),
+            Self::BackedUp(unix_ms) => Reply::BackedUp(BackedUp { unix_ms }),
             Self::ModeSet
             | Self::RulesSet
             | Self::ModeAwaited { .. }

@@ -19,7 +19,8 @@ pub(crate) const PAGE_BYTES_MAX: usize = 96 * 1024;
 pub(crate) const ITEM_LINE_BYTES: usize = 192;
 
 /// What a page of a list may take in its line. So one with fewer items has room for longer ones.
-const LIST_BYTES_MAX: usize = ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
+pub(crate) const LIST_BYTES_MAX: usize =
+    ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
 
 const _: () =
     assert!(LIST_BYTES_MAX + VALUE_JSON_BYTES_MAX < CONTENTS_BYTES_MAX - 5 * KEY_BYTES_MAX);
@@ -70,12 +71,17 @@ pub fn page<'a>(range: &Range, rows: impl Iterator<Item = Row<'a>>) -> List {
     while items.len() < PAGE_ITEMS_MAX.min(limit) && bytes < LIST_BYTES_MAX {
         let Some(row) = rows.next() else { break };
         let value = if range.keys_only { 0 } else { row.value.as_bytes().len() };
-        bytes += ITEM_LINE_BYTES + ESCAPE_BYTES * (row.key.as_str().len() + value);
+        bytes += line_bytes(row.key, value);
         items.push(row.into_item(!range.keys_only));
     }
     let next = rows.next().map(|row| row.key.clone());
     let count = items.len() as u64;
     List { items, count, more: next.is_some(), next, context: None }
+}
+
+/// The most bytes that an item with a value of this length takes in a line.
+pub(crate) fn line_bytes(key: &Key, value_bytes: usize) -> usize {
+    ITEM_LINE_BYTES + ESCAPE_BYTES * (key.as_str().len() + value_bytes)
 }
 
 /// Merges two sorted lists of keys.

@@ -64,6 +64,8 @@ pub struct State {
     pub revision: u64,
     /// The log's clock: see the module's description.
     pub log_ms: u64,
+    /// When a backup was last reported as stored, in milliseconds since 1970.
+    pub backup_ms: Option<u64>,
 }
 
 /// The result of applying an entry.
@@ -100,6 +102,7 @@ impl State {
             rules: Arc::default(),
             revision: 1,
             log_ms: 0,
+            backup_ms: None,
         }
     }
 
@@ -287,6 +290,9 @@ impl State {
             Request::MemberWithdraw(it) => self.close_invitation(it.invitation),
             Request::AccessAllow(allow) => self.allow(allow),
             Request::AccessRemove(it) => self.disallow(it),
+            Request::BackupDone => {
+                Ok(Outcome::BackedUp(*self.backup_ms.insert(step.author.unix_ms)))
+            }
             _ => Err(Refused::Unreadable),
         }
     }

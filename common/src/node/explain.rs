@@ -202,6 +202,9 @@ fn start_peers(status: &Status) -> Option<String> {
         .then(|| format!("start {}, or check the network connection to {it}", down.join(", ")))
 }
 
+/// A machine that was heard within this time may just be restarting.
+const RECENT_MS: u64 = 10 * 60 * 1_000;
+
 fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Option<String> {
     if !desk.is_in_good_standing() {
         return Some(
@@ -217,7 +220,15 @@ fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Opt
         return Some("check the leader's log, then run distdbctl wait synced".to_owned());
     }
     if !quorum.ok {
-        return start_peers(status);
+        let is_recent = |it: &PeerStatus| {
+            it.state == PeerState::Down && it.last_contact_ms.is_some_and(|ms| ms < RECENT_MS)
+        };
+        let last_resort = if status.peers.iter().any(is_recent) {
+            "contact was lost only minutes ago, so waiting is better than distdbd recover"
+        } else {
+            "only if the majority is gone for good, stop this node and run distdbd recover --plan"
+        };
+        return start_peers(status).map(|start| format!("{start}; {last_resort}"));
     }
     if !has_room {
         return Some("delete keys or free disk space; writes resume automatically".to_owned());

@@ -83,6 +83,13 @@ impl Node {
             let limited = Limited { rules, user };
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
+            // All keys count, not those of the page: its start would tell what the hidden ones are.
+            if let (Request::LeaseShow(show), Some(desk)) = (&call.request, &self.desk)
+                && let Some(lease) = desk.state().leases.get(show.lease)
+                && lease.owner.as_ref().is_some_and(|it| it.user() == user.actor.user())
+            {
+                limited.knows(lease.keys.iter())?;
+            }
             // A reader must not fill the tables that make writes happen only once.
             if matches!(call.request, Request::Txn(_))
                 && rules.giving(user, Right::Write).count() == 0
@@ -218,13 +225,8 @@ impl Open {
             if !is_own(lease) {
                 return Err(refused(Refused::Trust(Distrust::NotOwner)));
             }
-            // An administrator may have attached others.
-            let knows = |key: &str| {
-                [Right::Read, Right::Write].iter().any(|it| rules.give(&self.user, *it, key))
-            };
-            if !lease.keys.iter().flatten().chain(&lease.next).all(|key| knows(key.as_str())) {
-                return Err(Limited { rules, user: &self.user }.lacks("read for the lease's keys"));
-            }
+            Limited { rules, user: &self.user }
+                .knows(lease.keys.iter().flatten().chain(&lease.next))?;
         } else if self.request.lists() {
             let mut limited = self.request.clone();
             limited.show_only(visible);

@@ -43,6 +43,16 @@ impl Node {
         }
     }
 
+    /// Members tell each other only of nodes that the log has taken in. Any other is made up.
+    pub(super) fn expel_unknown(&mut self, now: Time, effects: &mut Effects<Self>) {
+        let Some(raft) = self.raft().filter(|raft| raft.leads()) else { return };
+        let is_unknown = |id: &NodeId| raft.configuration().get(*id).is_none();
+        let unknown = self.other_members().map(|member| member.id).find(is_unknown);
+        if let Some(node) = unknown {
+            self.with_desk(effects, |desk, inner| desk.expel(now, node, inner));
+        }
+    }
+
     fn has_removed(&self, node: NodeId) -> bool {
         let has_removed = |desk: &Desk| desk.raft().has_removed(node);
         self.desk.as_ref().map_or_else(|| self.broadcast.has_removed(node), has_removed)

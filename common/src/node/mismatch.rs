@@ -226,6 +226,7 @@ pub(super) mod tests {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
             mode,
+            seating: crate::config::Seating::ALL,
             snapshot_every: 100,
             log_kept_bytes: 0,
             causal_log_bytes: 1_000_000,

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use crate::key::Key;
+use crate::kv::page::{LIST_BYTES_MAX, line_bytes};
 use crate::modes::Mode;
 use crate::node::Node;
+use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, at_most};
 use crate::ops::reply::{Header, Item, List, Reply, Served};
@@ -86,7 +88,15 @@ fn merge(range: &Range, one: List, other: List) -> List {
     let mut items: Vec<Item> = one.items.into_iter().chain(other.items).collect();
     items.sort_by(|left, right| left.key.cmp(&right.key));
     let within = items.iter().take_while(|item| end.as_ref().is_none_or(|end| item.key < *end));
-    let kept = within.count().min(limit);
+    let mut bytes = 0;
+    let fits = |item: &&Item| {
+        let text = item.value.as_ref().map_or(0, TextBytes::byte_count);
+        let value = text + item.value_b64.as_ref().map_or(0, Base64Bytes::byte_count);
+        let before = bytes;
+        bytes += line_bytes(&item.key, value);
+        before < LIST_BYTES_MAX
+    };
+    let kept = within.take_while(fits).count().min(limit);
     let next = items.get(kept).map(|item| item.key.clone());
     let next = [next, end].into_iter().flatten().min();
     items.truncate(kept);
@@ -112,6 +122,16 @@ mod tests {
         let merged = merge(&Range { limit, ..Range::default() }, one, other);
         let keys: Vec<_> = merged.items.iter().map(|item| item.key.as_str()).collect();
         (keys.join(" "), merged.next.map(|next| next.to_string()))
+    }
+
+    #[test]
+    fn two_pages_become_no_longer_than_one() {
+        let value = crate::value::Value::try_from(vec![b'v'; 1 << 20]).expect("a value");
+        let long = |text| {
+            let items = vec![Item::new(key(text), Some(value.clone()), 1, 1, 1)];
+            List { items, ..list(text, None) }
+        };
+        assert_eq!(merged(None, long("a"), long("b")), ("a".into(), Some("b".into())));
     }
 
     #[test]

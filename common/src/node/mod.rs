@@ -8,6 +8,7 @@
 //! ([`crate::cluster::members`]), so addresses may change without a majority. Where Raft runs, it
 //! alone decides who is a member; nodes that it removed are forgotten here as well.
 
+mod backup;
 mod explain;
 pub mod files;
 mod guard;
@@ -108,6 +109,8 @@ pub struct Found {
     /// The same of Lab 2.
     pub causal_snapshot: Option<causal::snapshot::Snapshot>,
     pub causal_records: Vec<causal::record::Record>,
+    /// The keys of Lab 1, if the node has just been restored from a backup.
+    pub broadcast: Store,
 }
 
 /// Why a node can't restart from what was found.
@@ -223,7 +226,8 @@ impl Node {
     ///
     /// The files do not belong together.
     pub fn recover(config: Config, found: Found) -> Result<Self, RecoverError> {
-        let Found { identity, snapshot, records, causal_snapshot, causal_records } = found;
+        let Found { identity, snapshot, records, causal_snapshot, causal_records, broadcast: keys } =
+            found;
         let (mode, founder) =
             identity.as_ref().map_or((config.mode, false), |i| (i.mode, i.founder));
         let config = Config { mode, ..config };
@@ -233,8 +237,9 @@ impl Node {
             let found = (causal_snapshot, causal_records);
             causal = Some(Causal::recover(config.clone(), founder, found.0, found.1)?);
         }
-        let broadcast =
+        let mut broadcast =
             Broadcast::recover(config.clone(), identity.map(|identity| identity.broadcast));
+        broadcast.restore(keys);
         let (watches, waits, mixed) = Default::default();
         let (wall, modes_watched, clock) = Default::default();
         let mut node = Self {
@@ -260,7 +265,9 @@ impl Node {
 
     /// How this node introduces itself to a peer.
     pub fn hello(&self) -> cluster::hello::Hello {
-        cluster::hello::Hello { mode: self.config.mode, ..self.broadcast.hello() }
+        let hello = self.broadcast.hello();
+        let protocol_min = hello.protocol_min.max(self.raft().map_or(0, Raft::version));
+        cluster::hello::Hello { mode: self.config.mode, protocol_min, ..hello }
     }
 
     /// The Lamport clock (Lamport 1978). Every message carries it, so that the events of several
@@ -334,6 +341,7 @@ impl Node {
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.drop_removed(now, effects);
+        self.expel_unknown(now, effects);
         self.step_broadcast(now, protocol::Input::Tick, effects);
         self.step_desk(now, protocol::Input::Tick, effects);
         self.answer_change(effects);

@@ -1,15 +1,18 @@
 //! What a node tells about itself and its cluster.
 
+use std::time::Duration;
+
 use crate::causal::Causal;
 use crate::desk::Desk;
 use crate::identity::NodeId;
 use crate::modes::Mode;
 use crate::node::Node;
+use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
-use crate::ops::status::{Check, Hello, Limits, Members, PeerState, Status};
+use crate::ops::status::{Check, Health, Hello, Limits, Members, PeerState, Status};
 use crate::ops::{self, line};
 use crate::sizes;
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 impl Node {
     pub(super) fn greet(&self) -> Reply {
@@ -33,6 +36,15 @@ impl Node {
             },
             peer: None,
         }))
+    }
+
+    /// The answers to `status`, `members` and `explain`.
+    pub fn overview(&self, now: Time) -> [(&'static str, Result<Reply, Failure>); 3] {
+        [
+            ("status", Ok(Reply::Status(Box::new(self.status(now))))),
+            ("members", Ok(Reply::Members(self.members()))),
+            ("explain", self.explain(now, None, None)),
+        ]
     }
 
     pub(super) fn live(&self) -> Reply {
@@ -81,12 +93,12 @@ impl Node {
         members
     }
 
-    /// The state of another member where Raft runs: it is ready once it votes.
+    /// The state of another member where Raft runs: it is ready once it is no learner.
     pub(super) fn peer_state(&self, desk: &Desk, node: NodeId) -> PeerState {
         let is_behind = self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
         match self.is_connected(node) {
             false => PeerState::Down,
-            true if is_behind || !desk.raft().configuration().is_voter(node) => PeerState::Syncing,
+            true if is_behind || !desk.raft().configuration().has_place(node) => PeerState::Syncing,
             true => PeerState::Up,
         }
     }
@@ -119,8 +131,18 @@ impl Node {
         desk.readiness().or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
     }
 
+    pub(super) fn health(&self, now: Time) -> Health {
+        let Check { ok, mut reason } = self.check_members();
+        let age = self.backup_age(now);
+        if let Some(age) = age {
+            let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
+            reason = format!("{reason}; last backup {age} ago");
+        }
+        Health { ok, reason, backup_age_ms: age.map(millis) }
+    }
+
     /// Healthy means: this node and all other members are connected and ready.
-    pub(super) fn health(&self) -> Check {
+    fn check_members(&self) -> Check {
         let Check { ok, reason } = self.readiness();
         let (up, all) = self.members_up();
         let full = self.broadcast.full_disks();

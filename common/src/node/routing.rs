@@ -6,6 +6,7 @@ use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::mismatch::check_once;
 use crate::ops::admin::{Cancel, Watch};
+use crate::ops::backup::BackupPiece;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Element, Range, Resolve};
 use crate::ops::reply::Reply;
@@ -55,7 +56,11 @@ impl Node {
             {
                 self.check_joined().map(|()| Mode::Raft)
             }
+            Request::Backup(_) if self.desk.is_some() => Ok(Mode::Raft),
             Request::MemberRemove(_)
+            | Request::BackupDone
+            | Request::MemberSeats(_)
+            | Request::UpgradeFinalize
             | Request::MemberPromote(_)
             | Request::TransferLeader(_)
             | Request::AccessAllow(_)
@@ -205,6 +210,7 @@ impl Node {
             Request::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
             Request::Invitations => Ok(self.open_invitations(now)),
             Request::AccessCheck(inquiry) => self.inquire(&inquiry),
+            Request::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
             Request::Live => Ok(self.live()),
             Request::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
@@ -221,7 +227,7 @@ impl Node {
             Request::Status => Ok(Reply::Status(Box::new(self.status(now)))),
             Request::Members => Ok(Reply::Members(self.members())),
             Request::Ready => Ok(Reply::Check(self.readiness())),
-            Request::Health => Ok(Reply::Check(self.health())),
+            Request::Health => Ok(Reply::Health(self.health(now))),
             Request::Explain(it) => self.explain(now, it.key.as_ref(), it.purpose),
             // The driver answers these: it has the links, their faults, and the recent events.
             other => Err(unknown(other.name())),

@@ -254,12 +254,12 @@ impl Node {
     }
 
     /// The number of ready members, as far as this node knows, and the number of all members. Where
-    /// Raft runs, members that do not vote yet do not count as ready.
+    /// Raft runs, learners do not count as ready.
     pub fn members_up(&self) -> (usize, usize) {
         let all = self.other_members().count() + 1;
         let Some(desk) = &self.desk else { return (self.broadcast.members_up(), all) };
         let is_up = |node| {
-            desk.raft().configuration().is_voter(node)
+            desk.raft().configuration().has_place(node)
                 && (node == self.config.node || self.peer_state(desk, node) == PeerState::Up)
         };
         let nodes = self.other_members().map(|member| member.id).chain([self.config.node]);

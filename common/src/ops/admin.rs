@@ -67,6 +67,26 @@ members! {
 }
 
 members! {
+    /// Sets how many members vote.
+    #[derive(Default)]
+    Seats() {
+        /// `None` changes nothing.
+        seats: Option<usize> = None,
+    }
+}
+
+members! {
+    /// Reads what a node tells for a bug report.
+    #[derive(Default)]
+    Inspect() {
+        /// The member's name; `None` means this node.
+        member: Option<String> = None,
+        /// Leaves keys and prefixes in it.
+        keys: bool = false,
+    }
+}
+
+members! {
     /// Hands leadership over.
     #[derive(Default)]
     TransferLeader() {

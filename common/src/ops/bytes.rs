@@ -20,7 +20,7 @@ use crate::value::Value;
 pub struct TextBytes(Bytes);
 
 /// Any bytes, as a JSON string of base64 (RFC 4648 §4, padded).
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Base64Bytes(Bytes);
 
 impl TextBytes {
@@ -45,7 +45,18 @@ impl From<String> for TextBytes {
     }
 }
 
+impl From<Vec<u8>> for Base64Bytes {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self(bytes.into())
+    }
+}
+
 impl Base64Bytes {
+    /// The bytes themselves.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Its length in bytes.
     pub fn byte_count(&self) -> usize {
         self.0.len()

@@ -26,6 +26,26 @@ pub struct MemberChanged {
     pub summary: String,
 }
 
+/// The settings of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    /// How many members should vote.
+    pub seats: usize,
+    /// How many do now. They follow the seats, one at a time.
+    pub voters: usize,
+    /// The version that all members know.
+    pub version: u32,
+    /// Whether the request has changed anything.
+    pub changed: bool,
+}
+
+/// What a node tells for a bug report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Its version, settings, status, members, explanation, recent events and end of its log.
+    pub report: serde_json::Value,
+}
+
 /// Another node leads.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transferred {

@@ -40,6 +40,7 @@ members! {
     /// Lists all leases, from this id on.
     #[derive(Default)]
     LeaseList() {
+        read: Option<Read> = None,
         start: Option<LeaseId> = None,
     }
 }

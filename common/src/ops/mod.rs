@@ -24,6 +24,7 @@
 pub mod access;
 pub mod acks;
 pub mod admin;
+pub mod backup;
 pub mod bytes;
 mod changing;
 pub mod cluster;

@@ -1,6 +1,7 @@
 //! The rights that operations need. Each row of the table in [`super::request`] names one [`Need`].
 
 use crate::access::{Right, Rules, User, Visible};
+use crate::key::Key;
 use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Conflicts, Delete, Diff, Put, Range, Selection};
@@ -86,6 +87,13 @@ impl Limited<'_> {
             }
         }
         Ok(Visible::default())
+    }
+
+    /// Checks the keys of the user's own lease: an administrator may have attached others.
+    pub(crate) fn knows<'k>(self, mut keys: impl Iterator<Item = &'k Key>) -> Result<(), Failure> {
+        let give = |key: &Key, right| self.rules.give(self.user, right, key.as_str());
+        let knows_all = keys.all(|key| give(key, Right::Read) || give(key, Right::Write));
+        if knows_all { Ok(()) } else { Err(self.lacks("read for the lease's keys")) }
     }
 
     fn require(self, right: Right, selection: &Selection) -> Result<(), Failure> {

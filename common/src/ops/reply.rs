@@ -15,12 +15,13 @@ use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::{AccessRules, Verdict};
+use crate::ops::backup::{BackedUp, BackupPiece};
 use crate::ops::bytes::{self, Base64Bytes, TextBytes};
-use crate::ops::cluster::{Explain, MemberChanged, Modes, Transferred};
+use crate::ops::cluster::{Explain, MemberChanged, Modes, Report, Settings, Transferred};
 use crate::ops::conflict::{Conflicts, Sibling};
 use crate::ops::failure::Failure;
 use crate::ops::fault::Faults;
-use crate::ops::status::{Check, Hello, Members, Status};
+use crate::ops::status::{Check, Health, Hello, Members, Status};
 use crate::ops::trace::Trace;
 use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
 use crate::ops::watching::WatchBegun;
@@ -126,8 +127,9 @@ pub enum Reply {
     Status(Box<Status>),
     Members(Members),
     Wait(Waited),
-    /// For `live`, `ready` and `health`.
+    /// For `live` and `ready`.
     Check(Check),
+    Health(Health),
     Sync(Synced),
     Fault(Faults),
     Trace(Trace),
@@ -160,6 +162,11 @@ pub enum Reply {
     Rotating(Rotating),
     AccessRules(AccessRules),
     Verdict(Verdict),
+    Backup(BackupPiece),
+    BackedUp(BackedUp),
+    /// For `member_seats` and `upgrade_finalize`.
+    Settings(Settings),
+    Report(Report),
 }
 
 impl Reply {

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::access::{Actor, User};
 use crate::ops::Id;
 use crate::ops::access::{Allow, Disallow, Inquiry};
-use crate::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch};
+use crate::ops::admin::{
+    Cancel, Explain, Inspect, ModeSet, OfMember, Recent, Seats, Sync, TransferLeader, Watch,
+};
+use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
 use crate::ops::failure::Failure;
 use crate::ops::fault::Fault;
@@ -103,6 +106,7 @@ macro_rules! bound {
 
 operations! {
     // Logs and peers store an operation as its position here, from 0 on. Add new ones at the end.
+    // `Request::version` must know their version.
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
     "put" Put(Put) -> reply::Written: Write needs Write,
@@ -178,7 +182,24 @@ operations! {
     /// Takes rights away.
     /// `{"op":"access_remove","who":"@ops","yes":true}`
     "access_remove" AccessRemove(Disallow) -> access::AccessRules: Write needs Admin,
+    /// Reports that a backup is stored, so that `health` can tell its age.
+    /// `{"op":"backup_done"}`
+    "backup_done" BackupDone -> backup::BackedUp: Write needs Admin,
+    /// Sets how many members vote; the others are observers.
+    /// `{"op":"member_seats","seats":3}`
+    "member_seats" MemberSeats(Seats) -> cluster::Settings: Lead needs Admin,
+    /// Raises the cluster's version to the newest, if all members know it. There is no way back.
+    /// `{"op":"upgrade_finalize"}`
+    "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
     // The operations below are never in logs or sent to peers.
+    /// Begins a backup, and reads its first piece.
+    /// `{"op":"backup","no_history":true}`
+    #[serde(skip)]
+    "backup" Backup(Backup) -> backup::BackupPiece: Read needs Admin,
+    /// Reads the next piece of this connection's backup.
+    /// `{"op":"backup_more"}`
+    #[serde(skip)]
+    "backup_more" BackupMore(BackupMore) -> backup::BackupPiece: Own needs Admin,
     /// Lists the access rules.
     /// `{"op":"access_list"}`
     #[serde(skip)]
@@ -258,7 +279,7 @@ operations! {
     /// Tells whether node and cluster are healthy.
     /// `{"op":"health"}`
     #[serde(skip)]
-    "health" Health -> status::Check: Own needs Nothing,
+    "health" Health -> status::Health: Own needs Nothing,
     /// Tells why reads or writes work, or why they don't.
     /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
@@ -275,6 +296,10 @@ operations! {
     /// `{"op":"trace","limit":10}`
     #[serde(skip)]
     "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
+    /// Reads what a node tells for a bug report.
+    /// `{"op":"inspect","member":"node2"}`
+    #[serde(skip)]
+    "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,
 }
 
 /// One line of a client, parsed and checked.

@@ -9,15 +9,19 @@ use crate::key::{Key, check_prefix};
 use crate::ops::access::{Allow, check_who};
 use crate::ops::acks::Acks;
 use crate::ops::admin::{ModeSet, OfMember, Sync, Watch};
+use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{
     Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Read, Resolve, Selection,
     one_of,
 };
-use crate::ops::locks::{Leader, LeaseGrant, Lock, Sharing, Unlock, check_ttl};
+use crate::ops::locks::{Leader, LeaseGrant, LeaseList, Lock, Sharing, Unlock, check_ttl};
 use crate::ops::members::key_failure;
 use crate::ops::request::{Kind, OPERATIONS, Request};
 use crate::value::Value;
+
+/// The operations that came after version 1, each with its version.
+const LATER: &[(&str, u32)] = &[];
 
 /// With a shorter interval, a quiet watch would cause constant traffic.
 const PROGRESS_MIN: Duration = Duration::from_millis(10);
@@ -39,6 +43,11 @@ impl Request {
         Self::Delete(Delete::new(selection))
     }
 
+    /// The version that all members must know before it is done.
+    pub fn version(&self) -> u32 {
+        LATER.iter().find(|(name, _)| *name == self.name()).map_or(1, |(_, version)| *version)
+    }
+
     /// Whether it changes keys, leases, locks or modes.
     pub fn is_write(&self) -> bool {
         self.kind() == Kind::Write && !self.is_rehearsal()
@@ -58,6 +67,7 @@ impl Request {
             | Self::MemberRemove(OfMember { dry_run, .. })
             | Self::MemberPromote(OfMember { dry_run, .. })
             | Self::Sync(Sync { dry_run, .. }) => *dry_run,
+            Self::MemberSeats(it) => it.seats.is_none(),
             _ => false,
         }
     }
@@ -159,6 +169,8 @@ impl Request {
             | Self::List(Range { read, .. })
             | Self::History(History { read, .. })
             | Self::Diff(Diff { read, .. })
+            | Self::Backup(Backup { read, .. })
+            | Self::LeaseList(LeaseList { read, .. })
             | Self::Leader(Leader { read, .. }) => *read,
             _ => None,
         }

@@ -58,7 +58,7 @@ pub struct Status {
     pub address: String,
     /// How often it has started with its data directory.
     pub incarnation: u64,
-    /// `leader`, `follower`, `candidate` or `learner`; `none` in a cluster founded in broadcast
+    /// `leader`, `follower`, `candidate`, `learner` or `observer`; `none` in a cluster founded in broadcast
     /// mode, which has no roles.
     pub role: String,
     /// The leader, as far as this node knows; `None` after an election timeout without a message
@@ -134,6 +134,14 @@ pub struct RaftStatus {
     /// The clock that leases use, in milliseconds. It stands still while there are no writes and no
     /// leases.
     pub log_ms: u64,
+    /// How many members should vote.
+    pub seats: usize,
+    /// The version that all members know.
+    pub cluster_version: u32,
+    /// The newest version that this node knows.
+    pub node_version: u32,
+    /// If some member knows a newer version than the cluster's: those that don't, or are down.
+    pub held_back_by: Vec<NodeName>,
 }
 
 /// The state of a peer, as seen by this node.
@@ -237,7 +245,7 @@ pub struct MemberStatus {
     pub name: NodeName,
     /// Where its peers reach it, `host:port`.
     pub address: String,
-    /// `leader`, `follower` or `learner`; `none` in a cluster founded in broadcast mode.
+    /// `leader`, `follower`, `learner` or `observer`; `none` in a cluster founded in broadcast mode.
     pub role: String,
     pub state: PeerState,
     /// Its public key.
@@ -247,7 +255,19 @@ pub struct MemberStatus {
     pub next_key: Option<String>,
 }
 
-/// The answer of `live`, `ready` and `health`.
+/// The answer of `health`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Health {
+    /// Whether all is well.
+    pub ok: bool,
+    /// The reason, for people.
+    pub reason: String,
+    /// Time since a backup was last stored; `None` if there was none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_age_ms: Option<u64>,
+}
+
+/// The answer of `live` and `ready`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// Whether all is well.

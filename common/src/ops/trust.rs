@@ -21,6 +21,8 @@ members! {
         uses: u32 = 1,
         /// How long it is valid.
         ttl_ms: u64 = 3600000,
+        /// Its nodes stay observers, even if a seat is free.
+        observer: bool = false,
         #[doc(hidden)]
         verifier: Verifier = Verifier::default(),
     }
@@ -42,10 +44,19 @@ impl Invite {
 
     /// The invitation, if it is made at this time.
     pub fn made(&self, number: u64, now: Stamp) -> Invitation {
-        let Self { name, uses, ttl_ms, verifier } = self.clone();
+        let Self { name, uses, ttl_ms, observer: is_observer, verifier } = self.clone();
         let [log_ms, unix_ms] = [now.log_ms, now.unix_ms].map(|ms| ms.saturating_add(ttl_ms));
         let (expires, used_by) = (Stamp { log_ms, unix_ms }, Vec::new());
-        Invitation { verifier, number, name, expires, uses, used_by, is_withdrawn: false }
+        Invitation {
+            verifier,
+            number,
+            name,
+            expires,
+            uses,
+            used_by,
+            is_withdrawn: false,
+            is_observer,
+        }
     }
 }
 

@@ -31,6 +31,8 @@ pub enum Kind {
     Decision = 5,
     /// [`crate::cluster::joining::Application`], in JSON.
     Application = 6,
+    /// [`crate::ops::cluster::Report`], in JSON.
+    Report = 7,
 }
 
 /// An invalid frame. The connection can't be used any more.
@@ -128,6 +130,7 @@ pub fn decode(buffer: &[u8], bytes_max: usize) -> Result<Option<Frame<'_>>, Fram
         4 => Kind::Clock,
         5 => Kind::Decision,
         6 => Kind::Application,
+        7 => Kind::Report,
         other => return Err(FrameError::Kind(*other)),
     };
     Ok(Some(Frame { kind, payload, length: LENGTH_BYTES + length }))

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::log::Entry;
@@ -61,13 +62,16 @@ impl Checkpoints {
 
 impl Raft {
     /// The next entry to apply: "If commitIndex > lastApplied: increment lastApplied, apply
-    /// `log[lastApplied]` to state machine" (Raft Figure 2).
+    /// `log[lastApplied]` to state machine" (Raft Figure 2). It stops before the entry that begins
+    /// a version that this node does not know: it could only guess what later entries mean.
     pub fn next_committed(&self) -> Option<(EntryId, Entry)> {
         let index = self.last_applied.next();
-        (index <= self.commit_index).then(|| {
-            let entry = self.log.get(index).expect("what is committed is in the log").clone();
-            (EntryId { term: entry.term, index }, entry)
-        })
+        (index <= self.commit_index && self.configurations.at(index).version() <= PROTOCOL).then(
+            || {
+                let entry = self.log.get(index).expect("what is committed is in the log").clone();
+                (EntryId { term: entry.term, index }, entry)
+            },
+        )
     }
 
     /// That entry was applied. Only some states are hashed.

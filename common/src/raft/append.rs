@@ -65,6 +65,16 @@ impl Raft {
             // Entries after the last new one may come from another leader.
             self.commit_up_to(now, commit.min(index), Way::Early, effects);
         }
+        if count > 0 {
+            self.feeding.feeder = None;
+        }
+        // The leader has all that a voter has passed on, since that is committed.
+        let outcome = match outcome {
+            Match::Up(index) if self.feeding.feeder.is_some() => {
+                Match::Up(index.max(self.commit_index))
+            }
+            Match::Up(_) | Match::Conflict { .. } => outcome,
+        };
         let is_asked = count > 0 || round > self.round || matches!(outcome, Match::Conflict { .. });
         self.round = self.round.max(round);
         if is_asked {
@@ -73,7 +83,7 @@ impl Raft {
     }
 
     /// Appends the new entries. Existing ones stay, however late the message comes (R6).
-    fn take(
+    pub(super) fn take(
         &mut self,
         prev: EntryId,
         entries: Vec<crate::raft::log::Entry>,
@@ -205,4 +215,4 @@ impl Raft {
 
 /// A leader contradicts committed entries: either it or this node is broken. Nothing was changed.
 #[derive(Debug)]
-struct Contradiction;
+pub(super) struct Contradiction;

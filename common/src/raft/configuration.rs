@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::term::Index;
@@ -17,9 +18,11 @@ pub struct Member {
     /// The name that operators use. The address is not here: members tell each other theirs at each
     /// start, so it may change without a quorum.
     pub name: NodeName,
-    /// Whether it votes. If not, it is a learner: it gets the log, but does not count for
-    /// majorities (thesis §4.2.1).
+    /// Whether it votes. If not, it gets the log, but does not count for majorities: it is a learner
+    /// while a seat is free for it (thesis §4.2.1), and else an observer.
     pub votes: bool,
+    /// Whether it stays an observer even if a seat is free.
+    pub is_observer: bool,
     /// The key that it joined with. It tells the members later ones itself, like its address.
     pub key: PublicKey,
 }
@@ -32,24 +35,73 @@ pub struct Configuration {
     /// Former members, the latest last. They can never come back: an id belongs to one data
     /// directory.
     removed: Vec<NodeId>,
+    /// How many members should vote.
+    seats: usize,
+    /// The version that all members know: nothing of a later one is written or sent.
+    version: u32,
 }
 
 /// A step from one configuration to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a node as a learner.
-    Add { node: NodeId, name: NodeName, key: PublicKey },
+    Add { node: NodeId, name: NodeName, key: PublicKey, is_observer: bool },
     /// Makes a learner a voter.
     Promote(NodeId),
-    /// Removes a member.
+    /// Removes a member, or shuts out a node that was never one.
     Remove(NodeId),
+    /// Makes a voter an observer.
+    Demote(NodeId),
+    /// Sets the number of seats. The voters follow, one at a time.
+    Seats(usize),
+    /// Raises the cluster's version.
+    Version(u32),
 }
 
 impl Configuration {
-    /// The first configuration of a new cluster.
+    /// The first configuration of a new cluster, with a seat for every member.
     pub fn alone(node: NodeId, name: NodeName, key: PublicKey) -> Self {
-        let member = Member { name, votes: true, key };
-        Self { members: BTreeMap::from([(node, member)]), removed: Vec::new() }
+        let members =
+            BTreeMap::from([(node, Member { name, votes: true, is_observer: false, key })]);
+        Self { members, removed: Vec::new(), seats: MEMBERS_MAX, version: PROTOCOL }
+    }
+
+    /// The same with so many seats.
+    #[must_use]
+    pub fn with_seats(self, seats: usize) -> Self {
+        Self { seats, ..self }
+    }
+
+    /// How many members should vote.
+    pub fn seats(&self) -> usize {
+        self.seats
+    }
+
+    /// The cluster's version.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Whether `node` is a member for which there is no seat.
+    pub fn is_observer(&self, node: NodeId) -> bool {
+        let is_left_out = |it: &Member| it.is_observer || self.voters().count() >= self.seats;
+        self.get(node).is_some_and(|member| !member.votes && is_left_out(member))
+    }
+
+    /// Whether `node` is a voter or an observer, and not on its way to a seat.
+    pub fn has_place(&self, node: NodeId) -> bool {
+        self.is_voter(node) || self.is_observer(node)
+    }
+
+    /// The same cluster with only one of its members, which votes. All others count as removed, and
+    /// so do `more`.
+    pub fn only(&self, node: NodeId, more: impl Iterator<Item = NodeId>) -> Option<Self> {
+        let others = self.members.keys().copied().chain(more).filter(|other| *other != node);
+        let mut next =
+            others.fold(self.clone(), |it, other| it.after(&Change::Remove(other)).unwrap_or(it));
+        let member = next.members.get_mut(&node)?;
+        (member.votes, member.is_observer) = (true, false);
+        Some(next)
     }
 
     /// The number of members.
@@ -60,8 +112,8 @@ impl Configuration {
     /// The most bytes that it takes in a message.
     pub fn bytes(&self) -> usize {
         const ID_BYTES: usize = 10;
-        (ID_BYTES + NAME_BYTES_MAX + 2 + size_of::<PublicKey>()) * self.len()
-            + ID_BYTES * self.removed.len()
+        (ID_BYTES + NAME_BYTES_MAX + 3 + size_of::<PublicKey>()) * self.len()
+            + ID_BYTES * (self.removed.len() + 1)
     }
 
     /// Whether there are no members, as on a node that has not joined yet.
@@ -131,19 +183,25 @@ impl Configuration {
     pub fn after(&self, change: &Change) -> Option<Self> {
         let mut next = self.clone();
         match change {
-            Change::Add { node, name, key } => {
+            Change::Add { node, name, key, is_observer } => {
                 let is_known = self.members.contains_key(node) || self.removed.contains(node);
                 if is_known || self.named(name).is_some() || self.len() >= MEMBERS_MAX {
                     return None;
                 }
-                next.members.insert(*node, Member { name: name.clone(), votes: false, key: *key });
+                let (name, key, is_observer) = (name.clone(), *key, *is_observer);
+                next.members.insert(*node, Member { name, votes: false, is_observer, key });
             }
             Change::Promote(node) => {
                 let member = next.members.get_mut(node).filter(|member| !member.votes)?;
-                member.votes = true;
+                (member.votes, member.is_observer) = (true, false);
             }
+            Change::Demote(node) => next.members.get_mut(node).filter(|it| it.votes)?.votes = false,
+            Change::Seats(seats) => next.seats = Some(*seats).filter(|it| *it != self.seats)?,
+            Change::Version(to) => next.version = Some(*to).filter(|it| *it > self.version)?,
             Change::Remove(node) => {
-                next.members.remove(node)?;
+                if next.members.remove(node).is_none() && self.is_removed(*node) {
+                    return None;
+                }
                 next.removed.push(*node);
                 if next.removed.len() > REMOVED_MAX {
                     next.removed.remove(0);
@@ -220,7 +278,12 @@ mod tests {
         let name = |n: u64| format!("n{n}").parse().expect("a name");
         let mut all = Configuration::alone(NodeId(1), name(1), PublicKey::default());
         for n in 2..=voters {
-            let add = Change::Add { node: NodeId(n), name: name(n), key: PublicKey::default() };
+            let add = Change::Add {
+                node: NodeId(n),
+                name: name(n),
+                key: PublicKey::default(),
+                is_observer: false,
+            };
             all = all.after(&add).and_then(|c| c.after(&Change::Promote(NodeId(n)))).expect("new");
         }
         all
@@ -246,7 +309,8 @@ mod tests {
         let without = of(3).after(&Change::Remove(NodeId(2))).expect("a member");
         assert_eq!((without.majority(), without.is_removed(NodeId(2))), (2, true));
         let name = "n2".parse().expect("a name");
-        let again = Change::Add { node: NodeId(2), name, key: PublicKey::default() };
+        let again =
+            Change::Add { node: NodeId(2), name, key: PublicKey::default(), is_observer: false };
         assert_eq!(without.after(&again), None);
     }
 
@@ -258,7 +322,7 @@ mod tests {
         for node in ids.clone() {
             let name = "n".parse().expect("a name");
             all = all
-                .after(&Change::Add { node, name, key: PublicKey::default() })
+                .after(&Change::Add { node, name, key: PublicKey::default(), is_observer: false })
                 .expect("a new one");
             all = all.after(&Change::Remove(node)).expect("a member");
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rand_chacha::rand_core::Rng;
 
+use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Recipients;
@@ -38,6 +39,7 @@ impl Raft {
         self.configuration().is_voter(self.config.node)
             && self.standing == Standing::Good
             && !self.is_retiring
+            && self.configuration().version() <= PROTOCOL
     }
 
     /// Asks whether it could win an election, without changing anything (thesis §9.6).

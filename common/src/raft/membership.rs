@@ -8,7 +8,7 @@ use crate::protocol::Task;
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
-use crate::raft::progress::Progress;
+use crate::raft::progress::{Pace, Progress};
 use crate::raft::room::cost;
 use crate::raft::{Effects, Raft, Role, Standing, Timer, Way};
 use crate::storage::Room;
@@ -74,9 +74,26 @@ impl Raft {
         leader.progress.retain(|member, _| next.get(*member).is_some());
         leader.agreement.retain(|member, _| next.get(*member).is_some());
         for (member, _) in next.members().filter(|(member, _)| *member != node) {
-            leader.progress.entry(member).or_insert_with(|| Progress::new(now, index));
+            let progress =
+                leader.progress.entry(member).or_insert_with(|| Progress::new(now, index));
+            if progress.pace == Pace::Fed && next.is_voter(member) {
+                progress.probe(progress.match_index().next());
+            }
         }
         id
+    }
+
+    /// Shuts out a node that members take for one of theirs, although the log does not have it: a
+    /// removed member may have named it to one that had not heard of the removal. A leader that
+    /// lacks a true member is deposed, and can't commit this.
+    pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
+        if self.configuration().get(node).is_none()
+            && self.check_change().is_ok()
+            && self.check_reserves(now, self.configuration()).is_ok()
+            && let Some(next) = self.configuration().after(&Change::Remove(node))
+        {
+            self.propose_configuration(now, next, effects);
+        }
     }
 
     /// Whether a member is connected, and was heard within an election timeout.
@@ -107,7 +124,10 @@ impl Raft {
 
     /// A learner has answered: it becomes a voter if it has caught up (thesis §4.2.1).
     pub(super) fn consider_promotion(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
-        if self.configuration().is_voter(node) || self.check_change().is_err() {
+        if self.configuration().is_voter(node)
+            || self.check_change().is_err()
+            || !self.has_seat_for(now, node)
+        {
             return;
         }
         let (last, within) = (self.log.last().index, self.config.election_timeout);

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::identity::NodeId;
 use crate::raft::log::Entry;
 use crate::sizes::ENTRY_BYTES_MAX;
 use crate::storage::Room;
@@ -49,6 +50,12 @@ pub enum Message {
     },
     /// All members have the committed entries up to here, so nobody needs them in memory.
     Everywhere(Index),
+    /// The leader tells an observer to get its entries from this voter.
+    FeedFrom(NodeId),
+    /// An observer asks for the committed entries after this one, as soon as there are any.
+    Hungry(Index),
+    /// The answer to `Hungry`. All its entries are committed; the term is the sender's.
+    Fed(Append),
 }
 
 /// The content of AppendEntries.
@@ -100,10 +107,14 @@ impl Message {
     pub fn is_believable(&self, term: Term) -> bool {
         let theirs = match self {
             Self::RequestVote { term, .. } | Self::Vote { term, .. } => *term,
-            Self::Append(append) => append.term,
+            Self::Append(append) | Self::Fed(append) => append.term,
             Self::Appended(appended) => appended.term,
             Self::TimeoutNow { term } => *term,
-            Self::Removed | Self::Diverged { .. } | Self::Everywhere(_) => {
+            Self::Removed
+            | Self::Diverged { .. }
+            | Self::Everywhere(_)
+            | Self::FeedFrom(_)
+            | Self::Hungry(_) => {
                 return true;
             }
         };
@@ -119,7 +130,7 @@ impl Message {
                 term.0 < NUMBER_MAX && id_is_plausible(last) && last.term <= *term
             }
             Self::Vote { term, .. } | Self::TimeoutNow { term } => term.0 < NUMBER_MAX,
-            Self::Append(append) => {
+            Self::Append(append) | Self::Fed(append) => {
                 let terms = append.entries.iter().map(|entry| entry.term);
                 let last = terms.clone().next_back().unwrap_or(append.prev.term);
                 append.term.0 < NUMBER_MAX
@@ -136,8 +147,10 @@ impl Message {
                 };
                 appended.term.0 < NUMBER_MAX && outcome
             }
-            Self::Diverged { index } | Self::Everywhere(index) => index.0 < NUMBER_MAX,
-            Self::Removed => true,
+            Self::Diverged { index } | Self::Everywhere(index) | Self::Hungry(index) => {
+                index.0 < NUMBER_MAX
+            }
+            Self::Removed | Self::FeedFrom(_) => true,
         }
     }
 }

@@ -39,6 +39,8 @@
 //!    A member that needs dropped entries gets a snapshot, on a separate connection.
 //! 8. **Transfer** (`transfer`). A leader brings another member up to date, and asks it to begin an
 //!    election at once (thesis §3.10).
+//! 9. **Observers** (`seats`, `feeding`). Only so many members vote. The others get committed
+//!    entries from a follower, and take the seat of a voter that stays away.
 //!
 //! ```text
 //!          leader                       follower
@@ -68,6 +70,7 @@ mod append;
 mod compaction;
 pub mod configuration;
 mod election;
+mod feeding;
 pub mod log;
 mod membership;
 pub mod message;
@@ -79,6 +82,7 @@ mod replication;
 mod report;
 mod room;
 mod saving;
+mod seats;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thrift;
@@ -104,6 +108,7 @@ use crate::raft::agreement::{Checkpoints, Compared};
 use crate::raft::append::Acknowledgement;
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::Configurations;
+use crate::raft::feeding::Feeding;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
@@ -160,6 +165,7 @@ pub struct Raft {
     leader_heard: Time,
     /// The last removed member that the other protocols were told of.
     removed_told: Option<NodeId>,
+    feeding: Feeding,
 }
 
 /// The role of a node in its term (Raft Figure 4, with pre-vote).
@@ -205,6 +211,8 @@ enum Timer {
     Heartbeat,
     /// What was held back must be sent: the commit index, and entries for slower members.
     Notice,
+    /// Observers may be fed again.
+    Feed,
 }
 
 impl Protocol for Raft {
@@ -246,6 +254,7 @@ impl Protocol for Raft {
         self.let_disk_log_go(effects);
         self.begin_due_round();
         self.replicate(now, effects);
+        self.feed(now, effects);
         self.save(effects);
         self.acknowledge(effects);
         // If the leader is its own majority, everything is sent after this commit.
@@ -282,6 +291,7 @@ impl Raft {
                 Timer::Election => self.on_election_timeout(now, effects),
                 Timer::Heartbeat => self.on_heartbeat_due(now, effects),
                 Timer::Notice => self.tell_all(),
+                Timer::Feed => {} // It is done before each commit.
             }
         }
     }
@@ -289,6 +299,8 @@ impl Raft {
     fn on_heartbeat_due(&mut self, now: Time, effects: &mut Effects) {
         self.timers.set(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
         self.lead_on(now, effects);
+        self.name_feeders(now, effects);
+        self.consider_demotion(now, effects);
         self.tell_everywhere(effects);
         // The commit index is saved even if nothing else is, so that a restart finds it.
         if self.unsaved.commit_index < self.commit_index {
@@ -334,6 +346,9 @@ impl Raft {
             Message::Appended(appended) => self.on_appended(now, from, appended, effects),
             Message::TimeoutNow { term } => self.on_timeout_now(now, from, term, effects),
             Message::Everywhere(index) => self.everywhere = index,
+            Message::FeedFrom(voter) => self.on_feed_from(from, voter, effects),
+            Message::Hungry(after) => self.on_hungry(from, after),
+            Message::Fed(committed) => self.on_fed(now, from, committed, effects),
             Message::Removed => self.on_removed(effects),
             Message::Diverged { index } => self.on_diverged(now, index, effects),
         }

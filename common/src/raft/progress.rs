@@ -13,6 +13,12 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The most messages with entries under way to one member.
 const IN_FLIGHT_MAX: usize = 256;
 
+/// After so many heartbeats without progress, the leader feeds an observer itself.
+const STUCK_BEATS: u32 = 10;
+
+/// It does so for this many.
+const DIRECT_BEATS: u32 = 100;
+
 /// The replication state of a member (Raft Figure 2: nextIndex, matchIndex), and how fast it is
 /// sent entries.
 ///
@@ -39,6 +45,11 @@ pub(super) struct Progress {
     pub(super) catch_up: CatchUp,
     /// The room on its disk, by its last answer.
     pub(super) room: Room,
+    /// The leader's commit index and `match_index` at the last heartbeat.
+    marks: (Index, Index),
+    /// For an observer: the heartbeats without progress, and those until a voter may feed it again.
+    stuck_beats: u32,
+    direct_beats: u32,
 }
 
 /// How fast a member is sent entries.
@@ -53,6 +64,8 @@ pub(super) enum Pace {
     Stream,
     /// It needs entries that were dropped: a snapshot is being sent.
     Snapshot,
+    /// It is an observer, and gets its entries from another voter.
+    Fed,
 }
 
 /// Measures whether a learner has caught up: within one election timeout, it must get all entries
@@ -79,6 +92,9 @@ impl Progress {
             messages: 0,
             catch_up: CatchUp { target: last, since: now },
             room: Room::Free,
+            marks: (last, Index(0)),
+            stuck_beats: 0,
+            direct_beats: 0,
         }
     }
 
@@ -107,6 +123,23 @@ impl Progress {
         self.in_flight_bytes = 0;
     }
 
+    /// Decides at a heartbeat whether another voter feeds it from now on.
+    pub(super) fn choose_source(&mut self, may_be_fed: bool, commit: Index) -> bool {
+        let (committed, matched) = std::mem::replace(&mut self.marks, (commit, self.match_index));
+        let is_behind = self.match_index < committed;
+        let is_stuck = is_behind && self.match_index == matched;
+        self.stuck_beats = if is_stuck { self.stuck_beats.saturating_add(1) } else { 0 };
+        self.direct_beats = self.direct_beats.saturating_sub(1);
+        if self.pace == Pace::Fed && (!may_be_fed || self.stuck_beats >= STUCK_BEATS) {
+            self.direct_beats = if may_be_fed { DIRECT_BEATS } else { 0 };
+            self.probe(self.match_index.next());
+        } else if self.pace == Pace::Stream && may_be_fed && !is_behind && self.direct_beats == 0 {
+            self.probe(self.match_index.next());
+            self.pace = Pace::Fed;
+        }
+        self.pace == Pace::Fed
+    }
+
     /// Whether more entries may be sent.
     pub(super) fn has_room(&self) -> bool {
         match self.pace {
@@ -114,7 +147,7 @@ impl Progress {
             Pace::Stream => {
                 self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
             }
-            Pace::Snapshot => false,
+            Pace::Snapshot | Pace::Fed => false,
         }
     }
 
@@ -138,7 +171,7 @@ impl Progress {
                 self.in_flight.push_back((last, bytes));
                 self.in_flight_bytes += bytes;
             }
-            Pace::Snapshot => {}
+            Pace::Snapshot | Pace::Fed => {}
         }
     }
 
@@ -156,7 +189,7 @@ impl Progress {
         self.next_index = self.next_index.max(self.match_index.next());
         match self.pace {
             Pace::Probe { .. } if index.next() >= self.next_index => self.pace = Pace::Stream,
-            Pace::Probe { .. } | Pace::Stream | Pace::Snapshot => {}
+            Pace::Probe { .. } | Pace::Stream | Pace::Snapshot | Pace::Fed => {}
         }
         is_news
     }
@@ -165,7 +198,7 @@ impl Progress {
     pub(super) fn concerns(&self, prev: Index) -> bool {
         match self.pace {
             Pace::Probe { .. } => prev.next() == self.next_index,
-            Pace::Stream => prev > self.match_index,
+            Pace::Stream | Pace::Fed => prev > self.match_index,
             Pace::Snapshot => false,
         }
     }

@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::raft::agreement::{Checkpoints, Machine};
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::{Configuration, Configurations};
+use crate::raft::feeding::Feeding;
 use crate::raft::log::{Entry, Log, Payload};
 use crate::raft::record::Record;
 use crate::raft::saving::Unsaved;
@@ -109,13 +110,15 @@ impl Raft {
             is_retiring: false,
             leader_heard: Time::default(),
             removed_told: None,
+            feeding: Feeding::default(),
         }
     }
 
     /// Writes the first configuration of a new cluster, which needs no votes.
     fn found(&mut self) {
         let configuration =
-            Configuration::alone(self.config.node, self.config.name.clone(), self.config.key);
+            Configuration::alone(self.config.node, self.config.name.clone(), self.config.key)
+                .with_seats(self.config.seating.seats);
         self.term = Term(1);
         let payload = Payload::Configuration(Box::new(configuration.clone()));
         let index = self.log.append(Entry { term: self.term, payload });
@@ -123,6 +126,12 @@ impl Raft {
         self.commit_index = index;
         self.unsaved.vote = true;
         self.unsaved.log_from(index);
+    }
+
+    /// Takes the whole log for committed. Only for a survivor that begins anew: it can't know which
+    /// of its last entries were acknowledged.
+    pub(crate) fn commit_all(&mut self) {
+        self.commit_index = self.log.last().index;
     }
 
     pub(super) fn payload_at(&self, index: Index) -> Option<Payload> {

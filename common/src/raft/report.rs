@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;
@@ -122,6 +123,16 @@ impl Raft {
         self.removed().contains(&node)
     }
 
+    /// The cluster's version, as far as it is committed.
+    pub fn version(&self) -> u32 {
+        self.configurations.at(self.commit_index).version()
+    }
+
+    /// Whether the cluster has gone on to a version that this node does not know.
+    pub fn is_outdated(&self) -> bool {
+        self.version() > PROTOCOL
+    }
+
     /// Whether this node may serve clients.
     pub fn standing(&self) -> Standing {
         self.standing
@@ -142,6 +153,7 @@ impl Raft {
         let is_self = node == self.config.node;
         match self.configuration().get(node) {
             None => "none",
+            Some(_) if self.configuration().is_observer(node) => "observer",
             Some(member) if !member.votes => "learner",
             Some(_) if self.leader() == Some(node) => "leader",
             Some(_) if is_self && self.is_candidate() => "candidate",

@@ -27,7 +27,7 @@ use crate::term::Index;
 use crate::time::Time;
 
 /// The most bytes of entries in a message. A longer entry is sent alone, and fits into a frame.
-const APPEND_BYTES_MAX: usize = 512 * 1024;
+pub(super) const APPEND_BYTES_MAX: usize = 512 * 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < ENTRY_BYTES_MAX && ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 

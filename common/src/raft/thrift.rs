@@ -25,8 +25,9 @@ impl Raft {
         let is_urgent = leader.is_notice_due || leader.transfer.is_some();
         let voters = self.configurations.latest();
         let needed = voters.majority() - usize::from(voters.is_voter(self.config.node));
-        let mut by_speed: Vec<_> =
-            leader.progress.iter().filter(|(id, _)| self.peers.contains_key(id)).collect();
+        let direct = leader.progress.iter().filter(|(_, it)| it.pace != Pace::Fed);
+        let is_served = |id: NodeId| self.peers.contains_key(&id) && !self.is_losing_vote(id);
+        let mut by_speed: Vec<_> = direct.filter(|(id, _)| is_served(**id)).collect();
         by_speed.sort_by_key(|(id, it)| {
             (Reverse((voters.is_voter(**id), it.match_index(), it.round)), it.heard)
         });

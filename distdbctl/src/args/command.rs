@@ -4,6 +4,7 @@
 //! comment of a struct for the summary of its command, so these have none.
 
 pub(crate) mod access;
+pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod cluster;
 pub(crate) mod data;
@@ -20,8 +21,9 @@ use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 use common::ops::acks::Acks;
 
 use crate::args::command::access::Access;
+use crate::args::command::backup::Backup;
 use crate::args::command::check::Check;
-use crate::args::command::cluster::{Explain, Member, Mode, Trace};
+use crate::args::command::cluster::{Debugging, Explain, Member, Mode, Trace, Upgrade};
 use crate::args::command::data::{Compact, Diff, Export, History, Import, Lease, Revert, Txn};
 use crate::args::command::fault::Fault;
 use crate::args::command::hold::{Elect, Leader, Lock};
@@ -58,6 +60,8 @@ pub(crate) enum Command {
     /// Let keys expire together unless they are renewed
     #[command(subcommand)]
     Lease(Lease),
+    /// Write a backup, once or continuously; or check one
+    Backup(Backup),
     /// Print keys and values as JSON
     Export(Export),
     /// Store the output of export
@@ -94,6 +98,12 @@ pub(crate) enum Command {
     /// Choose how the keys with a prefix are replicated
     #[command(subcommand)]
     Mode(Mode),
+    /// Finish an upgrade
+    #[command(subcommand)]
+    Upgrade(Upgrade),
+    /// Collect facts for a bug report
+    #[command(subcommand)]
+    Debug(Debugging),
     /// Why do reads or writes fail, and what can I do?
     Explain(Explain),
     /// What has happened in the last seconds?
@@ -103,7 +113,7 @@ pub(crate) enum Command {
     /// For probes: does this node serve clients?
     Ready,
     /// For alerts: are all members up, with disk space?
-    Health,
+    Health(Health),
     /// Merge the keys of all peers into this node
     #[command(visible_alias = "repair")]
     Sync(Sync),
@@ -161,6 +171,13 @@ pub(crate) struct Status {
     /// states at the same index
     #[arg(long)]
     pub(crate) all: bool,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Health {
+    /// Exit 7 also if no backup was stored within this time
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) backup_within: Option<Duration>,
 }
 
 #[derive(Debug, ClapArgs)]

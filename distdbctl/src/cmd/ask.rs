@@ -6,6 +6,7 @@ use serde::de::DeserializeOwned;
 
 use crate::answer::Answer;
 use crate::args::command::Command;
+use crate::args::command::cluster::Upgrade;
 use crate::args::command::data::{Lease, Once};
 use crate::args::command::keys::Conflicts;
 use crate::client::Client;
@@ -84,10 +85,11 @@ impl Ask {
             Command::Member(member) => cluster::member(member),
             Command::Access(it) => access::access(it),
             Command::Mode(mode) => cluster::mode(mode),
+            Command::Upgrade(Upgrade::Finalize) => Ok(cluster::finalize()),
             Command::Explain(explain) => cluster::explain(&explain),
             Command::Live => Ok(cluster::check(Request::Live)),
             Command::Ready => Ok(cluster::check(Request::Ready)),
-            Command::Health => Ok(cluster::check(Request::Health)),
+            Command::Health(health) => Ok(cluster::health(health.backup_within)),
             Command::Sync(sync) => cluster::sync(&sync),
             Command::Fault(fault) => fault::fault(fault),
             _ => Err(Problem::usage("this command is not allowed in a batch")

@@ -1,15 +1,19 @@
 //! What is asked of the cluster or of its node: `member`, `mode`, `explain`, `sync`, `wait`, `live`,
 //! `ready` and `health`.
 
+use std::time::Duration;
+
 use common::identity::NodeName;
 use common::modes::{Resolver, Rule};
-use common::ops::admin::{self, ModeSet, OfMember, TransferLeader};
-use common::ops::cluster::{self, MemberChanged, Modes, Transferred};
+use common::ops::admin::{self, ModeSet, OfMember, Seats, TransferLeader};
+use common::ops::cluster::{self, MemberChanged, Modes, Settings, Transferred};
 use common::ops::condition::Condition;
 use common::ops::failure::ErrorCode;
 use common::ops::reply::{Get, Synced, Waited};
 use common::ops::request::Request;
-use common::ops::status::Check;
+use common::ops::status::{Check, Health};
+use common::ops::trust::Invite;
+use common::time::millis;
 
 use crate::answer::{Answer, Said, Text};
 use crate::args::command::cluster::{Change, Explain, Member, Mode};
@@ -28,7 +32,13 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
         })
     };
     Ok(match member {
-        Member::Invite { name, uses, ttl } => trust::invite(name, uses, ttl),
+        Member::Invite { name, uses, ttl, observer } => {
+            trust::invite(Invite { name, uses, ttl_ms: millis(ttl), observer, ..Invite::new() })
+        }
+        Member::Seats { seats } => {
+            let see = |reply: Settings| Said::new(Text::plain(reply.seats), reply);
+            Ask::new(Request::MemberSeats(Seats { seats: seats.map(Into::into) }), see)
+        }
         Member::Invitations => trust::invitations(),
         Member::Withdraw { invitation } => trust::withdraw(&invitation)?,
         Member::RotateKey { .. } => {
@@ -41,6 +51,13 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
             let see = |reply: Transferred| Said::new(Text::plain(&reply.leader), reply);
             Ask::new(Request::TransferLeader(TransferLeader { member }), see)
         }
+    })
+}
+
+pub(super) fn finalize() -> Ask {
+    Ask::new(Request::UpgradeFinalize, |reply: Settings| {
+        let when = if reply.changed { "now" } else { "already" };
+        Said::new(Text::plain(format!("the cluster is {when} at version {}", reply.version)), reply)
     })
 }
 
@@ -85,7 +102,18 @@ fn screen(reply: &cluster::Explain) -> String {
     lines.join("\n")
 }
 
-/// `live`, `ready` and `health`.
+pub(super) fn health(backup_within: Option<Duration>) -> Ask {
+    Ask::new(Request::Health, move |mut health: Health| {
+        let age = health.backup_age_ms.map(Duration::from_millis);
+        if backup_within.is_some_and(|within| age.is_none_or(|age| age > within)) {
+            (health.ok, health.reason) = (false, format!("no recent backup; {}", health.reason));
+        }
+        let is_well = health.ok;
+        Said::new(Text::plain(&health.reason), health).if_well(is_well)
+    })
+}
+
+/// `live` and `ready`.
 pub(super) fn check(request: Request) -> Ask {
     Ask::new(request, |check: Check| {
         let is_well = check.ok;

@@ -1,29 +1,58 @@
-//! `export`: keys and values as JSON, an object a line.
+//! `export`: keys and values as JSON, an object a line, and a last line that says that it is whole.
 
+use std::collections::BTreeMap;
+
+use common::identity::LeaseId;
 use common::key::Key;
-use common::modes::Mode;
+use common::modes::{Mode, ModeTable, Resolver};
 use common::ops::bytes::{Base64Bytes, TextBytes};
-use common::ops::keys::Range;
-use common::ops::reply::List;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Range, Read};
+use common::ops::locks::LeaseList;
+use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
 use serde::{Deserialize, Serialize};
 
 use crate::args::command::data::Export;
 use crate::client::Client;
+use crate::client::retry::modes_of;
 use crate::cmd::kv;
+use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 
-/// A line: a key, and its value in one of two ways.
+/// The TTL of a key whose lease is about to end.
+const TTL_MS_MIN: u64 = 1_000;
+
+/// A key with its value in one of two ways; or one element of a set. The lines of `list -o json`
+/// have more members.
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Line {
     pub(super) key: Key,
+    /// Only `export` writes it, so it tells that there must be a last line.
+    #[serde(default)]
+    pub(super) mode: Option<Mode>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) element: bool,
+    /// What was left of its lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ttl_ms: Option<u64>,
+    #[serde(default, skip_serializing)]
+    pub(super) lease: Option<LeaseId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) value: Option<TextBytes>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) value_b64: Option<Base64Bytes>,
+}
+
+/// The last line.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Trailer {
+    pub(super) end: bool,
+    /// The number of lines before it.
+    pub(super) lines: u64,
 }
 
 /// Page by page, all as of one revision where the mode has such.
@@ -34,24 +63,102 @@ pub(crate) fn export(
 ) -> Result<Exit, Problem> {
     let (prefix, read) = (kv::prefix(export.prefix.as_deref())?, export.freshness.read());
     let range = Range { prefix, read, ..Range::new() };
-    let (mut leased, mut is_torn) = (0_u64, false);
+    let mut lookup = Lookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
+    let (mut lines, mut without_ttl, mut is_torn) = (0, 0_u64, false);
     client.pages(Request::List(range), |header, page: List| {
         is_torn |= page.more && header.mode != Some(Mode::Raft);
+        lookup.find_ttls(&page.items)?;
         for item in page.items {
-            leased += u64::from(item.lease.is_some());
-            output.json(&Line { key: item.key, value: item.value, value_b64: item.value_b64 })?;
+            for line in lookup.lines(item)? {
+                without_ttl += u64::from(line.lease.is_some() && line.ttl_ms.is_none());
+                output.json(&line)?;
+                lines += 1;
+            }
         }
         Ok(())
     })?;
+    output.json(&Trailer { end: true, lines })?;
     if is_torn {
         output.note(
             "the export is not a point-in-time snapshot: some keys are in causal or broadcast mode",
         );
     }
-    if leased > 0 {
-        output.note(&format!(
-            "leases are not exported: keys with a TTL ({leased}) won't expire after an import"
-        ));
+    if without_ttl > 0 {
+        output.note(&format!("{without_ttl} keys have leases of other users, and lose their TTLs"));
+    }
+    if output.is_verbose() || output.has_spectator() {
+        output
+            .note("not exported: modes, rules, locks, siblings, history; distdbctl backup has all");
     }
     Ok(Exit::DONE)
+}
+
+/// The mode table of a node that serves.
+pub(super) fn modes(client: &mut Client) -> Result<ModeTable, Problem> {
+    modes_of(&client.ask(&Request::Status)?).ok_or_else(decode::contradictory)
+}
+
+/// What a page does not tell.
+struct Lookup {
+    client: Client,
+    read: Option<Read>,
+    modes: Option<ModeTable>,
+    ttls: BTreeMap<LeaseId, u64>,
+}
+
+impl Lookup {
+    /// Reads the leases again if a key has a new one. One that is not there has just ended, unless
+    /// the user may not see it.
+    fn find_ttls(&mut self, items: &[Item]) -> Result<(), Problem> {
+        let Self { client, read, ttls, .. } = self;
+        let leases = items.iter().filter_map(|item| item.lease);
+        if leases.clone().all(|lease| ttls.contains_key(&lease)) {
+            return Ok(());
+        }
+        let all = Request::LeaseList(LeaseList { read: *read, ..LeaseList::new() });
+        let listed = client.pages(all, |_, page: Leases| {
+            ttls.extend(page.leases.iter().map(|it| (it.lease, it.remaining_ms.max(TTL_MS_MIN))));
+            Ok(())
+        });
+        listed.or_else(
+            |it| if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) },
+        )?;
+        for item in items {
+            let Some(lease) = item.lease.filter(|lease| !ttls.contains_key(lease)) else {
+                continue;
+            };
+            let now: Get = client.ask(&Request::get(item.key.clone(), *read))?;
+            if now.item.and_then(|now| now.lease) != Some(lease) {
+                ttls.insert(lease, TTL_MS_MIN);
+            }
+        }
+        Ok(())
+    }
+
+    fn lines(&mut self, item: Item) -> Result<Vec<Line>, Problem> {
+        let table = match self.modes.take() {
+            Some(table) => table,
+            None => modes(&mut self.client)?,
+        };
+        let rule = self.modes.insert(table).rule_of(item.key.as_str());
+        let (mode, element) = (Some(rule.mode()), rule.resolver() == Some(Resolver::Set));
+        let values = if element {
+            let set: Get = self.client.ask(&Request::get(item.key.clone(), self.read))?;
+            set.siblings.into_iter().map(|it| (it.value, it.value_b64)).collect()
+        } else {
+            vec![(item.value, item.value_b64)]
+        };
+        let (key, lease) = (item.key, item.lease);
+        let ttl_ms = lease.and_then(|lease| self.ttls.get(&lease).copied());
+        let line = |(value, value_b64)| Line {
+            key: key.clone(),
+            mode,
+            element,
+            ttl_ms,
+            lease,
+            value,
+            value_b64,
+        };
+        Ok(values.into_iter().map(line).collect())
+    }
 }

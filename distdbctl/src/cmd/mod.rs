@@ -2,9 +2,11 @@
 
 mod access;
 mod ask;
+mod backup;
 mod batch;
 mod bench;
 mod bridge;
+mod bundle;
 mod call;
 mod check;
 mod child;
@@ -34,7 +36,7 @@ use common::key::{Key, KeyError, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
 
 use crate::args::Args;
-use crate::args::command::cluster::Member;
+use crate::args::command::cluster::{Debugging, Member};
 use crate::args::command::data::{History, Lease};
 use crate::args::command::keys::{Conflicts, Resolve};
 use crate::args::command::{Command, Status};
@@ -63,6 +65,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Lease(Lease::Show { id }) => lease::show_all(&mut client()?, id, output),
         Command::Lease(Lease::List) => lease::list_all(&mut client()?, output),
         Command::Lease(Lease::Keep { id }) => lease::keep(&mut client()?, id),
+        Command::Backup(backup) => backup::run(globals, &backup, output),
         Command::Export(export) => export::export(&mut client()?, &export, output),
         Command::Import(import) => import::import(globals, &import, output),
         Command::Watch(watch) => watch::watch(globals, &watch, output),
@@ -73,6 +76,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Status(_) => status::status_of_one(&mut client()?, output),
         Command::Member(Member::RotateKey { member, all }) => {
             trust::rotate_keys(&mut client()?, member, all, output)
+        }
+        Command::Debug(Debugging::Bundle { file, keys }) => {
+            bundle::bundle(globals, &file, keys, output)
         }
         Command::Trace(args) => trace::trace(globals, &args, output),
         Command::Call(call) => call::call(&mut client()?, &call, output),

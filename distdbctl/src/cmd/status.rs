@@ -19,7 +19,7 @@ use crate::place;
 use crate::problem::Problem;
 
 /// A stage that adds a column adds it at the end: scripts may count on the places of these.
-const STATUS_COLUMNS: [&str; 22] = [
+const STATUS_COLUMNS: [&str; 24] = [
     "node",
     "state",
     "role",
@@ -42,6 +42,8 @@ const STATUS_COLUMNS: [&str; 22] = [
     "conflicts",
     "waiting",
     "unacked",
+    "cluster_version",
+    "held_back_by",
 ];
 
 /// What a terminal shows of them without `-v`.
@@ -102,7 +104,7 @@ fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<
 fn verdict(found: &[Status], others: &[String]) -> String {
     let all: BTreeSet<_> = found.iter().flat_map(troubles).chain(others.iter().cloned()).collect();
     if let (true, Some(status)) = (all.is_empty(), found.first()) {
-        return format!("OK: {}", status.reason);
+        return format!("OK: {}{}", status.reason, upgrade(status).unwrap_or_default());
     }
     let word = if found.iter().any(|status| status.ready) { "DEGRADED" } else { "NOT READY" };
     format!("{word}: {}. See distdbctl explain", Vec::from_iter(all).join("; "))
@@ -152,6 +154,17 @@ fn is_whole(status: &Status) -> bool {
     troubles(status).is_empty()
 }
 
+/// What is left to do of an upgrade.
+fn upgrade(status: &Status) -> Option<String> {
+    let raft = status.raft.as_ref()?;
+    let (version, names) = (raft.cluster_version, raft.held_back_by.iter());
+    if raft.held_back_by.is_empty() {
+        let next = || format!("; at version {version} until distdbctl upgrade finalize");
+        return (raft.node_version > version).then(next);
+    }
+    Some(format!("; held at version {version} by {}", each(names.map(NodeName::to_string))))
+}
+
 /// What one node or several know.
 fn told(found: Vec<Status>) -> Said<Status> {
     let text = Text::Table(&STATUS_COLUMNS, found.iter().map(status_row).collect());
@@ -190,6 +203,8 @@ fn status_row(status: &Status) -> Vec<String> {
         cmd::or_dash(status.causal.as_ref().map(|causal| causal.conflicts)),
         cmd::or_dash(status.causal.as_ref().map(|causal| causal.waiting)),
         each(status.peers.iter().filter_map(unacked)),
+        cmd::or_dash(status.raft.as_ref().map(|raft| raft.cluster_version)),
+        each(status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string)),
     ]
 }
 

@@ -2,14 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use common::identity::{InvitationId, NodeName};
+use common::identity::InvitationId;
 use common::invitation::token::Token;
 use common::ops::request::Request;
 use common::ops::status::{MemberStatus, Members, PeerState};
 use common::ops::trust::{
     Invite, Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn,
 };
-use common::time::millis;
 
 use crate::answer::{Said, Text};
 use crate::client::Client;
@@ -23,9 +22,8 @@ use crate::problem::{OwnCode, Problem};
 /// How often to look whether the keys have changed: that takes two heartbeats.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) fn invite(name: Option<NodeName>, uses: u32, ttl: Duration) -> Ask {
-    let request =
-        Request::MemberInvite(Invite { name, uses, ttl_ms: millis(ttl), ..Invite::new() });
+pub(super) fn invite(invite: Invite) -> Ask {
+    let request = Request::MemberInvite(invite);
     Ask::new(request, |reply: Invited| Said::new(Text::plain(&reply.token), reply))
 }
 

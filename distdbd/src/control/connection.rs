@@ -109,6 +109,8 @@ enum Next {
     /// The client has finished sending.
     Finish,
     Close,
+    /// The same, because others need its place for a long line.
+    GiveWay,
     /// The client has disconnected.
     Leave,
 }
@@ -120,6 +122,7 @@ impl Reader {
             Next::Read | Next::Leave => {}
             Next::Finish => self.finish().await,
             Next::Close => self.close().await,
+            Next::GiveWay => self.give_way().await,
         }
     }
 
@@ -140,7 +143,7 @@ impl Reader {
             incoming.make_room(&self.flow.share).await;
             let Incoming { bytes, place, .. } = &mut incoming;
             match unless_wanted(place.as_ref(), pin!(self.stream.read_buf(bytes))).await {
-                None => return self.give_way(),
+                None => return Next::GiveWay,
                 Some(Ok(0)) if incoming.bytes.is_empty() => return Next::Finish,
                 // The last line may lack its newline.
                 Some(Ok(0)) => incoming.bytes.push(b'\n'),
@@ -159,7 +162,7 @@ impl Reader {
             // for that themselves, and then this task need not wake for the answer.
             let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
             if unless_wanted(place.as_ref(), pin!(answered)).await.is_none() {
-                return self.give_way();
+                return Next::GiveWay;
             }
             let Some(at) = memchr::memchr(b'\n', &bytes[*searched..]) else { break };
             let line = &bytes[taken..*searched + at];
@@ -170,7 +173,7 @@ impl Reader {
             match next {
                 Some(Next::Read) => {}
                 Some(next) => return next,
-                None => return self.give_way(),
+                None => return Next::GiveWay,
             }
         }
         bytes.drain(..taken);
@@ -178,12 +181,16 @@ impl Reader {
         Next::Read
     }
 
-    /// Other clients need the place of this long line.
-    fn give_way(&self) -> Next {
-        self.refuse(overloaded(
-            "a large request arrived too slowly while other clients were waiting",
-        ));
-        Next::Close
+    /// Other clients needed the place of this connection's long line. The refusal has no id, so it
+    /// must not be taken for the answer to an accepted request without one.
+    async fn give_way(&self) {
+        let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
+        if tokio::time::timeout(ROOM_TIME_MAX, answered).await.is_ok() {
+            self.refuse(overloaded(
+                "a large request arrived too slowly while other clients were waiting",
+            ));
+        }
+        self.close().await;
     }
 
     async fn on_line(&mut self, line: &[u8]) -> Next {

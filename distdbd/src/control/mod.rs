@@ -49,6 +49,8 @@ pub(crate) enum ClientInput {
     Opened { connection: u64, client: Client },
     /// A client has sent a request, which has taken some room.
     Request { id: RequestId, call: Call, taken: Taken },
+    /// A request that was worked on beside the loop has its answer.
+    Answered { id: RequestId, outcome: Result<Reply, Failure> },
     /// A client has disconnected.
     Closed { connection: u64 },
 }
@@ -58,7 +60,7 @@ impl ClientInput {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Request { taken, .. } => taken.bytes,
-            Self::Opened { .. } | Self::Closed { .. } => 0,
+            Self::Opened { .. } | Self::Answered { .. } | Self::Closed { .. } => 0,
         }
     }
 }

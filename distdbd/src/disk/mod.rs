@@ -9,6 +9,7 @@ pub(crate) mod snapshot;
 pub(crate) mod temporary;
 #[cfg(test)]
 mod tests;
+pub(crate) mod untouched;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};

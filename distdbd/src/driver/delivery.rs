@@ -69,26 +69,40 @@ impl Driver {
     }
 
     fn answer(&mut self, request: RequestId, mut answer: Answer) {
+        if let Some(asked) = self.backups.asked.remove(&request)
+            && let Answer::Reply(_, outcome @ Ok(_)) = &mut answer
+        {
+            let contents = self.node.contents(self.now());
+            match contents.and_then(|contents| self.backups.begin(request, asked, contents)) {
+                Ok(()) => return,
+                Err(failure) => *outcome = Err(failure),
+            }
+        }
         if let Some(secret) = self.secrets.remove(&request)
             && let Answer::Reply(_, Ok(Reply::Invited(invited))) = &mut answer
         {
             inviting::add_token(invited, secret, &self.node);
         }
         if let Answer::Reply(_, Ok(reply)) = &mut answer {
-            let shared = self.peers.shared();
-            let trouble = |name: &str| {
-                let mut members = self.node.other_members();
-                shared.troubles.of(members.find(|member| member.name.as_str() == name)?.id)
-            };
-            let has_faults = self.faults.are_enabled();
-            let wal_bytes = self.storage.wal_bytes();
-            let lacks_room = shared.lacks_room.load(Ordering::Relaxed);
-            Additions { wal_bytes, lacks_room, has_faults, trouble: &trouble }.add_to(reply);
+            self.add_to(reply);
         }
         if let Some(ended) = self.clients.answer(request, answer) {
             let mut effects = Effects::default();
             self.node.step(self.now(), Input::Abandoned(ended), &mut effects);
         }
+    }
+
+    /// Adds to a reply what only the daemon knows.
+    pub(super) fn add_to(&self, reply: &mut Reply) {
+        let shared = self.peers.shared();
+        let trouble = |name: &str| {
+            let mut members = self.node.other_members();
+            shared.troubles.of(members.find(|member| member.name.as_str() == name)?.id)
+        };
+        let has_faults = self.faults.are_enabled();
+        let wal_bytes = self.storage.wal_bytes();
+        let lacks_room = shared.lacks_room.load(Ordering::Relaxed);
+        Additions { wal_bytes, lacks_room, has_faults, trouble: &trouble }.add_to(reply);
     }
 
     /// Begins a task in the background, or does it at once if that takes no time.

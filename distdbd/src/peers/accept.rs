@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::peers::dial::DialEvent;
 use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{Shared, join, link, snapshot};
+use crate::peers::{Shared, join, link, report, snapshot};
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -98,6 +98,8 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
     channel.say(Kind::Hello, &ours.hello).await?;
     if theirs.purpose == Purpose::Snapshot {
         snapshot::receive(channel, &theirs, &ours, shared)?;
+    } else if theirs.purpose == Purpose::Report {
+        report::give(channel, shared).await?;
     } else if ours.hello.is_dialler_to(theirs.node) {
         // A node with a larger id only wants to be dialled back.
         let Hello { node, incarnation, address, .. } = theirs;

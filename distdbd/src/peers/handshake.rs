@@ -138,10 +138,19 @@ impl Channel {
         &mut self,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
-        let mut budget = HANDSHAKE_BYTES_MAX;
+        self.hear_up_to(HELLO_BYTES_MAX, decode).await
+    }
+
+    /// The same from a member, which may say more.
+    pub(super) async fn hear_up_to<T>(
+        &mut self,
+        bytes_max: usize,
+        decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
+    ) -> Result<T, HandshakeError> {
+        let mut budget = 2 * bytes_max;
         in_time(async {
             loop {
-                if let Some(frame) = frame::decode(&self.rest, HELLO_BYTES_MAX)? {
+                if let Some(frame) = frame::decode(&self.rest, bytes_max)? {
                     if frame.kind == Kind::Refused {
                         return Err(HandshakeError::RefusedBy(frame.json()?));
                     }
@@ -160,7 +169,7 @@ impl Channel {
 const HANDSHAKE_BYTES_MAX: usize = 2 * HELLO_BYTES_MAX;
 
 async fn read(stream: &mut TcpStream, budget: &mut usize) -> Result<Vec<u8>, HandshakeError> {
-    let mut bytes = vec![0; *budget];
+    let mut bytes = vec![0; HANDSHAKE_BYTES_MAX.min(*budget)];
     let length = stream.read(&mut bytes).await?;
     *budget -= length;
     bytes.truncate(length);

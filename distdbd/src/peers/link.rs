@@ -257,7 +257,12 @@ fn take_messages(buffer: &mut BytesMut) -> Result<Stamped, FrameError> {
         match frame.kind {
             Kind::Message => stamped.messages.push(frame.message()?),
             Kind::Clock => stamped.clock = stamped.clock.max(frame.message()?),
-            Kind::Hello | Kind::Refused | Kind::Received | Kind::Decision | Kind::Application => {
+            Kind::Hello
+            | Kind::Refused
+            | Kind::Received
+            | Kind::Decision
+            | Kind::Application
+            | Kind::Report => {
                 return Err(FrameError::Kind(frame.kind as u8));
             }
         }

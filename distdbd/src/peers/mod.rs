@@ -6,13 +6,14 @@
 //!  accept.rs ┘                              └─◀ socket ◀── Bytes ◀────── Peers::send
 //! ```
 //!
-//! [`join`], [`verify`] and [`snapshot`] use separate connections.
+//! [`join`], [`verify`], [`report`] and [`snapshot`] use separate connections.
 
 pub(crate) mod accept;
 pub(crate) mod dial;
 mod handshake;
 pub(crate) mod join;
 pub(crate) mod link;
+pub(crate) mod report;
 pub(crate) mod snapshot;
 pub(crate) mod verify;
 
@@ -27,6 +28,7 @@ use common::desk::snapshot::Snapshot;
 use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
 use common::node::{Message, Node};
+use common::ops::cluster::Report;
 use common::peer::frame;
 use common::protocol::Envelope;
 use common::raft::Raft;
@@ -64,6 +66,8 @@ pub(crate) enum PeerInput {
     Reception(Reception),
     /// A member that was dialled says that this node was removed.
     Removed,
+    /// A member asks for this node's report.
+    Inspected(oneshot::Sender<Report>),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
@@ -94,6 +98,7 @@ impl PeerInput {
             | Self::Newcomer { .. }
             | Self::Reception(_)
             | Self::Removed
+            | Self::Inspected(_)
             | Self::KeyMade(_)
             | Self::Verified { .. }
             | Self::SnapshotSent { .. }

@@ -354,6 +354,7 @@ fn config() -> Config {
         heartbeat_interval: Duration::from_millis(50),
         election_timeout: Duration::from_millis(500),
         mode: Mode::Raft,
+        seating: common::config::Seating::ALL,
         snapshot_every: 100,
         log_kept_bytes: 1_000,
         causal_log_bytes: 1_000,

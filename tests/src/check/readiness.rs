@@ -60,6 +60,8 @@ fn is_about_keys(answer: &Answer) -> bool {
         Reply::Check(_) | Reply::Fault(_) | Reply::Explain(_) | Reply::Modes(_) => false,
         Reply::MemberChanged(_) | Reply::Transferred(_) | Reply::Trace(_) => false,
         Reply::Invited(_) | Reply::Withdrawn(_) | Reply::Invitations(_) => false,
+        Reply::Health(_) | Reply::Backup(_) | Reply::BackedUp(_) => false,
+        Reply::Settings(_) | Reply::Report(_) => false,
         Reply::Rotating(_) | Reply::AccessRules(_) | Reply::Verdict(_) => false,
     }
 }

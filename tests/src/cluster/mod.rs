@@ -85,7 +85,7 @@ impl LocalCluster {
 
     /// A cluster without nodes whose directory stays.
     pub fn empty_in(dir: PathBuf, mode: Mode, flags: &[&str]) -> Self {
-        let flags = owned(&[&["--mode", mode.as_str()], flags].concat());
+        let flags = owned(&[&["--mode", mode.as_str(), "--seats", "64"], flags].concat());
         Self { flags, daemons: Vec::new(), dir, _temporary: None }
     }
 

@@ -94,6 +94,9 @@ fn consensus(message: &Message) -> String {
         Message::Removed => "Removed".to_owned(),
         Message::Everywhere(index) => format!("Everywhere up to {}", index.0),
         Message::Diverged { index } => format!("Diverged at {}", index.0),
+        Message::FeedFrom(voter) => format!("FeedFrom {voter}"),
+        Message::Hungry(index) => format!("Hungry after {}", index.0),
+        Message::Fed(append) => format!("Fed {}", told(append)),
     }
 }
 
@@ -149,6 +152,7 @@ fn outcome_of(outcome: &Answered) -> String {
         Answered::Applied { duplicate: true, .. } => "applied before".to_owned(),
         Answered::ReadAt(index) => format!("read at {}", index.0),
         Answered::Member(_) => "members changed".to_owned(),
+        Answered::Settings(_) => "settings".to_owned(),
         Answered::Transferred(leader) => format!("{leader} leads"),
         Answered::NotLeader => "not leader".to_owned(),
         Answered::Refused { code, .. } => format!("refused: {code}"),

@@ -8,7 +8,7 @@ use std::io;
 use std::time::Duration;
 
 use common::broadcast;
-use common::config::{Config, Keeping};
+use common::config::{Config, Keeping, Seating};
 use common::identity::{ClusterId, NodeId, NodeName, PublicKey};
 use common::modes::Mode;
 use common::node::files::Storage;
@@ -73,6 +73,8 @@ pub struct Setup {
     pub pace: Pace,
     /// In which mode a cluster is founded.
     pub mode: Mode,
+    /// How many vote.
+    pub seating: Seating,
     /// See [`Config::snapshot_every`].
     pub snapshot_every: u64,
     /// See [`Config::log_kept_bytes`].
@@ -226,6 +228,7 @@ impl Host {
             heartbeat_interval: pace.heartbeat_interval,
             election_timeout: pace.election_timeout,
             mode,
+            seating: self.setup.seating,
             snapshot_every,
             log_kept_bytes,
             causal_log_bytes,

@@ -32,6 +32,7 @@ impl Alone {
             causal_log_bytes: 1_000_000,
             segment_bytes,
             is_traced: false,
+            seating: common::config::Seating::ALL,
             reads_every: 1,
         };
         let mut host = Host::new("n1".parse().expect("a name"), "n1:7101".to_owned(), setup);

@@ -39,6 +39,7 @@ const SETUP: Setup = Setup {
     causal_log_bytes: 0,
     segment_bytes: 4_096,
     is_traced: false,
+    seating: common::config::Seating::ALL,
     reads_every: 1,
 };
 

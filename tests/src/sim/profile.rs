@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use common::config::Seating;
 use common::modes::Mode;
 
 use crate::host::{Pace, Setup};
@@ -69,6 +70,8 @@ pub struct Profile {
     pub value_bytes_max: usize,
     /// In which mode the cluster is founded.
     pub mode: Mode,
+    /// How many vote.
+    pub seating: Seating,
     /// See [`Setup::snapshot_every`].
     pub snapshot_every: u64,
     /// See [`Setup::log_kept_bytes`].
@@ -138,6 +141,7 @@ impl Profile {
             partition_stalls: false,
             pauses: None,
             clock_steps: None,
+            seating: Seating::ALL,
             moves: 0.0,
             is_uneven: false,
             operations: dice.pick(&[5, 20, 50].map(Duration::from_millis)),
@@ -171,8 +175,16 @@ impl Profile {
             causal_log_bytes: self.causal_log_bytes,
             segment_bytes: self.segment_bytes,
             is_traced: false,
+            seating: self.seating,
             reads_every: self.reads_every,
         }
+    }
+
+    /// Makes observers, which soon take the seats of absent voters. Traces can't have any.
+    pub(super) fn limit_seats(&mut self, dice: &mut Dice) {
+        let seat_after = self.pace.election_timeout * dice.pick(&[1, 2, 100]);
+        self.seating = Seating { seats: dice.pick(&[1, 2, 3, 3]), seat_after };
+        self.machines = self.machines.max(dice.pick(&[3, 4, 5]));
     }
 
     /// Leaves time for large requests: they cost as much as thousands of others.

@@ -182,7 +182,7 @@ impl World {
             let raft = desk.raft();
             let voters: Vec<NodeId> = raft.configuration().voters().collect();
             let known: Vec<NodeId> = raft.configuration().members().map(|(id, _)| id).collect();
-            if voters != members || known != members {
+            if voters.len() != members.len().min(self.profile.seating.seats) || known != members {
                 return Some(format!("{name} knows {known:?}, voters {voters:?}, of {members:?}"));
             }
             if !node.is_ready() {

@@ -110,8 +110,8 @@ impl World {
     fn invite(&mut self, at: usize, machine: Option<usize>, ttl_ms: u64) {
         let name = machine.map(|index| self.machines[index].host.name().clone());
         let verifier = Verifier(key_of(self.dice.draw()).0);
-        let id =
-            self.operate_at(at, Request::MemberInvite(Invite { name, uses: 1, ttl_ms, verifier }));
+        let invite = Invite { name, uses: 1, ttl_ms, verifier, observer: false };
+        let id = self.operate_at(at, Request::MemberInvite(invite));
         self.trust.asked.insert(id, machine);
     }
 

@@ -116,6 +116,8 @@ impl World {
         }
         if recording == Recording::Trace {
             profile.shorten(lab);
+        } else if seed / 1_000 % 2 == 1 {
+            profile.limit_seats(&mut dice);
         }
         let mut world = Self {
             lab,

@@ -120,7 +120,14 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         Raft::Appended(_) => Raft::TimeoutNow { term },
         Raft::TimeoutNow { .. } => Raft::Diverged { index: Index(1) },
         Raft::Diverged { index } => Raft::Everywhere(*index),
-        Raft::Everywhere(_) => return None,
+        Raft::Everywhere(_) => Raft::FeedFrom(node),
+        Raft::FeedFrom(_) => Raft::Hungry(Index(0)),
+        Raft::Hungry(_) => {
+            let entries = vec![LogEntry { term, payload: Payload::Noop }];
+            let (prev, commit) = (EntryId::default(), Index(1));
+            Raft::Fed(Append { term, prev, entries, commit, round: 1, has_room: true })
+        }
+        Raft::Fed(_) => return None,
     })
 }
 

@@ -108,6 +108,7 @@ impl Cluster {
             heartbeat_interval: HEARTBEAT,
             election_timeout: ELECTION,
             mode: Mode::Causal,
+            seating: crate::config::Seating::ALL,
             snapshot_every: 1_000_000,
             log_kept_bytes: 0,
             causal_log_bytes: self.log_bytes,

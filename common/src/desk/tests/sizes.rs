@@ -124,7 +124,12 @@ fn an_entry_takes_no_more_than_it_says() {
     let ids = (0..60).map(|n| (u64::MAX - n, format!("{n:063}").parse().expect("a name")));
     let grown = ids.fold(voters_up_to(3), |before, (id, name)| {
         before
-            .after(&Change::Add { node: NodeId(id), name, key: Default::default() })
+            .after(&Change::Add {
+                node: NodeId(id),
+                name,
+                key: Default::default(),
+                is_observer: false,
+            })
             .expect("it is new")
     });
     let shrunk = (0..30).fold(grown.clone(), |before, n| {

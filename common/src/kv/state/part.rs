@@ -11,7 +11,7 @@ use crate::invitation::Invitation;
 use crate::key::Key;
 use crate::kv::history::{History, Kept};
 use crate::kv::state::State;
-use crate::kv::store::Item;
+use crate::kv::store::{Item, Store};
 use crate::kv::{lease, lock, once, session};
 use crate::modes::change::ModeChange;
 use crate::modes::{Mode, ModeTable, Rule};
@@ -45,6 +45,8 @@ pub enum Part {
     ModeChange(ModeChange),
     Invitation(Invitation),
     Access(AccessRule),
+    /// The time of the last backup.
+    BackedUp(u64),
 }
 
 /// A state that is being restored from its items.
@@ -86,6 +88,18 @@ impl State {
             .chain(self.modes.change().cloned().map(Part::ModeChange))
             .chain(self.invitations.iter().cloned().map(Part::Invitation))
             .chain(self.rules.rows().map(Part::Access))
+            .chain(self.backup_ms.map(Part::BackedUp))
+    }
+
+    /// The pieces beside keys and history that belong into a backup.
+    pub(crate) fn tables(&self) -> impl Iterator<Item = Part> {
+        let rules = self.modes.rows().iter();
+        rules
+            .map(|(prefix, rule)| Part::Rule(prefix.clone(), *rule))
+            .chain(self.leases.rows().map(Part::Lease))
+            .chain(self.locks.rows().map(Part::Lock))
+            .chain(self.once.rows().map(|(id, done)| Part::Once(id, done)))
+            .chain(self.rules.rows().map(Part::Access))
     }
 }
 
@@ -125,6 +139,7 @@ impl Assembly {
                 };
                 state.locks.load(row) && has_lease
             }
+            Part::BackedUp(unix_ms) => state.backup_ms.replace(unix_ms).is_none(),
             Part::Key(key, item) => self.add_key(key, item),
         };
     }
@@ -138,6 +153,15 @@ impl Assembly {
         let lease = item.lease;
         self.state.store.load(key.clone(), item);
         lease.is_none_or(|lease| self.state.leases.attach(lease, key))
+    }
+
+    /// The state with these keys and their history, if the items were its other tables.
+    pub(crate) fn around(self, store: Store, history: History) -> Option<State> {
+        let mut state = self.finish(&State::new(Mode::Raft).head())?;
+        for (key, item) in store.iter() {
+            item.lease.is_none_or(|lease| state.leases.attach(lease, key.clone())).then_some(())?;
+        }
+        Some(State { store, history, ..state })
     }
 
     /// The state, if it fits the head.

@@ -27,7 +27,7 @@ impl<D: Disk> Storage<D> {
     ) -> Result<(Self, Found, Vec<String>), StorageError> {
         let (owner, has_record, log, vote) = (None, false, None, None);
         let mut storage = Self { disk, segment_bytes, owner, has_record, log, vote };
-        let files = storage.disk.files().map_err(StorageError::of("the directory"))?;
+        let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
         let Some(held) = storage.read_record(&files)? else {
             storage
                 .clean(&files, Marks::default())
@@ -43,18 +43,21 @@ impl<D: Disk> Storage<D> {
         storage.owner = Some(owner);
         let (mut found, mut warnings) = (Found::default(), Vec::new());
         let mut newest = Marks::default();
-        if held.has_log {
+        if mode.has_log() && !held.has_log {
+            let created = storage.create_log(owner, &held.identity);
+            created.map_err(StorageError::of("the log"))?;
+            files = storage.disk.files().map_err(StorageError::of("the directory"))?;
+        }
+        if mode.has_log() {
             found.snapshot = storage.read_snapshot(owner, &files)?;
             found.causal_snapshot = storage.read_snapshot(owner, &files)?;
             newest.raft = found.snapshot.as_ref().map_or(0, Content::mark);
             newest.causal = found.causal_snapshot.as_ref().map_or(0, Content::mark);
+        }
+        if held.has_log {
             storage.read_log(owner, newest, &mut found, &mut warnings)?;
         }
         storage.clean(&files, newest).map_err(StorageError::of("an old file"))?;
-        if mode.has_log() && !held.has_log {
-            let created = storage.create_log(owner, &held.identity);
-            created.map_err(StorageError::of("the log"))?;
-        }
         found.identity = Some(held.identity);
         Ok((storage, found, warnings))
     }

@@ -12,7 +12,7 @@ use crate::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
 use crate::storage::Wrong;
 
 const MAGIC: [u8; 7] = *b"distdb\0";
-const FORMAT: u8 = 2;
+const FORMAT: u8 = 3;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
 /// The room for a copy: the most members possible, with the longest names and addresses, and the

@@ -57,8 +57,12 @@ impl<D: Disk> Storage<D> {
     pub(super) fn create_log(&mut self, owner: Owner, identity: &Identity) -> io::Result<()> {
         self.write_record(identity, false)?;
         for file in self.disk.files()? {
-            let is_snapshot = Kind::ALL.iter().any(|kind| kind.mark_of(&file).is_some());
-            if is_snapshot || wal::number_of(&file).is_some() {
+            // Its own snapshots come from a backup.
+            let is_foreign = match Kind::ALL.iter().find(|kind| kind.mark_of(&file).is_some()) {
+                Some(kind) => kind.check_header(&mut self.disk.reader(&file)?, owner).is_err(),
+                None => false,
+            };
+            if is_foreign || wal::number_of(&file).is_some() {
                 self.disk.remove(&file)?;
             }
         }

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::access::{Right, User, Visible};
 use crate::clock::context::Context;
-use crate::identity::{InvitationId, LeaseId, NodeName};
+use crate::identity::{ClusterId, InvitationId, LeaseId, NodeName};
 use crate::invitation::Verifier;
 use crate::key::{Key, KeyError};
 use crate::modes::{Mode, Resolver};
@@ -42,7 +42,7 @@ macro_rules! as_serde_has_it {
 
 as_serde_has_it! {
     bool, u32, u64, usize, i64, f64, String, Vec<String>, Id, Mode, Resolver, Direction, Read, Purpose,
-    RequestTag, Relation, NodeName, InvitationId, Right, Vec<Right>
+    RequestTag, Relation, NodeName, ClusterId, InvitationId, Right, Vec<Right>
 }
 
 /// Types that the node adds to a request. No line has them; their fields are `#[doc(hidden)]`.

@@ -6,6 +6,7 @@
 mod elections;
 mod load;
 mod logs;
+mod seats;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -355,6 +356,7 @@ fn config(node: u64) -> Config {
         heartbeat_interval: HEARTBEAT,
         election_timeout: ELECTION,
         mode: Mode::Raft,
+        seating: crate::config::Seating::ALL,
         snapshot_every: 1_000,
         log_kept_bytes: 0,
         causal_log_bytes: 1_000_000,
@@ -374,9 +376,10 @@ pub(crate) fn name(node: u64) -> NodeName {
 }
 
 pub(crate) fn voters_up_to(voters: u64) -> Configuration {
-    let alone = Configuration::alone(NodeId(1), name(1), Default::default());
+    let key = Default::default();
+    let alone = Configuration::alone(NodeId(1), name(1), key);
     (2..=voters).fold(alone, |configuration, n| {
-        let add = Change::Add { node: NodeId(n), name: name(n), key: Default::default() };
+        let add = Change::Add { node: NodeId(n), name: name(n), key, is_observer: false };
         let learning = configuration.after(&add).expect("it is new");
         learning.after(&Change::Promote(NodeId(n))).expect("it learns")
     })

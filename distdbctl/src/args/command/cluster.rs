@@ -29,6 +29,9 @@ pub(crate) enum Member {
         /// How long it is valid
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
         ttl: Duration,
+        /// The node stays an observer, even if a seat is free
+        #[arg(long)]
+        observer: bool,
     },
     /// List the open invitations
     Invitations,
@@ -51,6 +54,12 @@ pub(crate) enum Member {
     Remove(Change),
     /// Make a learner a voter, and print the new quorum
     Promote(Change),
+    /// Set or print how many members vote; the others are observers
+    Seats {
+        /// Best an odd number: 3 voters survive the loss of one, 5 that of two
+        #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
+        seats: Option<u8>,
+    },
     /// Transfer leadership, and print the new leader
     #[command(alias = "move-leader")]
     Transfer {
@@ -67,6 +76,26 @@ pub(crate) struct Change {
     /// Only print what would happen; exit 7 if writes would stop
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+/// `upgrade`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Upgrade {
+    /// Raise the cluster's version once all members run the new one; there is no way back
+    Finalize,
+}
+
+/// `debug`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Debugging {
+    /// Write what all reachable nodes tell of themselves to a file, for a bug report
+    Bundle {
+        /// The file, which must not exist; '-' for stdout
+        file: PathBuf,
+        /// Leave keys and prefixes in it
+        #[arg(long)]
+        keys: bool,
+    },
 }
 
 /// `mode`.

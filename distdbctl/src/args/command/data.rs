@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 use common::identity::LeaseId;
@@ -77,25 +77,7 @@ impl When {
 
 /// A point in time, in milliseconds since 1970.
 fn unix_ms(text: &str) -> Result<u64, String> {
-    let wrong =
-        || "expected a time such as '10 min ago', 2026-01-31T12:00:00Z or @SECONDS".to_owned();
-    let text = text.trim();
-    let since_epoch = if let Some(seconds) = text.strip_prefix('@') {
-        let (whole, part) = seconds.split_once('.').unwrap_or((seconds, "0"));
-        let is_part = part.len() <= 3 && part.bytes().all(|byte| byte.is_ascii_digit());
-        let part = format!("{part:0<3}").parse().ok().filter(|_| is_part).ok_or_else(wrong)?;
-        Duration::from_secs(whole.parse().map_err(|_| wrong())?) + Duration::from_millis(part)
-    } else {
-        let time = match text.strip_suffix("ago") {
-            Some(age) => {
-                let age = humantime::parse_duration(age.trim()).map_err(|_| wrong())?;
-                SystemTime::now().checked_sub(age).ok_or_else(wrong)?
-            }
-            None => humantime::parse_rfc3339_weak(text).map_err(|_| wrong())?,
-        };
-        time.duration_since(UNIX_EPOCH).map_err(|_| wrong())?
-    };
-    u64::try_from(since_epoch.as_millis()).map_err(|_| wrong())
+    common::time::read_unix_ms(text, SystemTime::now())
 }
 
 #[derive(Debug, ClapArgs)]
@@ -215,6 +197,9 @@ pub(crate) struct Import {
     /// What to do if a key exists
     #[arg(long, value_enum, default_value_t = OnConflict::Fail)]
     pub(crate) on_conflict: OnConflict,
+    /// Accept an export that is not whole, such as some of its lines
+    #[arg(long)]
+    pub(crate) partial: bool,
 }
 
 /// What `import` does with a key that exists.

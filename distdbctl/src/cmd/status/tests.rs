@@ -29,7 +29,7 @@ fn states_are_compared_at_the_same_index_only() {
 fn a_row_tells_who_lags_and_who_is_down() {
     let row = status_row(&status("a", 7, "x"));
     assert_eq!(row.len(), STATUS_COLUMNS.len());
-    assert_eq!(row[17..], ["n9=4", "n9 (connection refused)", "-", "-", "-"]);
+    assert_eq!(row[17..22], ["n9=4", "n9 (connection refused)", "-", "-", "-"]);
 }
 
 fn causal(node: &str, state_hash: &str, clock: &str) -> Status {
@@ -48,7 +48,7 @@ fn writes_that_are_on_their_way_are_no_difference() {
     let dot = "0000000000000001:1";
     assert_eq!(difference(&[causal("a", "x", dot), causal("b", "y", "")]), None);
     assert!(difference(&[causal("a", "x", dot), causal("b", "y", dot)]).is_some());
-    assert_eq!(status_row(&causal("a", "x", dot))[19..], ["2", "5", "n9=6"]);
+    assert_eq!(status_row(&causal("a", "x", dot))[19..22], ["2", "5", "n9=6"]);
 }
 
 #[test]

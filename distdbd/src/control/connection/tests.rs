@@ -59,3 +59,16 @@ async fn who_is_closed_holds_nothing() {
     assert!(freed.is_some(), "its socket is still there");
     assert_eq!(room.unread_bytes(), 0);
 }
+
+/// A refusal without an id would be read as the answer to the put, which may yet be applied.
+#[tokio::test]
+async fn giving_way_does_not_overtake_the_answer_to_a_request_without_id() {
+    let (mut theirs, mut driver, room) = connect();
+    let put = format!("{{\"op\":\"put\",\"key\":\"k\",\"value\":\"{}\"}}", "v".repeat(6_000));
+    theirs.write_all(format!("{put}\n{{\"op\":\"live\"}}\n").as_bytes()).await.expect("it is read");
+    let (_opened, _asked) = (driver.recv().await, driver.recv().await);
+    let places = &room.share(0).long_lines;
+    let _others: Vec<_> = std::iter::from_fn(|| places.try_take()).collect();
+    assert!(places.take_within(ROOM_TIME_MAX).await.is_some(), "it gives way");
+    assert!(tokio::time::timeout(QUIET, theirs.read_u8()).await.is_err(), "nothing is said yet");
+}

@@ -43,7 +43,7 @@ fn what_both_have_saved_is_found_again_in_order() {
     assert_eq!(found.causal_records, (1..=21).map(written).collect::<Vec<_>>());
 }
 
-/// Format 2, as whole files; `tests/tests/wire*.rs` spell out the records in them. If the same
+/// Format 3, as whole files; `tests/tests/wire*.rs` spell out the records in them. If the same
 /// content gets another checksum here, older data directories need a new number of format.
 #[test]
 fn files_keep_their_bytes() {
@@ -58,8 +58,8 @@ fn files_keep_their_bytes() {
     let files: Vec<_> = storage.disk().files().expect("names").iter().map(describe).collect();
     let pinned = [
         "causal-0000000000000004 755 707e535b790531a6",
-        "node 262144 8f03c8a29f87d5ec",
-        "snapshot-0000000000000002 380 89716b9be61700b5",
+        "node 262144 a9c36cb2111b6fa0",
+        "snapshot-0000000000000002 383 6af7d2633aa2ade4",
         "wal-0000000000000001 4096 0af959b2b947b4da",
     ];
     assert_eq!(files, pinned);

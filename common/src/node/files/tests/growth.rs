@@ -27,6 +27,7 @@ fn config(mode: Mode) -> Config {
         heartbeat_interval: Duration::from_millis(100),
         election_timeout: Duration::from_secs(1),
         mode,
+        seating: crate::config::Seating::ALL,
         snapshot_every: 20,
         log_kept_bytes: 0,
         causal_log_bytes: usize::MAX,

@@ -1,0 +1,299 @@
+//! The bytes of a section.
+//!
+//! ```text
+//! section: "distdb-backup\n", u16 format, frame with the head, frames with items, empty frame
+//! frame:   u32 length, the same inverted, u32 CRC, LZ4 block with its size in front
+//! ```
+//!
+//! Numbers are little-endian; head and items are postcard. Each CRC continues that of the frame
+//! before, so no frame can be missing or out of place, and the empty frame says that all are there.
+//! The length is checked by itself: a damaged one must not look like a file that is still growing.
+
+use std::io::{self, Read, Write};
+
+use serde::{Deserialize, Serialize};
+
+use crate::broadcast;
+use crate::causal::hybrid::Timestamp;
+use crate::causal::version::Version;
+use crate::clock::VectorClock;
+use crate::identity::{ClusterId, NodeName};
+use crate::key::Key;
+use crate::kv::history::{Author, Event};
+use crate::kv::state::part::Part;
+use crate::kv::store;
+use crate::modes::Mode;
+use crate::ops::watching::EventKind;
+use crate::sizes::ITEM_BYTES_MAX;
+
+/// The first bytes of every backup.
+pub const MAGIC: &[u8; 14] = b"distdb-backup\n";
+
+const FORMAT: u16 = 1;
+
+/// The size of the items in a frame; the item that exceeds it is its last.
+const CHUNK_BYTES: usize = 64 * 1024;
+const PLAIN_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
+
+/// What can't be compressed grows a little.
+const FRAME_BYTES_MAX: usize = 2 * PLAIN_BYTES_MAX;
+
+/// Why a backup can't be read.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Io(io::Error),
+    #[error("it is cut off")]
+    Truncated,
+    #[error("it is damaged: {0}")]
+    Damaged(&'static str),
+    #[error("it has the format {0}: it is damaged, or from a later version of distdb")]
+    Format(u16),
+    #[error("{1}; it is good up to revision {0}, which --at {0} restores")]
+    After(u64, Box<Self>),
+    /// It is sound, but does not have the moment that was asked for.
+    #[error("{0}")]
+    Missing(String),
+}
+
+impl From<io::Error> for BackupError {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::UnexpectedEof { Self::Truncated } else { Self::Io(error) }
+    }
+}
+
+/// What a section says of the contents at its end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    pub cluster: ClusterId,
+    pub node: NodeName,
+    pub mode: Mode,
+    pub unix_ms: u64,
+    pub(super) index: u64,
+    pub revision: u64,
+    pub(super) log_ms: u64,
+    /// Floor and digest.
+    pub(super) history: (u64, u64),
+    /// The clocks of causal mode: vector, Lamport's, hybrid.
+    pub(super) causal: (VectorClock, u64, Timestamp),
+    /// For changes: the revision at the end of the section before.
+    pub(super) since: Option<u64>,
+    /// Whether tables, causal keys and broadcast keys are all there, not only their differences.
+    pub(super) is_whole: bool,
+    /// See [`super::Contents::hash`].
+    pub hash: u64,
+    pub counts: Counts,
+}
+
+/// How much there is of each kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counts {
+    pub raft_keys: u64,
+    pub causal_keys: u64,
+    pub broadcast_keys: u64,
+    /// In history.
+    pub changes: u64,
+    pub leases: u64,
+    /// To locks.
+    pub claims: u64,
+    pub modes: u64,
+    pub rules: u64,
+}
+
+/// Add variants only at the end.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Item {
+    /// A key in raft mode, a change in history, or a row of a table.
+    Part(Part),
+    /// The row with this id is gone.
+    Gone(u64),
+    Change(Change),
+    /// The versions that a causal key had are gone.
+    Unset(Key),
+    Version(Key, Version),
+    Broadcast(broadcast::store::Write),
+}
+
+/// A change of a key in raft mode.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Change {
+    pub(super) key: Key,
+    pub(super) kind: EventKind,
+    pub(super) revision: u64,
+    pub(super) author: Author,
+    pub(super) log_ms: u64,
+    pub(super) after: Option<store::Item>,
+}
+
+impl Change {
+    pub(super) fn of(event: &Event) -> Self {
+        let Event { key, kind, revision, author, log_ms, after, .. } = event.clone();
+        Self { key, kind, revision, author, log_ms, after }
+    }
+}
+
+/// Writes a section.
+pub(super) struct Writer<W> {
+    out: W,
+    chunk: Vec<u8>,
+    crc: u32,
+}
+
+impl<W: Write> Writer<W> {
+    pub(super) fn begin(head: &Head, mut out: W) -> io::Result<Self> {
+        out.write_all(MAGIC)?;
+        out.write_all(&FORMAT.to_le_bytes())?;
+        let chunk = postcard::to_stdvec(head).expect("a head has no unsized part");
+        let mut writer = Self { out, chunk, crc: 0 };
+        writer.flush()?;
+        Ok(writer)
+    }
+
+    pub(super) fn add(&mut self, items: impl Iterator<Item = Item>) -> io::Result<()> {
+        for item in items {
+            let chunk = postcard::to_extend(&item, std::mem::take(&mut self.chunk));
+            self.chunk = chunk.expect("an item has no unsized part");
+            if self.chunk.len() >= CHUNK_BYTES {
+                self.flush()?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn end(mut self) -> io::Result<()> {
+        self.flush()?;
+        self.frame(&[])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        assert!(self.chunk.len() <= PLAIN_BYTES_MAX, "each item is bounded");
+        if !self.chunk.is_empty() {
+            self.frame(&lz4_flex::block::compress_prepend_size(&self.chunk))?;
+            self.chunk.clear();
+        }
+        Ok(())
+    }
+
+    fn frame(&mut self, payload: &[u8]) -> io::Result<()> {
+        let length = u32::try_from(payload.len()).expect("a frame is bounded");
+        self.crc = continued(self.crc, payload);
+        self.out.write_all([length, !length, self.crc].map(u32::to_le_bytes).as_flattened())?;
+        self.out.write_all(payload)
+    }
+}
+
+/// Reads sections, one after the other.
+#[derive(Debug)]
+pub struct Reader<R> {
+    input: R,
+    crc: u32,
+    /// The bytes that were read.
+    offset: u64,
+}
+
+impl<R: Read> Reader<R> {
+    /// Begins with the first section.
+    pub fn new(input: R) -> Self {
+        Self { input, crc: 0, offset: 0 }
+    }
+
+    /// The number of bytes that were read.
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Checks the frames of the next section, and returns its head; `None` at the end of the file.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`]
+    pub fn skim(&mut self) -> Result<Option<Head>, BackupError> {
+        let head = self.head()?;
+        while head.is_some() && self.frame()?.is_some() {}
+        Ok(head)
+    }
+
+    /// Checks that nothing follows.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`]
+    pub fn end(&mut self) -> Result<(), BackupError> {
+        let rest = self.read(1)?;
+        if rest.is_empty() { Ok(()) } else { Err(BackupError::Damaged("it goes on after its end")) }
+    }
+
+    /// Begins the next section; `None` at the end of the file.
+    pub(super) fn head(&mut self) -> Result<Option<Head>, BackupError> {
+        let magic = self.read(MAGIC.len())?;
+        if magic.is_empty() {
+            return Ok(None);
+        }
+        if !MAGIC.starts_with(&magic) {
+            return Err(BackupError::Damaged("it does not begin like a backup of distdb"));
+        }
+        match u16::from_le_bytes(self.word()?) {
+            FORMAT => self.crc = 0,
+            other => return Err(BackupError::Format(other)),
+        }
+        let head = postcard::from_bytes(&self.chunk()?.unwrap_or_default());
+        head.map(Some).map_err(|_| BackupError::Damaged("its head can't be read"))
+    }
+
+    /// Reads the items after a head. After an error they must not be used.
+    pub(super) fn items(&mut self, mut each: impl FnMut(Item)) -> Result<(), BackupError> {
+        while let Some(chunk) = self.chunk()? {
+            let mut rest = chunk.as_slice();
+            while !rest.is_empty() {
+                let (item, behind) = postcard::take_from_bytes(rest)
+                    .map_err(|_| BackupError::Damaged("an item can't be read"))?;
+                each(item);
+                rest = behind;
+            }
+        }
+        Ok(())
+    }
+
+    fn chunk(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        let Some(frame) = self.frame()? else { return Ok(None) };
+        let sized = lz4_flex::block::uncompressed_size(&frame).ok();
+        let sized = sized.filter(|(bytes, _)| *bytes <= PLAIN_BYTES_MAX);
+        let plain = sized.and_then(|(bytes, block)| lz4_flex::block::decompress(block, bytes).ok());
+        plain.map(Some).ok_or(BackupError::Damaged("a frame can't be decompressed"))
+    }
+
+    /// `None` for the empty frame.
+    fn frame(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
+        let [length, inverted, crc] =
+            [self.word()?, self.word()?, self.word()?].map(u32::from_le_bytes);
+        if length != !inverted || length as usize > FRAME_BYTES_MAX {
+            return Err(BackupError::Damaged("the length of a frame is wrong"));
+        }
+        let payload = self.read(length as usize)?;
+        if payload.len() < length as usize {
+            return Err(BackupError::Truncated);
+        }
+        self.crc = continued(self.crc, &payload);
+        if self.crc != crc {
+            return Err(BackupError::Damaged("a checksum is wrong"));
+        }
+        Ok((length > 0).then_some(payload))
+    }
+
+    fn word<const N: usize>(&mut self) -> Result<[u8; N], BackupError> {
+        self.read(N)?.try_into().map_err(|_| BackupError::Truncated)
+    }
+
+    /// Fewer bytes only at the end of the file.
+    fn read(&mut self, count: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::with_capacity(count.min(CHUNK_BYTES));
+        self.offset += self.input.by_ref().take(count as u64).read_to_end(&mut bytes)? as u64;
+        Ok(bytes)
+    }
+}
+
+fn continued(crc: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(crc);
+    hasher.update(bytes);
+    hasher.finalize()
+}

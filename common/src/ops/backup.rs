@@ -1,0 +1,50 @@
+//! Operations that fetch backups.
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::ClusterId;
+use crate::ops::bytes::Base64Bytes;
+use crate::ops::keys::Read;
+use crate::ops::members::members;
+
+members! {
+    /// Begins a backup.
+    #[derive(Default)]
+    Backup() {
+        /// How fresh the keys in raft mode must be.
+        read: Option<Read> = None,
+        /// Leaves out old values.
+        no_history: bool = false,
+        /// Only the changes after this revision; `compacted` if they are not known any more.
+        since: Option<u64> = None,
+        /// The cluster that `since` is of; any other answers `compacted`.
+        cluster: Option<ClusterId> = None,
+    }
+}
+
+members! {
+    /// Continues the backup of this connection.
+    #[derive(Default)]
+    BackupMore() {
+        /// After the last piece of changes: begins a full backup of the same moment.
+        full: bool = false,
+    }
+}
+
+/// A piece of a backup.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupPiece {
+    /// The next bytes of the file. There are none if nothing has changed since the last backup of this connection.
+    pub data_b64: Base64Bytes,
+    /// Whether `backup_more` has another piece.
+    pub more: bool,
+    /// The revision of the backup.
+    pub revision: u64,
+}
+
+/// A backup was reported as stored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackedUp {
+    /// When, by the leader's clock, in milliseconds since 1970.
+    pub unix_ms: u64,
+}

@@ -1,0 +1,103 @@
+//! Seats, observers, and the cluster's version.
+
+use super::*;
+
+fn change(cluster: &mut Members<Raft>, change: &Change) {
+    let (now, mut effects) = (cluster.now, Effects::default());
+    let leader = cluster.nodes.get_mut(&1).expect("it runs");
+    let next = leader.configuration().after(change).expect("it is a change");
+    leader.propose_configuration(now, next, &mut effects);
+    cluster.step_all(1, Vec::new());
+}
+
+/// Five members with three seats; node 1 leads. Returns a follower and the observers.
+fn seated() -> (Members<Raft>, u64, Vec<u64>) {
+    let mut cluster = Members::<Raft>::led(5);
+    change(&mut cluster, &Change::Seats(3));
+    (0..8).for_each(|_| cluster.beat(1));
+    let (voters, observers): (Vec<u64>, Vec<u64>) =
+        (2..=5).partition(|node| cluster.raft(1).configuration().is_voter(NodeId(*node)));
+    assert_eq!(observers.len(), 2);
+    (cluster, voters[0], observers)
+}
+
+fn has_entries(messages: &[Message]) -> bool {
+    messages.iter().any(|it| matches!(it, Message::Append(append) if !append.entries.is_empty()))
+}
+
+#[test]
+fn each_observer_is_fed_by_another_follower_and_not_by_the_leader() {
+    let (mut cluster, _, observers) = seated();
+    cluster.propose(1);
+    assert!(observers.iter().all(|node| !has_entries(&cluster.take(1, *node))));
+    (0..3).for_each(|_| cluster.beat(1));
+    let feeders: Vec<_> = observers.iter().map(|it| cluster.raft(*it).feeding.feeder).collect();
+    assert!(feeders[0] != feeders[1] && feeders.iter().all(|it| it.is_some_and(|it| it.0 != 1)));
+    for node in observers {
+        assert_eq!(cluster.raft(node).commit_index(), cluster.raft(1).log().last().index.0);
+        assert_eq!(cluster.raft(1).lag_of(NodeId(node)), Some(0));
+    }
+}
+
+#[test]
+fn an_observer_that_no_follower_reaches_is_fed_by_the_leader() {
+    let (mut cluster, _, observers) = seated();
+    for peer in 2..=5 {
+        cluster.step(observers[0], Input::PeerDown(NodeId(peer)));
+    }
+    cluster.propose(1);
+    (0..15).for_each(|_| cluster.beat(1));
+    assert_eq!(cluster.log(observers[0]), cluster.log(1));
+}
+
+/// Thesis §4.1: never two voters in one entry.
+#[test]
+fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
+    let (mut cluster, absent, _) = seated();
+    cluster.nodes.get_mut(&1).expect("it runs").config.seating.seat_after = ELECTION * 2;
+    let present: Vec<u64> = (1..=5).filter(|node| *node != absent).collect();
+    cluster.events.clear();
+    (0..40).for_each(|_| cluster.beat_among(1, &present));
+    let proposed = cluster.events.iter().filter_map(|(_, event)| {
+        let Event::ProposeConfiguration { voters, .. } = event else { return None };
+        Some((voters.len(), voters.contains(&NodeId(absent))))
+    });
+    assert_eq!(proposed.collect::<Vec<_>>(), [(4, true), (3, false)]);
+}
+
+/// With that entry it could not lead, and would not vote for those that lack it.
+#[test]
+fn a_voter_hears_of_its_demotion_only_when_that_is_committed() {
+    let mut cluster = Members::<Raft>::led(4);
+    change(&mut cluster, &Change::Demote(NodeId(4)));
+    assert!(!has_entries(&cluster.take(1, 4)));
+    cluster.settle();
+    assert!(cluster.log(4).len() >= cluster.log(2).len() - 1);
+}
+
+#[test]
+fn a_member_stops_before_a_version_that_it_does_not_know() {
+    let mut cluster = Members::<Raft>::led(3);
+    let before = cluster.raft(1).log().last().index.0;
+    change(&mut cluster, &Change::Version(PROTOCOL + 1));
+    cluster.propose(1);
+    (0..2).for_each(|_| cluster.beat(1));
+    let member = cluster.nodes.get_mut(&2).expect("it runs");
+    while member.next_committed().is_some() {
+        member.on_applied(|| 0);
+    }
+    assert_eq!((member.applied_index(), member.commit_index()), (before, before + 2));
+    assert!(member.is_outdated() && !member.may_lead());
+}
+
+/// A removed member can name a made-up node to one that has not heard of the removal.
+#[test]
+fn a_node_that_the_log_does_not_have_is_shut_out() {
+    let mut cluster = Members::<Raft>::led(3);
+    for node in [2, 9] {
+        let leader = cluster.nodes.get_mut(&1).expect("it runs");
+        leader.expel(cluster.now, NodeId(node), &mut Effects::default());
+        (0..2).for_each(|_| cluster.beat(1));
+    }
+    assert_eq!(cluster.raft(3).removed(), [NodeId(9)]);
+}

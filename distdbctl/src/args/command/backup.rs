@@ -1,0 +1,42 @@
+//! The flags of `backup`.
+
+use std::path::PathBuf;
+
+use clap::{Args as ClapArgs, Subcommand};
+use common::backup::directory::Keep;
+
+use crate::args::command::keys::Freshness;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Backup {
+    #[command(subcommand)]
+    pub(crate) look: Option<Look>,
+    /// Where to write it; default, or '-': stdout
+    pub(crate) file: Option<PathBuf>,
+    /// Keep running, and add all changes to this directory
+    #[arg(long, value_name = "DIR", conflicts_with = "file")]
+    pub(crate) follow: Option<PathBuf>,
+    /// With --follow: up to each AGE, keep a full backup for each STEP
+    #[arg(long, value_name = "AGE:STEP,...", default_value = "24h:1h,30d:1d", requires = "follow")]
+    pub(crate) keep: Keep,
+    /// Leave out old values
+    #[arg(long)]
+    pub(crate) no_history: bool,
+    #[command(flatten)]
+    pub(crate) freshness: Freshness,
+}
+
+/// What is done with a backup that exists.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Look {
+    /// Print what is in a backup; exit 7 if it is damaged
+    Show {
+        /// A file, a directory of --follow, or '-' for stdin
+        path: PathBuf,
+    },
+    /// Restore a backup in memory, and compare its hash; exit 7 if it is damaged
+    Verify {
+        /// A file, a directory of --follow, or '-' for stdin
+        path: PathBuf,
+    },
+}

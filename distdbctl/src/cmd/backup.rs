@@ -1,0 +1,121 @@
+//! `backup`: fetches a backup from a node.
+
+mod follow;
+mod look;
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+
+use common::backup::format::MAGIC;
+use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
+use common::ops::keys;
+use common::ops::request::{Call, Request};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+
+use crate::args::Globals;
+use crate::args::command::backup::{Backup, Look};
+use crate::arrival::Awaits;
+use crate::client::Client;
+use crate::decode;
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::problem::Problem;
+use crate::replacement::{Replacement, unwritable};
+
+pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, Problem> {
+    let (read, no_history) = (args.freshness.read(), args.no_history);
+    let asked = backup::Backup { read, no_history, ..backup::Backup::new() };
+    match (&args.look, &args.follow) {
+        (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
+            Err(Problem::usage("show and verify take only a path"))
+        }
+        (Some(Look::Show { path }), _) => look::show(path, output),
+        (Some(Look::Verify { path }), _) => look::verify(path, output),
+        (None, Some(directory)) => follow::follow(globals, directory, asked, &args.keep, output),
+        (None, None) => {
+            let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
+            once(&mut Client::new(globals)?, &asked, file, output).map(|()| Exit::DONE)
+        }
+    }
+}
+
+fn once(
+    client: &mut Client,
+    asked: &backup::Backup,
+    path: Option<&Path>,
+    output: &mut Output,
+) -> Result<(), Problem> {
+    if path.is_none() && io::stdout().is_terminal() {
+        return Err(Problem::usage("a backup is not text; name a file, or redirect stdout"));
+    }
+    let mut file = path.map(replacement).transpose()?;
+    // Ctrl-C must not leave half a file behind.
+    let _ = client.connect(Awaits::Known, client.deadline())?.catch_interrupts();
+    let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
+    if !output.has_spectator() {
+        bar.set_draw_target(ProgressDrawTarget::hidden());
+    }
+    bar.set_style(ProgressStyle::with_template("{bytes}, {bytes_per_sec}").expect("well-formed"));
+    let fetched = fetch(client, &Request::Backup(asked.clone()), |bytes| {
+        bar.inc(bytes.len() as u64);
+        match &mut file {
+            Some(file) => file.write(bytes),
+            None => output.bytes(bytes),
+        }
+    });
+    bar.finish_and_clear();
+    let revision = fetched?;
+    file.map_or_else(|| output.flush(), Replacement::finish)?;
+    report(client, asked);
+    if output.is_verbose() {
+        output.note(&format!("{} bytes, as of revision {revision}", bar.position()));
+    }
+    Ok(())
+}
+
+/// Only an older backup is replaced, and only by a whole one.
+fn replacement(path: &Path) -> Result<Replacement, Problem> {
+    if path.is_file() {
+        let mut begin = Vec::new();
+        let read =
+            File::open(path).and_then(|it| it.take(MAGIC.len() as u64).read_to_end(&mut begin));
+        read.map_err(|error| unwritable(path, &error))?;
+        if !MAGIC.starts_with(&begin) {
+            return Err(unwritable(path, &"it exists, and is not a backup"));
+        }
+    }
+    Replacement::begin(path)
+}
+
+/// Asks for a section, and passes its bytes on. Returns its revision.
+fn fetch(
+    client: &mut Client,
+    first: &Request,
+    mut take: impl FnMut(&[u8]) -> Result<(), Problem>,
+) -> Result<u64, Problem> {
+    // Only the beginning can be asked again: the rest belongs to a connection.
+    let more = |client: &mut Client, request: Request| {
+        decode::result(&client.ask_once(&Call::new(request), client.deadline())?)
+    };
+    let mut piece: BackupPiece = if matches!(first, Request::Backup(_)) {
+        client.ask(first)?
+    } else {
+        more(client, first.clone())?
+    };
+    loop {
+        take(piece.data_b64.as_bytes())?;
+        if !piece.more {
+            return Ok(piece.revision);
+        }
+        piece = more(client, Request::BackupMore(BackupMore::new()))?;
+    }
+}
+
+/// Tells the cluster that a backup is stored. It is good even if that fails, and `health` then
+/// shows the age of an older one. A stale backup may be of any age, so it does not count.
+fn report(client: &mut Client, asked: &backup::Backup) {
+    if matches!(asked.read, None | Some(keys::Read::Linearizable)) {
+        let _ = client.ask::<BackedUp>(&Request::BackupDone);
+    }
+}

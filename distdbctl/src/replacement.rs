@@ -1,0 +1,78 @@
+//! A file that appears whole or not at all, and that only its owner can read.
+
+use std::fmt::Display;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::problem::{OwnCode, Problem};
+
+/// The ending of a file that is being written.
+pub(crate) const UNFINISHED: &str = ".unfinished";
+
+/// How many bytes are written between two syncs. One long sync would delay those of a node on the
+/// same disk.
+const SYNC_BYTES: usize = 4 * 1024 * 1024;
+
+/// A file that is being written. It is removed if this is dropped before [`Self::finish`].
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    pub(crate) path: PathBuf,
+    /// `None` for a pipe or a device, which is written directly.
+    pub(crate) unfinished: Option<PathBuf>,
+    file: File,
+    unsynced: usize,
+}
+
+impl Replacement {
+    pub(crate) fn begin(path: &Path) -> Result<Self, Problem> {
+        let is_special = path.metadata().is_ok_and(|it| !it.is_file());
+        // A link stays one.
+        let real = fs::canonicalize(path).ok().filter(|_| !is_special);
+        let path = real.unwrap_or_else(|| path.to_owned());
+        let unfinished = (!is_special).then(|| {
+            let mut name = path.clone().into_os_string();
+            name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
+            PathBuf::from(name)
+        });
+        let mut options = OpenOptions::new();
+        options.write(true).create_new(!is_special).mode(0o600);
+        let file = options.open(unfinished.as_ref().unwrap_or(&path));
+        let file = file.map_err(|error| unwritable(&path, &error))?;
+        Ok(Self { path, unfinished, file, unsynced: 0 })
+    }
+
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+        self.unsynced += bytes.len();
+        let mut written = self.file.write_all(bytes);
+        if self.unfinished.is_some() && self.unsynced >= SYNC_BYTES {
+            (written, self.unsynced) = (written.and_then(|()| self.file.sync_data()), 0);
+        }
+        written.map_err(|error| unwritable(&self.path, &error))
+    }
+
+    /// Makes it durable, and gives it its name.
+    pub(crate) fn finish(self) -> Result<(), Problem> {
+        let Some(unfinished) = &self.unfinished else { return Ok(()) };
+        let renamed = self.file.sync_all().and_then(|()| fs::rename(unfinished, &self.path));
+        renamed.and_then(|()| sync_name(&self.path)).map_err(|error| unwritable(&self.path, &error))
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        // It is not there any more if it was finished.
+        let _ = self.unfinished.as_ref().map(fs::remove_file);
+    }
+}
+
+/// Makes the name of a file durable.
+pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|parent| *parent != Path::new(""));
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+pub(crate) fn unwritable(path: &Path, why: &impl Display) -> Problem {
+    Problem::new(OwnCode::Output, format!("can't write {}: {why}", path.display()))
+}

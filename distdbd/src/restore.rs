@@ -1,0 +1,108 @@
+//! `--restore`: founds a cluster out of a backup.
+
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::Path;
+
+use anyhow::{Context, anyhow};
+use common::backup::directory::{Chain, restore_from};
+use common::backup::format::BackupError;
+use common::backup::{Contents, REVISION_GAP, Restored, restore};
+use common::identity::ClusterId;
+use common::node::files::RECORD;
+use common::node::{Identity, Record};
+use common::ops::keys::Moment;
+use common::raft::configuration::Configuration;
+use common::storage::{Owner, Save};
+use common::term::{EntryId, Index, Term};
+use common::time::show_unix_ms;
+use common::{broadcast, desk};
+
+use crate::args::{Args, Fsync};
+use crate::disk::keyring::Keyring;
+use crate::disk::snapshot;
+use crate::peers::join::Seeds;
+use crate::process::Failure;
+use crate::start::{self, Start};
+
+/// Opens the data directory. If it is empty and there is a backup to restore, fills it first.
+pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
+    let Some(backup) = &args.restore else { return start::open(args, path, seeds) };
+    if path.join(RECORD).exists() {
+        let why = format!("{} is not empty, so the backup is not restored", path.display());
+        if args.restore_only {
+            return Err(Failure::Configuration(anyhow!(why)));
+        }
+        tracing::warn!("--restore is ignored: {why}");
+        return start::open(args, path, seeds);
+    }
+    let restored =
+        read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
+    let Restored { contents, reached, is_before_gap } = restored.map_err(Failure::Configuration)?;
+    let (hash, revision) = (contents.hash(), contents.state.revision);
+    let mut contents = write(args, path, contents, reached)?;
+    // What counts is what the files hold.
+    let mut start = start::open(args, path, seeds)?;
+    if let Some((raft, causal)) =
+        start.found.snapshot.as_ref().zip(start.found.causal_snapshot.as_ref())
+    {
+        (contents.state, contents.causal) = (raft.state.clone(), causal.clone());
+    }
+    if contents.hash() != hash {
+        return Err(Failure::Broken(anyhow!("what was restored differs from the backup")));
+    }
+    let (time, hash) = (show_unix_ms(contents.unix_ms), format!("{hash:016x}"));
+    tracing::info!(revision, %time, %hash, "restored a backup, and founded a new cluster");
+    if is_before_gap {
+        tracing::warn!(
+            "the backup has a gap at that time; what was written after {time} is missing"
+        );
+    }
+    start.found.broadcast = contents.broadcast;
+    Ok(start)
+}
+
+fn read(path: &Path, until: Option<Moment>) -> Result<Restored, BackupError> {
+    if !path.is_dir() {
+        return restore(BufReader::new(File::open(path)?), io::empty(), until);
+    }
+    let files = fs::read_dir(path)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let open = |file: &str| File::open(path.join(file)).map(BufReader::new);
+    restore_from(&Chain::among(files), until, open)
+}
+
+/// Writes the files of a founder. Its record comes last: until then the directory counts as empty.
+/// Returns the contents without what the files hold.
+fn write(
+    args: &Args,
+    path: &Path,
+    mut contents: Contents,
+    reached: u64,
+) -> Result<Contents, Failure> {
+    let (mut storage, found) = start::read(args, path)?;
+    if found.identity.is_some() {
+        return Err(Failure::Configuration(anyhow!("{} is not empty", path.display())));
+    }
+    let keyring = Keyring::open(path, None)?;
+    let owner = Owner { cluster: ClusterId(rand::random()), node: keyring.first_id() };
+    let failed = |error| Failure::at_start(anyhow::Error::new(error).context("can't restore"));
+    if contents.mode.has_log() {
+        let empty = common::kv::state::State::new(contents.mode);
+        let mut state = std::mem::replace(&mut contents.state, empty);
+        state.revision = reached + REVISION_GAP;
+        // The ids of leases are made of the index.
+        let last = EntryId { term: Term(1), index: Index(contents.index + REVISION_GAP) };
+        let configuration =
+            Configuration::alone(owner.node, args.node.clone(), keyring.used.public)
+                .with_seats(args.seats.into());
+        let (raft, sync) =
+            (desk::snapshot::Snapshot { last, configuration, state }, args.fsync == Fsync::Always);
+        snapshot::write(path, owner, &raft, sync).map_err(failed)?;
+        snapshot::write(path, owner, &std::mem::take(&mut contents.causal), sync)
+            .map_err(failed)?;
+    }
+    let broadcast = broadcast::Record::bootstrap(owner.node, args.node.clone(), owner.cluster);
+    let identity = Identity { broadcast, mode: contents.mode, founder: true };
+    storage.save(&[Record::Identity(Box::new(identity))]).map_err(failed)?;
+    Ok(contents)
+}
