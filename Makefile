@@ -128,7 +128,7 @@ upgrade: ## roll three nodes to a patched next version and back, under load
 	rm -rf $(BUILT)/next/tree && mkdir -p $(BUILT)/next/tree
 	git ls-files | xargs cp --parents -pt $(BUILT)/next/tree
 	patch -sp1 -d $(BUILT)/next/tree <tests/next-version.patch
-	cargo build --locked -p distdbd --manifest-path $(BUILT)/next/tree/Cargo.toml --target-dir $(BUILT)/next
+	cargo build --locked --bin distdbd --manifest-path $(BUILT)/next/tree/Cargo.toml --target-dir $(BUILT)/next
 	DISTDB_BIN=$(BUILT)/debug DISTDB_NEXT=$(BUILT)/next/debug bats tests/upgrade.bats
 
 compare-etcd: ## ask distdb and a real etcd the same OPS=20000 random things, from SEED=1 on, and show where they differ

@@ -179,7 +179,8 @@ impl Causal {
 
     fn choose_relays(&mut self, member: NodeId) {
         let lacking: Vec<NodeId> = self.lacking(member).collect();
-        let heard: Vec<NodeId> = self.heard().collect();
+        let is_heard = |id: &NodeId| self.peers.contains_key(id) && !self.is_suspected(*id);
+        let heard: Vec<NodeId> = lacking.iter().copied().filter(is_heard).collect();
         let Some(peer) = self.peers.get_mut(&member) else { return };
         peer.lags.retain(|writer, _| lacking.contains(writer));
         peer.relays.retain(|writer| lacking.contains(writer));

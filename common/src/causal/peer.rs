@@ -47,7 +47,7 @@ pub(super) struct Peer {
     /// The number of its last heartbeat.
     pub(super) beat: u64,
     /// The nodes that it hears.
-    pub(super) hears: BTreeSet<NodeId>,
+    pub(super) hears: Vec<NodeId>,
     /// The last heartbeat of this node that it has received, and the last one that was sent when it
     /// first said so.
     heard: (u64, u64),

@@ -1,6 +1,7 @@
 //! The members of the cluster.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +59,18 @@ pub struct Members {
     removed: BTreeMap<NodeId, u64>,
     /// Only in a cluster without a log.
     pub invitations: Invitations,
+    #[serde(skip)]
+    hash: KnownHash,
+}
+
+/// The hash of members and former members, until they change: each heartbeat asks for it.
+#[derive(Debug, Clone, Default, Eq)]
+struct KnownHash(OnceLock<u64>);
+
+impl PartialEq for KnownHash {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl Members {
@@ -99,6 +112,7 @@ impl Members {
             None if self.by_name.len() >= MEMBERS_MAX => return false,
             Some(_) | None => {}
         }
+        self.hash.0.take();
         self.by_name.insert(member.name.clone(), member);
         true
     }
@@ -115,6 +129,7 @@ impl Members {
     }
 
     fn remove_all(&mut self, removed: &BTreeMap<NodeId, u64>) -> bool {
+        self.hash.0.take();
         let before = self.removed.clone();
         for (node, number) in removed {
             let known = self.removed.entry(*node).or_default();
@@ -142,9 +157,13 @@ impl Members {
 
     /// Equal for equal members.
     pub fn hash(&self) -> u64 {
-        let bytes = postcard::to_stdvec(self).expect("members have no unsized part");
-        xxhash_rust::xxh3::xxh3_64(&bytes)
+        let known = self.hash.0.get_or_init(|| hash_of(&(&self.by_name, &self.removed)));
+        hash_of(&(known, &self.invitations))
     }
+}
+
+fn hash_of(what: &impl Serialize) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(&postcard::to_stdvec(what).expect("members have no unsized part"))
 }
 
 fn rank(member: &Member) -> (u64, NodeId, &str, Keys) {
