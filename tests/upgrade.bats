@@ -5,6 +5,7 @@
 load bats/common
 
 mode=raft
+next=$DISTDB_NEXT
 
 # Restarts the nodes one after the other with the daemon in a directory.
 roll() {
@@ -38,13 +39,13 @@ write() {
     done
     background eval 'exec "$bin/distdbctl" --node node1,node2,node3 check linearizable --duration 20s'
     writers+=("$helper")
-    roll "$DISTDB_NEXT" node1 node2
+    roll "$next" node1 node2
     [ "$(of node1 status 'raft.held_back_by[]')" = node3 ]
     expect 3 ctl --node node1 upgrade finalize
-    roll "$DISTDB_NEXT" node3
+    roll "$next" node3
     expect 76 ctl --node node1 call stamp
     roll "$bin" node3 node2 node1
-    roll "$DISTDB_NEXT" node1 node2 node3
+    roll "$next" node1 node2 node3
     expect 0 ctl --node node2 upgrade finalize
     eventually ctl --node node3 call stamp
     touch enough
