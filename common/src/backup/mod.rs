@@ -1,6 +1,6 @@
 //! Backups: the contents of a node as a file, and the way back.
 //!
-//! A backup is a *section* ([`format`]). A full section has everything. A section of changes has
+//! A backup is a *section* ([`mod@format`]). A full one has everything. A section of changes has
 //! what has happened since the one before: the changes of raft mode one by one, so that every
 //! revision can be restored, and of all else only the difference. A continuous backup is a
 //! [`directory`] of full sections, each with a file of changes.
