@@ -79,6 +79,7 @@ impl Life {
             segment_bytes: 4_096,
             is_traced: kind & 8 == 0,
             reads_every: 1,
+            seating: common::config::Seating::ALL,
         };
         let name = "own".parse().expect("a name");
         let mut host = Host::new(name, "own:7101".to_owned(), setup);
@@ -158,6 +159,7 @@ impl Life {
                 Input::Newcomer(Box::new(theirs), Some(ticket))
             }
             Purpose::Messages | Purpose::Snapshot => Input::PeerUp(Box::new(theirs)),
+            Purpose::Report => return, // The daemon answers it without the core.
         };
         self.inbox.push(input);
     }

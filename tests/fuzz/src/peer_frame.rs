@@ -18,7 +18,7 @@ pub fn run(bytes: &[u8]) {
     stream(bytes, FRAME_BYTES_MAX);
     stream(bytes, HELLO_BYTES_MAX);
     if let Some((kind, payload)) = bytes.split_first() {
-        stream(&sealed::peer_frame(kind % 7, payload), FRAME_BYTES_MAX);
+        stream(&sealed::peer_frame(kind % 8, payload), FRAME_BYTES_MAX);
     }
 }
 
@@ -35,6 +35,7 @@ fn stream(mut bytes: &[u8], bytes_max: usize) {
             Kind::Decision => json::<Decision>(&frame, budget),
             Kind::Application => json::<Application>(&frame, budget),
             Kind::Clock => drop(allocation::within(budget, || frame.message::<u64>())),
+            Kind::Report => drop(frame.json::<common::ops::cluster::Report>()),
         }
         bytes = rest;
     }
