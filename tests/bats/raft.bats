@@ -101,7 +101,7 @@ status_of() {
 }
 
 @test "R19: who comes back behind the log gets a snapshot, and so does who is new" {
-    flags='--snapshot-every 100 --segment-size 64K'
+    flags='--snapshot-every 100 --segment-size 64K --seats 4'
     # shellcheck disable=SC2086  # Words of a command line.
     start_cluster 3 $flags
     kill_node node3

@@ -148,6 +148,7 @@ withdrawals_and_seats() {
 
 @test "a voter that has missed joins is introduced to the new members without a majority" {
     start_cluster 3
+    ctl --node node1 member seats 5
     kill_node node3
     for name in node4 node5; do start_node $name --join "$(invite node1)"; done
     for name in node4 node5; do eventually has_voters $name 5; done

@@ -50,7 +50,8 @@ fn put_time_during(cluster: &LocalCluster, harm: impl FnOnce()) -> Duration {
     let mut times = thread::scope(|scope| {
         let putting = scope.spawn(|| {
             let (mut client, mut times) = (cluster.client(0), Vec::new());
-            while !is_over.load(Ordering::Relaxed) {
+            // The harm may be over before this thread runs.
+            while times.is_empty() || !is_over.load(Ordering::Relaxed) {
                 let begun = Instant::now();
                 client.put("bystander", "value").expect("it is served");
                 times.push(begun.elapsed());
