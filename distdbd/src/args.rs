@@ -167,6 +167,14 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
     pub(crate) log_level: tracing::Level,
 
+    /// Log reads and writes that take longer, with the time of each stage; one line a second at most
+    #[arg(long, env = "DISTDB_SLOW_REQUEST", value_name = "DURATION", default_value = "250ms", value_parser = duration)]
+    pub(crate) slow_request: Duration,
+
+    /// Serve metrics for Prometheus at /metrics; only on 127.0.0.1, unless an IP address is given
+    #[arg(long, env = "DISTDB_METRICS", value_name = "[IP:]PORT", value_parser = local_address)]
+    pub(crate) metrics: Option<SocketAddr>,
+
     /// Write all events to this file, one JSON object per line, to compare them with the specification.
     /// Restarts append to it; it grows without limit
     #[arg(long, env = "DISTDB_TRACE", value_name = "FILE")]
@@ -236,6 +244,12 @@ fn moment(text: &str) -> Result<Moment, String> {
 
 fn address(text: &str) -> Result<String, String> {
     if is_address(text) { Ok(text.to_owned()) } else { Err("expected HOST:PORT".to_owned()) }
+}
+
+fn local_address(text: &str) -> Result<SocketAddr, String> {
+    let port = text.trim_start_matches("localhost:").trim_start_matches(':');
+    let address = text.parse().or_else(|_| format!("127.0.0.1:{port}").parse());
+    address.map_err(|_| "expected PORT or IP:PORT".to_owned())
 }
 
 /// Parses an address that others can dial.

@@ -10,8 +10,11 @@ const HANDSHAKES_MAX: u64 = 64;
 /// takes a descriptor for seconds.
 const PROBES_MAX: u64 = 32;
 
+/// The most connections to the port for metrics.
+const SCRAPES_MAX: u64 = 8;
+
 /// The descriptors that clients can't use: for a link and a dial to each member, for handshakes and checks of
-/// addresses, for snapshots to members, files, and listeners.
+/// addresses, for snapshots to members, files, listeners, and scrapes.
 pub(crate) const RESERVED: u64 = 2 * MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
 /// With fewer descriptors, busy clients or strangers could keep a node from opening its log.
@@ -23,6 +26,7 @@ pub(crate) struct Descriptors {
     pub(crate) clients: usize,
     pub(crate) handshakes: usize,
     pub(crate) probes: usize,
+    pub(crate) scrapes: usize,
 }
 
 impl Descriptors {
@@ -53,6 +57,7 @@ impl Descriptors {
             clients: count(limit.saturating_sub(RESERVED).max(limit / 4)),
             handshakes: count(HANDSHAKES_MAX.min(limit / 8)),
             probes: count(PROBES_MAX.min(limit / 8)),
+            scrapes: count(SCRAPES_MAX.min(limit / 32)),
         }
     }
 }
@@ -64,11 +69,11 @@ mod tests {
     #[test]
     fn half_of_few_descriptors_is_left_for_members_and_files() {
         let shares = |limit| {
-            let Descriptors { clients, handshakes, probes } = Descriptors::of(limit);
-            (clients, handshakes, probes)
+            let Descriptors { clients, handshakes, probes, scrapes } = Descriptors::of(limit);
+            (clients, handshakes, probes, scrapes)
         };
-        assert_eq!(shares(64), (16, 8, 8));
-        assert_eq!(shares(256), (64, 32, 32));
-        assert_eq!(shares(1_024), (512, 64, 32));
+        assert_eq!(shares(64), (16, 8, 8, 2));
+        assert_eq!(shares(256), (64, 32, 32, 8));
+        assert_eq!(shares(1_024), (512, 64, 32, 8));
     }
 }

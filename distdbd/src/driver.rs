@@ -10,6 +10,7 @@ pub(crate) mod backups;
 mod delivery;
 mod ending;
 mod inviting;
+mod metrics;
 pub(crate) mod report;
 mod waiting;
 
@@ -21,9 +22,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use common::cluster::joining::Reception;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
+use common::ops::metrics::Metrics;
 use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
+use common::raft::Raft;
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use common::time::{Time, millis};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -42,6 +45,7 @@ use crate::fault::Faults;
 use crate::peers::{PeerInput, Peers, View};
 use crate::process::{EndSignals, Supervisor};
 use crate::upkeep::{Upkeep, Written};
+use crate::watchdog;
 use crate::witness::Witness;
 
 /// The most inputs of one commit: enough to share its costs, but not so many that clients wait
@@ -119,8 +123,9 @@ impl Driver {
         self.commit(effects)?;
         self.supervisor.ready();
         self.report()?;
-        let mut waiting = Waiting::new();
+        let mut waiting = Waiting::new(watchdog::start());
         loop {
+            watchdog::round();
             if std::mem::take(&mut self.must_yield) || self.clients.has_more() {
                 // The tasks of connections come first.
                 tokio::task::yield_now().await;
@@ -285,6 +290,7 @@ impl Driver {
             ClientInput::Answered { id, outcome } => {
                 effects.answer(id, Answer::Reply(self.node.header(), outcome));
             }
+            ClientInput::Scraped(answer) => drop(answer.send(self.metrics())),
             // While the process ends, clients are no longer read, but waiting requests are still
             // answered.
             ClientInput::Closed { .. } if self.ending.is_some() => {}
@@ -298,7 +304,7 @@ impl Driver {
         }
     }
 
-    /// Faults, recent events, reports and the pieces of backups are the daemon's.
+    /// Faults, metrics, recent events, reports and the pieces of backups are the daemon's.
     /// Everything else goes to the core.
     fn on_request(&mut self, id: RequestId, mut call: Call, effects: &mut Effects<Node>) {
         audit::log(&self.node, &mut call);
@@ -314,6 +320,8 @@ impl Driver {
             self.faults.apply(fault.as_ref(), is_member).map(Reply::Fault)
         } else if let Request::Trace(recent) = &call.request {
             Ok(Reply::Trace(self.witness.recent(self.origin.elapsed(), recent.clone())))
+        } else if let Request::Metrics = call.request {
+            Ok(Reply::Metrics(Metrics { text: self.metrics() }))
         } else if let Request::Inspect(inspect) = &call.request {
             let Some(outcome) = self.inspect(id, inspect) else { return };
             outcome
@@ -332,7 +340,10 @@ impl Driver {
     /// Tells the tasks of links, and systemd, the new state of the node.
     fn report(&mut self) -> io::Result<()> {
         if self.node.cluster().is_some() {
-            self.keyring.settle(self.node.hello().keys.current)?;
+            watchdog::at_disk(|| self.keyring.settle(self.node.hello().keys.current))?;
+        }
+        if let Some(leader) = self.node.raft().and_then(Raft::leader) {
+            self.clients.meter.see_leader(leader);
         }
         let current = View::of(&self.node, &self.keyring.used);
         self.view.send_if_modified(|view| {

@@ -9,8 +9,8 @@
 //!   [`recover`] goes on without the majority.
 //! - [`disk`] has the files of a node, [`upkeep`] writes snapshots in the background, and [`place`]
 //!   finds the directories.
-//! - [`process`] deals with systemd and shells, [`witness`] with logs and traces, and [`fault`]
-//!   with failures for tests.
+//! - [`process`] and [`watchdog`] deal with systemd and shells, [`witness`] and [`logging`] with logs
+//!   and traces, [`meter`] with metrics, and [`fault`] with failures for tests.
 //!
 //! Everything runs in one thread, except the work on snapshots. Switching to another thread would
 //! cost as much as a request itself, and a panic in the core ends the whole process, rather than
@@ -22,6 +22,8 @@ mod descriptors;
 mod disk;
 mod driver;
 mod fault;
+mod logging;
+mod meter;
 mod peers;
 mod place;
 mod process;
@@ -33,10 +35,10 @@ mod start;
 mod tls;
 mod trace;
 mod upkeep;
+mod watchdog;
 mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
@@ -53,9 +55,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
 
-use crate::args::{Args, Fsync, LogFormat};
+use crate::args::{Args, Fsync};
 use crate::control::Control;
 use crate::control::clients::Clients;
 use crate::control::socket::{self, Access, Socket};
@@ -63,8 +64,9 @@ use crate::descriptors::Descriptors;
 use crate::disk::keyring::Keyring;
 use crate::driver::Driver;
 use crate::driver::backups::Backups;
-use crate::driver::report::{self, LogEnd};
+use crate::driver::report;
 use crate::fault::Faults;
+use crate::meter::Meter;
 use crate::peers::dial::Dialler;
 use crate::peers::join::Seeds;
 use crate::peers::{Peers, Shared, View, accept};
@@ -104,13 +106,17 @@ fn conclude<A>(
 ) -> ExitCode {
     let asked = match read {
         Ok(asked) => asked,
+        Err(error) if error.use_stderr() => {
+            logging::last_words(&error.to_string());
+            return ExitCode::from(78);
+        }
         Err(error) => {
             // If this fails, nobody reads the output of --help.
             let _ = error.print();
-            return ExitCode::from(if error.use_stderr() { 78 } else { 0 });
+            return ExitCode::SUCCESS;
         }
     };
-    start_logging(args_of(&asked));
+    logging::start(args_of(&asked));
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&asked)));
     let failure = match outcome {
         Ok(Ok(())) => return ExitCode::SUCCESS,
@@ -119,24 +125,8 @@ fn conclude<A>(
             "this is a bug in distdbd; please report it with the panic message above"
         )),
     };
-    // The last message, for whoever started the daemon. If it can't be written, there is still the
-    // exit code.
-    let _ = writeln!(io::stderr(), "distdbd: {:#}", failure.error());
+    logging::last_words(&format!("distdbd: {:#}\n", failure.error()));
     failure.exit_code()
-}
-
-fn start_logging(args: &Args) {
-    let logs = tracing_subscriber::fmt()
-        .with_writer(io::stderr.and((|| LogEnd).with_max_level(tracing::Level::INFO)))
-        .with_max_level(args.log_level)
-        .with_target(false)
-        .with_ansi(false)
-        // It would report them on the standard error that it could not write to, and panic.
-        .log_internal_errors(false);
-    match args.log {
-        LogFormat::Text => logs.init(),
-        LogFormat::Json => logs.json().flatten_event(true).init(),
-    }
 }
 
 fn run(args: &Args) -> Result<(), Failure> {
@@ -166,9 +156,10 @@ fn run(args: &Args) -> Result<(), Failure> {
         let socket_dir = SocketDir::open(socket_dir).map_err(Failure::at_start)?;
         let peer_port = PeerPort::open(args, start.found.identity.as_ref(), &socket_dir.path).await;
         let peer_port = peer_port.map_err(Failure::at_start)?;
+        let scrapes = listen_for_scrapes(args).await.map_err(Failure::at_start)?;
         // The control socket comes last, so that a client that finds it gets answers.
         let socket = Socket::bind(socket_path, &access).map_err(Failure::at_start)?;
-        let ended = serve(args, start, seeds, peer_port, socket, descriptors).await;
+        let ended = serve(args, start, seeds, peer_port, scrapes, socket, descriptors).await;
         drop(socket_dir);
         ended
     });
@@ -217,6 +208,17 @@ fn advertised(args: &Args, bound: SocketAddr) -> String {
     args.advertise.clone().unwrap_or_else(|| bound.to_string())
 }
 
+async fn listen_for_scrapes(args: &Args) -> anyhow::Result<Option<TcpListener>> {
+    let Some(address) = args.metrics else { return Ok(None) };
+    let listener = TcpListener::bind(address).await;
+    let listener = listener.with_context(|| format!("can't serve metrics on {address}"))?;
+    tracing::info!(address = %listener.local_addr()?, "serving metrics");
+    if !address.ip().is_loopback() {
+        tracing::warn!("whoever can reach {address} can read the metrics; they have no keys");
+    }
+    Ok(Some(listener))
+}
+
 /// The node's core, as it was found on a disk of this size.
 fn core(
     args: &Args,
@@ -262,6 +264,7 @@ async fn serve(
     start: Start,
     seeds: Seeds,
     peer_port: PeerPort,
+    scrapes: Option<TcpListener>,
     (socket, clients_listener): (Socket, tokio::net::UnixListener),
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
@@ -294,6 +297,7 @@ async fn serve(
         writers: client_writers.clone(),
     };
     tokio::spawn(control.accept());
+    tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
     let driver = Driver {
         node,
         storage,
@@ -302,7 +306,7 @@ async fn serve(
         upkeep,
         written,
         origin: Instant::now(),
-        clients: Clients::new(room),
+        clients: Clients::new(room, Meter::new(args.slow_request)),
         backups: Backups::new(inputs.clone()),
         answers: inputs,
         fed: 0,

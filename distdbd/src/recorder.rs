@@ -46,6 +46,11 @@ impl Recorder {
         events.push_back(Recorded { seq: self.seq, at, observed });
     }
 
+    /// The last events about links, roles and members.
+    pub(crate) fn news(&self, node: (&NodeName, NodeId), limit: usize) -> Vec<serde_json::Value> {
+        self.news.range(self.news.len().saturating_sub(limit)..).map(|it| it.line(node)).collect()
+    }
+
     /// The requested events, in the order in which they were observed.
     pub(crate) fn tell(
         &self,

@@ -81,6 +81,11 @@ impl Witness {
     pub(crate) fn recent(&self, now: Duration, recent: Recent) -> ops::trace::Trace {
         self.recorder.tell((&self.node, self.id), now, recent)
     }
+
+    /// The last events about links, roles and members.
+    pub(crate) fn news(&self, limit: usize) -> Vec<serde_json::Value> {
+        self.recorder.news((&self.node, self.id), limit)
+    }
 }
 
 /// Logs changes of state. Events of single writes are only logged at level trace.

@@ -52,6 +52,7 @@ impl Desk {
             history_events: state.history.len() as u64,
             history_bytes: state.history.bytes(),
             quota_bytes: self.config.keeping.quota_bytes,
+            quota_used_bytes: self.stored_of(self.config.keeping.quota_bytes.unwrap_or(u64::MAX)),
             leases: state.leases.len() as u64,
             claims: state.locks.claims(),
             once_ids: state.once.len() as u64,

@@ -161,6 +161,11 @@ impl Locks {
         Held { first, holders, waiting: queue.claims.len() - holders }
     }
 
+    /// The names of the locks that are held, in order.
+    pub fn names_held(&self) -> impl Iterator<Item = &Key> {
+        self.all.iter().filter(|(_, queue)| !queue.holders.is_empty()).map(|(name, _)| name)
+    }
+
     /// Adds a claim at the end of the queue. Returns whether it is granted.
     pub fn claim(&mut self, name: Key, token: u64, claim: Claim, turns: &mut Vec<Turn>) -> bool {
         self.add(&name, token, claim);

@@ -60,12 +60,13 @@ impl Node {
     }
 
     /// The time since a backup was last stored.
-    pub(super) fn backup_age(&self, now: Time) -> Option<Duration> {
+    pub fn backup_age(&self, now: Time) -> Option<Duration> {
         let stored = self.desk.as_ref()?.state().backup_ms?;
         Some(Duration::from_millis(self.unix_ms(now).saturating_sub(stored)))
     }
 
-    fn unix_ms(&self, now: Time) -> u64 {
+    /// The time by this node's wall clock.
+    pub fn unix_ms(&self, now: Time) -> u64 {
         self.wall.map_or(0, |(at, unix_ms)| unix_ms.saturating_add(millis(now.since(at))))
     }
 }

@@ -51,7 +51,8 @@ impl Node {
         Reply::Check(Check { ok: true, reason: format!("{} answers", self.config.name) })
     }
 
-    pub(super) fn status(&self, now: Time) -> Status {
+    /// The answer to `status`.
+    pub fn status(&self, now: Time) -> Status {
         let mut status = self.broadcast.status(now);
         let Some(desk) = &self.desk else { return status };
         desk.report(now, &mut status);

@@ -37,6 +37,7 @@ pub mod keys;
 pub mod line;
 pub mod locks;
 mod members;
+pub mod metrics;
 pub mod needs;
 pub mod reply;
 pub mod request;

@@ -21,6 +21,7 @@ use crate::ops::cluster::{Explain, MemberChanged, Modes, Report, Settings, Trans
 use crate::ops::conflict::{Conflicts, Sibling};
 use crate::ops::failure::Failure;
 use crate::ops::fault::Faults;
+use crate::ops::metrics::Metrics;
 use crate::ops::status::{Check, Health, Hello, Members, Status};
 use crate::ops::trace::Trace;
 use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
@@ -167,6 +168,7 @@ pub enum Reply {
     /// For `member_seats` and `upgrade_finalize`.
     Settings(Settings),
     Report(Report),
+    Metrics(Metrics),
 }
 
 impl Reply {

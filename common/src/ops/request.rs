@@ -260,6 +260,10 @@ operations! {
     /// `{"op":"status"}`
     #[serde(skip)]
     "status" Status -> status::Status: Own needs Nothing,
+    /// Reads the node's metrics.
+    /// `{"op":"metrics"}`
+    #[serde(skip)]
+    "metrics" Metrics -> metrics::Metrics: Own needs Nothing,
     /// Lists the members of the cluster.
     /// `{"op":"members"}`
     #[serde(skip)]

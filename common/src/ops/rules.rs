@@ -129,7 +129,7 @@ impl Request {
     /// Whether the node answers it alone.
     pub fn is_local(&self) -> bool {
         match self {
-            Self::Status | Self::Members | Self::Modes | Self::Explain(_) => true,
+            Self::Status | Self::Metrics | Self::Members | Self::Modes | Self::Explain(_) => true,
             Self::Get(Get { read, .. }) | Self::List(Range { read, .. }) => {
                 *read == Some(Read::Stale)
             }

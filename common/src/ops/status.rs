@@ -125,6 +125,9 @@ pub struct RaftStatus {
     /// The most bytes for keys and history together; `None` means no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
+    /// How much of the quota is in use, in bytes.
+    #[serde(default)]
+    pub quota_used_bytes: u64,
     /// The number of active leases.
     pub leases: u64,
     /// The number of claims to locks, granted or not.

@@ -23,6 +23,7 @@ use crate::control::flow::Flow;
 use crate::control::length::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
 use crate::control::outlet::{Lines, Outgoing, Outlet, QUEUE_BYTES};
 use crate::control::room::{Room, Taken};
+use crate::meter::{Meter, Stopwatch};
 
 /// The most unread lines for each watch of a connection. A client with more is too slow, and its
 /// watch ends.
@@ -70,8 +71,8 @@ pub(crate) struct Client {
 #[derive(Debug)]
 struct Waiting {
     id: Option<Id>,
-    /// A watch or a wait, which may take any amount of time.
-    is_long: bool,
+    /// `None` for a watch or a wait, which may take any amount of time.
+    stopwatch: Option<Stopwatch>,
     is_watch: bool,
     /// Set if the answer may be long: whether this node answers alone.
     tells: Option<bool>,
@@ -86,6 +87,7 @@ struct Waiting {
 #[derive(Debug)]
 pub(crate) struct Clients {
     room: Arc<Room>,
+    pub(crate) meter: Meter,
     clients: FxHashMap<u64, Client>,
     /// Connections with unsent lines of this commit.
     written_to: Vec<u64>,
@@ -103,9 +105,10 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    pub(crate) fn new(room: Arc<Room>) -> Self {
+    pub(crate) fn new(room: Arc<Room>, meter: Meter) -> Self {
         Self {
             room,
+            meter,
             clients: FxHashMap::default(),
             written_to: Vec::new(),
             later: VecDeque::new(),
@@ -121,9 +124,14 @@ impl Clients {
         self.clients.insert(connection, client);
     }
 
+    /// How many clients are connected, and how many can be.
+    pub(crate) fn connections(&self) -> (usize, usize) {
+        (self.clients.len(), self.room.connections_max)
+    }
+
     fn close(&mut self, connection: u64) {
         let Some(client) = self.clients.remove(&connection) else { return };
-        self.unanswered -= client.waiting.values().filter(|waiting| !waiting.is_long).count();
+        self.unanswered -= client.waiting.values().filter_map(|it| it.stopwatch).count();
         let id = |sequence| RequestId { connection, sequence };
         self.abandoned.extend(client.waiting.into_keys().map(id));
     }
@@ -140,7 +148,8 @@ impl Clients {
     pub(crate) fn expect(&mut self, request: RequestId, call: &Call, taken: Taken) -> bool {
         let Some(client) = self.clients.get_mut(&request.connection) else { return false };
         let is_watch = matches!(call.request, Request::Watch { .. });
-        let is_long = is_watch || call.request.is_long();
+        let read_at = taken.read_at.unwrap_or_else(Instant::now);
+        let stopwatch = (!call.request.is_long()).then(|| self.meter.begin(&call.request, read_at));
         let tells = call.request.tells().then(|| call.request.is_local());
         if taken.list.is_some() && !call.request.is_write() {
             self.lists.push_back((Instant::now(), request));
@@ -148,12 +157,11 @@ impl Clients {
         if taken.turn.is_some() {
             self.turns.push_back((Instant::now() + TURN_TIME_MAX, request));
         }
-        let (id, resume) = (call.id.clone(), 0);
-        let is_displaced = false;
-        let waiting = Waiting { id, is_long, is_watch, tells, is_displaced, resume, taken };
+        let (id, resume, is_displaced) = (call.id.clone(), 0, false);
+        let waiting = Waiting { id, stopwatch, is_watch, tells, is_displaced, resume, taken };
         client.waiting.insert(request.sequence, waiting);
         client.watches += usize::from(is_watch);
-        self.unanswered += usize::from(!is_long);
+        self.unanswered += usize::from(stopwatch.is_some());
         true
     }
 
@@ -172,7 +180,7 @@ impl Clients {
         if client.lines.is_empty() {
             self.written_to.push(request.connection);
         }
-        let (id, is_long, is_watch) = (waiting.id.clone(), waiting.is_long, waiting.is_watch);
+        let (id, stopwatch, is_watch) = (waiting.id.clone(), waiting.stopwatch, waiting.is_watch);
         let (tells, resume) = (waiting.tells.is_some(), waiting.resume);
         let has_place = !waiting.is_displaced || {
             waiting.taken.list = client.flow.share.lists.try_take();
@@ -185,7 +193,10 @@ impl Clients {
         if answer.is_last() || is_slow {
             client.answered.extend(client.waiting.remove(&request.sequence));
             client.watches -= usize::from(is_watch);
-            self.unanswered -= usize::from(!is_long);
+        }
+        if let (Some(stopwatch), Answer::Reply(_, outcome)) = (stopwatch, &answer) {
+            self.unanswered -= 1;
+            self.meter.end(stopwatch, outcome.as_ref().err().map(|failure| failure.code));
         }
         match answer {
             Answer::Reply(header, Ok(_)) if !has_place => {

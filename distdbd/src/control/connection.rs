@@ -4,7 +4,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::access::User;
 use common::identity::NodeName;
@@ -241,6 +241,7 @@ impl Reader {
     /// Takes room for a request. If there is not enough, waits until other requests of the
     /// connection are answered.
     async fn find_room(&self, line: &[u8], call: &Call) -> Option<Taken> {
+        let read_at = Some(Instant::now());
         if call.request.tells() {
             let is_local = call.request.is_local();
             self.until(|flow| flow.may_tell(is_local)).await;
@@ -269,7 +270,7 @@ impl Reader {
         }
         let is_costly = list.is_some() || call.request.administers();
         let turn = self.turn(if is_costly { usize::MAX } else { line.len() }).await;
-        Some(Taken { bytes, list, _request: request, turn })
+        Some(Taken { bytes, list, _request: request, turn, read_at })
     }
 
     /// Waits for the user's turn, with a line of so many bytes.

@@ -12,6 +12,7 @@ mod incoming;
 mod length;
 mod outlet;
 pub(crate) mod room;
+pub(crate) mod scrapes;
 mod share;
 pub(crate) mod socket;
 pub(crate) mod users;
@@ -26,7 +27,7 @@ use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::request::Call;
 use common::protocol::RequestId;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -51,6 +52,8 @@ pub(crate) enum ClientInput {
     Request { id: RequestId, call: Call, taken: Taken },
     /// A request that was worked on beside the loop has its answer.
     Answered { id: RequestId, outcome: Result<Reply, Failure> },
+    /// The metrics are asked for over HTTP.
+    Scraped(oneshot::Sender<String>),
     /// A client has disconnected.
     Closed { connection: u64 },
 }
@@ -60,7 +63,10 @@ impl ClientInput {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Request { taken, .. } => taken.bytes,
-            Self::Opened { .. } | Self::Answered { .. } | Self::Closed { .. } => 0,
+            Self::Opened { .. }
+            | Self::Answered { .. }
+            | Self::Scraped(_)
+            | Self::Closed { .. } => 0,
         }
     }
 }

@@ -47,6 +47,7 @@ pub(crate) struct Room {
     asked: Arc<AtomicUsize>,
     unread: Arc<AtomicUsize>,
     connections: Pool,
+    pub(super) connections_max: usize,
     requests: Pool,
     long_lines: Pool,
     lists: Pool,
@@ -64,6 +65,8 @@ pub(crate) struct Taken {
     pub(super) _request: Place,
     /// Its part of the user's turn.
     pub(crate) turn: Option<OwnedSemaphorePermit>,
+    /// When it began to wait for all this.
+    pub(super) read_at: Option<std::time::Instant>,
 }
 
 impl Room {
@@ -72,6 +75,7 @@ impl Room {
             asked: Arc::default(),
             unread: Arc::default(),
             connections: Pool::new(Some(connections), DIVIDED),
+            connections_max: connections,
             requests: Pool::new(None, DIVIDED),
             long_lines: Pool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
             lists: Pool::new(Some(LISTS_MAX), LISTS_MAX),

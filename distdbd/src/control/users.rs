@@ -99,11 +99,12 @@ fn is_name(name: &str) -> bool {
 fn called(who: &str, node: &NodeName) -> anyhow::Result<User> {
     let mut names = vec![who.to_owned()];
     if let Some(group) = who.strip_prefix('@') {
-        let gid = group.parse().ok().or(Group::from_name(group)?.map(|it| it.gid.as_raw()));
+        let gid =
+            group.parse().ok().or(or_none(Group::from_name(group))?.map(|it| it.gid.as_raw()));
         names.extend(gid.into_iter().flat_map(group_names));
     } else if let Some(found) = match who.parse() {
-        Ok(uid) => unistd::User::from_uid(Uid::from_raw(uid))?,
-        Err(_) => unistd::User::from_name(who)?,
+        Ok(uid) => or_none(unistd::User::from_uid(Uid::from_raw(uid)))?,
+        Err(_) => or_none(unistd::User::from_name(who))?,
     } {
         let groups = unistd::getgrouplist(&CString::new(found.name)?, found.gid)?;
         let groups: Vec<u32> = groups.into_iter().map(Gid::as_raw).collect();
@@ -111,4 +112,9 @@ fn called(who: &str, node: &NodeName) -> anyhow::Result<User> {
     }
     let is_privileged = who.parse().is_ok_and(is_privileged);
     Ok(User { actor: Actor::new(u32::MAX, who, node), names, is_privileged })
+}
+
+/// A machine without `/etc/passwd` or `/etc/group` knows no names, but numbers work there, too.
+fn or_none<T>(found: nix::Result<Option<T>>) -> nix::Result<Option<T>> {
+    found.or_else(|errno| if errno == nix::Error::ENOENT { Ok(None) } else { Err(errno) })
 }

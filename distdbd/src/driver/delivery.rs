@@ -8,6 +8,7 @@ use common::identity::NodeId;
 use common::node::files::Storage;
 use common::node::{Node, Record};
 use common::node::{Snapshot, Task};
+use common::ops::metrics::Histogram;
 use common::ops::reply::Reply;
 use common::protocol::{Answer, Effects, Input, Outbox, Protocol, RequestId};
 use common::storage::Save;
@@ -17,6 +18,7 @@ use crate::disk::DataDir;
 use crate::driver::additions::Additions;
 use crate::driver::{Driver, inviting};
 use crate::peers::{PeerInput, snapshot, verify};
+use crate::watchdog;
 
 /// How often to check whether a full disk has room again.
 pub(super) const ROOM_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,8 +30,8 @@ impl Driver {
         self.look_for_room(0, &mut effects)?;
         self.node.flush(self.now(), &mut effects);
         let early = self.deliver(effects.take_early())?;
-        let delay = self.faults.disk_delay();
-        let outbox = effects.commit(&mut Slowed { storage: &mut self.storage, delay })?;
+        let (delay, syncs) = (self.faults.disk_delay(), &mut self.clients.meter.syncs);
+        let outbox = effects.commit(&mut Timed { storage: &mut self.storage, delay, syncs })?;
         Ok(self.deliver(outbox)? || early)
     }
 
@@ -43,7 +45,8 @@ impl Driver {
             return Ok(());
         }
         let now = self.now();
-        let room = self.node.look_for_room(now, &mut self.storage, bytes, effects)?;
+        let room =
+            watchdog::at_disk(|| self.node.look_for_room(now, &mut self.storage, bytes, effects))?;
         self.full_since = room.is_full().then(Instant::now);
         Ok(())
     }
@@ -116,7 +119,7 @@ impl Driver {
             Task::Verify(node, key, address) => {
                 verify::start(node, key, address, self.peers.shared().clone());
             }
-            Task::MakeKey => match self.keyring.make_next() {
+            Task::MakeKey => match watchdog::at_disk(|| self.keyring.make_next()) {
                 Ok(key) => {
                     let inputs = self.peers.shared().inputs.clone();
                     tokio::spawn(async move { inputs.send(PeerInput::KeyMade(key)).await });
@@ -129,7 +132,7 @@ impl Driver {
                 }
             }
             Task::Release(kind, mark) => {
-                self.storage.release(kind, mark)?;
+                watchdog::at_disk(|| self.storage.release(kind, mark))?;
                 // The disk may have room again, so it is checked at once.
                 let before = |_| Instant::now().checked_sub(ROOM_INTERVAL);
                 self.full_since = self.full_since.and_then(before);
@@ -150,18 +153,22 @@ impl Driver {
     }
 }
 
-/// Storage with slower syncs, if a fault requires it. The loop waits for them, as it would for a
-/// slow disk.
-struct Slowed<'a> {
+/// Storage whose syncs are timed, and delayed if a fault requires it. The loop waits for them, as it
+/// would for a slow disk.
+struct Timed<'a> {
     storage: &'a mut Storage<DataDir>,
     delay: Duration,
+    syncs: &'a mut Histogram,
 }
 
-impl Save<Record> for Slowed<'_> {
+impl Save<Record> for Timed<'_> {
     fn save(&mut self, records: &[Record]) -> io::Result<()> {
-        if !self.delay.is_zero() {
+        let begun = Instant::now();
+        let outcome = watchdog::at_disk(|| {
             std::thread::sleep(self.delay);
-        }
-        self.storage.save(records)
+            self.storage.save(records)
+        });
+        self.syncs.add(begun.elapsed());
+        outcome
     }
 }

@@ -19,6 +19,9 @@ use crate::peers;
 /// The most events, and lines of the log, in a report.
 const LINES_MAX: usize = 200;
 
+/// The most events about links, roles and members: under load, the last events have none.
+const NEWS_MAX: usize = 32;
+
 /// A longer line of the log is cut.
 const LINE_BYTES_MAX: usize = 1_024;
 
@@ -85,6 +88,8 @@ impl Driver {
             "version": env!("CARGO_PKG_VERSION"),
             "settings": self.settings,
             "trace": self.witness.recent(self.origin.elapsed(), recent),
+            "news": self.witness.news(NEWS_MAX),
+            "activity": self.activity(),
             "log": *LOG_END.lock().expect("no holder panics"),
         });
         for (name, mut outcome) in self.node.overview(self.now()) {
@@ -99,10 +104,15 @@ fn without_keys(Report { mut report }: Report) -> Report {
     for mode in list(&mut report, "/status/modes").filter_map(Value::as_object_mut) {
         mode.remove("prefix");
     }
-    for event in list(&mut report, "/trace/events").filter_map(Value::as_object_mut) {
-        event.retain(|name, it| {
-            it.is_number() || it.is_boolean() || it.is_string() && HARMLESS.contains(&&**name)
-        });
+    for events in ["/trace/events", "/news"] {
+        for event in list(&mut report, events).filter_map(Value::as_object_mut) {
+            event.retain(|name, it| {
+                it.is_number() || it.is_boolean() || it.is_string() && HARMLESS.contains(&&**name)
+            });
+        }
+    }
+    for names in ["/activity/prefixes", "/activity/locks"] {
+        report.pointer_mut(names).map(Value::take);
     }
     for line in list(&mut report, "/log") {
         // Only the lines of `audit` have keys, in their last field.

@@ -54,11 +54,13 @@ pub(super) struct Waiting {
     alarm: Pin<Box<Sleep>>,
     /// The short waits in a row.
     short: u32,
+    /// The longest wait that the watchdog allows.
+    wait_max: Option<Duration>,
 }
 
 impl Waiting {
-    pub(super) fn new() -> Self {
-        Self { alarm: Box::pin(tokio::time::sleep(Duration::ZERO)), short: 0 }
+    pub(super) fn new(wait_max: Option<Duration>) -> Self {
+        Self { alarm: Box::pin(tokio::time::sleep(Duration::ZERO)), short: 0, wait_max }
     }
 }
 
@@ -70,8 +72,9 @@ impl Driver {
         let turn = self.clients.deadline().map(Instant::from_std);
         let (is_hungry, has_room) = self.hunger();
         let look = (is_hungry && !has_room).then(|| Instant::now() + HUNGER_INTERVAL);
-        let deadline = [deadline, room, look, turn, self.ending].into_iter().flatten().min();
-        let Waiting { alarm, short } = waiting;
+        let round = waiting.wait_max.map(|wait| Instant::now() + wait);
+        let deadline = [deadline, room, look, turn, round, self.ending].into_iter().flatten().min();
+        let Waiting { alarm, short, .. } = waiting;
         // Setting the alarm may take a system call. If it rings too early, it is just set again.
         if let Some(deadline) = deadline.filter(|it| *it < alarm.deadline() || alarm.is_elapsed()) {
             alarm.as_mut().reset(deadline);
@@ -92,7 +95,9 @@ impl Driver {
             // Let the tasks of all connections run before the next part.
             () = tokio::task::yield_now(), if has_work => Wake::Room,
         };
-        *short = if begun.elapsed() < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
+        let waited = begun.elapsed();
+        self.clients.meter.idle += waited;
+        *short = if waited < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
         wake
     }
 

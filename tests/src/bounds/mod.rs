@@ -120,6 +120,7 @@ impl Bounds<'_> {
             "inspect" => Request::Inspect(Default::default()),
             "hello" => Request::Hello,
             "status" => Request::Status,
+            "metrics" => Request::Metrics,
             "members" => Request::Members,
             "modes" => Request::Modes,
             "live" => Request::Live,

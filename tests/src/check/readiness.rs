@@ -61,7 +61,7 @@ fn is_about_keys(answer: &Answer) -> bool {
         Reply::MemberChanged(_) | Reply::Transferred(_) | Reply::Trace(_) => false,
         Reply::Invited(_) | Reply::Withdrawn(_) | Reply::Invitations(_) => false,
         Reply::Health(_) | Reply::Backup(_) | Reply::BackedUp(_) => false,
-        Reply::Settings(_) | Reply::Report(_) => false,
+        Reply::Settings(_) | Reply::Report(_) | Reply::Metrics(_) => false,
         Reply::Rotating(_) | Reply::AccessRules(_) | Reply::Verdict(_) => false,
     }
 }

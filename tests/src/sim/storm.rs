@@ -33,7 +33,8 @@ impl World {
         let line = line.strip_suffix(b"\n").expect("a line ends");
         let call = Call::parse(line).ok().filter(|_| line.len() <= LINE_BYTES_MAX)?;
         // These the daemon answers itself.
-        (!matches!(call.request, Request::Fault(_) | Request::Trace(_))).then_some(call)
+        (!matches!(call.request, Request::Fault(_) | Request::Trace(_) | Request::Metrics))
+            .then_some(call)
     }
 
     /// What a node tells another fits into a frame, and is the same when it comes out.

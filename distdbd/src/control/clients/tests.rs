@@ -43,7 +43,7 @@ fn key() -> Key {
 /// Even after many answers of 1 MB.
 #[tokio::test]
 async fn a_short_answer_does_not_wait_for_long_ones() {
-    let mut clients = Clients::new(Arc::new(Room::new(1_000)));
+    let mut clients = Clients::new(Arc::new(Room::new(1_000)), Meter::default());
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let mut all = Vec::new();
     for connection in 1..=20 {
@@ -62,7 +62,7 @@ async fn a_short_answer_does_not_wait_for_long_ones() {
 /// The name of the leader, with a value of 1 MB, is sent to all waiting clients at the same time.
 #[tokio::test]
 async fn only_some_of_many_long_answers_are_written_at_a_time() {
-    let mut clients = Clients::new(Arc::new(Room::new(1_000)));
+    let mut clients = Clients::new(Arc::new(Room::new(1_000)), Meter::default());
     let (_theirs, flow) = connect(&mut clients, 1);
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let (value, value_b64) = split(value);
@@ -84,7 +84,7 @@ async fn only_some_of_many_long_answers_are_written_at_a_time() {
 /// A client that does not read its answers is disconnected, and others are not affected.
 #[tokio::test]
 async fn who_reads_nothing_goes_before_others_suffer() {
-    let mut clients = Clients::new(Arc::new(Room::new(1_000)));
+    let mut clients = Clients::new(Arc::new(Room::new(1_000)), Meter::default());
     let (mut slow, unread) = connect(&mut clients, 1);
     let (mut other, _) = connect(&mut clients, 2);
     unread.unread.add(UNREAD_BYTES_MAX + 1);
@@ -100,7 +100,7 @@ async fn who_reads_nothing_goes_before_others_suffer() {
 #[tokio::test]
 async fn a_list_that_waits_for_long_gives_its_place_to_others() {
     let room = Arc::new(Room::new(16));
-    let mut clients = Clients::new(Arc::clone(&room));
+    let mut clients = Clients::new(Arc::clone(&room), Meter::default());
     let _client = connect(&mut clients, 1);
     let ids = [1, 2].map(|sequence| RequestId { connection: 1, sequence });
     for id in ids {

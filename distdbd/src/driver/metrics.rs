@@ -1,0 +1,219 @@
+//! The node's metrics, in Prometheus' text format. They are read at the time of a scrape, so there is
+//! no registry. No label holds a key (O7). `alerts.yml` has the rules that go with them.
+
+use std::fmt::{Display, Write};
+use std::fs;
+use std::time::{Duration, Instant};
+
+use common::ops::failure::ErrorCode;
+use common::ops::metrics::{Activity, BUCKETS_US, HeldLock, Histogram};
+use common::ops::status::{PeerState, PeerStatus, Status};
+use common::storage::Disk;
+use common::time::micros;
+use nix::time::{ClockId, clock_gettime};
+
+use crate::driver::Driver;
+
+/// The failures that are the node's or the cluster's fault, not the client's.
+const FAILURES: [ErrorCode; 9] = [
+    ErrorCode::NoLeader,
+    ErrorCode::NoQuorum,
+    ErrorCode::NotReady,
+    ErrorCode::LeaderLost,
+    ErrorCode::Timeout,
+    ErrorCode::Overloaded,
+    ErrorCode::Quota,
+    ErrorCode::Corrupt,
+    ErrorCode::Internal,
+];
+
+/// The most prefixes, and locks, in a report; and the most bytes of a holder's value.
+const ROWS_MAX: usize = 32;
+const HOLDER_BYTES_MAX: usize = 64;
+
+impl Driver {
+    pub(super) fn metrics(&self) -> String {
+        let (mut page, status) = (Page::default(), self.node.status(self.now()));
+        page.family(
+            "distdb_build_info",
+            "gauge",
+            "The version. If it differs between nodes, finish the upgrade.",
+        );
+        page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
+        self.of_cluster(&status, &mut page);
+        self.of_data(&status, &mut page);
+        self.of_requests(&mut page);
+        self.of_machine(&status, &mut page);
+        page.text
+    }
+
+    fn of_cluster(&self, status: &Status, page: &mut Page) {
+        let help = "Whether this node serves clients. If 0, run distdbctl explain.";
+        page.gauge("distdb_ready", help, u8::from(status.ready));
+        if let Some(desk) = self.node.desk() {
+            let help = "Whether a leader is known. If 0, start the members that are down.";
+            page.gauge("distdb_has_leader", help, u8::from(status.leader.is_some()));
+            let help = "Whether this node leads. To move that, run distdbctl member transfer.";
+            page.gauge("distdb_is_leader", help, u8::from(status.role == "leader"));
+            let help =
+                "New leaders. If frequent, check disks and network, or raise --election-timeout.";
+            page.counter("distdb_leader_changes_total", help, self.clients.meter.leader_changes);
+            let differs = self.node.causal().is_some_and(|it| it.differing_peer().is_some());
+            let help = "Whether its data differs from its peers'. If 1, run distdbctl explain.";
+            page.gauge("distdb_diverged", help, u8::from(differs || !desk.is_in_good_standing()));
+        }
+        let mut of_peers = |name, help, value: fn(&PeerStatus) -> u64| {
+            page.family(name, "gauge", help);
+            for peer in &status.peers {
+                page.sample(format_args!("{{peer=\"{}\"}}", peer.name), value(peer));
+            }
+        };
+        let help = "Whether a peer is connected. If 0, start it, or check the network.";
+        of_peers("distdb_peer_up", help, |peer| u64::from(peer.state != PeerState::Down));
+        let help = "Writes that a peer lacks. If it stays high, check its disk and network.";
+        of_peers("distdb_peer_lag_writes", help, |peer| peer.lag + peer.unacked.unwrap_or(0));
+    }
+
+    fn of_data(&self, status: &Status, page: &mut Page) {
+        let help = "Keys in all modes. If it only grows, find the writer with distdbctl top.";
+        page.gauge("distdb_keys", help, status.keys);
+        if let Some(raft) = &status.raft {
+            let help = "The used part of the quota. If near it, delete keys or raise --quota.";
+            page.gauge("distdb_quota_used_bytes", help, raft.quota_used_bytes);
+            let help = "The quota. If it is below --quota, use a larger disk.";
+            page.gauge("distdb_quota_bytes", help, raft.quota_bytes.unwrap_or(u64::MAX));
+            let help = "Leases. If it only grows, find their owner with distdbctl lease list.";
+            page.gauge("distdb_leases", help, raft.leases);
+            let help = "Clients that hold or wait for a lock. If many, find it with distdbctl top.";
+            page.gauge("distdb_lock_claims", help, raft.claims);
+        }
+        if let Some(causal) = &status.causal {
+            let help = "Keys with concurrent values. If above 0, run distdbctl conflicts list.";
+            page.gauge("distdb_conflicts", help, causal.conflicts);
+        }
+        if let Some(age) = self.node.backup_age(self.now()) {
+            let help = "Time since the last backup. If high, check the job that makes them.";
+            page.gauge("distdb_backup_age_seconds", help, age.as_secs());
+        }
+    }
+
+    fn of_requests(&self, page: &mut Page) {
+        let meter = &self.clients.meter;
+        let help = "Time to answer a read. If high, look for \"slow request\" in the log.";
+        page.histogram("distdb_read_duration_seconds", help, &meter.reads);
+        let help = "Time to answer a write. If high, look for \"slow request\" in the log.";
+        page.histogram("distdb_write_duration_seconds", help, &meter.writes);
+        let help = "Requests that took longer than --slow-request. The log says where.";
+        page.counter("distdb_slow_requests_total", help, meter.slow);
+        let help = "Requests that the node could not serve. If it grows, run distdbctl explain.";
+        page.family("distdb_request_failures_total", "counter", help);
+        for code in FAILURES {
+            let count = meter.failures.get(&code).unwrap_or(&0);
+            page.sample(format_args!("{{code=\"{code}\"}}"), count);
+        }
+        let (connections, connections_max) = self.clients.connections();
+        let help = "Connected clients. If near the limit, find who leaks them with ss -xp.";
+        page.gauge("distdb_connections", help, connections);
+        let help = "The limit of clients. If too low, raise LimitNOFILE or ulimit -n.";
+        page.gauge("distdb_connections_max", help, connections_max);
+    }
+
+    fn of_machine(&self, status: &Status, page: &mut Page) {
+        let help = "Time to write and sync the log. If high, give the node a faster disk.";
+        page.histogram("distdb_disk_sync_duration_seconds", help, &self.clients.meter.syncs);
+        let help = "The free part of the data's disk. If low, free space or delete keys.";
+        page.gauge("distdb_disk_free_ratio", help, self.disk_free());
+        let help = "Whether writes are refused for lack of space. If 1, free space or delete keys.";
+        page.gauge("distdb_disk_full", help, u8::from(status.disk_full));
+        let clock = Duration::from_millis(self.node.unix_ms(self.now()));
+        let help = "The node's wall clock. If it is wrong, check the machine's time service.";
+        page.gauge("distdb_clock_seconds", help, clock.as_secs_f64());
+        let help = "Time since the daemon started. If it keeps falling to 0, read its log.";
+        page.gauge("distdb_uptime_seconds", help, self.origin.elapsed().as_secs());
+        if let Ok(cpu) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
+            let help = "CPU time. If near a whole core, find the load with distdbctl top.";
+            page.counter("process_cpu_seconds_total", help, Duration::from(cpu).as_secs_f64());
+        }
+        if let Some(bytes) = resident_bytes() {
+            let help = "Memory in use. If too high, lower --quota or --history-size.";
+            page.gauge("process_resident_memory_bytes", help, bytes);
+        }
+    }
+
+    fn disk_free(&self) -> f64 {
+        let disk = self.storage.disk();
+        disk.free_bytes().unwrap_or(0) as f64 / disk.total_bytes() as f64
+    }
+
+    /// What `distdbctl top` shows.
+    pub(super) fn activity(&self) -> Activity {
+        let meter = &self.clients.meter;
+        let (mut locks, mut locks_held) = (Vec::new(), 0);
+        if let Some(all) = self.node.desk().map(|desk| &desk.state().locks) {
+            locks_held = all.names_held().count();
+            locks.extend(all.names_held().take(ROWS_MAX).map(|name| {
+                let held = all.held(name);
+                let value = held.first.map_or(&[][..], |(_, claim)| claim.value.as_bytes());
+                let holder = String::from_utf8_lossy(&value[..value.len().min(HOLDER_BYTES_MAX)]);
+                HeldLock { name: name.clone(), holder: holder.into(), waiting: held.waiting }
+            }));
+        }
+        Activity {
+            now_us: micros(self.origin.elapsed()),
+            reads: meter.reads,
+            writes: meter.writes,
+            disk_free: self.disk_free(),
+            prefixes: meter.busiest(Instant::now(), ROWS_MAX),
+            locks,
+            locks_held,
+        }
+    }
+}
+
+fn resident_bytes() -> Option<u64> {
+    let status = fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? * 1024)
+}
+
+/// The text that is being written.
+#[derive(Default)]
+struct Page {
+    text: String,
+    /// The metric that samples are added to.
+    name: &'static str,
+}
+
+impl Page {
+    fn family(&mut self, name: &'static str, kind: &str, help: &str) {
+        self.name = name;
+        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
+    }
+
+    /// `rest` is what follows the name: a suffix, and labels.
+    fn sample(&mut self, rest: impl Display, value: impl Display) {
+        let _ = writeln!(self.text, "{}{rest} {value}", self.name);
+    }
+
+    fn gauge(&mut self, name: &'static str, help: &str, value: impl Display) {
+        self.family(name, "gauge", help);
+        self.sample("", value);
+    }
+
+    fn counter(&mut self, name: &'static str, help: &str, value: impl Display) {
+        self.family(name, "counter", help);
+        self.sample("", value);
+    }
+
+    fn histogram(&mut self, name: &'static str, help: &str, histogram: &Histogram) {
+        self.family(name, "histogram", help);
+        let (seconds, mut within) = (|us| us as f64 / 1e6, 0);
+        for (bound, count) in BUCKETS_US.into_iter().zip(histogram.counts) {
+            within += count;
+            self.sample(format_args!("_bucket{{le=\"{}\"}}", seconds(bound)), within);
+        }
+        self.sample("_bucket{le=\"+Inf\"}", histogram.count());
+        self.sample("_sum", seconds(histogram.sum_us));
+        self.sample("_count", histogram.count());
+    }
+}

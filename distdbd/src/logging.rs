@@ -1,0 +1,71 @@
+//! The log, on standard error. Under systemd each line begins with its priority: sd-daemon(3).
+
+use std::io::{self, Write};
+use std::sync::LazyLock;
+
+use tracing::{Level, Metadata};
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
+
+use crate::args::{Args, LogFormat};
+use crate::driver::report::LogEnd;
+
+/// Whether standard error is the journal. The variable alone may be inherited: systemd.exec(5).
+static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
+    let ours = nix::sys::stat::fstat(io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    ours.is_ok_and(|ours| std::env::var("JOURNAL_STREAM") == Ok(ours))
+});
+
+pub(crate) fn start(args: &Args) {
+    let logs = tracing_subscriber::fmt()
+        .with_writer(Stderr(Level::INFO).and((|| LogEnd).with_max_level(Level::INFO)))
+        .with_max_level(args.log_level)
+        .with_target(false)
+        .with_ansi(false)
+        // It would report them on the standard error that it could not write to, and panic.
+        .log_internal_errors(false);
+    match args.log {
+        LogFormat::Text => logs.init(),
+        LogFormat::Json => logs.json().flatten_event(true).init(),
+    }
+}
+
+/// Says why the daemon ends. If that can't be written, there is still the exit code.
+pub(crate) fn last_words(text: &str) {
+    for line in text.split_inclusive('\n') {
+        let _ = Stderr(Level::ERROR).write_all(line.as_bytes());
+    }
+}
+
+/// Writes lines of one level. Each write is one line.
+#[derive(Clone, Copy)]
+struct Stderr(Level);
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let priority = match self.0 {
+            _ if !*IS_JOURNAL => "",
+            Level::ERROR => "<3>",
+            Level::WARN => "<4>",
+            Level::INFO => "<6>",
+            _ => "<7>",
+        };
+        io::stderr().write_all(&[priority.as_bytes(), line].concat()).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        *self
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self(*event.level())
+    }
+}

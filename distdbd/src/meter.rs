@@ -1,0 +1,156 @@
+//! Counts and times the requests of clients, and logs the slow ones.
+//!
+//! The node has one thread. So the time of a request is divided like that of the whole loop
+//! meanwhile: it waits for the disk, waits for input from its peers, or works.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use common::identity::NodeId;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::Selection;
+use common::ops::metrics::Histogram;
+use common::ops::request::{Kind, Request};
+use common::time::millis;
+
+/// The shortest interval between two lines about slow requests.
+const LOG_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The busiest prefixes are those of the last requests: at most so many, and not older than this.
+const RECENT_MAX: usize = 1_024;
+const RECENT_TIME: Duration = Duration::from_secs(5);
+
+/// Everything since the start of the process.
+#[derive(Debug, Default)]
+pub(crate) struct Meter {
+    /// A request that takes longer is logged.
+    slow_after: Duration,
+    pub(crate) reads: Histogram,
+    pub(crate) writes: Histogram,
+    pub(crate) syncs: Histogram,
+    /// How long the loop has waited for input.
+    pub(crate) idle: Duration,
+    pub(crate) failures: BTreeMap<ErrorCode, u64>,
+    pub(crate) leader_changes: u64,
+    leader: Option<NodeId>,
+    recent: VecDeque<(Instant, Selection)>,
+    pub(crate) slow: u64,
+    /// When the last slow request was logged, and how many there had been.
+    logged: Option<(Instant, u64)>,
+}
+
+/// The beginning of a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Stopwatch {
+    op: &'static str,
+    kind: Kind,
+    read_at: Instant,
+    queued: Duration,
+    /// The totals of the loop at that time.
+    sync_us: u64,
+    idle: Duration,
+}
+
+impl Meter {
+    pub(crate) fn new(slow_after: Duration) -> Self {
+        Self { slow_after, ..Self::default() }
+    }
+
+    /// Begins to time a request whose line was read at `read_at`.
+    pub(crate) fn begin(&mut self, request: &Request, read_at: Instant) -> Stopwatch {
+        let (op, kind) = (request.name(), request.kind());
+        let key = request.key().cloned().map(Selection::Key);
+        if let Some(keys) = key.or_else(|| request.selections().into_iter().next()) {
+            if self.recent.len() == RECENT_MAX {
+                self.recent.pop_front();
+            }
+            self.recent.push_back((read_at, keys));
+        }
+        let (queued, sync_us, idle) = (read_at.elapsed(), self.syncs.sum_us, self.idle);
+        Stopwatch { op, kind, read_at, queued, sync_us, idle }
+    }
+
+    /// Counts an answer.
+    pub(crate) fn end(&mut self, begun: Stopwatch, failure: Option<ErrorCode>) {
+        if let Some(code) = failure {
+            *self.failures.entry(code).or_default() += 1;
+        }
+        let took = begun.read_at.elapsed();
+        match begun.kind {
+            Kind::Read => self.reads.add(took),
+            Kind::Write => self.writes.add(took),
+            Kind::Lead | Kind::Own => return,
+        }
+        if took >= self.slow_after {
+            self.slow += 1;
+            self.log_slow(begun, took, failure);
+        }
+    }
+
+    fn log_slow(&mut self, begun: Stopwatch, took: Duration, failure: Option<ErrorCode>) {
+        if self.logged.is_some_and(|(at, _)| at.elapsed() < LOG_INTERVAL) {
+            return;
+        }
+        let logged = self.logged.replace((Instant::now(), self.slow));
+        let disk = Duration::from_micros(self.syncs.sum_us - begun.sync_us);
+        let peers = self.idle - begun.idle;
+        tracing::warn!(
+            op = begun.op,
+            outcome = failure.map_or("ok", ErrorCode::as_str),
+            total_ms = millis(took),
+            queue_ms = millis(begun.queued),
+            disk_ms = millis(disk),
+            peers_ms = millis(peers),
+            work_ms = millis(took.saturating_sub(begun.queued + disk + peers)),
+            not_logged = self.slow - 1 - logged.map_or(0, |(_, slow)| slow),
+            "slow request"
+        );
+    }
+
+    /// Counts a leader that is not the last one.
+    pub(crate) fn see_leader(&mut self, leader: NodeId) {
+        self.leader_changes +=
+            u64::from(self.leader.replace(leader).is_some_and(|it| it != leader));
+    }
+
+    /// The busiest prefixes, with their requests per second.
+    pub(crate) fn busiest(&self, now: Instant, limit: usize) -> Vec<(String, f64)> {
+        let oldest = self.recent.front().filter(|_| self.recent.len() == RECENT_MAX);
+        let span = oldest.map_or(RECENT_TIME, |(at, _)| RECENT_TIME.min(now - *at));
+        let mut rates = BTreeMap::<&str, f64>::new();
+        for (_, keys) in self.recent.iter().filter(|(at, _)| now - *at <= span) {
+            *rates.entry(prefix_of(keys)).or_default() += 1.0 / span.as_secs_f64();
+        }
+        let mut rates: Vec<_> = rates.into_iter().collect();
+        rates.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+        rates.into_iter().take(limit).map(|(prefix, rate)| (prefix.to_owned(), rate)).collect()
+    }
+}
+
+/// Up to the second slash, or the only one; without any, all of it.
+fn prefix_of(keys: &Selection) -> &str {
+    let text = match keys {
+        Selection::Key(key) => key.as_str(),
+        Selection::Prefix(prefix) => prefix,
+    };
+    text.match_indices('/').take(2).last().map_or(text, |(at, _)| &text[..=at])
+}
+
+#[cfg(test)]
+mod tests {
+    use common::key::Key;
+
+    use super::*;
+
+    #[test]
+    fn the_busiest_prefixes_come_first_and_are_soon_forgotten() {
+        let (mut meter, begun) = (Meter::default(), Instant::now());
+        for key in ["a/b/c/1", "a/b/2", "a/b/3", "d/1", "d/2", "e"].repeat(5) {
+            meter.begin(&Request::get(Key::try_from(key).expect("a key"), None), begun);
+        }
+        let busiest = meter.busiest(begun + Duration::from_secs(1), 2);
+        let rounded: Vec<_> = busiest.iter().map(|(it, rate)| (&**it, rate.round())).collect();
+        assert_eq!(rounded, [("a/b/", 3.0), ("d/", 2.0)]);
+        assert_eq!(meter.busiest(begun + 2 * RECENT_TIME, 2), []);
+    }
+}
