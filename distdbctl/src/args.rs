@@ -34,6 +34,7 @@ use common::key::check_prefix;
 use common::sizes::VALUE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
+use crate::args::command::jobs::{Push, Queue};
 use crate::args::command::keys::{Conflicts, Put, Resolve, Source};
 use crate::args::command::{Command, Help};
 use crate::problem::Problem;
@@ -189,7 +190,8 @@ impl CommandReader {
 /// Where a command has its value from, if it takes one.
 fn source(command: &mut Command) -> Option<&mut Source> {
     if let Command::Put(Put { source, .. })
-    | Command::Conflicts(Conflicts::Resolve(Resolve { source, take: None, .. })) = command
+    | Command::Conflicts(Conflicts::Resolve(Resolve { source, take: None, .. }))
+    | Command::Queue(Queue::Push(Push { source, .. })) = command
     {
         return Some(source);
     }

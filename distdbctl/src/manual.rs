@@ -21,10 +21,11 @@ const TOPICS: [&str; 7] =
     files!["distdb", "distdbctl", "distdbd", "scripts", "security", "trouble", "protocol"];
 
 /// Each file is a group of commands, with a section `## COMMAND` for each.
-const GROUPS: [&str; 7] = files![
+const GROUPS: [&str; 8] = files![
     "commands/keys",
     "commands/watch",
     "commands/coordinate",
+    "commands/jobs",
     "commands/look",
     "commands/operate",
     "commands/measure",
@@ -32,9 +33,9 @@ const GROUPS: [&str; 7] = files![
 ];
 
 /// The commands that the short help shows.
-const EVERYDAY: [&str; 13] = [
-    "put", "get", "delete", "list", "watch", "wait", "lock", "txn", "status", "explain", "member",
-    "mode", "bench",
+const EVERYDAY: [&str; 17] = [
+    "put", "get", "delete", "list", "watch", "wait", "lock", "txn", "once", "queue", "register",
+    "render", "status", "top", "explain", "member", "mode",
 ];
 
 /// A page of the manual.

@@ -1,9 +1,9 @@
-//! A file that appears whole or not at all, and that only its owner can read.
+//! A file that appears whole or not at all, and that by default only its owner can read.
 
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use crate::problem::{OwnCode, Problem};
@@ -50,6 +50,15 @@ impl Replacement {
             (written, self.unsynced) = (written.and_then(|()| self.file.sync_data()), 0);
         }
         written.map_err(|error| unwritable(&self.path, &error))
+    }
+
+    /// Gives it the owner and the mode of the file that it replaces; if there is none, `mode`.
+    pub(crate) fn keep_rights(&self, mode: u32) -> Result<(), Problem> {
+        let kept = self.path.metadata().map_or(Ok(mode), |old| {
+            fchown(&self.file, Some(old.uid()), Some(old.gid())).map(|()| old.mode())
+        });
+        let set = kept.and_then(|mode| self.file.set_permissions(Permissions::from_mode(mode)));
+        set.map_err(|error| unwritable(&self.path, &format!("its owner can't be kept: {error}")))
     }
 
     /// Makes it durable, and gives it its name.

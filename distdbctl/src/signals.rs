@@ -1,6 +1,7 @@
 //! Signals that are blocked and read from a descriptor, so that we choose when to handle them.
 
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::OnceLock;
 
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, raise};
@@ -20,7 +21,11 @@ const CAUGHT: &[Signal] = &[Signal::SIGCHLD, Signal::SIGTTOU];
 
 /// Signals that wait to be read.
 #[derive(Debug)]
-pub(crate) struct Signals(SignalFd);
+pub(crate) struct Signals {
+    fd: SignalFd,
+    /// The first terminating signal that was read.
+    ending: OnceLock<Signal>,
+}
 
 impl Signals {
     /// Starts catching the signals needed to run commands. Call it before spawning any thread.
@@ -28,33 +33,33 @@ impl Signals {
         let caught = caught();
         caught.thread_block()?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        SignalFd::with_flags(&caught, flags).map(Self)
+        SignalFd::with_flags(&caught, flags).map(|fd| Self { fd, ending: OnceLock::new() })
     }
 
     /// The next that has come.
     pub(crate) fn next(&self) -> Option<Signal> {
-        let info = self.0.read_signal().ok().flatten()?;
-        Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()
+        let info = self.fd.read_signal().ok().flatten()?;
+        let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
+        if ENDING.contains(&signal) {
+            self.ending.get_or_init(|| signal);
+        }
+        Some(signal)
     }
 
-    /// The next terminating signal; others before it are discarded.
-    pub(crate) fn next_ending(&self) -> Option<Signal> {
-        std::iter::from_fn(|| self.next()).find(|signal| ENDING.contains(signal))
+    /// A terminating signal, if one has ever come. Other signals that wait are discarded.
+    pub(crate) fn ending(&self) -> Option<Signal> {
+        while self.next().is_some() {}
+        self.ending.get().copied()
     }
 
     pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.fd.as_fd()
     }
 }
 
 /// Unblocks the signals before an exec.
 pub(crate) fn release() {
     let _ = caught().thread_unblock();
-}
-
-/// Whether it is a terminating signal.
-pub(crate) fn is_ending(signal: Signal) -> bool {
-    ENDING.contains(&signal)
 }
 
 /// Whether it is forwarded to a running command.

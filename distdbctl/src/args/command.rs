@@ -10,6 +10,7 @@ pub(crate) mod cluster;
 pub(crate) mod data;
 pub(crate) mod fault;
 pub(crate) mod hold;
+pub(crate) mod jobs;
 pub(crate) mod keys;
 pub(crate) mod watch;
 
@@ -27,6 +28,7 @@ use crate::args::command::cluster::{Debugging, Explain, Member, Mode, Trace, Upg
 use crate::args::command::data::{Compact, Diff, Export, History, Import, Lease, Revert, Txn};
 use crate::args::command::fault::Fault;
 use crate::args::command::hold::{Elect, Leader, Lock};
+use crate::args::command::jobs::{Once, Queue, Register, Render};
 use crate::args::command::keys::{Conflicts, Delete, Elements, Freshness, Get, Incr, List, Put};
 use crate::args::command::watch::Watch;
 use crate::args::{duration, key_prefix, value_size};
@@ -81,6 +83,15 @@ pub(crate) enum Command {
     Elect(Elect),
     /// Print who leads an election, or holds a lock
     Leader(Leader),
+    /// Run a job on one machine, once a period
+    Once(Once),
+    /// Hand out items to workers
+    #[command(subcommand)]
+    Queue(Queue),
+    /// Run a service, and list it while it is healthy
+    Register(Register),
+    /// Keep a file up to date with keys
+    Render(Render),
     /// Wait for a key, a leader, or the members
     Wait(Wait),
     /// Is it all right? Start here

@@ -132,7 +132,8 @@ fn a_lock_is_claimed_as_flock_does() {
     let claim = claim("lock l -n -E 9 -- sh -c x -n");
     assert!(claim.nonblock);
     assert_eq!(claim.conflict_exit_code, 9);
-    assert_eq!(claim.command, ["sh", "-c", "x", "-n"]);
+    let Command::Lock(lock) = read("lock l -- sh -c x -n").command else { panic!("it is a lock") };
+    assert_eq!(lock.command, ["sh", "-c", "x", "-n"]);
 }
 
 #[test]

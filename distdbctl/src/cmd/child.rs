@@ -1,13 +1,15 @@
-//! The command that `watch` runs for changes.
+//! The commands that are run for users.
 
-use std::ffi::OsString;
+use std::env;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::Write;
 use std::process::{Child, Stdio};
 use std::thread;
 
+use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use nix::unistd::{AccessFlags, Pid, access};
 
 use crate::exit::Exit;
 use crate::output::Voice;
@@ -27,12 +29,24 @@ pub(crate) fn close_inherited() {
     }
 }
 
-/// How a run went.
-#[derive(Debug)]
-pub(crate) struct Ended {
-    pub(crate) exit: Exit,
-    /// A signal that was forwarded to the command and must end us too.
-    pub(crate) signal: Option<Signal>,
+/// Fails as its start would if there is no such program, before anything is done for it.
+pub(crate) fn check(program: &OsStr) -> Result<(), Problem> {
+    let path = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    let is_path = program.as_encoded_bytes().contains(&b'/');
+    let mut errno = Errno::ENOENT;
+    for directory in env::split_paths(if is_path { OsStr::new("") } else { &path }) {
+        let file = directory.join(program);
+        if file.is_file() && access(&file, AccessFlags::X_OK).is_ok() {
+            return Ok(());
+        }
+        errno = if file.exists() { Errno::EACCES } else { errno };
+    }
+    Err(not_run(program, &errno.into()))
+}
+
+/// The words that run a line of the shell.
+pub(crate) fn shell(line: &str) -> [OsString; 3] {
+    ["/bin/sh".into(), "-c".into(), line.into()]
 }
 
 /// A command that is run again and again, one run after the other.
@@ -54,7 +68,7 @@ impl<'a> Runner<'a> {
         &self,
         variables: &[(&str, String)],
         input: Vec<u8>,
-    ) -> Result<Ended, Problem> {
+    ) -> Result<Exit, Problem> {
         // Its next run may come soon: two at the same time are one too many.
         let launch = Launch::new(Signal::SIGTERM, false, self.voice);
         let mut command = launch.command(self.words);
@@ -68,22 +82,18 @@ impl<'a> Runner<'a> {
         self.attend(&mut child)
     }
 
-    fn attend(&self, child: &mut Child) -> Result<Ended, Problem> {
+    fn attend(&self, child: &mut Child) -> Result<Exit, Problem> {
         let group = i32::try_from(child.id()).map(Pid::from_raw).expect("it is a process id");
-        let mut signal = None;
         loop {
             if let Some(status) =
                 child.try_wait().map_err(|error| not_run(&self.words[0], &error))?
             {
-                return Ok(Ended { exit: Exit::of_child(status), signal });
+                return Ok(Exit::of_child(status));
             }
             waiting::until_readable([self.signals.as_fd()]);
             while let Some(next) = self.signals.next() {
                 if signals::is_handed_on(next) {
                     let _ = killpg(group, next);
-                }
-                if signals::is_ending(next) {
-                    signal = Some(next);
                 }
             }
         }

@@ -1,11 +1,12 @@
 //! `lock` and `elect`: acquire a lock under a lease, and run a command while it is held.
 
-mod charge;
+pub(super) mod charge;
 mod claim;
 mod holder;
-mod tenure;
+pub(super) mod tenure;
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
 use std::io;
 use std::os::fd::AsFd;
 
@@ -29,7 +30,7 @@ use crate::cmd::hold::claim::{Claim, Outcome};
 use crate::cmd::hold::tenure::Tenure;
 use crate::cmd::{self, child, kv, leader};
 use crate::exit::Exit;
-use crate::output::Output;
+use crate::output::{Output, Voice};
 use crate::problem::{Code, OwnCode, Problem};
 use crate::signals::{self, Signals};
 use crate::waiting;
@@ -40,7 +41,7 @@ pub(crate) fn lock(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     // Who wants a list would wait for one, and hold it.
-    if lock.claim.command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
+    if lock.command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
         return Err(Problem::usage(
             "locks can't be listed; distdbctl leader NAME shows who holds one",
         )
@@ -53,10 +54,10 @@ pub(crate) fn lock(
     };
     let value = match &lock.value {
         Some(value) => value_of(value)?,
-        None => value_of(OsStr::new(&whereabouts()))?,
+        None => whereabouts(),
     };
     let wanted = Wanted { name: cmd::key(&lock.name)?, sharing, value, is_election: false };
-    hold(globals, wanted, &lock.claim, output)
+    hold(globals, wanted, &lock.claim, &lock.command, output)
 }
 
 pub(crate) fn elect(
@@ -69,7 +70,13 @@ pub(crate) fn elect(
         return leader::observe(globals, &name, output);
     };
     let (sharing, value) = (Sharing::Exclusive, value_of(value)?);
-    hold(globals, Wanted { name, sharing, value, is_election: true }, &elect.claim, output)
+    hold(
+        globals,
+        Wanted { name, sharing, value, is_election: true },
+        &elect.claim,
+        &elect.command,
+        output,
+    )
 }
 
 fn value_of(text: &OsStr) -> Result<Value, Problem> {
@@ -77,17 +84,18 @@ fn value_of(text: &OsStr) -> Result<Value, Problem> {
 }
 
 /// HOST:PID, the default value of a lock, which shows others who holds it.
-fn whereabouts() -> String {
+pub(super) fn whereabouts() -> Value {
     let host = nix::unistd::gethostname().unwrap_or_default();
-    format!("{}:{}", host.display(), std::process::id())
+    let text = format!("{}:{}", host.display(), std::process::id());
+    Value::try_from(text.into_bytes()).expect("a host's name is short")
 }
 
 /// The lock to acquire.
-struct Wanted {
-    name: Key,
-    sharing: Sharing,
-    value: Value,
-    is_election: bool,
+pub(super) struct Wanted {
+    pub(super) name: Key,
+    pub(super) sharing: Sharing,
+    pub(super) value: Value,
+    pub(super) is_election: bool,
 }
 
 impl Wanted {
@@ -99,40 +107,54 @@ impl Wanted {
 }
 
 /// An acquired lock.
-struct Held {
-    tenure: Tenure,
-    token: u64,
-    signals: Signals,
+pub(super) struct Held {
+    pub(super) tenure: Tenure,
+    pub(super) token: u64,
+    pub(super) signals: Signals,
+}
+
+impl Held {
+    /// Runs the command while it is held.
+    pub(super) fn run(&mut self, command: &[OsString], voice: Voice) -> Result<Ending, Problem> {
+        let Self { tenure, token, signals } = self;
+        let variables =
+            [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", tenure.lease.to_string())];
+        Charge::begin(command, &variables, None, tenure.deadlines(), voice)?
+            .attend(Some(tenure), signals)
+    }
+
+    /// Lets others have it.
+    pub(super) fn release(self, name: &Key, is_lost: bool, output: &Output) {
+        if is_lost {
+            self.tenure.abandon();
+        } else {
+            give_back(self.tenure, Some((name, self.token)), output);
+        }
+    }
 }
 
 fn hold(
     globals: &Globals,
     wanted: Wanted,
     claim: &hold::Claim,
+    command: &[OsString],
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     child::close_inherited();
-    let held = match get(globals, &wanted, claim, output)? {
+    let mut held = match get(globals, &wanted, claim, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
-    let ending = if claim.command.is_empty() {
-        stay(held, &wanted.name, output)?
-    } else {
-        run(held, &wanted.name, claim, output)?
-    };
-    match ending {
-        Ending::Ended(exit) => Ok(exit),
-        Ending::Lost(why) => Err(tenure::lost(&wanted.name, &why)),
-        Ending::Unguarded => {
-            let message = "the command was killed because its guard process was killed";
-            Err(Failure::new(ErrorCode::Internal, message).into())
-        }
+    if command.is_empty() {
+        return stay(held, &wanted.name, output)?.exit(&wanted.name);
     }
+    let ending = held.run(command, output.voice());
+    held.release(&wanted.name, matches!(ending, Ok(Ending::Lost(_))), output);
+    ending?.exit(&wanted.name)
 }
 
 /// Acquires the lock, or returns the exit code for not getting it.
-fn get(
+pub(super) fn get(
     globals: &Globals,
     wanted: &Wanted,
     claim: &hold::Claim,
@@ -173,35 +195,11 @@ fn get(
     }
 }
 
-/// Runs the command while it is held.
-fn run(
-    held: Held,
-    name: &Key,
-    claim: &hold::Claim,
-    output: &mut Output,
-) -> Result<Ending, Problem> {
-    let Held { mut tenure, token, signals } = held;
-    let variables =
-        [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", tenure.lease.to_string())];
-    let charge = Charge::begin(&claim.command, &variables, tenure.deadlines(), output.voice());
-    let ending = charge.and_then(|charge| charge.attend(&mut tenure, &signals));
-    if matches!(ending, Ok(Ending::Lost(_))) {
-        tenure.abandon();
-    } else {
-        give_back(tenure, Some((name, token)), output);
-    }
-    ending
-}
-
 /// Holds it until stdin ends.
-fn stay(held: Held, name: &Key, output: &mut Output) -> Result<Ending, Problem> {
-    let Held { mut tenure, token, signals } = held;
-    let outcome = tell(token, &tenure, output).and_then(|()| wait(&mut tenure, &signals));
-    if matches!(outcome, Ok(Stay::Lost(_))) {
-        tenure.abandon();
-    } else {
-        give_back(tenure, Some((name, token)), output);
-    }
+fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, Problem> {
+    let Held { tenure, token, signals } = &mut held;
+    let outcome = tell(*token, tenure, output).and_then(|()| wait(tenure, signals));
+    held.release(name, matches!(outcome, Ok(Stay::Lost(_))), output);
     Ok(match outcome? {
         Stay::Over => Ending::Ended(Exit::DONE),
         Stay::Interrupted(signal) => Ending::Ended(signals::die_of(signal)),
@@ -234,7 +232,7 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
         if BootTime::now() >= kill_at {
             return Ok(Stay::Lost("the lease could not be renewed in time".to_owned()));
         }
-        if let Some(signal) = signals.next_ending() {
+        if let Some(signal) = signals.ending() {
             return Ok(Stay::Interrupted(signal));
         }
         if charge::has_stdin_ended(stdin.as_fd()) {
@@ -247,7 +245,7 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
 }
 
 /// Releases the lock. If that fails, it is released when its lease expires.
-fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Output) {
+pub(super) fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Output) {
     let Err(problem) = tenure.end(claim) else { return };
     if ![ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node).contains(&problem.code) {
         output.note(&format!(
@@ -256,7 +254,13 @@ fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Output) {
     }
 }
 
-fn broken(errno: Errno, what: &str) -> Problem {
+/// The error for work that was done, but may be done again because others don't know of it.
+pub(super) fn unrecorded(why: &impl Display) -> Problem {
+    let message = format!("the command has ended, but its result could not be stored: {why}");
+    Problem::from(Failure::new(ErrorCode::LeaseLost, message)).with_hint("it may be run again")
+}
+
+pub(super) fn broken(errno: Errno, what: &str) -> Problem {
     let message = format!("can't set up {what}: {}", errno.desc());
     Problem::new(OwnCode::Configuration, message).with_hint("raise ulimit -n")
 }

@@ -8,6 +8,7 @@ mod bench;
 mod bridge;
 mod bundle;
 mod call;
+mod changes;
 mod check;
 mod child;
 mod cluster;
@@ -22,7 +23,11 @@ mod kv;
 mod leader;
 mod lease;
 mod merging;
+mod once;
 mod pipeline;
+mod queue;
+mod register;
+mod render;
 mod siblings;
 mod status;
 mod trace;
@@ -72,6 +77,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Lock(lock) => hold::lock(globals, &lock, output),
         Command::Elect(elect) => hold::elect(globals, &elect, output),
         Command::Leader(leader) => leader::look(globals, &leader, output),
+        Command::Once(once) => once::once(globals, &once, output),
+        Command::Queue(queue) => queue::queue(globals, &queue, output),
+        Command::Register(register) => register::register(globals, &register, output),
+        Command::Render(render) => render::render(globals, &render, output),
         Command::Status(Status { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(&mut client()?, output),
         Command::Member(Member::RotateKey { member, all }) => {

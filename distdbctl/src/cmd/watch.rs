@@ -255,6 +255,6 @@ impl Follower<'_> {
         };
         let fds: Vec<_> = [signals.as_fd()].into_iter().chain(self.stream.as_fd()).collect();
         waiting::for_reader(&fds, self.stream.wake_at())?;
-        Ok(signals.next_ending())
+        Ok(signals.ending())
     }
 }

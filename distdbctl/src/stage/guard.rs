@@ -114,6 +114,10 @@ pub(crate) enum Report {
 
 /// Guards a command until it has ended.
 pub(crate) fn run(settings: &Settings, words: &[OsString]) -> Exit {
+    if BootTime::now() >= settings.deadlines.kill_at {
+        // The holder was paused before it started us: another may have the lock by now.
+        return Exit::LEASE_LOST;
+    }
     match Guard::begin(settings, words) {
         Ok(guard) => guard.watch(),
         Err(error) => {

@@ -25,6 +25,9 @@ pub(crate) struct Lock {
     pub(crate) value: Option<OsString>,
     #[command(flatten)]
     pub(crate) claim: Claim,
+    /// The command to run; without one, the lock is held until stdin ends
+    #[arg(last = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -39,6 +42,9 @@ pub(crate) struct Elect {
     pub(crate) observe: bool,
     #[command(flatten)]
     pub(crate) claim: Claim,
+    /// The command to run; without one, the lock is held until stdin ends
+    #[arg(last = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
 }
 
 // What holding takes.
@@ -50,15 +56,12 @@ pub(crate) struct Claim {
     /// Wait at most this long
     #[arg(short, long, value_name = "DURATION", conflicts_with = "nonblock", value_parser = duration_or_zero)]
     pub(crate) wait: Option<Duration>,
-    /// The exit code if the lock is not free with -n or within -w
+    /// The exit code if it is not free with -n or within -w
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 4)]
     pub(crate) conflict_exit_code: u8,
     /// The maximum time that a holder without contact keeps it
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
-    /// The command to run; without one, the lock is held until stdin ends
-    #[arg(last = true, value_name = "CMD")]
-    pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Debug, ClapArgs)]

@@ -285,7 +285,6 @@ impl<'a> Pace<'a> {
 pub(super) struct Stop {
     signals: Signals,
     is_over: AtomicBool,
-    by: Mutex<Option<Signal>>,
 }
 
 impl Stop {
@@ -293,7 +292,7 @@ impl Stop {
         let signals = Signals::catch().map_err(|errno| {
             Problem::new(crate::problem::OwnCode::Configuration, errno.desc().to_owned())
         })?;
-        Ok(Self { signals, is_over: AtomicBool::new(false), by: Mutex::new(None) })
+        Ok(Self { signals, is_over: AtomicBool::new(false) })
     }
 
     /// Whether a signal has been noticed.
@@ -304,8 +303,7 @@ impl Stop {
     /// Waits up to `patience` for a signal.
     pub(super) fn look(&self, patience: Duration) -> bool {
         waiting::until_readable_by([self.signals.as_fd()], Some(Instant::now() + patience));
-        if let Some(signal) = self.signals.next_ending() {
-            *self.by.lock().unwrap_or_else(PoisonError::into_inner) = Some(signal);
+        if self.signals.ending().is_some() {
             self.is_over.store(true, Ordering::Relaxed);
         }
         self.is_over()
@@ -313,6 +311,6 @@ impl Stop {
 
     /// The signal that came.
     pub(super) fn signal(&self) -> Option<Signal> {
-        *self.by.lock().unwrap_or_else(PoisonError::into_inner)
+        self.signals.ending()
     }
 }

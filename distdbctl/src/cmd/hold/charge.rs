@@ -1,22 +1,27 @@
-//! A command that runs under a lock. We send its guard the lock's deadlines, and the signals to
+//! A command that runs under a lock, or until we die. We send its guard the lock's deadlines, and the signals to
 //! forward.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt as _;
 use std::process::Child;
 use std::time::Duration;
 
+use common::key::Key;
+use common::ops::failure::{ErrorCode, Failure};
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
 use crate::boottime::{Alarm, BootTime};
-use crate::cmd::hold::tenure::Tenure;
+use crate::cmd::hold::tenure::{self, Tenure};
 use crate::exit::Exit;
 use crate::output::Voice;
 use crate::problem::Problem;
@@ -29,7 +34,7 @@ use crate::waiting;
 const GUARD_LATE: Duration = Duration::from_millis(200);
 
 /// The command, seen from the holder.
-pub(super) struct Charge {
+pub(crate) struct Charge {
     guard: Child,
     orders: PipeWriter,
     reports: PipeReader,
@@ -44,7 +49,7 @@ pub(super) struct Charge {
 
 /// How it went.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(crate) enum Ending {
     /// The command ended by itself.
     Ended(Exit),
     /// It was ended because the lock was not safe any more, and why that was.
@@ -53,26 +58,43 @@ pub(super) enum Ending {
     Unguarded,
 }
 
+impl Ending {
+    /// The command's exit code, or why it was ended. `name` is what was held.
+    pub(crate) fn exit(self, name: &Key) -> Result<Exit, Problem> {
+        match self {
+            Self::Ended(exit) => Ok(exit),
+            Self::Lost(why) => Err(tenure::lost(name, &why)),
+            Self::Unguarded => {
+                let message = "the command was killed because its guard process was killed";
+                Err(Failure::new(ErrorCode::Internal, message).into())
+            }
+        }
+    }
+}
+
 impl Charge {
-    /// Starts the command, with `variables` in its environment.
-    pub(super) fn begin(
+    /// Starts the command, with `variables` in its environment. Without `input` it gets our stdin.
+    pub(crate) fn begin(
         words: &[OsString],
         variables: &[(&str, String)],
+        input: Option<&[u8]>,
         deadlines: Deadlines,
         voice: Voice,
     ) -> Result<Self, Problem> {
-        Self::spawn(words, variables, deadlines, voice).map_err(|error| not_run(&words[0], &error))
+        Self::spawn(words, variables, input, deadlines, voice)
+            .map_err(|error| not_run(&words[0], &error))
     }
 
     fn spawn(
         words: &[OsString],
         variables: &[(&str, String)],
+        input: Option<&[u8]>,
         deadlines: Deadlines,
         voice: Voice,
     ) -> io::Result<Self> {
         // Should the guard be killed, its children become ours.
         prctl::set_child_subreaper(true)?;
-        let takes_terminal = tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp());
+        let takes_terminal = input.is_none() && is_in_foreground();
         let (theirs, orders) = io::pipe()?;
         let (reports, their_reports) = io::pipe()?;
         for fd in [theirs.as_fd(), their_reports.as_fd()] {
@@ -85,15 +107,21 @@ impl Charge {
         let mut command = Settings::new(pipes, deadlines, takes_terminal, voice).command(words);
         // Out of the way of what is sent to our own group.
         command.envs(variables.iter().map(|(name, value)| (name, value))).process_group(0);
+        if let Some(input) = input {
+            // Unlike a pipe, it is whole even if we die.
+            let file = File::from(memfd_create("item", MFdFlags::MFD_CLOEXEC)?);
+            file.write_all_at(input, 0)?;
+            command.stdin(file);
+        }
         let guard = command.spawn()?;
         let (line, group) = (Vec::new(), None);
         Ok(Self { guard, orders, reports, line, group, takes_terminal, deadlines })
     }
 
-    /// Keeps the lease until the command has ended, one way or the other.
-    pub(super) fn attend(
+    /// Keeps the lease, if there is one, until the command has ended, one way or the other.
+    pub(crate) fn attend(
         mut self,
-        tenure: &mut Tenure,
+        mut tenure: Option<&mut Tenure>,
         signals: &Signals,
     ) -> Result<Ending, Problem> {
         let alarm = Alarm::new().map_err(|errno| super::broken(errno, "a timer"))?;
@@ -101,7 +129,7 @@ impl Charge {
         let ending = loop {
             // Before anything else: we may have been stopped for long.
             self.heed_the_time();
-            if lost.is_none() {
+            if let Some(tenure) = tenure.as_deref_mut().filter(|_| lost.is_none()) {
                 match tenure.turn() {
                     Ok(true) => self.extend(tenure.deadlines()),
                     Ok(false) => {}
@@ -120,22 +148,21 @@ impl Charge {
             if let Some(ending) = self.read_reports(&mut lost) {
                 break ending;
             }
-            self.sleep(&alarm, tenure, signals, lost.is_some());
+            self.sleep(&alarm, tenure.as_deref().filter(|_| lost.is_none()), signals);
         };
         let _ = self.guard.wait();
         self.take_terminal(getpgrp());
         Ok(ending)
     }
 
-    fn sleep(&self, alarm: &Alarm, tenure: &Tenure, signals: &Signals, is_lost: bool) {
+    fn sleep(&self, alarm: &Alarm, tenure: Option<&Tenure>, signals: &Signals) {
         let mut next = self.deadlines.kill_at;
         if BootTime::now() >= next {
             next = BootTime::now().max(next + GUARD_LATE) + Duration::from_millis(10);
         }
-        let lease = tenure.as_fd().filter(|_| !is_lost);
-        let _ = alarm.set(if is_lost { next } else { next.min(tenure.wake_at()) });
+        let _ = alarm.set(tenure.map_or(next, |tenure| next.min(tenure.wake_at())));
         let ours = [alarm.as_fd(), signals.as_fd(), self.reports.as_fd()];
-        waiting::until_readable(ours.into_iter().chain(lease));
+        waiting::until_readable(ours.into_iter().chain(tenure.and_then(Tenure::as_fd)));
     }
 
     /// Kills what the guard should have killed. The deadlines passed in between may have been
@@ -201,10 +228,10 @@ impl Charge {
         offspring::end(BootTime::now());
         let is_late = BootTime::now() >= self.deadlines.kill_at;
         match (self.group, status, lost.take()) {
-            (None, Ok(status), None) => Ending::Ended(Exit::of_child(status)),
+            (None, Ok(status), None) if !is_late => Ending::Ended(Exit::of_child(status)),
             (_, _, Some(why)) => Ending::Lost(why),
             (_, _, None) if is_late => Ending::Lost("its lease expired".to_owned()),
-            (Some(_), _, None) | (None, Err(_), None) => Ending::Unguarded,
+            (_, _, None) => Ending::Unguarded,
         }
     }
 

@@ -74,7 +74,7 @@ impl<'a> Claim<'a> {
             if let Err(problem) = self.tenure.turn() {
                 return lapsed(problem);
             }
-            if let Some(signal) = self.signals.next_ending() {
+            if let Some(signal) = self.signals.ending() {
                 return Ok(Outcome::Interrupted(signal));
             }
             if token.is_none() {

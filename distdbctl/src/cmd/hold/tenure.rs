@@ -8,7 +8,7 @@
 //! *Not done*: a leader whose clock is more than a tenth faster than ours. No computer's is.
 
 use std::os::fd::BorrowedFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::identity::LeaseId;
 use common::key::Key;
@@ -18,6 +18,7 @@ use common::ops::locks::{Claimant, LeaseGrant, NamedLease, Unlock};
 use common::ops::reply::{Lease, Revoked, Unlocked};
 use common::ops::request::{Call, Request};
 use common::time::millis;
+use serde::de::DeserializeOwned;
 
 use crate::boottime::BootTime;
 use crate::client::retry;
@@ -25,6 +26,7 @@ use crate::client::{Client, Deadline};
 use crate::decode;
 use crate::problem::{Code, Problem};
 use crate::stage::guard::Deadlines;
+use crate::waiting;
 
 /// A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
@@ -68,6 +70,27 @@ impl Tenure {
     /// Whether there is enough of it left to begin something.
     pub(crate) fn is_fresh(&self) -> bool {
         BootTime::now() - self.confirmed < self.ttl / 2
+    }
+
+    /// Renews it until there is enough left to begin something: a request may have taken long.
+    pub(crate) fn freshen(&mut self) -> Result<(), Problem> {
+        let deadline = self.client.deadline();
+        while self.turn().map(|_| !self.is_fresh())? {
+            if deadline.remaining().is_zero() {
+                let message = "the lease could not be renewed in time; the command was not started";
+                return Err(Failure::new(ErrorCode::LeaseLost, message).into());
+            }
+            let wake_at = Instant::now() + self.wake_at().remaining();
+            waiting::until_readable_by(self.as_fd(), Some(wake_at));
+        }
+        Ok(())
+    }
+
+    /// Stores the result of the work. This is tried for a TTL at least, or the work is done twice.
+    pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, Problem> {
+        let deadline = Deadline::after(self.ttl.max(self.client.timeout()));
+        let reply = self.client.another().ask_until(request, deadline)?;
+        Ok(reply.result.expect("it is good news"))
     }
 
     /// When there is something to do, even if nothing has come.

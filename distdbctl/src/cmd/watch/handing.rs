@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::answer::{self, Answer, Said, Text};
 use crate::args::command::watch::{Deliver, OnError, Watch};
-use crate::cmd::child::{Ended, Runner};
+use crate::cmd::child::Runner;
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
@@ -194,7 +194,8 @@ impl Handler<'_> {
     fn run(&self, variables: &[(&str, String)], input: &[u8]) -> Result<Option<Stop>, Problem> {
         let mut pause = PAUSE_MIN;
         loop {
-            let Ended { exit, signal } = self.runner.run(variables, input.to_vec())?;
+            let exit = self.runner.run(variables, input.to_vec())?;
+            let signal = self.runner.signals.ending();
             let is_done = exit == Exit::DONE;
             if let Some(signal) = signal {
                 let end = if is_done { End::By(signal) } else { End::With(exit) };
@@ -228,7 +229,7 @@ impl Handler<'_> {
         let until = Instant::now() + pause;
         while Instant::now() < until {
             waiting::until_readable_by([self.runner.signals.as_fd()], Some(until));
-            if let Some(signal) = self.runner.signals.next_ending() {
+            if let Some(signal) = self.runner.signals.ending() {
                 return Some(signal);
             }
         }

@@ -1,0 +1,76 @@
+//! `once`: a job that all machines start, and one runs.
+//!
+//! `once/NAME` is a lock, and a key. The key says when the last successful run began, and is read and
+//! written under the lock. That is the caller's wall clock, which its timer goes by, too: the clock of
+//! leases stands still while the cluster is down.
+
+use std::ffi::OsStr;
+use std::time::SystemTime;
+
+use common::key::Key;
+use common::ops::compare::Conditions;
+use common::ops::keys::Put;
+use common::ops::locks::Sharing;
+use common::ops::reply::{Get, Written};
+use common::ops::request::Request;
+use humantime::{format_rfc3339_millis, parse_rfc3339};
+
+use crate::answer;
+use crate::args::Globals;
+use crate::args::command::jobs::Once;
+use crate::cmd::hold::charge::Ending;
+use crate::cmd::hold::{self, Held, Wanted};
+use crate::cmd::{self, child, kv};
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::problem::Problem;
+
+pub(super) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Result<Exit, Problem> {
+    child::close_inherited();
+    let (name, called) = (cmd::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
+    let (sharing, value) = (Sharing::Exclusive, hold::whereabouts());
+    let wanted = Wanted { name: name.clone(), sharing, value, is_election: false };
+    let mut held = match hold::get(globals, &wanted, &once.claim, output)? {
+        Ok(held) => held,
+        Err(exit) => return Ok(exit),
+    };
+    let ending = run_if_due(&mut held, &name, once, called, output);
+    held.release(&name, matches!(ending, Ok(Ending::Lost(_))), output);
+    ending?.exit(&name)
+}
+
+fn run_if_due(
+    held: &mut Held,
+    name: &Key,
+    once: &Once,
+    called: SystemTime,
+    output: &Output,
+) -> Result<Ending, Problem> {
+    let last: Get = held.tenure.another_client().ask(&Request::get(name.clone(), None))?;
+    let last = last.item.map_or(Ok(None), |item| answer::value(&item.value, &item.value_b64))?;
+    let last = String::from_utf8_lossy(&last.unwrap_or_default()).into_owned();
+    // From the call on, so that those who waited for a long run don't repeat it. A run far in the
+    // future was timed by a wrong clock, and must not block the job until then.
+    let most = once.per.mul_f64(0.9);
+    let began = last.split(' ').next().and_then(|time| parse_rfc3339(time).ok());
+    if began.is_some_and(|began| called < began + most && began < SystemTime::now() + most) {
+        // Cron would send it as a mail from all other machines.
+        if output.has_spectator() || output.is_verbose() {
+            output.note(&format!("{} is done for this period: {last}", once.name));
+        }
+        return Ok(Ending::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
+    }
+    held.tenure.freshen()?;
+    if let Some(signal) = held.signals.ending() {
+        return Ok(Ending::Ended(Exit::of_signal(signal as i32)));
+    }
+    let began = format!("{} ", format_rfc3339_millis(SystemTime::now()));
+    let ending = held.run(&once.command, output.voice())?;
+    if ending == Ending::Ended(Exit::DONE) {
+        let value = kv::checked([began.as_bytes(), hold::whereabouts().as_bytes()].concat())?;
+        let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
+        let put = Request::Put(Put { conditions, ..Put::new(name.clone(), value) });
+        held.tenure.conclude::<Written>(&put).map_err(|problem| hold::unrecorded(&problem))?;
+    }
+    Ok(ending)
+}

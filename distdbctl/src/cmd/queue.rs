@@ -1,0 +1,141 @@
+//! `queue`: items that workers take one by one. A queue is these keys below `queue/NAME/`:
+//!
+//! | key | value |
+//! |---|---|
+//! | `last` | the last id that was given out |
+//! | `items/ID` | an item, until it is done |
+//! | `taken/ID` | who works on it; this ends with the worker's lease |
+//! | `tries/ID` | how often it was taken, counted before the work, so that a death counts, too |
+
+mod worker;
+
+use std::collections::BTreeMap;
+
+use common::key::Key;
+use common::ops::bytes::{Base64Bytes, TextBytes};
+use common::ops::compare::Conditions;
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::keys::{Incr, Put, Range};
+use common::ops::reply::{Count, Item, List, Written};
+use common::ops::request::Request;
+use common::ops::status::Status;
+use serde::Serialize;
+
+use crate::answer::{self, Said, Text};
+use crate::args::Globals;
+use crate::args::command::jobs::{self, Push};
+use crate::client::Client;
+use crate::cmd::kv;
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::problem::Problem;
+
+pub(super) fn queue(
+    globals: &Globals,
+    queue: &jobs::Queue,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    match queue {
+        jobs::Queue::Push(asked) => push(&mut Client::new(globals)?, asked, output),
+        jobs::Queue::Take(take) => worker::take(globals, take, output),
+        jobs::Queue::List { name } => list(&mut Client::new(globals)?, &Queue::named(name), output),
+    }
+}
+
+/// The keys of a queue.
+struct Queue {
+    prefix: String,
+}
+
+impl Queue {
+    fn named(name: &str) -> Self {
+        Self { prefix: format!("queue/{name}/") }
+    }
+
+    fn key(&self, part: &str, id: &str) -> Key {
+        let key = format!("{}{part}{id}", self.prefix);
+        Key::try_from(&*key).expect("a name is short, and no part is longer than that of items")
+    }
+
+    fn range(&self, part: &str) -> Range {
+        Range { prefix: format!("{}{part}", self.prefix), ..Range::new() }
+    }
+
+    /// The id in the key of an item. Those of the other parts are as long.
+    fn id<'a>(&self, item: &'a Item) -> &'a str {
+        &item.key.as_str()[self.prefix.len() + "items/".len()..]
+    }
+
+    /// An id that sorts after all earlier ones.
+    fn next_id(&self, client: &mut Client) -> Result<String, Problem> {
+        let count: Count = client.ask(&Request::Incr(Incr::new(self.key("last", ""))))?;
+        Ok(format!("{:012}", count.value))
+    }
+
+    /// The values of a part, by id.
+    fn values(&self, client: &mut Client, part: &str) -> Result<BTreeMap<String, String>, Problem> {
+        let mut values = BTreeMap::new();
+        client.pages(Request::List(self.range(part)), |_, page: List| {
+            for item in &page.items {
+                let value = answer::value(&item.value, &item.value_b64)?.unwrap_or_default();
+                values.insert(self.id(item).to_owned(), String::from_utf8_lossy(&value).into());
+            }
+            Ok(())
+        })?;
+        Ok(values)
+    }
+}
+
+/// What `push` prints as JSON.
+#[derive(Serialize)]
+struct Pushed {
+    id: String,
+}
+
+fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, Problem> {
+    let (queue, value) = (Queue::named(&push.name), kv::value(&push.source)?);
+    // An id that is lost costs nothing.
+    let id = queue.next_id(client).map_err(|problem| problem.applied(Applied::No))?;
+    // To take an item needs room, too: a queue that filled the quota could never be emptied.
+    let raft = client.ask::<Status>(&Request::Status)?.raft;
+    let used = raft.and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
+    if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {
+        let failure = Failure::new(ErrorCode::Quota, "nine tenths of the quota are in use");
+        return Err(failure.with_hint("take items, delete keys, or raise --quota").into());
+    }
+    let conditions = Conditions { if_absent: true, ..Conditions::default() };
+    let put = Put { conditions, ..Put::new(queue.key("items/", &id), value) };
+    client.ask::<Written>(&Request::Put(put))?;
+    output.answer(&Said::new(Text::Extra(id.clone()), Pushed { id }))
+}
+
+/// What `list` prints as JSON.
+#[derive(Serialize)]
+struct Row<'a> {
+    id: &'a str,
+    tries: u64,
+    /// HOST:PID, while it is taken.
+    worker: Option<&'a String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: &'a Option<TextBytes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_b64: &'a Option<Base64Bytes>,
+}
+
+fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit, Problem> {
+    let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
+    client.pages(Request::List(queue.range("items/")), |_, page: List| {
+        for item @ Item { value, value_b64, .. } in &page.items {
+            let id = queue.id(item);
+            let tries = tries.get(id).and_then(|tries| tries.parse().ok()).unwrap_or(0);
+            let row = Row { id, tries, worker: taken.get(id), value, value_b64 };
+            let state = row.worker.map_or("waiting".to_owned(), |it| format!("taken by {it}"));
+            let mut cells =
+                Vec::from([id.to_owned(), state, tries.to_string()].map(String::into_bytes));
+            cells.extend(answer::value(value, value_b64)?);
+            output.answer(&Said::new(Text::Cells(vec![cells]), row))?;
+        }
+        Ok(())
+    })?;
+    Ok(Exit::DONE)
+}

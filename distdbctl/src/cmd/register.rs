@@ -1,0 +1,242 @@
+//! `register`: runs a service, and keeps its entry while it is healthy.
+//!
+//! The service does not depend on its entry: it runs on while distdb is down. So one thread attends
+//! to the service, one to the entry and one to the check, and none waits for another.
+
+use std::ffi::OsStr;
+use std::process::Stdio;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use common::identity::LeaseId;
+use common::key::Key;
+use common::ops::compare::Conditions;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Put, Selection};
+use common::ops::locks::{LeaseGrant, NamedLease};
+use common::ops::reply::Lease;
+use common::ops::request::Request;
+use common::ops::status::Hello;
+use common::time::millis;
+use common::value::Value;
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::wait::waitpid;
+use nix::unistd::Pid;
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::args::Globals;
+use crate::args::command::jobs::Register;
+use crate::boottime::BootTime;
+use crate::client::retry::{self, Patience};
+use crate::client::{Client, Deadline};
+use crate::cmd::hold::charge::Charge;
+use crate::cmd::{self, child, hold, kv};
+use crate::exit::Exit;
+use crate::output::{Output, Voice};
+use crate::problem::{Code, Problem};
+use crate::signals::Signals;
+use crate::stage::guard::Deadlines;
+use crate::stage::{Launch, offspring};
+
+/// The deadline of a service.
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+
+/// The pause before the entry is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// How often to look whether a check has ended.
+const LOOK: Duration = Duration::from_millis(10);
+
+pub(super) fn register(
+    globals: &Globals,
+    asked: &Register,
+    output: &Output,
+) -> Result<Exit, Problem> {
+    child::close_inherited();
+    child::check(&asked.command[0])?;
+    let value = kv::checked(asked.value.as_encoded_bytes().to_vec())?;
+    let mut client = Client::lasting(globals)?;
+    let node = client.ask::<Hello>(&Request::Hello)?.node;
+    let instance = asked.instance.as_deref().unwrap_or(node.as_str());
+    let key = cmd::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
+    let signals = Signals::catch().map_err(|errno| hold::broken(errno, "signals"))?;
+    let (is_healthy, voice) = (asked.check.is_none(), output.voice());
+    let mut entry =
+        Entry { client, key: key.clone(), value, ttl: asked.ttl, lease: None, was_put: false };
+    entry.begin(is_healthy)?;
+    let never = BootTime::now() + CENTURY;
+    let (variables, deadlines) =
+        ([("DISTDB_KEY", key.to_string())], Deadlines { term_at: never, kill_at: never });
+    let charge = Charge::begin(&asked.command, &variables, None, deadlines, voice);
+    let (tell, news) = mpsc::channel();
+    let keeper = thread::spawn(move || entry.follow(is_healthy, &news, &Output::speaking(voice)));
+    if let Some(line) = asked.check.clone() {
+        let check = Check { line, pause: asked.check_every, timeout: asked.check_timeout, voice };
+        let tell = tell.clone();
+        thread::spawn(move || check.repeat(&tell));
+    }
+    let ending = charge.and_then(|charge| charge.attend(None, &signals));
+    let _ = tell.send(News::Ended);
+    keeper.join().expect("it does not panic");
+    offspring::end(BootTime::now());
+    ending?.exit(&key)
+}
+
+/// What has become of the service.
+enum News {
+    Healthy(bool),
+    Ended,
+}
+
+/// The key of the service.
+struct Entry {
+    client: Client,
+    key: Key,
+    value: Value,
+    ttl: Duration,
+    lease: Option<LeaseId>,
+    /// The first put replaces what a killed predecessor has left. Later ones leave a successor's.
+    was_put: bool,
+}
+
+impl Entry {
+    /// Fails before the service starts if the entry could never be made, as for lack of rights.
+    fn begin(&mut self, is_healthy: bool) -> Result<(), Problem> {
+        let delete = Request::delete(Selection::Key(self.key.clone()));
+        let outcome =
+            if is_healthy { self.keep() } else { self.ask::<IgnoredAny>(&delete).map(drop) };
+        match outcome {
+            Err(problem)
+                if !retry::may_pass(&problem, Patience::Lasting, &self.client)
+                    && problem.code != Code::Node(ErrorCode::Quota) =>
+            {
+                let _ = self.remove();
+                Err(problem)
+            }
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Makes the entry follow the news, until the service has ended.
+    fn follow(mut self, mut is_healthy: bool, news: &Receiver<News>, output: &Output) {
+        let (mut is_failing, mut pause) = (false, Duration::ZERO);
+        loop {
+            match news.recv_timeout(pause) {
+                Ok(News::Healthy(is)) => is_healthy = is,
+                Err(RecvTimeoutError::Timeout) => {}
+                Ok(News::Ended) | Err(RecvTimeoutError::Disconnected) => break,
+            }
+            let outcome = if is_healthy { self.keep() } else { self.remove() };
+            match (&outcome, is_failing) {
+                (Err(problem), false) => {
+                    output.note(&format!("can't update {}: {problem}; retrying", self.key));
+                }
+                (Ok(()), true) => output.note(&format!("{} is up to date again", self.key)),
+                (Ok(()), false) | (Err(_), true) => {}
+            }
+            is_failing = outcome.is_err();
+            pause = if is_failing { RETRY_PAUSE } else { self.ttl / 3 };
+        }
+        if let Err(problem) = self.remove() {
+            output.note(&format!("can't remove {} ({problem}); it expires by itself", self.key));
+        }
+    }
+
+    /// Renews the lease, and puts the key if it is missing.
+    fn keep(&mut self) -> Result<(), Problem> {
+        let renewed = self.on_lease(Request::LeaseKeepAlive)?;
+        let Lease { lease, keys_count, .. } = match renewed {
+            Some(lease) => lease,
+            None => self.ask(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
+        };
+        self.lease = Some(lease);
+        if keys_count > 0 {
+            return Ok(());
+        }
+        let conditions = Conditions { if_absent: self.was_put, ..Conditions::default() };
+        let put =
+            Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
+        self.ask::<IgnoredAny>(&Request::Put(put)).map_err(|problem| match problem.code {
+            Code::Node(ErrorCode::ConditionFailed) => {
+                Problem { message: "another process has registered it".to_owned(), ..problem }
+            }
+            Code::Node(_) | Code::Own(_) => problem,
+        })?;
+        self.was_put = true;
+        Ok(())
+    }
+
+    fn remove(&mut self) -> Result<(), Problem> {
+        self.on_lease::<IgnoredAny>(Request::LeaseRevoke)?;
+        self.lease = None;
+        Ok(())
+    }
+
+    /// `None` if there is no lease, or it has ended.
+    fn on_lease<R: DeserializeOwned>(
+        &mut self,
+        request: fn(NamedLease) -> Request,
+    ) -> Result<Option<R>, Problem> {
+        let ended = [ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node);
+        match self.lease.map(|lease| self.ask(&request(NamedLease { lease }))).transpose() {
+            Err(problem) if ended.contains(&problem.code) => Ok(None),
+            outcome => outcome,
+        }
+    }
+
+    /// Gives up in time to try another node.
+    fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, Problem> {
+        let deadline = Deadline::after(self.client.timeout().min(self.ttl / 3));
+        Ok(self.client.ask_until(request, deadline)?.result.expect("it is good news"))
+    }
+}
+
+/// The command that tells whether the service is healthy.
+struct Check {
+    line: String,
+    pause: Duration,
+    timeout: Duration,
+    voice: Voice,
+}
+
+impl Check {
+    /// Tells each change of its outcome.
+    fn repeat(&self, tell: &Sender<News>) {
+        let mut before = None;
+        loop {
+            let outcome = self.run();
+            if before.replace(outcome.is_ok()) != Some(outcome.is_ok()) {
+                let said = outcome
+                    .as_ref()
+                    .map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
+                Output::speaking(self.voice).note(&format!("the check {said}"));
+                let _ = tell.send(News::Healthy(outcome.is_ok()));
+            }
+            thread::sleep(self.pause);
+        }
+    }
+
+    fn run(&self) -> Result<(), String> {
+        let mut command =
+            Launch::new(Signal::SIGKILL, false, self.voice).command(&child::shell(&self.line));
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut child = command.spawn().map_err(|error| error.to_string())?;
+        let group = i32::try_from(child.id()).expect("it is a process id");
+        let deadline = Instant::now() + self.timeout;
+        let outcome = loop {
+            match child.try_wait() {
+                Ok(Some(status)) if status.success() => break Ok(()),
+                Ok(Some(status)) => {
+                    break Err(format!("exit code {}", Exit::of_child(status).code()));
+                }
+                Ok(None) if Instant::now() < deadline => thread::sleep(LOOK),
+                Ok(None) | Err(_) => break Err("it took too long".to_owned()),
+            }
+        };
+        // What it leaves behind has become ours.
+        let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
+        while waitpid(Pid::from_raw(-group), None).is_ok() {}
+        outcome
+    }
+}

@@ -1,0 +1,197 @@
+//! `render`: keeps a file up to date with keys.
+
+mod template;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{Get, Moment, Range, Selection};
+use common::ops::reply::{self, Header, Item};
+use common::ops::request::Request;
+
+use crate::args::Globals;
+use crate::args::command::jobs::Render;
+use crate::client::Client;
+use crate::cmd::changes::{Changes, SELECTIONS_MAX, Woke};
+use crate::cmd::child::{self, Runner};
+use crate::cmd::render::template::Template;
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::problem::{Code, OwnCode, Problem};
+use crate::replacement::{Replacement, sync_name, unwritable};
+use crate::{answer, signals};
+
+/// The first and the longest pause before a write or a reload that failed is tried again.
+const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+
+pub(super) fn render(globals: &Globals, asked: &Render, output: &Output) -> Result<Exit, Problem> {
+    child::close_inherited();
+    let (template, mode) = load(asked)?;
+    let mut changes = Changes::new(globals, template.selections())?;
+    let reload = child::shell(asked.reload.as_deref().unwrap_or_default());
+    let target = Target { asked, mode, reload: Runner::new(&reload, output.voice())? };
+    let text = |changes: &Changes| {
+        template.fill(&read(&mut changes.client.another(), &template.selections())?)
+    };
+    if asked.once {
+        return target.update(&text(&changes)?);
+    }
+    let (signals, mut retry, mut told) = (&target.reload.signals, None::<Duration>, None);
+    for round in 0_u64.. {
+        let mut woke = changes.wait(retry.map(|pause| Instant::now() + pause), signals, output)?;
+        let latest = Instant::now() + asked.settle * 10;
+        while round > 0 && woke == Woke::Changed && Instant::now() < latest {
+            woke =
+                changes.wait(Some(latest.min(Instant::now() + asked.settle)), signals, output)?;
+        }
+        if let Woke::Interrupted(signal) = woke {
+            return Ok(signals::die_of(signal));
+        }
+        let (trouble, may_pass) = match text(&changes).and_then(|text| target.update(&text)) {
+            Ok(Exit::DONE) => (None, false),
+            Ok(exit) => (
+                Some(format!(
+                    "the reload failed with exit code {}; it is tried again",
+                    exit.code()
+                )),
+                true,
+            ),
+            Err(problem) if problem.code == Code::Node(ErrorCode::NotFound) => {
+                (Some(format!("{problem}; {} stays as it is", asked.file.display())), false)
+            }
+            // At the start it is a mistake; later, a full disk.
+            Err(problem) if problem.code == Code::Own(OwnCode::Output) && round > 0 => {
+                (Some(problem.message), true)
+            }
+            Err(problem) => {
+                changes.bear(problem, output)?;
+                continue;
+            }
+        };
+        changes.outage.end();
+        retry =
+            may_pass.then(|| retry.map_or(RETRY_PAUSES.0, |pause| RETRY_PAUSES.1.min(pause * 2)));
+        if trouble != told {
+            output.note(
+                trouble
+                    .as_deref()
+                    .unwrap_or(&format!("{} is up to date again", asked.file.display())),
+            );
+        }
+        told = trouble;
+    }
+    Ok(Exit::DONE)
+}
+
+/// The template, and the mode of its file.
+fn load(asked: &Render) -> Result<(Template, u32), Problem> {
+    let name = asked.template.display();
+    let read =
+        asked.template.metadata().and_then(|it| Ok((fs::read_to_string(&asked.template)?, it)));
+    let (text, file) =
+        read.map_err(|error| Problem::new(OwnCode::Input, format!("can't read {name}: {error}")))?;
+    if let Ok(old) = asked.file.metadata() {
+        if (old.dev(), old.ino()) == (file.dev(), file.ino()) {
+            return Err(Problem::usage("FILE is the template itself"));
+        }
+        if !old.is_file() {
+            return Err(unwritable(&asked.file, &"it is not a regular file"));
+        }
+    }
+    let template =
+        Template::parse(&text).map_err(|error| Failure::bad_request(format!("{name}, {error}")))?;
+    if template.selections().len() > SELECTIONS_MAX {
+        let message = format!("{name} names more than {SELECTIONS_MAX} keys and prefixes");
+        return Err(Failure::new(ErrorCode::TooLarge, message).into());
+    }
+    Ok((template, file.mode() & 0o777))
+}
+
+/// The keys and their values. Those in raft mode are all of one revision, so the file never shows
+/// half of a transaction.
+fn read(client: &mut Client, selections: &[Selection]) -> Result<BTreeMap<Key, Vec<u8>>, Problem> {
+    let (mut values, mut first) = (BTreeMap::new(), None);
+    for selection in selections {
+        // Only the answer tells the mode, and only raft mode has old revisions.
+        let (revision, mut items) = read_at(client, selection, None)?;
+        first = first.or(revision);
+        if revision.is_some() && revision != first {
+            items = read_at(client, selection, first.map(Moment::Revision))?.1;
+        }
+        for item in items {
+            values
+                .insert(item.key, answer::value(&item.value, &item.value_b64)?.unwrap_or_default());
+        }
+    }
+    Ok(values)
+}
+
+/// The items, and their revision if all are in raft mode.
+fn read_at(
+    client: &mut Client,
+    selection: &Selection,
+    at: Option<Moment>,
+) -> Result<(Option<u64>, Vec<Item>), Problem> {
+    let (mut revision, mut items) = (None, Vec::new());
+    let mut add = |header: &Header, more: Vec<Item>| {
+        revision = revision.or(header.revision.filter(|_| header.mode == Some(Mode::Raft)));
+        items.extend(more);
+        Ok(())
+    };
+    match selection.clone() {
+        Selection::Key(key) => {
+            let get = Request::Get(Get { at, ..Get::new(key) });
+            client.pages(get, |header, get: reply::Get| add(header, get.item.into_iter().collect()))
+        }
+        Selection::Prefix(prefix) => {
+            let list = Request::List(Range { prefix, at, ..Range::new() });
+            client.pages(list, |header, page: reply::List| add(header, page.items))
+        }
+    }?;
+    Ok((revision, items))
+}
+
+/// The file, and the command that makes its reader notice.
+struct Target<'a> {
+    asked: &'a Render,
+    /// For a new file.
+    mode: u32,
+    reload: Runner<'a>,
+}
+
+impl Target<'_> {
+    /// Returns the exit code of the reload, if there was one.
+    fn update(&self, text: &[u8]) -> Result<Exit, Problem> {
+        let path = &self.asked.file;
+        let mark = self.asked.reload.as_ref().map(|_| mark_of(path));
+        if fs::read(path).ok().as_deref() != Some(text) {
+            let mut file = Replacement::begin(path)?;
+            file.keep_rights(self.mode)?;
+            file.write(text)?;
+            if let Some(mark) = mark.as_ref().filter(|mark| !mark.exists()) {
+                let made = File::create_new(mark).and_then(|_| sync_name(mark));
+                made.map_err(|error| unwritable(mark, &error))?;
+            }
+            file.finish()?;
+        }
+        let Some(mark) = mark.filter(|mark| mark.exists()) else { return Ok(Exit::DONE) };
+        let exit = self.reload.run(&[], Vec::new())?;
+        if exit == Exit::DONE {
+            fs::remove_file(&mark).map_err(|error| unwritable(&mark, &error))?;
+        }
+        Ok(exit)
+    }
+}
+
+/// The file that exists while a reload is due, so that it is not lost if we are killed.
+fn mark_of(path: &Path) -> PathBuf {
+    let name = [".".as_ref(), path.file_name().unwrap_or_default(), ".reload".as_ref()];
+    path.with_file_name(name.into_iter().collect::<OsString>())
+}

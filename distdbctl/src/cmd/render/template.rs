@@ -1,0 +1,175 @@
+//! The language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a small part of
+//! Handlebars, whose libraries can't take slashes in names, nor tell which keys a template needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::key::{Key, check_prefix};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::Selection;
+
+use crate::problem::Problem;
+
+/// The most missing keys that a message names.
+const MISSING_MAX: usize = 5;
+
+/// Runs of parts. One with a prefix is repeated for each key with it.
+#[derive(Debug)]
+pub(super) struct Template(Vec<(Option<String>, Vec<Part>)>);
+
+#[derive(Debug)]
+enum Part {
+    Text(String),
+    Value(Key),
+    /// Of the key whose turn it is: what follows the prefix.
+    OwnName,
+    OwnValue,
+}
+
+impl Template {
+    /// The error names the line.
+    pub(super) fn parse(source: &str) -> Result<Self, String> {
+        let (mut template, mut rest) = (Self(vec![(None, Vec::new())]), source);
+        while let Some((text, after)) = rest.split_once("{{") {
+            if let Some(text) = text.strip_suffix('\\') {
+                template.push(Part::Text(format!("{text}{{{{")));
+                rest = after;
+                continue;
+            }
+            let before = &source[..source.len() - after.len() - "{{".len()];
+            let wrong = |why: &str| format!("line {}: {why}", before.matches('\n').count() + 1);
+            let tag = after.split_once("}}").filter(|(tag, _)| !tag.contains('\n'));
+            let (tag, after) =
+                tag.ok_or_else(|| wrong(r"{{ without }}; \{{ stands for the signs"))?;
+            // A line with nothing but the beginning or the end of a block leaves no line behind.
+            let is_block = tag.trim().starts_with('#') || tag.trim() == "/each";
+            let (line_end, next_line) = after.split_once('\n').unwrap_or((after, ""));
+            let is_alone =
+                is_block && is_blank(before.rsplit('\n').next()) && is_blank(Some(line_end));
+            let text = if is_alone { text.trim_end_matches([' ', '\t']) } else { text };
+            template.push(Part::Text(text.to_owned()));
+            template.add(tag.trim()).map_err(|why| wrong(&why))?;
+            rest = if is_alone { next_line } else { after };
+        }
+        template.push(Part::Text(rest.to_owned()));
+        if template.is_in_block() {
+            Err("at the end: {{/each}} is missing".to_owned())
+        } else {
+            Ok(template)
+        }
+    }
+
+    fn add(&mut self, tag: &str) -> Result<(), String> {
+        match (tag, self.is_in_block()) {
+            ("/each", true) => self.0.push((None, Vec::new())),
+            ("key" | "@key", true) => self.push(Part::OwnName),
+            ("value" | "this" | ".", true) => self.push(Part::OwnValue),
+            ("/each" | "@key" | ".", false) => {
+                return Err(format!("{{{{{tag}}}}} without {{{{#each PREFIX}}}}"));
+            }
+            (_, true) if tag.starts_with('#') => {
+                return Err("a block can't be in another".to_owned());
+            }
+            _ if tag.starts_with('#') => {
+                let prefix =
+                    tag.strip_prefix("#each ").ok_or("the only block is {{#each PREFIX}}")?.trim();
+                check_prefix(prefix).map_err(|error| error.to_string())?;
+                self.0.push((Some(prefix.to_owned()), Vec::new()));
+            }
+            _ => self.push(Part::Value(Key::try_from(tag).map_err(|error| error.to_string())?)),
+        }
+        Ok(())
+    }
+
+    fn is_in_block(&self) -> bool {
+        self.0.last().is_some_and(|(prefix, _)| prefix.is_some())
+    }
+
+    fn push(&mut self, part: Part) {
+        self.0.last_mut().expect("there is always a run").1.push(part);
+    }
+
+    /// The keys that it needs.
+    pub(super) fn selections(&self) -> Vec<Selection> {
+        let prefixes =
+            self.0.iter().filter_map(|(prefix, _)| prefix.clone().map(Selection::Prefix));
+        let keys = self.0.iter().flat_map(|(_, parts)| parts).filter_map(|part| {
+            if let Part::Value(key) = part { Some(Selection::Key(key.clone())) } else { None }
+        });
+        prefixes.chain(keys).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// The text, or `not_found` with the keys that are missing.
+    pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, Problem> {
+        let (mut text, mut missing) = (Vec::new(), BTreeSet::new());
+        for (prefix, parts) in &self.0 {
+            let turns: Vec<(&str, &[u8])> = match prefix {
+                None => vec![Default::default()],
+                Some(prefix) => values
+                    .iter()
+                    .filter_map(|(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
+                    .collect(),
+            };
+            for (own_name, own_value) in turns {
+                for part in parts {
+                    match part {
+                        Part::Text(part) => text.extend(part.as_bytes()),
+                        Part::OwnName => text.extend(own_name.as_bytes()),
+                        Part::OwnValue => text.extend(own_value),
+                        Part::Value(key) if values.contains_key(key) => text.extend(&values[key]),
+                        Part::Value(key) => drop(missing.insert(key.as_str())),
+                    }
+                }
+            }
+        }
+        if missing.is_empty() {
+            return Ok(text);
+        }
+        let more = if missing.len() > MISSING_MAX { ", ..." } else { "" };
+        let names = missing.into_iter().take(MISSING_MAX).collect::<Vec<_>>().join(", ");
+        Err(Failure::new(ErrorCode::NotFound, format!("missing key: {names}{more}")).into())
+    }
+}
+
+fn is_blank(text: Option<&str>) -> bool {
+    text.is_none_or(|text| text.trim().is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filled(source: &str) -> Result<String, String> {
+        let values = [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3")];
+        let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into()));
+        let text = Template::parse(source)?.fill(&values.into()).map_err(|it| it.message)?;
+        Ok(String::from_utf8(text).unwrap())
+    }
+
+    #[test]
+    fn values_are_put_in_as_they_are() {
+        for (source, text) in [
+            (r"{{ port }} {{web/a}} \{{port}} }}", "80 {{port}} {{port}} }}"),
+            ("[{{#each web/}}{{key}}={{value}}:{{port}} {{/each}}]", "[a={{port}}:80 b=2:80 ]"),
+            ("x\n  {{#each web/}} \r\n  {{@key}}\n  {{/each}}\ny\n", "x\n  a\n  b\ny\n"),
+            ("{{port}} {{#each web/b}}\n{{this}}{{/each}}\n", "80 \n2\n"),
+            ("{{#each none/}}\n{{gone}}\n{{/each}}", ""),
+        ] {
+            assert_eq!(filled(source).as_deref(), Ok(text), "{source}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_named() {
+        for (source, error) in [
+            ("{{b}}{{a}}{{b}}", "missing key: a, b"),
+            ("\n{{port\n}}", "line 2: {{ without }}"),
+            ("{{#each a/}}", "at the end: {{/each}} is missing"),
+            ("{{/each}}", "line 1: {{/each}} without"),
+            ("{{#each a}}{{#each b}}", "line 1: a block can't be in another"),
+            ("{{#if a}}", "line 1: the only block is"),
+            ("{{}}", "line 1: "),
+        ] {
+            assert!(filled(source).is_err_and(|it| it.starts_with(error)), "{source}");
+        }
+    }
+}

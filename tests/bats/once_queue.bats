@@ -1,0 +1,163 @@
+#!/usr/bin/env bats
+# once and queue: never twice at a time, and never lost.
+
+load common
+load locks
+load jobs
+
+@test "once: of three machines one runs a short job, and the others exit 4 in silence" {
+    for node in node1 node2 node3; do
+        job --node $node once nightly --per 1d -- sh -c 'echo ran >>runs'
+    done
+    for pid in "${helpers[@]}"; do
+        end_of "$pid"
+        echo "$code" >>codes
+    done
+    [ "$(sort codes | xargs)" = '0 4 4' ]
+    has_lines runs 1
+    [ ! -s said ]
+    expect 0 ctl once nightly --per 1d -E 0 -- false
+}
+
+@test "once: a failure does not count, and -n does not wait" {
+    expect 7 ctl once n --per 1d -- sh -c 'exit 7'
+    expect 127 ctl once n --per 1d -- ./missing
+    job once n --per 1d -- ./work first
+    eventually holds_lock first
+    expect 4 ctl once n --per 1d -n -- true
+    expect 2 ctl once n -- true
+}
+
+@test "once: done means begun less than nine tenths of a period ago, and not far in the future" {
+    began() { ctl put once/n "$(date -ud "$1" +%FT%TZ) web1:1"; }
+    began '-53 min'
+    expect 4 ctl once n --per 1h -- true
+    began '-55 min'
+    expect 0 ctl once n --per 1h -- true
+    began '+1 year'
+    expect 0 ctl once n --per 1h -- true
+    expect 4 ctl once n --per 1h -- true
+}
+
+@test "once: the period counts from the start, and who waited for a long run does not repeat it" {
+    job lock once/n -- ./work gate
+    eventually holds_lock gate
+    job once n --per 1s -- ./work first
+    eventually wait_behind once/n 1
+    job once n --per 1s -- true
+    eventually wait_behind once/n 2
+    touch go-gate
+    eventually holds_lock first
+    eventually has_passed "$(now_ms)" 1000
+    touch go-first
+    end_of "$helper"
+    [ "$code" = 4 ]
+    expect 0 ctl once n --per 1s -- true
+}
+
+once_is_taken_over() {
+    job once n --per 1d --ttl 2s -- ./work first
+    first=$helper
+    eventually holds_lock first
+    job --node node2 once n --per 1d --ttl 5s -- ./work second
+    eventually wait_behind once/n 1
+    strike "$1" "$first"
+    eventually holds_lock second
+    touch go-second
+    wait "$helper"
+    nobody_met
+    expect 4 ctl --node node3 once n --per 1d -- true
+}
+
+@test "once: another takes over from one that is killed" { once_is_taken_over killed; }
+@test "once: from one that is stopped" { once_is_taken_over stopped; }
+@test "once: from one whose node, the leader, is killed" { once_is_taken_over node_killed; }
+@test "once: from one that is cut off" { once_is_taken_over cut_off; }
+
+@test "queue: items come in order and unchanged, and an empty queue is waited for" {
+    head -c 1048576 /dev/urandom >large
+    ctl queue push jobs <large
+    ctl queue push jobs -- -
+    ctl queue push jobs ''
+    ctl queue take jobs -- cmp - large
+    [ "$(ctl queue list jobs)" = $'000000000002\twaiting\t0\t-\n000000000003\twaiting\t0\t' ]
+    [ "$(ctl queue take jobs -n --loop -- sh -c 'echo "$DISTDB_ITEM:$(cat)"' | xargs)" = '000000000002:- 000000000003:' ]
+    expect 1 ctl queue take jobs -n -- true
+    job --node node2 queue take jobs -- sh -c 'cat >got'
+    ctl queue push jobs late
+    wait "$helper"
+    [ "$(cat got)" = late ]
+    [ "$(ctl list queue/ --keys)" = queue/jobs/last ]
+    expect 2 ctl queue push a/b 1
+}
+
+@test "queue: an item ends in jobs.failed, be it that its workers fail or die" {
+    ctl queue push jobs bad
+    expect 127 ctl queue take jobs --tries 2 -- no-such-program
+    expect 9 ctl queue take jobs --tries 2 -- sh -c 'exit 9'
+    [ "$(ctl queue list jobs -o json | jq .tries)" = 1 ]
+    expect 9 ctl queue take jobs --tries 2 -- sh -c 'exit 9'
+    ctl queue push jobs deadly
+    job queue take jobs --tries 1 --ttl 2s -- ./work first
+    eventually holds_lock first
+    kill -KILL "$helper"
+    job queue take jobs --tries 1 -- sh -c 'cat >got'
+    ctl queue push jobs good
+    wait "$helper"
+    is_buried() { ctl queue take jobs --tries 1 -n -- true || [ -z "$(ctl queue list jobs)" ]; }
+    eventually is_buried
+    [ "$(ctl queue list jobs.failed | cut -f 4 | xargs)" = 'bad deadly' ]
+    [ "$(cat got)" = good ]
+}
+
+@test "queue: TERM ends a loop, and gives the item back without counting the try" {
+    ctl queue push jobs a
+    job queue take jobs --loop --tries 1 -- ./work first
+    eventually holds_lock first
+    ctl queue list jobs | grep "taken by .*:$helper"
+    kill "$helper"
+    end_of "$helper"
+    [ "$code" = 143 ]
+    [ "$(ctl queue list jobs | cut -f 2,3)" = $'waiting\t0' ]
+}
+
+@test "queue: loops share the items, and outlast their leader" {
+    for node in node2 node2 node3; do
+        job --node $node queue take jobs --loop -- sh -c 'echo "$(cat)" >>done'
+    done
+    for item in {1..30}; do
+        ctl --node node2 queue push jobs "$item"
+        [ "$item" != 15 ] || kill_node node1
+    done
+    eventually has_lines 'done' 30
+    [ "$(sort -n 'done')" = "$(seq 30)" ]
+}
+
+@test "queue: a queue that is full can be emptied" {
+    start_node small --bootstrap --quota 1M
+    export DISTDB_NODE=small
+    head -c 50000 /dev/zero >item
+    while ctl queue push jobs <item; do :; done
+    expect 75 ctl queue push jobs <item
+    ctl queue take jobs -n --loop -- true
+    ctl queue push jobs <item
+}
+
+item_comes_back() {
+    ctl queue push jobs a
+    job queue take jobs --ttl 2s -- ./work first
+    first=$helper
+    eventually holds_lock first
+    job --node node2 queue take jobs -- ./work second
+    strike "$1" "$first"
+    eventually holds_lock second
+    touch go-second
+    wait "$helper"
+    nobody_met
+    [ -z "$(ctl --node node3 queue list jobs)" ]
+}
+
+@test "queue: an item comes back from a worker that is killed" { item_comes_back killed; }
+@test "queue: from one that is stopped" { item_comes_back stopped; }
+@test "queue: from one whose node, the leader, is stopped" { item_comes_back node_stopped; }
+@test "queue: from one that is cut off" { item_comes_back cut_off; }
