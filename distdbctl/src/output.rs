@@ -202,7 +202,8 @@ pub(crate) fn terminal() -> Terminal {
     Terminal { width, is_styled: !is_plain && io::stdout().is_terminal() }
 }
 
-fn is_dumb() -> bool {
+/// Whether the terminal can only print lines.
+pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb")
 }
 

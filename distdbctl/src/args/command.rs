@@ -96,6 +96,8 @@ pub(crate) enum Command {
     Wait(Wait),
     /// Is it all right? Start here
     Status(Status),
+    /// What is the cluster doing right now?
+    Top(Top),
     /// Who is in the cluster, and who votes?
     Members,
     /// How are this node's links to its peers?
@@ -125,6 +127,8 @@ pub(crate) enum Command {
     Ready,
     /// For alerts: are all members up, with disk space?
     Health(Health),
+    /// For Prometheus: print the metrics of this node
+    Metrics,
     /// Merge the keys of all peers into this node
     #[command(visible_alias = "repair")]
     Sync(Sync),
@@ -182,6 +186,13 @@ pub(crate) struct Status {
     /// states at the same index
     #[arg(long)]
     pub(crate) all: bool,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Top {
+    /// The time between two updates
+    #[arg(short = 'd', long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
+    pub(crate) interval: Duration,
 }
 
 #[derive(Debug, ClapArgs)]

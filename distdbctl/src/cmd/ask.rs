@@ -1,10 +1,11 @@
 //! Commands that are one request and one answer: each is defined once, and does the same by itself and
 //! in a batch.
 
+use common::ops::metrics::Metrics;
 use common::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
-use crate::answer::Answer;
+use crate::answer::{Answer, Said, Text};
 use crate::args::command::Command;
 use crate::args::command::cluster::Upgrade;
 use crate::args::command::data::{Lease, Once};
@@ -90,6 +91,9 @@ impl Ask {
             Command::Live => Ok(cluster::check(Request::Live)),
             Command::Ready => Ok(cluster::check(Request::Ready)),
             Command::Health(health) => Ok(cluster::health(health.backup_within)),
+            Command::Metrics => Ok(Self::new(Request::Metrics, |metrics: Metrics| {
+                Said::new(Text::plain(&metrics.text), metrics)
+            })),
             Command::Sync(sync) => cluster::sync(&sync),
             Command::Fault(fault) => fault::fault(fault),
             _ => Err(Problem::usage("this command is not allowed in a batch")

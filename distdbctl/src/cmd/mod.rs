@@ -30,6 +30,7 @@ mod register;
 mod render;
 mod siblings;
 mod status;
+mod top;
 mod trace;
 mod trust;
 mod txn;
@@ -81,6 +82,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Queue(queue) => queue::queue(globals, &queue, output),
         Command::Register(register) => register::register(globals, &register, output),
         Command::Render(render) => render::render(globals, &render, output),
+        Command::Top(top) => top::top(globals, &top, output),
         Command::Status(Status { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(&mut client()?, output),
         Command::Member(Member::RotateKey { member, all }) => {

@@ -2,7 +2,7 @@
 //! it.
 
 mod diagram;
-mod event;
+pub(super) mod event;
 mod words;
 
 use std::fs;

@@ -9,17 +9,17 @@ use super::words;
 
 /// One that a node has observed.
 #[derive(Debug, Clone)]
-pub(super) struct Event {
+pub(crate) struct Event {
     /// By Lamport's clock.
     pub(super) lc: u64,
-    pub(super) node: String,
+    pub(crate) node: String,
     /// What happened.
     pub(super) name: String,
     /// As the node told it.
     pub(super) line: Value,
     id: String,
     /// How long ago, in microseconds.
-    age_us: Option<u64>,
+    pub(crate) age_us: Option<u64>,
 }
 
 /// What each line has, and is told elsewhere.
@@ -27,7 +27,7 @@ const COMMON: [&str; 8] = ["v", "lab", "lc", "seq", "node", "node_id", "at_us", 
 
 impl Event {
     /// None where the line is no event. `now_us` is the node's time when it told it.
-    pub(super) fn read(line: Value, now_us: Option<u64>) -> Option<Self> {
+    pub(crate) fn read(line: Value, now_us: Option<u64>) -> Option<Self> {
         let text = |name: &str| Some(line.get(name)?.as_str()?.to_owned());
         let (node, id, name) = (text("node")?, text("node_id")?, text("ev")?);
         let (lc, at_us) = (line.get("lc")?.as_u64()?, line.get("at_us")?.as_u64()?);
@@ -87,10 +87,10 @@ pub(super) fn sum_up_replication(events: &mut Vec<Event>) {
 
 /// What the ids are called.
 #[derive(Debug, Default)]
-pub(super) struct Names(BTreeMap<String, String>);
+pub(crate) struct Names(BTreeMap<String, String>);
 
 impl Names {
-    pub(super) fn of(events: &[Event]) -> Self {
+    pub(crate) fn of(events: &[Event]) -> Self {
         let mut names = BTreeMap::new();
         for event in events {
             names.insert(event.id.clone(), event.node.clone());
@@ -103,7 +103,7 @@ impl Names {
         Self(names)
     }
 
-    pub(super) fn add(&mut self, list: &Members) {
+    pub(crate) fn add(&mut self, list: &Members) {
         self.0.extend(list.members.iter().map(|it| (it.id.to_string(), it.name.to_string())));
     }
 
@@ -113,7 +113,7 @@ impl Names {
     }
 
     /// What happened, in an operator's words.
-    pub(super) fn sentence(&self, event: &Event) -> Option<String> {
+    pub(crate) fn sentence(&self, event: &Event) -> Option<String> {
         let parts = words::sentence(&event.name, &event.line)?.split(['{', '}']).enumerate();
         let filled = |(at, part): (usize, &str)| match at % 2 {
             0 => part.to_owned(),

@@ -1,0 +1,227 @@
+//! The lines of `top`: plain text that fits 80 columns.
+
+use std::collections::BTreeMap;
+
+use common::identity::NodeName;
+use common::ops::metrics::{Activity, Histogram};
+use common::ops::status::{MemberStatus, PeerState};
+use serde::Serialize;
+
+use crate::cmd::or_dash;
+use crate::cmd::top::Cluster;
+use crate::cmd::trace::event::{Event, Names};
+
+/// The width of a member's row without its name.
+const ROW_WIDTH: usize = 68;
+
+/// The headings, gaps and help below the members.
+const OTHER_LINES: usize = 5;
+
+/// A member. Figures are those of its own clients, since the update before.
+#[derive(Debug, Serialize)]
+pub(super) struct Row {
+    node: NodeName,
+    role: String,
+    state: &'static str,
+    suspected_by: Vec<NodeName>,
+    writes: Option<Rate>,
+    reads: Option<Rate>,
+    lag: Option<u64>,
+    disk_used_percent: Option<f64>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+struct Rate {
+    per_second: f64,
+    mean_ms: Option<f64>,
+    /// Rounded up to the bound of a bucket; `None` if it is above all.
+    p99_ms: Option<f64>,
+}
+
+pub(super) fn rows(cluster: &Cluster) -> Vec<Row> {
+    cluster.own.members.members.iter().map(|member| row(cluster, member)).collect()
+}
+
+fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
+    let (report, before) = (cluster.reports.get(&member.name), cluster.before.get(&member.name));
+    let rate = |of: fn(&Activity) -> Histogram| {
+        let (now, before) = (&report?.activity, &before?.activity);
+        // Its time begins again with a restart.
+        let us = now.now_us.checked_sub(before.now_us).filter(|us| *us > 0)?;
+        let new = of(now).since(&of(before));
+        let (count, is_any) = (new.count() as f64, new.count() > 0);
+        Some(Rate {
+            per_second: count * 1e6 / us as f64,
+            mean_ms: is_any.then(|| new.sum_us as f64 / 1e3 / count),
+            p99_ms: new.p99_us().filter(|_| is_any).map(|us| us as f64 / 1e3),
+        })
+    };
+    let views = cluster.reports.iter().filter_map(|(name, report)| {
+        Some((name, report.status.peers.iter().find(|peer| peer.name == member.name)?))
+    });
+    let suspecting = views.clone().filter(|(_, peer)| {
+        peer.state == PeerState::Down || peer.suspicion.as_ref().is_some_and(|it| it.suspected)
+    });
+    let suspected_by: Vec<_> = suspecting.map(|(name, _)| name.clone()).collect();
+    let state = match (member.state, report) {
+        (PeerState::Up, None) => "silent",
+        (PeerState::Up, Some(_)) if !suspected_by.is_empty() => "suspect",
+        (PeerState::Up, Some(report)) if report.status.disk_full => "full",
+        (state, _) => state.as_str(),
+    };
+    Row {
+        node: member.name.clone(),
+        role: member.role.clone(),
+        state,
+        suspected_by,
+        writes: rate(|activity| activity.writes),
+        reads: rate(|activity| activity.reads),
+        lag: views.map(|(_, peer)| peer.lag + peer.unacked.unwrap_or(0)).max(),
+        disk_used_percent: report.map(|report| (100.0 - report.activity.disk_free * 100.0).ceil()),
+    }
+}
+
+pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<String> {
+    let (status, rows) = (&cluster.own.status, rows(cluster));
+    let leader =
+        status.leader.as_ref().map_or("no leader".to_owned(), |name| format!("leader {name}"));
+    let up = rows.iter().filter(|row| row.state != "down").count();
+    let sum = |of: fn(&Row) -> Option<Rate>| {
+        rows.iter().filter_map(of).fold(0.0, |sum, it| sum + it.per_second)
+    };
+    let mut lines = vec![
+        format!(
+            "{leader}, term {}, {up} of {} up, as {} sees it",
+            status.term,
+            rows.len(),
+            status.node
+        ),
+        format!(
+            "{:.0} writes/s, {:.0} reads/s, {} keys, revision {}",
+            sum(|it| it.writes),
+            sum(|it| it.reads),
+            status.keys,
+            status.revision
+        ),
+        String::new(),
+    ];
+    lines.extend(members(&rows, width));
+    let room = (height.saturating_sub(lines.len() + OTHER_LINES) / 2).max(3);
+    lines.push(String::new());
+    lines.extend(prefixes_and_locks(cluster, width, room));
+    lines.extend([String::new(), "LAST EVENTS".to_owned()]);
+    lines.extend(events(cluster, room));
+    lines.iter().map(|line| cut(line.trim_end(), width)).collect()
+}
+
+fn members(rows: &[Row], width: usize) -> Vec<String> {
+    let longest = rows.iter().map(|row| row.node.as_str().len()).fold("NODE".len(), usize::max);
+    let room = longest.min(width.saturating_sub(ROW_WIDTH + 1).max(8));
+    let line =
+        |[name, role, state, writes, w_mean, w_p99, reads, r_mean, r_p99, lag, disk]: [String;
+             11]| {
+            format!(
+                "{:room$} {role:9}{state:7}{writes:>9}{w_mean:>6}{w_p99:>6}{reads:>8}{r_mean:>6}{r_p99:>6}{lag:>6}{disk:>5}",
+                cut_inside(&name, room)
+            )
+        };
+    let header =
+        ["NODE", "ROLE", "STATE", "WRITES/S", "AVG", "99%", "READS/S", "AVG", "99%", "LAG", "DISK"];
+    let mut lines = vec![line(header.map(str::to_owned))];
+    for row in rows {
+        let ([writes, w_mean, w_p99], [reads, r_mean, r_p99]) =
+            (cells(row.writes), cells(row.reads));
+        let lag = or_dash(
+            row.lag.map(|lag| if lag < 100_000 { lag.to_string() } else { ">99k".to_owned() }),
+        );
+        let disk = or_dash(row.disk_used_percent.map(|used| format!("{used}%")));
+        let (name, role, state) = (row.node.to_string(), row.role.clone(), row.state.to_owned());
+        lines.push(line([
+            name, role, state, writes, w_mean, w_p99, reads, r_mean, r_p99, lag, disk,
+        ]));
+    }
+    lines.extend(rows.iter().filter(|row| !row.suspected_by.is_empty()).map(|row| {
+        let names: Vec<_> = row.suspected_by.iter().map(NodeName::as_str).collect();
+        format!("! {} is suspected by {}", row.node, names.join(", "))
+    }));
+    lines
+}
+
+fn cells(rate: Option<Rate>) -> [String; 3] {
+    let time = |ms: f64| match ms {
+        ..9.95 => format!("{ms:.1}ms"),
+        ..999.5 => format!("{ms:.0}ms"),
+        _ => format!("{:.0}s", ms / 1e3),
+    };
+    let mean = rate.and_then(|it| it.mean_ms).map(time);
+    let p99 = rate.filter(|_| mean.is_some()).map(|it| it.p99_ms.map_or(">5s".to_owned(), time));
+    [rate.map(|it| format!("{:.0}", it.per_second)), mean, p99].map(or_dash)
+}
+
+/// Side by side.
+fn prefixes_and_locks(cluster: &Cluster, width: usize, room: usize) -> Vec<String> {
+    let mut rates = BTreeMap::<&str, f64>::new();
+    for (prefix, rate) in cluster.reports.values().flat_map(|report| &report.activity.prefixes) {
+        *rates.entry(if prefix.is_empty() { "(all keys)" } else { prefix }).or_default() += rate;
+    }
+    let mut rates: Vec<_> = rates.into_iter().collect();
+    rates.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    let (Activity { locks, locks_held, .. }, left) =
+        (&cluster.own.activity, (width * 2 / 5).saturating_sub(8));
+    let mut lines =
+        vec![format!("{:left$}{:>8}   LOCKS HELD: {locks_held}", "BUSIEST PREFIXES", "REQ/S")];
+    for at in 0..room.min(rates.len().max(locks.len())) {
+        let (prefix, rate) =
+            rates.get(at).map_or(("", String::new()), |(it, rate)| (*it, format!("{rate:.1}")));
+        let lock = locks.get(at).map_or(String::new(), |lock| {
+            let waiting = if lock.waiting > 0 {
+                format!(", {} waiting", lock.waiting)
+            } else {
+                String::new()
+            };
+            format!(
+                "{} by {}{waiting}",
+                cut_inside(lock.name.as_str(), width / 4),
+                cut(&lock.holder, width / 5)
+            )
+        });
+        lines.push(format!("{:left$}{rate:>8}   {lock}", cut(prefix, left)));
+    }
+    lines
+}
+
+/// The newest first.
+fn events(cluster: &Cluster, room: usize) -> Vec<String> {
+    let of_each = cluster.reports.values().flat_map(|report| {
+        report
+            .news
+            .iter()
+            .rev()
+            .filter_map(|line| Event::read(line.clone(), Some(report.activity.now_us)))
+    });
+    let mut events: Vec<_> = of_each.collect();
+    events.sort_by_key(|event| event.age_us);
+    let mut names = Names::of(&events);
+    names.add(&cluster.own.members);
+    let line = |event: &Event| {
+        let age = match event.age_us? / 1_000_000 {
+            seconds @ ..120 => format!("{seconds}s"),
+            seconds @ ..7_200 => format!("{}m", seconds / 60),
+            seconds => format!("{}h", seconds / 3_600),
+        };
+        Some(format!("{age:>5} ago  {} {}", event.node, names.sentence(event)?))
+    };
+    events.iter().filter_map(line).take(room).collect()
+}
+
+/// At most `width` signs, of which none can steer the terminal.
+pub(super) fn cut(text: &str, width: usize) -> String {
+    text.chars().map(|sign| if sign.is_control() { ' ' } else { sign }).take(width).collect()
+}
+
+/// The same with the end kept, in which names tend to differ.
+fn cut_inside(text: &str, width: usize) -> String {
+    let Some(excess) = text.chars().count().checked_sub(width + 1) else { return text.to_owned() };
+    let end: String = text.chars().skip(width / 2 + excess + 2).collect();
+    format!("{}~{end}", cut(text, width / 2))
+}

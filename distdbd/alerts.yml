@@ -1,0 +1,114 @@
+# Prometheus' alerting rules for distdb. Scrape each node's --metrics in a job named distdb, and add
+# this file to rule_files. A rule keeps quiet where another one names the cause.
+groups:
+  - name: distdb
+    rules:
+      - alert: DistdbDown
+        expr: up{job="distdb"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. See systemctl status 'distdbd@*'."
+
+      - alert: DistdbNoLeader
+        expr: distdb_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no leader. Start the members that distdbctl explain names."
+
+      - alert: DistdbDiverged
+        expr: distdb_diverged == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The data of {{ $labels.instance }} differs from its peers'. Run distdbctl explain."
+
+      - alert: DistdbPeerDown
+        expr: distdb_peer_up == 0 unless on (job, instance) distdb_has_leader == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} can't reach {{ $labels.peer }}. Start it, or check the network."
+
+      - alert: DistdbPeerBehind
+        expr: distdb_peer_lag_writes > 10000 and distdb_peer_up == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} lacks {{ $value }} writes. Check its disk and network."
+
+      - alert: DistdbLeaderUnstable
+        expr: increase(distdb_leader_changes_total[15m]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader keeps changing. Check disks and network, or raise --election-timeout."
+
+      - alert: DistdbDiskFull
+        expr: distdb_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full. Free space, or delete keys."
+
+      - alert: DistdbDiskFilling
+        expr: distdb_disk_free_ratio < 0.1 unless distdb_disk_full == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nine tenths full. Free space, or delete keys."
+
+      - alert: DistdbDiskSlow
+        expr: >
+          rate(distdb_disk_sync_duration_seconds_sum[5m])
+          / rate(distdb_disk_sync_duration_seconds_count[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A sync takes {{ $value | humanizeDuration }} on {{ $labels.instance }}. Check its disk."
+
+      - alert: DistdbQuotaFilling
+        expr: distdb_quota_used_bytes / distdb_quota_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the quota are in use. Delete keys, or raise --quota."
+
+      - alert: DistdbRequestsSlow
+        expr: >
+          rate(distdb_slow_requests_total[5m])
+          / (rate(distdb_read_duration_seconds_count[5m]) + rate(distdb_write_duration_seconds_count[5m])) > 0.1
+          unless on (job, instance) ALERTS{alertname=~"DistdbDiskSlow|DistdbNoLeader"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests are slow on {{ $labels.instance }}. Look for 'slow request' in its log."
+
+      - alert: DistdbConnectionsRunningOut
+        expr: distdb_connections / distdb_connections_max > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} will soon refuse clients. Find them with ss -xp, or raise LimitNOFILE."
+
+      - alert: DistdbConflicts
+        expr: distdb_conflicts > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} keys have concurrent values. Run distdbctl conflicts list."
+
+      - alert: DistdbClockWrong
+        expr: abs(distdb_clock_seconds - timestamp(distdb_clock_seconds)) > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is wrong. Check its time service."
+
+      # There is no such metric before the first backup.
+      - alert: DistdbBackupOld
+        expr: distdb_backup_age_seconds > 26 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is {{ $value | humanizeDuration }} old. Check the job that makes them."

@@ -1,0 +1,177 @@
+#!/usr/bin/env bats
+# Each fault makes just its alert fire. node1 is scraped before and after the fault, and promtool runs
+# the rules as if that went on for half an hour.
+
+load common
+
+mode=raft
+
+prepare() {
+    command -v promtool >/dev/null || skip 'promtool is not installed'
+    export DISTDB_NODE=node1
+    # The machine's own disk may be slow, or nearly full.
+    mkdir disk
+    mount -t tmpfs -o size=64m tmpfs disk 2>/dev/null || skip 'mounting takes root'
+}
+
+teardown() {
+    stop_nodes
+    umount "$dir/disk" 2>/dev/null || true
+}
+
+# begin NODES FLAGS...: the flags are node1's.
+begin() {
+    local count=$1 i calm=(--enable-faults --election-timeout "${patience:-5s}" --slow-request 1s)
+    shift
+    data_dir=$dir/disk/node1 start_single "${calm[@]}" --metrics 0 "$@"
+    for ((i = 2; i <= count; i++)); do
+        start_node "node$i" --join "$(invite node1)" "${calm[@]}"
+    done
+    eventually has_voters node1 "$count"
+    port=$(sed -n 's/.*serving metrics.*:\([0-9]*\)$/\1/p' node1.log)
+    scrape >before
+}
+
+# As Prometheus would see it, but with the node's clock as the difference to ours.
+scrape() {
+    if printf 'GET /metrics HTTP/1.1\r\n\r\n' | socat -t 30 - "TCP:127.0.0.1:$port" >answer; then
+        sed '1,/^\r$/d; /^#/d' answer |
+            awk -v now="$EPOCHSECONDS" '$1 == "distdb_clock_seconds" { $2 -= now } 1'
+        echo up 1
+    else
+        echo up 0
+    fi
+}
+
+shows() {
+    scrape | grep -qEx "$1"
+}
+
+# Succeeds if just this alert fires, or none.
+only() {
+    [ -e after ] || scrape >after
+    {
+        echo "{rule_files: ['$root/distdbd/alerts.yml'], tests: [{interval: 1m, input_series: ["
+        awk 'NR == FNR { before[$1] = $2; next }
+            { step = $1 ~ /_(total|bucket|sum|count)($|\{)/ ? $2 - before[$1] : 0 }
+            $1 == "distdb_clock_seconds" { step = 60 }
+            { sub(/\{/, "{job=\"distdb\",", $1) || $1 = $1 "{job=\"distdb\"}" }
+            { printf "{series: \047%s\047, values: \047%f+%fx30\047},\n", $1, $2, step }' before after
+        echo "], promql_expr_test: [{expr: 'group by (alertname) (ALERTS{alertstate=\"firing\"})',"
+        echo "eval_time: 30m, exp_samples: [${1:+{labels: '{alertname=\"$1\"\}', value: 1\}}]}]}]}"
+    } >test.yml
+    promtool test rules test.yml
+}
+
+@test "promtool accepts rules and metrics, and a busy cluster raises no alert" {
+    begin 3
+    promtool check rules "$root/distdbd/alerts.yml"
+    fill node1 500
+    ctl backup saved
+    ctl metrics | promtool check metrics
+    only ''
+    refute only DistdbDown
+}
+
+@test "a node is killed" {
+    begin 1
+    kill_node node1
+    only DistdbDown
+}
+
+@test "a peer is killed, and then the majority is gone" {
+    begin 3
+    kill_node node3
+    eventually shows 'distdb_peer_up.*node3.* 0'
+    only DistdbPeerDown
+    rm after
+    kill_node node2
+    eventually shows 'distdb_has_leader 0'
+    only DistdbNoLeader
+}
+
+@test "the leader changes again and again" {
+    begin 2
+    ctl member transfer node2
+    eventually shows 'distdb_leader_changes_total 1'
+    only DistdbLeaderUnstable
+}
+
+@test "a peer gets nothing, but still sends" {
+    patience=2m begin 3
+    ctl --node node3 fault delay '*' 60s --in
+    fill node1 10100
+    only DistdbPeerBehind
+}
+
+@test "the disk fills up" {
+    begin 1
+    fallocate -l $(($(stat -fc '%a * %S' disk) - 5000000)) disk/filler
+    only DistdbDiskFilling
+    rm after
+    cat /dev/zero >disk/rest || true
+    head -c 100000 /dev/zero >value
+    while ctl put "key$((++count))" <value; do :; done
+    eventually shows 'distdb_disk_full 1'
+    scrape >before
+    only DistdbDiskFull
+}
+
+@test "the disk is slow" {
+    begin 1
+    ctl fault disk 1100ms
+    ctl put a 1
+    only DistdbDiskSlow
+}
+
+@test "the network is slow" {
+    begin 2
+    ctl fault delay node2 1100ms --out
+    ctl put a 1
+    only DistdbRequestsSlow
+}
+
+@test "the quota fills up" {
+    begin 1 --quota 1M
+    head -c 900000 /dev/zero | ctl put big
+    only DistdbQuotaFilling
+}
+
+@test "clients take nearly all connections" {
+    mkdir limited
+    printf '#!/bin/bash\nulimit -n 64; exec "%s" "$@"\n' "$bin/distdbd" >limited/distdbd
+    chmod +x limited/distdbd
+    ln -s "$bin/distdbctl" limited
+    bin=$dir/limited begin 1
+    for _ in {1..14}; do
+        background ctl watch a
+    done
+    eventually shows 'distdb_connections 14'
+    only DistdbConnectionsRunningOut
+}
+
+@test "two nodes write a causal key at the same time" {
+    begin 2
+    ctl mode set c/ causal
+    eventually ctl --node node2 put c/a 0 --acks all
+    ctl fault isolate
+    ctl put c/a 1
+    ctl --node node2 put c/a 2
+    ctl fault heal
+    eventually shows 'distdb_conflicts 1'
+    wait_for node1 leader
+    scrape >before
+    only DistdbConflicts
+}
+
+@test "the clock is wrong, and a backup of that time is old" {
+    begin 1
+    ctl fault clock -- -2d
+    eventually shows 'distdb_clock_seconds -17.*'
+    ctl backup saved
+    only DistdbClockWrong
+    rm after
+    ctl fault heal
+    eventually shows 'distdb_backup_age_seconds 17.*'
+    only DistdbBackupOld
+}
