@@ -124,3 +124,29 @@ is_fed() {
     refute grep -E $'\e\\[(2J|[0-9;]*m)' shown
     grep -q $'\e\\[?1049l' shown
 }
+
+# What bash offers for these words, the last of which is being typed.
+offered() {
+    bash -c 'source <("$1" completion bash)
+        COMP_WORDS=("$@") COMP_CWORD=$(($# - 1))
+        _distdbctl "$1" "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}" 2>/dev/null
+        echo "${COMPREPLY[*]}"' - "$bin/distdbctl" "$@"
+}
+
+@test "completion knows keys, nodes and members" {
+    start_cluster 2
+    seq -f 'put big/%.0f 1' 1500 | ctl --node node1 batch >/dev/null
+    for key in cfg/db/host cfg/db/port cfg/name 'odd $(touch run)' host:80; do
+        ctl --node node1 put "$key" 1
+    done
+    [ "$(offered get '')" = 'big/ cfg/ host:80 odd\ \$\(touch\ run\)' ]
+    [ "$(offered --node node1 delete --prefix cfg/)" = 'cfg/db/ cfg/name' ]
+    [ "$(offered get 'odd\ ')" = 'odd\ \$\(touch\ run\)' ]
+    [ "$(offered get host : 8)" = 80 ]
+    [ "$(offered get --node '')" = 'node1 node2' ]
+    [ "$(offered --node = node2)" = node2 ]
+    [ "$(offered member remove n)" = 'node1 node2' ]
+    [ "$(offered hist)" = history ]
+    [ "$(offered get --rea)" = --read ]
+    [ "$(offered --node gone get c)" = '' ]
+}

@@ -156,6 +156,12 @@ pub(crate) enum Command {
     /// Connect stdin and stdout to the socket, for --host
     #[command(hide = true)]
     Bridge,
+    /// Print the keys or nodes that the last word may be, for the completion scripts
+    #[command(hide = true)]
+    Complete {
+        #[arg(last = true, required = true)]
+        words: Vec<String>,
+    },
     /// Write the manual pages
     #[command(hide = true)]
     Man {

@@ -1,16 +1,12 @@
-//! What is known without a daemon: `help`, the man pages, `completion` and `version`.
+//! What is known without a daemon: `help`, the man pages and `version`.
 
 use std::fs;
 use std::path::Path;
 
-use clap::CommandFactory;
-use clap_complete::Shell;
 use common::ops::PROTOCOL;
-use common::ops::request::OPERATIONS;
 use serde::Serialize;
 
 use crate::answer::{Said, Text};
-use crate::args::Args;
 use crate::args::command::Help;
 use crate::exit::Exit;
 use crate::manual::{self, render};
@@ -42,25 +38,6 @@ pub(crate) fn man(directory: &Path) -> Result<Exit, Problem> {
         written.map_err(|error| Problem::new(OwnCode::Output, unwritable(error)))?;
     }
     Ok(Exit::DONE)
-}
-
-pub(crate) fn completion(shell: Shell, output: &mut Output) -> Result<Exit, Problem> {
-    // The shell offers these words; the commands themselves take others, too.
-    let topics: Vec<_> = manual::pages().leak().iter().map(manual::Page::topic).collect();
-    let offer = |id: &'static str, words: Vec<&'static str>| {
-        move |command: clap::Command| {
-            command
-                .mut_args(|it| if it.get_id() == id { it.value_parser(words.clone()) } else { it })
-        }
-    };
-    let mut command = Args::command();
-    command.build();
-    let mut command = command
-        .mut_subcommand("call", offer("op", OPERATIONS.to_vec()))
-        .mut_subcommand("help", offer("topic", topics));
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut command, "distdbctl", &mut script);
-    output.bytes(&script).map(|()| Exit::DONE)
 }
 
 /// What `version` prints as JSON.

@@ -12,6 +12,7 @@ mod changes;
 mod check;
 mod child;
 mod cluster;
+mod complete;
 mod conflicts;
 mod export;
 mod fault;
@@ -96,7 +97,8 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Batch(batch) => batch::batch(globals, &batch, output),
         Command::Check(check) => check::check(globals, &check, output),
         Command::Bench(bench) => bench::bench(globals, &bench, output),
-        Command::Completion { shell } => help::completion(shell, output),
+        Command::Completion { shell } => complete::script(shell, output),
+        Command::Complete { words } => complete::complete(words, output),
         Command::Bridge => bridge::bridge(globals, output),
         Command::Version => help::version(output),
         Command::Help(topic) => help::help(&topic, output),

@@ -1,0 +1,120 @@
+//! `completion`: the scripts for shells. For keys and nodes they call `distdbctl complete`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use clap_complete::Shell;
+use common::ops::keys::{Range, Read};
+use common::ops::reply::List;
+use common::ops::request::{Call, OPERATIONS, Request};
+use common::ops::status::Members;
+use serde::de::DeserializeOwned;
+
+use crate::args::{Args, Globals};
+use crate::client::{Client, Deadline};
+use crate::exit::Exit;
+use crate::output::Output;
+use crate::problem::Problem;
+use crate::{decode, manual, place};
+
+/// Somebody waits at the prompt.
+const TIME_MAX: Duration = Duration::from_millis(500);
+
+/// Nobody reads more words; and a page of keys takes little time.
+const WORDS_MAX: usize = 1_000;
+
+/// Stands for the word that is being typed, to see which argument it is.
+const MARK: &str = "\u{1}";
+
+pub(super) fn script(shell: Shell, output: &mut Output) -> Result<Exit, Problem> {
+    // The shell offers these words; the commands themselves take others, too.
+    let topics: Vec<_> = manual::pages().leak().iter().map(manual::Page::topic).collect();
+    let offer = |id: &'static str, words: Vec<&'static str>| {
+        move |command: clap::Command| {
+            command
+                .mut_args(|it| if it.get_id() == id { it.value_parser(words.clone()) } else { it })
+        }
+    };
+    let mut command = Args::command();
+    command.build();
+    let mut command = command
+        .mut_subcommand("call", offer("op", OPERATIONS.to_vec()))
+        .mut_subcommand("help", offer("topic", topics));
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut command, "distdbctl", &mut script);
+    let (script, head) = (String::from_utf8_lossy(&script), "_distdbctl() {\n");
+    let script = match shell {
+        Shell::Bash => script.replacen(head, &[head, include_str!("complete.bash")].concat(), 1),
+        Shell::Zsh => script.replacen(head, &[head, include_str!("complete.zsh")].concat(), 1),
+        Shell::Fish => [&script, include_str!("complete.fish")].concat(),
+        Shell::Elvish | Shell::PowerShell | _ => script.into(),
+    };
+    output.bytes(script.as_bytes()).map(|()| Exit::DONE)
+}
+
+/// Prints what the last of the words may be. Exits with 1 if it is neither a key nor a node.
+pub(super) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Exit, Problem> {
+    let last = words.pop().unwrap_or_default();
+    let flag = last.find('=').filter(|_| last.starts_with("--")).map_or(0, |at| at + 1);
+    let (flag, typed) = last.split_at(flag);
+    words.push(format!("{flag}{MARK}"));
+    let matches =
+        Args::command().no_binary_name(true).ignore_errors(true).try_get_matches_from(words);
+    let matches = matches.unwrap_or_default();
+    let globals = Globals::from_arg_matches(&matches).ok().filter(|_| !typed.starts_with('-'));
+    // ssh may ask for a password.
+    let Some(globals) = globals.filter(|it| it.host.is_none()) else { return Ok(Exit::NO) };
+    let found = match marked(&matches) {
+        Some("node") => {
+            place::all(&globals).map(|all| all.iter().map(|(name, _)| name.to_string()).collect())
+        }
+        Some("member" | "peer" | "peers") => {
+            ask(&globals, Request::Members, Deadline::after(TIME_MAX))
+                .map(|all: Members| all.members.iter().map(|it| it.name.to_string()).collect())
+        }
+        Some("key" | "prefix") => keys(&globals, typed),
+        Some(_) | None => return Ok(Exit::NO),
+    };
+    for word in found.iter().flatten().filter(|word| word.starts_with(typed)) {
+        output.line(format!("{flag}{word}").as_bytes())?;
+    }
+    Ok(Exit::DONE)
+}
+
+/// The argument that has the mark.
+fn marked(matches: &ArgMatches) -> Option<&str> {
+    let has_mark = |id: &&str| matches.get_raw(id).is_some_and(|mut all| all.any(|it| it == MARK));
+    matches.ids().map(clap::Id::as_str).find(has_mark).or_else(|| marked(matches.subcommand()?.1))
+}
+
+/// The keys that begin so, up to their next slash, like files.
+fn keys(globals: &Globals, typed: &str) -> Result<BTreeSet<String>, Problem> {
+    let (mut words, mut start, deadline) = (BTreeSet::new(), None, Deadline::after(TIME_MAX));
+    while words.len() < WORDS_MAX && !deadline.remaining().is_zero() {
+        let (prefix, limit, read) = (typed.to_owned(), Some(WORDS_MAX as u64), Some(Read::Stale));
+        let range = Range { prefix, start, limit, read, keys_only: true, ..Range::new() };
+        let page: List = ask(globals, Request::List(range), deadline)?;
+        let folder =
+            |key: &str| key[typed.len()..].find('/').map(|at| key[..=typed.len() + at].to_owned());
+        words.extend(
+            page.items.iter().map(|it| folder(it.key.as_str()).unwrap_or(it.key.to_string())),
+        );
+        let Some(next) = page.next else { break };
+        let last = folder(next.as_str());
+        // The rest of a folder is skipped: 0 is the sign after the slash.
+        start =
+            Some(last.as_ref().map_or(next.to_string(), |it| format!("{}0", &it[..it.len() - 1])));
+        words.extend(last);
+    }
+    Ok(words)
+}
+
+fn ask<R: DeserializeOwned>(
+    globals: &Globals,
+    request: Request,
+    deadline: Deadline,
+) -> Result<R, Problem> {
+    let mut client = Client::at(&place::named_or_all(globals)?[0], TIME_MAX);
+    decode::result(&client.ask_once(&Call::new(request), deadline)?)
+}
