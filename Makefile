@@ -153,9 +153,10 @@ measure: build ## measure failover, a million keys, restarts and requests in raf
 # With sudo, cargo is often out of reach: then what was built before is installed.
 install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	@if command -v cargo >/dev/null || [ ! -x $(RELEASE)/distdbd ]; then $(MAKE) --no-print-directory build; fi
-	install -d $(DESTDIR)/etc/distdb
+	install -d -m 0700 $(DESTDIR)/etc/distdb
 	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/$(UNITS) \
-	    $(DESTDIR)$(PREFIX)/lib/sysusers.d $(DESTDIR)$(PREFIX)/share/doc/distdb \
+	    $(DESTDIR)$(PREFIX)/lib/sysusers.d $(DESTDIR)$(PREFIX)/lib/tmpfiles.d \
+	    $(DESTDIR)$(PREFIX)/share/distdb $(DESTDIR)$(PREFIX)/share/doc/distdb \
 	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
 	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
 	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
@@ -164,8 +165,9 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	    sed 's|/usr/local/|$(PREFIX)/|' $$unit >$(DESTDIR)$(PREFIX)/$(UNITS)/$${unit##*/}; \
 	done
 	install -m 0644 distdbd/systemd/distdb.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/distdb.conf
-	install -m 0644 distdbd/systemd/node.env.example distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE \
-	    $(DESTDIR)$(PREFIX)/share/doc/distdb
+	install -m 0644 distdbd/systemd/distdb.tmpfiles $(DESTDIR)$(PREFIX)/lib/tmpfiles.d/distdb.conf
+	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml $(DESTDIR)$(PREFIX)/share/distdb
+	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb
 	install -m 0644 $(RELEASE)/crates.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
 	$(RELEASE)/distdbctl completion bash \
 	    >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/distdbctl
