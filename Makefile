@@ -21,13 +21,14 @@ JOBS ?= $(shell echo $$((2 * $$(nproc))))
 
 BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 RELEASE := $(BUILT)/release
-SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash)
+SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
+    $(addprefix distdbd/debian/,build.sh config postinst prerm postrm)
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
 UNITS := lib/systemd/system
 
 .PHONY: build test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    soak upgrade compare-etcd mutants bench measure install manual clean help
+    soak upgrade compare-etcd mutants bench measure install deb deb-check manual clean help
 
 build: ## build the release binaries (the default)
 	@.ci/tools cargo cc
@@ -176,6 +177,16 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	$(RELEASE)/distdbctl completion fish \
 	    >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/distdbctl.fish
 	$(RELEASE)/distdbctl man $(DESTDIR)$(PREFIX)/share/man
+
+deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb
+	@.ci/tools dpkg-shlibdeps
+	distdbd/debian/build.sh $(BUILT)
+
+deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=FILE, in a booted Debian container
+	@.ci/tools bats debootstrap systemd-nspawn
+	mkdir -p $(BUILT)
+	DISTDB_DEB=$(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1))) \
+	    DISTDB_BIN=$(BUILT) bats tests/package.bats
 
 clean: cluster-stop ## stop the cluster, and remove what was built and what it left
 	cargo clean

@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Packs what `make install` installs as FOLDER/distdb_VERSION_ARCH.deb. It needs no root.
+#   distdbd/debian/build.sh FOLDER
+set -euo pipefail
+umask 022
+
+mkdir -p "$1"
+folder=$(realpath "$1")
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+
+version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+architecture=$(dpkg --print-architecture)
+# The same commit and binaries give the same package.
+: "${SOURCE_DATE_EPOCH:=$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
+export SOURCE_DATE_EPOCH
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+# Where dpkg's tools look for a package's files.
+tree=$work/debian/distdb
+make --no-print-directory --silent install PREFIX=/usr DESTDIR="$tree"
+install -Dt "$tree/DEBIAN" distdbd/debian/{config,postinst,prerm,postrm}
+install -m 0644 distdbd/debian/templates "$tree/DEBIAN"
+control=$(<distdbd/debian/control)
+
+# Where Debian's policy differs from `make install`.
+cd "$tree"
+# tmpfiles makes it, with its mode.
+rmdir etc/distdb etc
+strip --remove-section=.comment usr/bin/*
+mv usr/share/zsh/{site-functions,vendor-completions}
+doc=usr/share/doc/distdb
+cat $doc/NOTICE - $doc/LICENSE-MIT >$doc/copyright <<END
+
+On Debian, the licences are in /usr/share/common-licenses/Apache-2.0 and
+/usr/share/common-licenses/MPL-2.0. LICENSE-MIT follows.
+
+END
+rm $doc/NOTICE $doc/LICENSE-*
+cat >$doc/changelog <<END
+distdb ($version) unstable; urgency=medium
+
+  * CHANGELOG.md.gz lists the changes.
+
+ -- $(sed -n 's/^Maintainer: //p' <<<"$control")  $(date -Rud "@$SOURCE_DATE_EPOCH")
+END
+gzip -9n $doc/changelog $doc/CHANGELOG.md usr/share/man/*/*
+
+find usr -type f | LC_ALL=C sort | xargs md5sum >DEBIAN/md5sums
+# It wants the control file of a source package, but needs nothing of it.
+touch "$work/debian/control"
+libraries=$(cd "$work" && dpkg-shlibdeps -O "$tree"/usr/bin/*)
+sed "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#*=}/
+    s/@SIZE@/$(du -sk --apparent-size usr | cut -f 1)/" <<<"$control" >DEBIAN/control
+dpkg-deb --root-owner-group --build . "$folder/distdb_${version}_$architecture.deb"

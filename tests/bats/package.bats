@@ -1,0 +1,151 @@
+#!/usr/bin/env bats
+# The Debian package of the binaries under test: what it holds, and what its scripts do. They run
+# below a directory of the test's, with stand-ins for systemd and debconf; `make deb-check` has the
+# real ones.
+
+load common
+
+built=$BATS_FILE_TMPDIR
+tree=$built/tree
+
+setup_file() {
+    command -v dpkg-shlibdeps >/dev/null || return 0
+    mkdir "$built/release"
+    ln -s "$bin/distdbd" "$bin/distdbctl" "$built/release"
+    echo 'crate v1.0.0: MIT' >"$built/release/crates.txt"
+    # With MAKE=true, nothing is compiled.
+    MAKEFLAGS='' DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 \
+        make -s -C "$root" deb MAKE=true BUILT="$built"
+    dpkg-deb --raw-extract "$built"/distdb_*.deb "$tree"
+}
+
+prepare() {
+    needs dpkg-shlibdeps
+    mkdir -p machine/{etc/distdb,etc/systemd/system/multi-user.target.wants,run/systemd/system} \
+        machine/usr/share/debconf machine/var/lib/distdb stand-ins
+    cp -r "$tree/usr/share/distdb" machine/usr/share
+    # Each notes its call, and fails if that matches $failing.
+    cat >stand-ins/systemctl <<'END'
+#!/bin/sh
+[ "$1" != list-units ] || exec printf '%s.service loaded active running\n' $active
+echo "${0##*/} $*" | tee -a calls | grep -qv "${failing:-^$}"
+END
+    chmod +x stand-ins/systemctl
+    for name in deb-systemd-invoke distdbctl systemd-sysusers systemd-tmpfiles db_{input,go,purge}; do
+        ln -s systemctl "stand-ins/$name"
+    done
+    echo 'db_get() { RET=$answer; }' >machine/usr/share/debconf/confmodule
+    export active='distdb-backup@a distdbd@a distdbd@b'
+}
+
+needs() {
+    command -v "$1" >/dev/null || skip "$1 is missing"
+}
+
+# Runs a script of the package as dpkg would, with its paths below ./machine.
+maintain() {
+    sed -E 's#([ "])/(etc|run|usr|var)/#\1machine/\2/#g' "$tree/DEBIAN/$1" >"$1"
+    # Any other path would be the real machine's.
+    refute grep -E '^[^#]*[^[:alnum:]*}]/(etc|run|usr|var)\b' "$1" || return
+    : >calls
+    PATH=$dir/stand-ins:$PATH sh "$@"
+}
+
+@test "the package has the programs, stripped, and all that goes with them" {
+    deb=("$built"/distdb_*.deb)
+    version=$("$tree/usr/bin/distdbd" --version | cut -d ' ' -f 2)
+    [ "${deb##*/}" = "distdb_${version}_$(dpkg --print-architecture).deb" ]
+    [[ $(dpkg-deb --field "${deb[0]}" Depends) == *libc6* ]]
+    [ "$(dpkg-deb --contents "${deb[0]}" | cut -d ' ' -f 2 | sort -u)" = root/root ]
+    cd "$tree/usr"
+    [[ $(readelf --sections bin/distdbd bin/distdbctl) != *.symtab* ]]
+    ls lib/{sysusers,tmpfiles}.d/distdb.conf share/distdb/{alerts.yml,node.env.example} \
+        share/man/{man1/distdbctl-put.1,man8/distdbd.8}.gz share/zsh/vendor-completions/_distdbctl \
+        share/bash-completion/completions/distdbctl share/fish/vendor_completions.d/distdbctl.fish
+    grep -q '^ExecStart=/usr/bin/distdbd ' lib/systemd/system/distdbd@.service
+    refute grep -r /usr/local lib
+}
+
+@test "lintian has neither an error nor a warning" {
+    needs lintian
+    lintian --fail-on error,warning "$built"/distdb_*.deb
+}
+
+@test "systemd finds no fault in the units, and the daemon's is exposed 1.6 at most" {
+    needs systemd-analyze
+    for unit in "$tree"/usr/lib/systemd/system/*; do
+        sed "s|=/usr/bin/|=$tree/usr/bin/|" "$unit" >"${unit##*/}"
+    done
+    MANPATH=$tree/usr/share/man expect 0 systemd-analyze verify ./*@.*
+    [[ $output$stderr != *distdb* ]]
+    systemd-analyze security --offline=true --threshold=16 ./distdbd@.service
+    # It would hide who asks at the socket.
+    refute grep ^PrivateUsers distdbd@.service
+}
+
+@test "installing makes the user, the directories and settings to edit, and starts nothing" {
+    maintain postinst configure ''
+    diff - calls <<'END'
+systemd-sysusers distdb.conf
+systemd-tmpfiles --create distdb.conf
+systemctl --system daemon-reload
+END
+    cmp machine/etc/distdb/node1.env "$root/distdbd/systemd/node.env.example"
+    [ "$(stat -c %a machine/etc/distdb/node1.env)" = 600 ]
+}
+
+@test "installing leaves the settings that are there" {
+    echo mine >machine/etc/distdb/node1.env
+    maintain postinst configure ''
+    [ "$(<machine/etc/distdb/node1.env)" = mine ]
+}
+
+@test "an upgrade stops nothing, and restarts a node when the one before serves again" {
+    maintain prerm upgrade 9
+    [ ! -s calls ]
+    maintain postinst configure 0.1
+    diff - <(sed 1,/daemon-reload/d calls) <<'END'
+deb-systemd-invoke restart distdbd@a.service
+distdbctl --socket machine/run/distdb/a/control.sock wait synced --timeout 1m
+deb-systemd-invoke restart distdbd@b.service
+distdbctl --socket machine/run/distdb/b/control.sock wait synced --timeout 1m
+deb-systemd-invoke restart distdb-backup@a.service
+END
+}
+
+@test "a node that doesn't come back ends the restarts, but not the upgrade" {
+    for step in 'restart distdbd@a' 'wait synced'; do
+        failing=$step expect 0 maintain postinst configure 0.1
+        [[ $stderr == *'distdbd@a.service is not back'* ]]
+        refute grep distdbd@b calls
+    done
+}
+
+@test "without a running systemd, the scripts don't call it" {
+    rmdir machine/run/systemd/system
+    for step in 'postinst configure 0.1' 'prerm remove' 'postrm purge'; do
+        # shellcheck disable=SC2086  # A script, and its arguments.
+        maintain $step
+        refute grep -E 'systemctl|invoke' calls
+    done
+}
+
+@test "a removal stops the instances, and keeps settings and data" {
+    touch machine/etc/distdb/a.env machine/var/lib/distdb/a
+    maintain prerm remove
+    grep -F 'stop distdb-backup-check@* distdb-backup@* distdbd@*' calls
+    answer=true maintain postrm remove
+    ls machine/etc/distdb/a.env machine/var/lib/distdb/a
+}
+
+@test "a purge deletes the settings, and the data only after a yes" {
+    grep -x 'Default: false' "$tree/DEBIAN/templates"
+    touch machine/etc/distdb/a.env machine/var/lib/distdb/a \
+        machine/etc/systemd/system/multi-user.target.wants/distdbd@a.service
+    answer=false maintain postrm purge
+    grep 'db_input high distdb/delete-data' calls
+    [ -z "$(find machine/etc -name '*distdb*')" ]
+    [ -e machine/var/lib/distdb/a ]
+    answer=true maintain postrm purge
+    [ ! -e machine/var/lib/distdb ]
+}

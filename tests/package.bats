@@ -1,0 +1,191 @@
+#!/usr/bin/env bats
+# The package DISTDB_DEB in a clean Debian with a real systemd. `make deb-check` runs it, as root.
+# Each test boots a container of its own, which has no network but its loopback and keeps no change.
+
+load bats/common
+
+deb=$DISTDB_DEB
+suite=bookworm
+# It is bootstrapped once.
+debian=$bin/deb-check/$suite
+export BATS_TEST_TIMEOUT=300
+
+setup_file() {
+    [ ! -d "$debian" ] || return 0
+    rm -rf "$debian.new"
+    mkdir -p "$debian.new"
+    debootstrap --variant=minbase --include=systemd,dbus $suite "$debian.new" >/dev/null
+    mv "$debian.new" "$debian"
+}
+
+prepare() {
+    local alone=()
+    # Without a systemd out here, nobody can give the container a unit.
+    [ -d /run/systemd/system ] || alone=(--keep-unit)
+    background systemd-nspawn --boot --directory "$debian" --machine "distdb-$$" --register=no \
+        "${alone[@]}" --volatile=overlay --private-network --link-journal=no --console=read-only \
+        --bind-ro "$deb:/root/${deb##*/}" >console.log 2>&1
+    container=$helper
+    eventually has_booted
+    inside 'apt install -y ./distdb_*.deb'
+}
+
+has_booted() {
+    init=$(pgrep -P "$container" -x systemd) && inside 'systemctl is-active -q multi-user.target'
+}
+
+teardown() {
+    [ -n "${BATS_TEST_COMPLETED:-}" ] || inside 'journalctl -n 40' || tail console.log
+    kill "$container"
+    wait "$container" || true
+    stop_nodes
+}
+
+# Runs a script as the container's root, in its home: the argument, or else stdin.
+inside() {
+    nsenter --all --target "$init" env -i -C /root PATH=/usr/sbin:/usr/bin HOME=/root \
+        DEBIAN_FRONTEND=noninteractive bash -eo pipefail -c "${1:-$(cat)}"
+}
+
+# The README's steps, with addresses of the loopback for its machines.
+one_member() {
+    inside <<'END'
+printf '%s\n' DISTDB_LISTEN=127.0.0.1:7101 DISTDB_BOOTSTRAP=true > /etc/distdb/node1.env
+systemctl enable --now distdbd@node1
+END
+}
+
+three_members() {
+    one_member
+    inside <<'END'
+for i in 2 3; do
+    token=$(distdbctl --node node1 member invite)
+    printf '%s\n' DISTDB_LISTEN=127.0.0.$i:7101 DISTDB_JOIN="$token" > /etc/distdb/node$i.env
+    systemctl enable --now distdbd@node$i
+done
+distdbctl --node node3 wait members=3 --timeout 1m
+END
+    eventually has_voters node3 3
+}
+
+# So the helpers of common.bash ask the nodes in the container.
+ctl() {
+    inside "distdbctl ${*@Q}"
+}
+
+pid_of() {
+    inside "systemctl show --property MainPID --value $1"
+}
+
+# To dpkg's scripts, the same version again is an upgrade like any other.
+upgrade() {
+    inside 'dpkg --install distdb_*.deb'
+}
+
+@test "from the package to three members, and their jobs" {
+    refute inside 'systemctl is-active "distdb*"'
+    # As it comes, the example founds nothing.
+    refute inside 'systemctl start distdbd@node1'
+    [ "$(inside 'systemctl show --property ExecMainStatus --value distdbd@node1')" = 78 ]
+    three_members
+    inside <<'END'
+export DISTDB_NODE=node1
+distdbctl put greeting hello
+[ "$(distdbctl --node node2 get greeting)" = hello ]
+# The README's jobs.
+distdbctl lock nightly -- true
+END
+}
+
+@test "a member of the group may use the socket, but not read the tokens" {
+    three_members
+    inside 'useradd --groups distdb ann'
+    inside 'runuser -u ann -- distdbctl --runtime-dir /run/distdb --node node1 put a 1'
+    refute inside 'runuser -u nobody -- distdbctl --runtime-dir /run/distdb --node node1 get a'
+    refute inside 'runuser -u ann -- cat /etc/distdb/node2.env'
+}
+
+@test "the watchdog restarts a node that hangs, and its peers' warnings are warnings in the journal" {
+    inside 'mkdir /etc/systemd/system/distdbd@.service.d
+        printf "[Service]\\nWatchdogSec=4\\n" >/etc/systemd/system/distdbd@.service.d/watchdog.conf'
+    three_members
+    pid=$(pid_of distdbd@node1)
+    inside 'systemctl kill --signal STOP distdbd@node3'
+    eventually inside '[ "$(systemctl show --property NRestarts --value distdbd@node3)" = 1 ]'
+    wait_for node3 members=3
+    # This one has run for longer than the watchdog waits.
+    [ "$(pid_of distdbd@node1)" = "$pid" ]
+    expect 0 inside 'journalctl --unit distdbd@node1 --priority warning'
+    [[ $output == *'peer is suspected'* && $output != *'peer connected'* ]]
+}
+
+# Counts up in the key $1, with the flags $2, until it is told to stop or a put fails.
+write() {
+    inside "until [ -e enough ]; do distdbctl ${2:-} put $1 \$((++count)) >/dev/null; done
+        echo \$count" >"$1.count"
+}
+
+@test "an upgrade restarts all that runs, and no put fails" {
+    three_members
+    inside 'systemctl enable --now distdb-backup@node1'
+    declare -A before writers
+    for unit in distdbd@node{1,2,3} distdb-backup@node1; do before[$unit]=$(pid_of "$unit"); done
+    for node in node1 node2 node3; do
+        background write $node "--node $node"
+        writers[$node]=$helper
+        wait_for $node key $node
+    done
+    upgrade
+    inside 'touch enough'
+    for node in node1 node2 node3; do
+        wait "${writers[$node]}"
+        holds node1 $node "$(<$node.count)"
+        echo "# $(<$node.count) puts through $node" >&3
+    done
+    for unit in "${!before[@]}"; do
+        inside "systemctl is-active $unit"
+        [ "$(pid_of "$unit")" != "${before[$unit]}" ]
+    done
+    inside 'systemctl start distdb-backup-check@node1'
+}
+
+@test "nor does a put fail that has to find the machine's only node" {
+    one_member
+    background write count
+    wait_for node1 key count
+    upgrade
+    inside 'touch enough'
+    wait "$helper"
+    holds node1 count "$(<count.count)"
+}
+
+@test "a node that doesn't come back ends the restarts, but not the upgrade" {
+    three_members
+    pid=$(pid_of distdbd@node2)
+    inside 'echo DISTDB_MODE=nonsense >>/etc/distdb/node1.env'
+    expect 0 upgrade
+    [[ $stderr == *'distdbd@node1.service is not back'* ]]
+    [ "$(inside 'dpkg-query --show --showformat=\${Status} distdb')" = 'install ok installed' ]
+    [ "$(pid_of distdbd@node2)" = "$pid" ]
+    ctl --node node2 put a 1
+}
+
+@test "a removal stops all and keeps the data, and so does a purge that can't ask" {
+    three_members
+    ctl --node node1 put a 1
+    inside 'systemctl enable --now distdb-backup@node1 distdb-backup-check@node1.timer'
+    inside 'apt remove -y distdb'
+    [ -z "$(inside 'systemctl list-units --state=active --type=service,timer --no-legend "distdb*"')" ]
+    inside 'apt install -y ./distdb_*.deb && systemctl start distdbd@node{1,2,3}'
+    holds node2 a 1
+    inside 'apt purge -y distdb'
+    inside '[ -n "$(ls /var/lib/distdb/node1)" ]'
+    [ -z "$(inside 'find /etc /usr -name "*distdb*"')" ]
+}
+
+@test "a purge asks, and deletes the data after a yes" {
+    three_members
+    expect 0 inside 'echo yes | DEBIAN_FRONTEND=teletype dpkg --purge distdb'
+    [[ $output == *'Delete the data of distdb?'* ]]
+    inside '[ ! -e /var/lib/distdb ]'
+}
