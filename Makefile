@@ -26,9 +26,13 @@ SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh test
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
 UNITS := lib/systemd/system
+# The C file comes after rustc's libraries, so libc is named again; -lc would be the shared one.
+# Left to itself, getrandom looks for its call with dlsym, finds none, and needs /dev/random.
+STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend="linux_getrandom" \
+    -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    soak upgrade compare-etcd mutants bench measure install deb deb-check manual clean help
+    soak upgrade compare-etcd mutants bench measure install deb deb-check static manual clean help
 
 build: ## build the release binaries (the default)
 	@.ci/tools cargo cc
@@ -187,6 +191,14 @@ deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=F
 	mkdir -p $(BUILT)
 	DISTDB_DEB=$(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1))) \
 	    DISTDB_BIN=$(BUILT) bats tests/package.bats
+
+# Only with --target do the flags spare build scripts and macros, which can't be static.
+static: ## build target/static/distdbd and distdbctl, which need no library
+	@.ci/tools cargo cc
+	host=$$(rustc --print host-tuple); \
+	RUSTFLAGS='$(STATIC)' cargo build --release --locked --target $$host -p distdbd -p distdbctl; \
+	install -Dt $(BUILT)/static $(BUILT)/$$host/release/{distdbd,distdbctl}
+	! readelf --dynamic $(BUILT)/static/* | grep NEEDED
 
 clean: cluster-stop ## stop the cluster, and remove what was built and what it left
 	cargo clean
