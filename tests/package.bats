@@ -92,9 +92,12 @@ upgrade() {
 export DISTDB_NODE=node1
 distdbctl put greeting hello
 [ "$(distdbctl --node node2 get greeting)" = hello ]
-# The README's jobs.
-distdbctl lock nightly -- true
 END
+    sed -n '/^## Recipes/,/^<!--/p' "$root/README.md" | sed -n '/^```sh/,/^```$/{/^```/!p}' >recipes
+    inside "export DISTDB_NODE=node1; exec >recipes.log 2>&1 3>&-; $(<recipes)"
+    eventually inside 'grep -q 192.0.2.1 app.conf && grep -q item work.log'
+    inside 'distdbctl backup verify nightly.backup'
+    expect 4 inside 'distdbctl --node node2 once nightly --per 1d -- true'
 }
 
 @test "a member of the group may use the socket, but not read the tokens" {

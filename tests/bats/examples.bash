@@ -59,7 +59,7 @@ run_example() {
     local home=$dir/${1##*/} status=0
     mkdir "$home"
     export root bin WAIT_SECONDS_MAX
-    export -f example eventually refute printed squeezed make systemctl systemd-sysusers
+    export -f example eventually refute printed squeezed make apt systemctl systemd-sysusers
     # shellcheck disable=SC2016  # It is the inner shell's.
     background bash -ec 'example "$@"' - "$1" "$home" >"$home.log" 2>&1
     wait "$helper" || status=$?
@@ -74,7 +74,7 @@ example() {
     cd "$2" || return
     export EXAMPLE=$2 PATH=$bin:$PATH DESTDIR=$2/root TMPDIR=$2
     export DISTDB_RUN=$2/run DISTDB_RUNTIME_DIR=$2/run DISTDB_DATA_DIR=$2/data
-    if ! grep -qE '^(\{ )?(distdbd|make) ' "$1"; then
+    if ! grep -qE '^(\{ )?(distdbd|make|apt) ' "$1"; then
         make cluster >/dev/null
         export DISTDB_NODE=node1
     fi
@@ -105,8 +105,12 @@ make() {
     MAKEFLAGS='' command make -s -C "$root" -o build MAKE=true RELEASE="$PWD/target/release" "$@"
 }
 
-# Tests must not change the machine's users, and have no systemd of their own. These two stand in for
+# Tests must not change the machine's users, and have no systemd of their own. These stand in for
 # it: they use the files that were installed, and start the unit's own command.
+apt() {
+    make install
+}
+
 systemd-sysusers() {
     grep -q '^u distdb ' "$DESTDIR/usr/local/lib/sysusers.d/distdb.conf"
 }
