@@ -42,7 +42,8 @@ build: ## build the release binaries (the default)
 
 test: ## run the Rust tests and the shell tests
 	@.ci/tools cargo cc bats parallel socat jq script man
-	cargo build --locked --workspace
+	@# With the tests' features, or cargo would compile everything twice.
+	cargo build --locked --workspace --all-targets
 	@status=0; \
 	export DISTDB_BIN=$(BUILT)/debug; \
 	cargo test --locked --workspace --no-fail-fast || status=$$?; \
@@ -142,7 +143,7 @@ compare-etcd: ## ask distdb and a real etcd the same OPS=20000 random things, fr
 	cargo run --release --locked --quiet -p tests --bin compare_etcd -- $(or $(SEED),1) $(OPS)
 
 mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2
-	cargo build --locked --quiet --workspace --bin mutants
+	cargo build --locked --quiet --workspace --all-targets
 	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE),$(MUTANTS))
 
 bench: build ## measure a cluster of three on this machine, beside etcd if it is installed; 4 minutes

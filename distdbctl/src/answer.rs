@@ -1,6 +1,7 @@
 //! What a command has to say, whichever way it is to be said.
 
 use common::ops::bytes::{self, Base64Bytes, TextBytes};
+use common::ops::reply::Item;
 use serde::Serialize;
 
 use crate::exit::Exit;
@@ -86,6 +87,11 @@ pub(crate) fn value(
 ) -> Result<Option<Vec<u8>>, Problem> {
     let value = bytes::join(text.clone(), base64.clone())?;
     Ok(value.map(|value| value.as_bytes().to_vec()))
+}
+
+/// The value of an item.
+pub(crate) fn of(item: &Item) -> Result<Vec<u8>, Problem> {
+    value(&item.value, &item.value_b64).map(Option::unwrap_or_default)
 }
 
 /// An answer, or several of a kind, of which a text is told that is known already.

@@ -10,6 +10,8 @@ use nix::sys::timerfd::{self, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
+use crate::problem::Problem;
+
 /// A point in time, as the nanoseconds since the machine's start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct BootTime(u64);
@@ -52,9 +54,10 @@ fn nanoseconds(duration: Duration) -> u64 {
 pub(crate) struct Alarm(TimerFd);
 
 impl Alarm {
-    pub(crate) fn new() -> Result<Self, Errno> {
+    pub(crate) fn new() -> Result<Self, Problem> {
         let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
-        TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, flags).map(Self)
+        let timer = TimerFd::new(timerfd::ClockId::CLOCK_BOOTTIME, flags);
+        timer.map(Self).map_err(|errno| Problem::broken(errno, "a timer"))
     }
 
     /// Replaces any earlier setting.

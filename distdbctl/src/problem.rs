@@ -107,6 +107,17 @@ impl Problem {
         Self::new(OwnCode::Usage, message)
     }
 
+    /// The system refuses a descriptor.
+    pub(crate) fn broken(errno: nix::Error, what: &str) -> Self {
+        let message = format!("can't set up {what}: {}", errno.desc());
+        Self::new(OwnCode::Configuration, message).with_hint("raise ulimit -n")
+    }
+
+    /// Whether it says that the lease of the request has ended.
+    pub(crate) fn is_lease_over(&self) -> bool {
+        matches!(self.code, Code::Node(ErrorCode::LeaseLost | ErrorCode::NotFound))
+    }
+
     #[must_use]
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into().into_boxed_str());

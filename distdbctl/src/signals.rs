@@ -3,11 +3,11 @@
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::OnceLock;
 
-use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::exit::Exit;
+use crate::problem::Problem;
 
 /// The terminating signals.
 const ENDING: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
@@ -29,11 +29,13 @@ pub(crate) struct Signals {
 
 impl Signals {
     /// Starts catching the signals needed to run commands. Call it before spawning any thread.
-    pub(crate) fn catch() -> Result<Self, Errno> {
-        let caught = caught();
-        caught.thread_block()?;
+    pub(crate) fn catch() -> Result<Self, Problem> {
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        SignalFd::with_flags(&caught, flags).map(|fd| Self { fd, ending: OnceLock::new() })
+        let fd = caught().thread_block().and_then(|()| SignalFd::with_flags(&caught(), flags));
+        Ok(Self {
+            fd: fd.map_err(|errno| Problem::broken(errno, "signals"))?,
+            ending: OnceLock::new(),
+        })
     }
 
     /// The next that has come.

@@ -59,8 +59,7 @@ pub(crate) struct Runner<'a> {
 
 impl<'a> Runner<'a> {
     pub(crate) fn new(words: &'a [OsString], voice: Voice) -> Result<Self, Problem> {
-        let signals = Signals::catch().map_err(|errno| not_run(&words[0], &errno.into()))?;
-        Ok(Self { words, voice, signals })
+        Ok(Self { words, voice, signals: Signals::catch()? })
     }
 
     /// Runs it once, with `input` on its stdin.

@@ -102,7 +102,7 @@ pub(super) fn revert(
     let once = revert.once.once.as_ref();
     let written = match then.item {
         Some(item) => {
-            let value = answer::value(&item.value, &item.value_b64)?.unwrap_or_default();
+            let value = answer::of(&item)?;
             let put = keys::Put { conditions, ..keys::Put::new(key, kv::checked(value)?) };
             decode::result(&client.ask_line(&Request::Put(put), once)?)?
         }

@@ -17,7 +17,6 @@ use common::ops::locks::{Lock, Sharing};
 use common::ops::reply::Claimed;
 use common::ops::request::Request;
 use common::value::Value;
-use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
 use crate::answer::{Said, Text};
@@ -31,7 +30,7 @@ use crate::cmd::hold::tenure::Tenure;
 use crate::cmd::{self, child, kv, leader};
 use crate::exit::Exit;
 use crate::output::{Output, Voice};
-use crate::problem::{Code, OwnCode, Problem};
+use crate::problem::{Code, Problem};
 use crate::signals::{self, Signals};
 use crate::waiting;
 
@@ -164,7 +163,7 @@ pub(super) fn get(
     let give_up_at = wait.map(|wait| BootTime::now() + wait);
     let mut tenure = Tenure::begin(Client::lasting(globals)?, claim.ttl)?;
     // From here on a signal has to wait until the claim is given back.
-    let signals = Signals::catch().map_err(|errno| broken(errno, "signals"))?;
+    let signals = Signals::catch()?;
     loop {
         let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
         let lock = wanted.claim(tenure.lease, no_wait);
@@ -222,7 +221,7 @@ enum Stay {
 }
 
 fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
-    let alarm = Alarm::new().map_err(|errno| broken(errno, "a timer"))?;
+    let alarm = Alarm::new()?;
     let stdin = io::stdin();
     loop {
         if let Err(problem) = tenure.turn() {
@@ -247,7 +246,7 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
 /// Releases the lock. If that fails, it is released when its lease expires.
 pub(super) fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Output) {
     let Err(problem) = tenure.end(claim) else { return };
-    if ![ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node).contains(&problem.code) {
+    if !problem.is_lease_over() {
         output.note(&format!(
             "could not release the lock ({problem}); it is released when its lease expires"
         ));
@@ -258,9 +257,4 @@ pub(super) fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Out
 pub(super) fn unrecorded(why: &impl Display) -> Problem {
     let message = format!("the command has ended, but its result could not be stored: {why}");
     Problem::from(Failure::new(ErrorCode::LeaseLost, message)).with_hint("it may be run again")
-}
-
-pub(super) fn broken(errno: Errno, what: &str) -> Problem {
-    let message = format!("can't set up {what}: {}", errno.desc());
-    Problem::new(OwnCode::Configuration, message).with_hint("raise ulimit -n")
 }

@@ -132,7 +132,7 @@ pub(super) fn get(get: Get) -> Result<Ask, Problem> {
 impl Answer for reply::Get {
     fn text(&self) -> Result<Text, Problem> {
         let Some(item) = &self.item else { return Ok(Text::NOTHING) };
-        let value = answer::value(&item.value, &item.value_b64)?.unwrap_or_default();
+        let value = answer::of(item)?;
         Ok(if self.conflict || self.siblings.is_empty() {
             Text::Value(value)
         } else {

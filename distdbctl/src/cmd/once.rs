@@ -47,8 +47,8 @@ fn run_if_due(
     output: &Output,
 ) -> Result<Ending, Problem> {
     let last: Get = held.tenure.another_client().ask(&Request::get(name.clone(), None))?;
-    let last = last.item.map_or(Ok(None), |item| answer::value(&item.value, &item.value_b64))?;
-    let last = String::from_utf8_lossy(&last.unwrap_or_default()).into_owned();
+    let last = last.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
+    let last = String::from_utf8_lossy(&last);
     // From the call on, so that those who waited for a long run don't repeat it. A run far in the
     // future was timed by a wrong clock, and must not block the job until then.
     let most = once.per.mul_f64(0.9);

@@ -77,7 +77,7 @@ impl Queue {
         let mut values = BTreeMap::new();
         client.pages(Request::List(self.range(part)), |_, page: List| {
             for item in &page.items {
-                let value = answer::value(&item.value, &item.value_b64)?.unwrap_or_default();
+                let value = answer::of(item)?;
                 values.insert(self.id(item).to_owned(), String::from_utf8_lossy(&value).into());
             }
             Ok(())

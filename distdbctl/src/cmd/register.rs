@@ -31,7 +31,7 @@ use crate::boottime::BootTime;
 use crate::client::retry::{self, Patience};
 use crate::client::{Client, Deadline};
 use crate::cmd::hold::charge::Charge;
-use crate::cmd::{self, child, hold, kv};
+use crate::cmd::{self, child, kv};
 use crate::exit::Exit;
 use crate::output::{Output, Voice};
 use crate::problem::{Code, Problem};
@@ -60,7 +60,7 @@ pub(super) fn register(
     let node = client.ask::<Hello>(&Request::Hello)?.node;
     let instance = asked.instance.as_deref().unwrap_or(node.as_str());
     let key = cmd::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
-    let signals = Signals::catch().map_err(|errno| hold::broken(errno, "signals"))?;
+    let signals = Signals::catch()?;
     let (is_healthy, voice) = (asked.check.is_none(), output.voice());
     let mut entry =
         Entry { client, key: key.clone(), value, ttl: asked.ttl, lease: None, was_put: false };
@@ -178,9 +178,8 @@ impl Entry {
         &mut self,
         request: fn(NamedLease) -> Request,
     ) -> Result<Option<R>, Problem> {
-        let ended = [ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node);
         match self.lease.map(|lease| self.ask(&request(NamedLease { lease }))).transpose() {
-            Err(problem) if ended.contains(&problem.code) => Ok(None),
+            Err(problem) if problem.is_lease_over() => Ok(None),
             outcome => outcome,
         }
     }

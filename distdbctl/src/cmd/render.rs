@@ -43,32 +43,32 @@ pub(super) fn render(globals: &Globals, asked: &Render, output: &Output) -> Resu
     if asked.once {
         return target.update(&text(&changes)?);
     }
-    let (signals, mut retry, mut told) = (&target.reload.signals, None::<Duration>, None);
-    for round in 0_u64.. {
+    let (signals, file) = (&target.reload.signals, asked.file.display());
+    let (mut is_first, mut retry, mut told) = (true, None::<Duration>, None);
+    loop {
         let mut woke = changes.wait(retry.map(|pause| Instant::now() + pause), signals, output)?;
         let latest = Instant::now() + asked.settle * 10;
-        while round > 0 && woke == Woke::Changed && Instant::now() < latest {
+        while !is_first && woke == Woke::Changed && Instant::now() < latest {
             woke =
                 changes.wait(Some(latest.min(Instant::now() + asked.settle)), signals, output)?;
         }
         if let Woke::Interrupted(signal) = woke {
             return Ok(signals::die_of(signal));
         }
-        let (trouble, may_pass) = match text(&changes).and_then(|text| target.update(&text)) {
-            Ok(Exit::DONE) => (None, false),
-            Ok(exit) => (
-                Some(format!(
-                    "the reload failed with exit code {}; it is tried again",
-                    exit.code()
-                )),
-                true,
-            ),
+        let again = Some(retry.take().map_or(RETRY_PAUSES.0, |it| RETRY_PAUSES.1.min(it * 2)));
+        let trouble = match text(&changes).and_then(|text| target.update(&text)) {
+            Ok(Exit::DONE) => None,
+            Ok(exit) => {
+                retry = again;
+                Some(format!("the reload failed with exit code {}; retrying", exit.code()))
+            }
             Err(problem) if problem.code == Code::Node(ErrorCode::NotFound) => {
-                (Some(format!("{problem}; {} stays as it is", asked.file.display())), false)
+                Some(format!("{problem}; {file} stays as it is"))
             }
             // At the start it is a mistake; later, a full disk.
-            Err(problem) if problem.code == Code::Own(OwnCode::Output) && round > 0 => {
-                (Some(problem.message), true)
+            Err(problem) if problem.code == Code::Own(OwnCode::Output) && !is_first => {
+                retry = again;
+                Some(problem.message)
             }
             Err(problem) => {
                 changes.bear(problem, output)?;
@@ -76,18 +76,11 @@ pub(super) fn render(globals: &Globals, asked: &Render, output: &Output) -> Resu
             }
         };
         changes.outage.end();
-        retry =
-            may_pass.then(|| retry.map_or(RETRY_PAUSES.0, |pause| RETRY_PAUSES.1.min(pause * 2)));
         if trouble != told {
-            output.note(
-                trouble
-                    .as_deref()
-                    .unwrap_or(&format!("{} is up to date again", asked.file.display())),
-            );
+            output.note(&trouble.clone().unwrap_or(format!("{file} is up to date again")));
         }
-        told = trouble;
+        (is_first, told) = (false, trouble);
     }
-    Ok(Exit::DONE)
 }
 
 /// The template, and the mode of its file.
@@ -126,8 +119,7 @@ fn read(client: &mut Client, selections: &[Selection]) -> Result<BTreeMap<Key, V
             items = read_at(client, selection, first.map(Moment::Revision))?.1;
         }
         for item in items {
-            values
-                .insert(item.key, answer::value(&item.value, &item.value_b64)?.unwrap_or_default());
+            values.insert(item.key.clone(), answer::of(&item)?);
         }
     }
     Ok(values)

@@ -25,7 +25,7 @@ fn value(sibling: &Sibling) -> Result<Vec<u8>, Problem> {
 pub(super) fn shown(reply: reply::Get) -> Result<Said<reply::Get>, Problem> {
     let lines = match &reply.item {
         Some(item) if reply.siblings.is_empty() => {
-            let value = answer::value(&item.value, &item.value_b64)?.unwrap_or_default();
+            let value = answer::of(item)?;
             vec![vec![value, b"-".to_vec(), b"-".to_vec()]]
         }
         Some(_) | None => reply.siblings.iter().map(cells).collect::<Result<_, _>>()?,

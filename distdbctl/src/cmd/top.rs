@@ -22,7 +22,6 @@ use crate::answer::{Said, Text};
 use crate::args::Globals;
 use crate::args::command::Top;
 use crate::client::{Client, Deadline};
-use crate::cmd::hold;
 use crate::exit::Exit;
 use crate::output::{self, Output};
 use crate::problem::Problem;
@@ -41,7 +40,7 @@ pub(super) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<E
     let mut cluster = Cluster::new(Client::lasting(&Globals { socket, ..globals.clone() })?)?;
     let interval = top.interval.max(INTERVAL_MIN);
     if output.is_for_people() && !output::is_dumb() {
-        let signals = Signals::catch().map_err(|errno| hold::broken(errno, "signals"))?;
+        let signals = Signals::catch()?;
         return live(&mut cluster, interval, &signals, output).map(End::reach);
     }
     std::thread::sleep(interval);

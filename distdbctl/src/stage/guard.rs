@@ -147,7 +147,9 @@ impl Guard {
         let orders = take_over(settings.orders, OpenOptions::new().read(true))?;
         let reports = take_over(settings.reports, OpenOptions::new().write(true))?;
         prctl::set_child_subreaper(true)?;
-        let (signals, alarm) = (Signals::catch()?, Alarm::new()?);
+        let (signals, alarm) = (Signals::catch(), Alarm::new());
+        let (signals, alarm) =
+            (signals.map_err(io::Error::other)?, alarm.map_err(io::Error::other)?);
         let Settings { deadlines, takes_terminal, voice, .. } = *settings;
         let launch = Launch::new(Signal::SIGKILL, takes_terminal, voice);
         let child = launch.command(words).spawn()?;

@@ -34,11 +34,8 @@ const HOLDER_BYTES_MAX: usize = 64;
 impl Driver {
     pub(super) fn metrics(&self) -> String {
         let (mut page, status) = (Page::default(), self.node.status(self.now()));
-        page.family(
-            "distdb_build_info",
-            "gauge",
-            "The version. If it differs between nodes, finish the upgrade.",
-        );
+        let help = "The version. If it differs between nodes, finish the upgrade.";
+        page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
         self.of_cluster(&status, &mut page);
         self.of_data(&status, &mut page);

@@ -289,10 +289,7 @@ pub(super) struct Stop {
 
 impl Stop {
     fn new() -> Result<Self, Problem> {
-        let signals = Signals::catch().map_err(|errno| {
-            Problem::new(crate::problem::OwnCode::Configuration, errno.desc().to_owned())
-        })?;
-        Ok(Self { signals, is_over: AtomicBool::new(false) })
+        Ok(Self { signals: Signals::catch()?, is_over: AtomicBool::new(false) })
     }
 
     /// Whether a signal has been noticed.

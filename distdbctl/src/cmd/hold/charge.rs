@@ -124,7 +124,7 @@ impl Charge {
         mut tenure: Option<&mut Tenure>,
         signals: &Signals,
     ) -> Result<Ending, Problem> {
-        let alarm = Alarm::new().map_err(|errno| super::broken(errno, "a timer"))?;
+        let alarm = Alarm::new()?;
         let mut lost = None;
         let ending = loop {
             // Before anything else: we may have been stopped for long.

@@ -66,7 +66,7 @@ impl<'a> Claim<'a> {
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
     pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, Problem> {
-        let alarm = Alarm::new().map_err(|errno| super::broken(errno, "a timer"))?;
+        let alarm = Alarm::new()?;
         let mut token = None;
         let is_watched = !self.no_wait && output.has_spectator();
         let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
@@ -173,8 +173,5 @@ impl<'a> Claim<'a> {
 
 /// An ended lease is an ordinary outcome; any other problem is an error.
 fn lapsed(problem: Problem) -> Result<Outcome, Problem> {
-    match problem.code {
-        Code::Node(ErrorCode::LeaseLost | ErrorCode::NotFound) => Ok(Outcome::Lapsed),
-        Code::Node(_) | Code::Own(_) => Err(problem),
-    }
+    if problem.is_lease_over() { Ok(Outcome::Lapsed) } else { Err(problem) }
 }

@@ -24,7 +24,7 @@ use crate::boottime::BootTime;
 use crate::client::retry;
 use crate::client::{Client, Deadline};
 use crate::decode;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::stage::guard::Deadlines;
 use crate::waiting;
 
@@ -162,8 +162,7 @@ impl Tenure {
 
     /// Goes on despite a problem, unless it is the end of the lease.
     fn pass_over(&mut self, problem: Problem) -> Result<(), Problem> {
-        let ended = [ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node);
-        if ended.contains(&problem.code) {
+        if problem.is_lease_over() {
             return Err(problem);
         }
         self.leave(retry::pause(&problem).min(self.ttl / 6));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use common::key::Key;
 use common::ops::compare::{Compare, Relation, Target};
-use common::ops::failure::ErrorCode;
 use common::ops::keys::{Incr, Put, Range, Selection};
 use common::ops::reply::{Get, Item, List, OpDone, TxnDone};
 use common::ops::request::Request;
@@ -21,7 +20,7 @@ use crate::cmd::queue::Queue;
 use crate::cmd::{child, hold, kv};
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::problem::{Code, Problem};
+use crate::problem::Problem;
 use crate::signals::{self, Signals};
 
 /// How many free items are tried before the queue is read again: others may be faster.
@@ -35,7 +34,7 @@ pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Ex
     child::check(&take.command[0])?;
     let queue = Queue::named(&take.name);
     let mut changes = Changes::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
-    let signals = Signals::catch().map_err(|errno| hold::broken(errno, "signals"))?;
+    let signals = Signals::catch()?;
     let mut worker = Worker { client: changes.client.another(), queue, take, signals, output };
     let mut when_empty = Exit::NO;
     loop {
@@ -111,8 +110,7 @@ impl Worker<'_> {
                 return Ok(Some(job));
             }
             job.tenure.abandon();
-            let ended = [ErrorCode::LeaseLost, ErrorCode::NotFound].map(Code::Node);
-            outcome.or_else(|it| if ended.contains(&it.code) { Ok(false) } else { Err(it) })?;
+            outcome.or_else(|it| if it.is_lease_over() { Ok(false) } else { Err(it) })?;
         }
     }
 
@@ -135,7 +133,7 @@ impl Worker<'_> {
             // Not in the txn, whose answer the cluster would have to remember.
             let read: Get = self.client.ask(&Request::get(item.key.clone(), None))?;
             let Some(read) = read.item else { return Ok(false) };
-            job.value = answer::value(&read.value, &read.value_b64)?.unwrap_or_default();
+            job.value = answer::of(&read)?;
             (job.id, job.count, job.revision) = (id.to_owned(), count.value, done.revision);
             if job.count > self.take.tries.into() {
                 // The worker of its last try has died.

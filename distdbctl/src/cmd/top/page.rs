@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 
 use common::identity::NodeName;
-use common::ops::metrics::{Activity, Histogram};
-use common::ops::status::{MemberStatus, PeerState};
+use common::ops::metrics::{Activity, HeldLock, Histogram};
+use common::ops::status::{MemberStatus, PeerState, Status};
 use serde::Serialize;
 
 use crate::cmd::or_dash;
-use crate::cmd::top::Cluster;
+use crate::cmd::top::{Cluster, Report};
 use crate::cmd::trace::event::{Event, Names};
 
+/// The columns of a member, and the widths of those with numbers.
+const HEADER: &str = "NODE ROLE STATE WRITES/S AVG 99% READS/S AVG 99% LAG DISK";
+const WIDTHS: [usize; 8] = [9, 6, 6, 8, 6, 6, 6, 5];
+
 /// The width of a member's row without its name.
-const ROW_WIDTH: usize = 68;
+const ROW_WIDTH: usize = 69;
 
 /// The headings, gaps and help below the members.
 const OTHER_LINES: usize = 5;
@@ -82,27 +86,16 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
 }
 
 pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<String> {
-    let (status, rows) = (&cluster.own.status, rows(cluster));
-    let leader =
-        status.leader.as_ref().map_or("no leader".to_owned(), |name| format!("leader {name}"));
-    let up = rows.iter().filter(|row| row.state != "down").count();
-    let sum = |of: fn(&Row) -> Option<Rate>| {
-        rows.iter().filter_map(of).fold(0.0, |sum, it| sum + it.per_second)
-    };
+    let Status { node, leader, term, keys, revision, .. } = &cluster.own.status;
+    let leader = leader.as_ref().map_or("no leader".to_owned(), |name| format!("leader {name}"));
+    let rows = rows(cluster);
+    let (up, all) = (rows.iter().filter(|row| row.state != "down").count(), rows.len());
+    let add = |sum, rate: Rate| sum + rate.per_second;
+    let writes = rows.iter().filter_map(|row| row.writes).fold(0.0, add);
+    let reads = rows.iter().filter_map(|row| row.reads).fold(0.0, add);
     let mut lines = vec![
-        format!(
-            "{leader}, term {}, {up} of {} up, as {} sees it",
-            status.term,
-            rows.len(),
-            status.node
-        ),
-        format!(
-            "{:.0} writes/s, {:.0} reads/s, {} keys, revision {}",
-            sum(|it| it.writes),
-            sum(|it| it.reads),
-            status.keys,
-            status.revision
-        ),
+        format!("{leader}, term {term}, {up} of {all} up, as {node} sees it"),
+        format!("{writes:.0} writes/s, {reads:.0} reads/s, {keys} keys, revision {revision}"),
         String::new(),
     ];
     lines.extend(members(&rows, width));
@@ -116,29 +109,17 @@ pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<S
 
 fn members(rows: &[Row], width: usize) -> Vec<String> {
     let longest = rows.iter().map(|row| row.node.as_str().len()).fold("NODE".len(), usize::max);
-    let room = longest.min(width.saturating_sub(ROW_WIDTH + 1).max(8));
-    let line =
-        |[name, role, state, writes, w_mean, w_p99, reads, r_mean, r_p99, lag, disk]: [String;
-             11]| {
-            format!(
-                "{:room$} {role:9}{state:7}{writes:>9}{w_mean:>6}{w_p99:>6}{reads:>8}{r_mean:>6}{r_p99:>6}{lag:>6}{disk:>5}",
-                cut_inside(&name, room)
-            )
-        };
-    let header =
-        ["NODE", "ROLE", "STATE", "WRITES/S", "AVG", "99%", "READS/S", "AVG", "99%", "LAG", "DISK"];
-    let mut lines = vec![line(header.map(str::to_owned))];
+    let room = longest.min(width.saturating_sub(ROW_WIDTH).max(8));
+    let line = |cells: Vec<String>| {
+        let start = format!("{:room$} {:9}{:7}", cut_inside(&cells[0], room), cells[1], cells[2]);
+        cells[3..].iter().zip(WIDTHS).fold(start, |line, (it, width)| format!("{line}{it:>width$}"))
+    };
+    let mut lines = vec![line(HEADER.split(' ').map(str::to_owned).collect())];
     for row in rows {
-        let ([writes, w_mean, w_p99], [reads, r_mean, r_p99]) =
-            (cells(row.writes), cells(row.reads));
-        let lag = or_dash(
-            row.lag.map(|lag| if lag < 100_000 { lag.to_string() } else { ">99k".to_owned() }),
-        );
-        let disk = or_dash(row.disk_used_percent.map(|used| format!("{used}%")));
-        let (name, role, state) = (row.node.to_string(), row.role.clone(), row.state.to_owned());
-        lines.push(line([
-            name, role, state, writes, w_mean, w_p99, reads, r_mean, r_p99, lag, disk,
-        ]));
+        let words = [row.node.as_str(), &row.role, row.state].map(str::to_owned);
+        let lag = row.lag.map(|lag| if lag < 100_000 { lag.to_string() } else { ">99k".into() });
+        let rest = [lag, row.disk_used_percent.map(|used| format!("{used}%"))].map(or_dash);
+        lines.push(line([&words[..], &cells(row.writes), &cells(row.reads), &rest].concat()));
     }
     lines.extend(rows.iter().filter(|row| !row.suspected_by.is_empty()).map(|row| {
         let names: Vec<_> = row.suspected_by.iter().map(NodeName::as_str).collect();
@@ -166,40 +147,28 @@ fn prefixes_and_locks(cluster: &Cluster, width: usize, room: usize) -> Vec<Strin
     }
     let mut rates: Vec<_> = rates.into_iter().collect();
     rates.sort_by(|(_, one), (_, other)| other.total_cmp(one));
-    let (Activity { locks, locks_held, .. }, left) =
-        (&cluster.own.activity, (width * 2 / 5).saturating_sub(8));
-    let mut lines =
-        vec![format!("{:left$}{:>8}   LOCKS HELD: {locks_held}", "BUSIEST PREFIXES", "REQ/S")];
-    for at in 0..room.min(rates.len().max(locks.len())) {
-        let (prefix, rate) =
-            rates.get(at).map_or(("", String::new()), |(it, rate)| (*it, format!("{rate:.1}")));
-        let lock = locks.get(at).map_or(String::new(), |lock| {
-            let waiting = if lock.waiting > 0 {
-                format!(", {} waiting", lock.waiting)
-            } else {
-                String::new()
-            };
-            format!(
-                "{} by {}{waiting}",
-                cut_inside(lock.name.as_str(), width / 4),
-                cut(&lock.holder, width / 5)
-            )
-        });
-        lines.push(format!("{:left$}{rate:>8}   {lock}", cut(prefix, left)));
-    }
-    lines
+    let Activity { locks, locks_held, .. } = &cluster.own.activity;
+    let left = (width * 2 / 5).saturating_sub(8);
+    let prefix = |(it, rate): &(&str, f64)| format!("{:left$}{rate:>8.1}", cut(it, left));
+    let lock = |HeldLock { name, holder, waiting }: &HeldLock| {
+        let (name, holder) = (cut_inside(name.as_str(), width / 4), cut(holder, width / 5));
+        format!("{name} by {holder}, {waiting} wait")
+    };
+    let line = |at| {
+        let prefix = rates.get(at).map_or(" ".repeat(left + 8), prefix);
+        format!("{prefix}   {}", locks.get(at).map(lock).unwrap_or_default())
+    };
+    let header = format!("{:left$}{:>8}   LOCKS HELD: {locks_held}", "BUSIEST PREFIXES", "REQ/S");
+    [header].into_iter().chain((0..room.min(rates.len().max(locks.len()))).map(line)).collect()
 }
 
 /// The newest first.
 fn events(cluster: &Cluster, room: usize) -> Vec<String> {
-    let of_each = cluster.reports.values().flat_map(|report| {
-        report
-            .news
-            .iter()
-            .rev()
-            .filter_map(|line| Event::read(line.clone(), Some(report.activity.now_us)))
-    });
-    let mut events: Vec<_> = of_each.collect();
+    let mut events = Vec::new();
+    for Report { news, activity, .. } in cluster.reports.values() {
+        let read = |line: &serde_json::Value| Event::read(line.clone(), Some(activity.now_us));
+        events.extend(news.iter().rev().filter_map(read));
+    }
     events.sort_by_key(|event| event.age_us);
     let mut names = Names::of(&events);
     names.add(&cluster.own.members);
