@@ -1,5 +1,6 @@
 //! A file that appears whole or not at all, and that by default only its owner can read.
 
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -27,14 +28,20 @@ pub(crate) struct Replacement {
 
 impl Replacement {
     pub(crate) fn begin(path: &Path) -> Result<Self, Problem> {
+        Self::begin_as("", path)
+    }
+
+    /// The same, with a `prefix` for the name that it has until it is whole.
+    pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, Problem> {
         let is_special = path.metadata().is_ok_and(|it| !it.is_file());
         // A link stays one.
         let real = fs::canonicalize(path).ok().filter(|_| !is_special);
         let path = real.unwrap_or_else(|| path.to_owned());
         let unfinished = (!is_special).then(|| {
-            let mut name = path.clone().into_os_string();
+            let mut name = OsString::from(prefix);
+            name.push(path.file_name().unwrap_or_default());
             name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
-            PathBuf::from(name)
+            path.with_file_name(name)
         });
         let mut options = OpenOptions::new();
         options.write(true).create_new(!is_special).mode(0o600);

@@ -42,7 +42,7 @@ impl Signals {
     pub(crate) fn next(&self) -> Option<Signal> {
         let info = self.fd.read_signal().ok().flatten()?;
         let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
-        if ENDING.contains(&signal) {
+        if ENDING.contains(&signal) && !(signal == Signal::SIGHUP && ignores_hangup()) {
             self.ending.get_or_init(|| signal);
         }
         Some(signal)
@@ -64,9 +64,18 @@ pub(crate) fn release() {
     let _ = caught().thread_unblock();
 }
 
-/// Whether it is forwarded to a running command.
-pub(crate) fn is_handed_on(signal: Signal) -> bool {
-    ENDING.contains(&signal) || HANDED_ON.contains(&signal)
+/// What a running command gets for a signal of ours. It may be stopped, as by a read of the terminal.
+pub(crate) fn forwarded(signal: Signal) -> impl Iterator<Item = Signal> {
+    let is_ending = ENDING.contains(&signal);
+    let own = (is_ending || HANDED_ON.contains(&signal)).then_some(signal);
+    own.into_iter().chain(is_ending.then_some(Signal::SIGCONT))
+}
+
+/// Whether we were started by nohup(1): a blocked signal arrives even if it is ignored.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|it| it & 1 == 1)
 }
 
 /// How we are to end.

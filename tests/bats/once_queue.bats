@@ -161,3 +161,65 @@ item_comes_back() {
 @test "queue: from one that is stopped" { item_comes_back stopped; }
 @test "queue: from one whose node, the leader, is stopped" { item_comes_back node_stopped; }
 @test "queue: from one that is cut off" { item_comes_back cut_off; }
+
+@test "once and queue: the result is stored through a second node if the first hangs" {
+    ctl queue push jobs a
+    job --node node2,node3 once n --per 1d --ttl 20s --timeout 5s -- ./work first
+    eventually holds_lock first
+    job --node node2,node3 queue take jobs --ttl 20s --timeout 5s -- ./work second
+    eventually holds_lock second
+    kill -STOP "${pids[node2]}"
+    touch go-first go-second
+    is_done() { [ -z "$(ctl queue list jobs)" ] && ctl get once/n | grep -q Z; }
+    eventually is_done
+}
+
+@test "queue: a result whose answer is lost is not taken for a lost item" {
+    ctl queue push jobs a
+    job --node node2 queue take jobs --ttl 1m -- ./work first
+    eventually holds_lock first
+    ctl --node node2 fault delay node1 900ms --in
+    touch go-first
+    eventually lacks node1 queue/jobs/items/000000000001
+    port=$(address node2)
+    kill_node node2
+    listen=$port start_node node2
+    wait "$helper"
+}
+
+@test "queue: an item that can't be moved for lack of room blocks no other" {
+    start_node small --bootstrap --quota 1M
+    export DISTDB_NODE=small
+    head -c 600000 /dev/zero | ctl queue push jobs
+    ctl put queue/jobs/tries/000000000001 1
+    ctl queue push jobs good
+    expect 0 ctl queue take jobs -n --tries 1 -- cat
+    [ "$output" = good ]
+    expect 75 ctl queue take jobs -n --tries 1 -- cat
+}
+
+@test "queue: a loop tells of failures, outlasts nohup's hangup, and ends a stopped command" {
+    ctl queue push jobs a
+    expect 9 ctl queue take jobs --loop -n --tries 1 -- sh -c 'exit 9'
+    background nohup "$bin/distdbctl" queue take jobs.failed --loop -- ./work first
+    eventually holds_lock first
+    kill -HUP "$helper"
+    touch go-first
+    eventually lacks node1 queue/jobs.failed/items/000000000001
+    rm go-first held
+    ctl queue push jobs.failed b
+    eventually holds_lock first
+    kill -STOP "$(command_of first)"
+    kill "$helper"
+    end_of "$helper"
+    [ "$code" = 143 ]
+}
+
+@test "once: a job whose result could not be stored is not run" {
+    start_node small --bootstrap --quota 1M
+    export DISTDB_NODE=small
+    # It is written again before the run, and there is no room for that.
+    head -c 600000 /dev/zero | ctl put once/n
+    expect 75 ctl once n --per 1d -- touch ran
+    [ ! -e ran ]
+}

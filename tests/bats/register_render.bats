@@ -23,7 +23,7 @@ load jobs
 
 @test "register: it stands only while the check passes, and a check that hangs fails" {
     job register web a --ttl 1h --check-every 50ms --check-timeout 2s \
-        --check '[ ! -e hang ] || tail -f /dev/null; test -e well' -- ./work service
+        --check '[ ! -e hang ] || setsid -w ./kin check; test -e well' -- ./work service
     eventually grep -q 'check fails: exit code 1' said
     lacks node1 services/web/node1
     touch well
@@ -32,6 +32,7 @@ load jobs
     eventually lacks node1 services/web/node1
     rm hang
     eventually holds node1 services/web/node1 a
+    [ ! -e "/proc/$(cat kin-check)" ]
 }
 
 @test "register: the service runs on while it is cut off, and its entry comes back" {
@@ -102,8 +103,11 @@ has() {
     kill -KILL "$helper"
     job render template file --reload 'echo >>tries; test -e well && cp file loaded'
     eventually test -s tries
+    ctl delete a
+    eventually grep -q 'missing key' said
     touch well
     eventually has loaded 1
+    ctl put a 1
     eventually test ! -e .file.reload
     ctl render template file --once --reload false
 }

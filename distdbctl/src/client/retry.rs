@@ -32,6 +32,9 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The pause of long-running commands: a fraction of an election.
 const PAUSE_LASTING: Duration = Duration::from_millis(100);
 
+/// The shortest time that one of several nodes gets for its answer.
+const TRY_MIN: Duration = Duration::from_secs(1);
+
 /// All attempts at one request.
 #[derive(Debug)]
 pub(crate) struct Tries<'a> {
@@ -82,7 +85,12 @@ impl<'a> Tries<'a> {
                 Ok(line) => return Ok(line),
                 Err(problem) => problem,
             };
-            if problem.may_be_applied() {
+            // A lasting client is not told that a request without an answer may have been applied.
+            let is_unanswered = [Code::Own(OwnCode::Disconnected), Code::Node(ErrorCode::Timeout)]
+                .contains(&problem.code);
+            if problem.may_be_applied()
+                || is_unanswered && self.client.is_lasting() && self.call.tag.is_some()
+            {
                 self.unknown = Some(problem.clone());
             } else if self.unknown.is_none() && self.call.tag.is_some() {
                 // A refusal is remembered, too: the next try is to be judged anew.
@@ -110,17 +118,21 @@ impl<'a> Tries<'a> {
     }
 
     fn try_connected(&mut self) -> Result<Vec<u8>, Problem> {
+        // A node that hangs must leave time for the others.
+        let share = Deadline::after(TRY_MIN.max(self.deadline.remaining() / 3));
+        let deadline =
+            if self.client.has_others() { self.deadline.min(share) } else { self.deadline };
         if let Some(unknown) = &self.unknown {
             let is_once = match self.is_once {
                 Some(is_once) => is_once,
-                None => is_executed_once(&self.call.request, self.client, self.deadline)?,
+                None => is_executed_once(&self.call.request, self.client, deadline)?,
             };
             self.is_once = Some(is_once);
             if !is_once {
                 return Err(unknown.clone());
             }
         }
-        let line = self.client.ask_once(&self.call, self.deadline)?;
+        let line = self.client.ask_once(&self.call, deadline)?;
         decode::result::<IgnoredAny>(&line).map(|_| line)
     }
 

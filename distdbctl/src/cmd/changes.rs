@@ -18,7 +18,7 @@ use crate::arrival::{Awaits, Outage};
 use crate::client::Client;
 use crate::client::retry::{self, Patience};
 use crate::output::Output;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::signals::Signals;
 use crate::{decode, waiting};
 
@@ -104,7 +104,9 @@ impl Changes {
 
     /// Begins anew after a pause if the problem may pass, be it ours or that of a read.
     pub(super) fn bear(&mut self, problem: Problem, output: &Output) -> Result<(), Problem> {
-        if !retry::may_pass(&problem, Patience::Lasting, &self.client) {
+        let is_passing =
+            matches!(problem.code, Code::Node(ErrorCode::Quota | ErrorCode::Compacted));
+        if !is_passing && !retry::may_pass(&problem, Patience::Lasting, &self.client) {
             return Err(problem);
         }
         self.rest(retry::pause(&problem));

@@ -91,8 +91,8 @@ impl<'a> Runner<'a> {
             }
             waiting::until_readable([self.signals.as_fd()]);
             while let Some(next) = self.signals.next() {
-                if signals::is_handed_on(next) {
-                    let _ = killpg(group, next);
+                for signal in signals::forwarded(next) {
+                    let _ = killpg(group, signal);
                 }
             }
         }

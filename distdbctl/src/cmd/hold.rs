@@ -6,7 +6,6 @@ mod holder;
 pub(super) mod tenure;
 
 use std::ffi::{OsStr, OsString};
-use std::fmt::Display;
 use std::io;
 use std::os::fd::AsFd;
 
@@ -254,7 +253,7 @@ pub(super) fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Out
 }
 
 /// The error for work that was done, but may be done again because others don't know of it.
-pub(super) fn unrecorded(why: &impl Display) -> Problem {
+pub(super) fn unrecorded(why: &Problem) -> Problem {
     let message = format!("the command has ended, but its result could not be stored: {why}");
     Problem::from(Failure::new(ErrorCode::LeaseLost, message)).with_hint("it may be run again")
 }

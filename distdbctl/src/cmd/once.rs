@@ -60,6 +60,13 @@ fn run_if_due(
         }
         return Ok(Ending::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
     }
+    let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
+    let put = |value| {
+        let put = Put::new(name.clone(), kv::checked(value)?);
+        Ok::<_, Problem>(Request::Put(Put { conditions: conditions.clone(), ..put }))
+    };
+    // Without the right or the room to store its result, the job would run at every call.
+    held.tenure.conclude::<Written>(&put(last.as_bytes().to_vec())?)?;
     held.tenure.freshen()?;
     if let Some(signal) = held.signals.ending() {
         return Ok(Ending::Ended(Exit::of_signal(signal as i32)));
@@ -67,9 +74,7 @@ fn run_if_due(
     let began = format!("{} ", format_rfc3339_millis(SystemTime::now()));
     let ending = held.run(&once.command, output.voice())?;
     if ending == Ending::Ended(Exit::DONE) {
-        let value = kv::checked([began.as_bytes(), hold::whereabouts().as_bytes()].concat())?;
-        let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
-        let put = Request::Put(Put { conditions, ..Put::new(name.clone(), value) });
+        let put = put([began.as_bytes(), hold::whereabouts().as_bytes()].concat())?;
         held.tenure.conclude::<Written>(&put).map_err(|problem| hold::unrecorded(&problem))?;
     }
     Ok(ending)

@@ -4,10 +4,12 @@
 //! to the service, one to the entry and one to the check, and none waits for another.
 
 use std::ffi::OsStr;
+use std::io;
+use std::os::fd::AsFd;
 use std::process::Stdio;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use common::identity::LeaseId;
 use common::key::Key;
@@ -20,9 +22,6 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::time::millis;
 use common::value::Value;
-use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::waitpid;
-use nix::unistd::Pid;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::args::Globals;
@@ -36,17 +35,13 @@ use crate::exit::Exit;
 use crate::output::{Output, Voice};
 use crate::problem::{Code, Problem};
 use crate::signals::Signals;
-use crate::stage::guard::Deadlines;
-use crate::stage::{Launch, offspring};
+use crate::stage::guard::{Deadlines, Settings};
 
 /// The deadline of a service.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 /// The pause before the entry is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-
-/// How often to look whether a check has ended.
-const LOOK: Duration = Duration::from_millis(10);
 
 pub(super) fn register(
     globals: &Globals,
@@ -58,7 +53,9 @@ pub(super) fn register(
     let value = kv::checked(asked.value.as_encoded_bytes().to_vec())?;
     let mut client = Client::lasting(globals)?;
     let node = client.ask::<Hello>(&Request::Hello)?.node;
-    let instance = asked.instance.as_deref().unwrap_or(node.as_str());
+    // Of several nodes, the one that answers may be another machine's.
+    let first = globals.node.first().filter(|_| globals.node.len() > 1);
+    let instance = asked.instance.as_ref().or(first).map_or(node.as_str(), String::as_str);
     let key = cmd::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
     let signals = Signals::catch()?;
     let (is_healthy, voice) = (asked.check.is_none(), output.voice());
@@ -79,7 +76,6 @@ pub(super) fn register(
     let ending = charge.and_then(|charge| charge.attend(None, &signals));
     let _ = tell.send(News::Ended);
     keeper.join().expect("it does not panic");
-    offspring::end(BootTime::now());
     ending?.exit(&key)
 }
 
@@ -121,11 +117,11 @@ impl Entry {
     /// Makes the entry follow the news, until the service has ended.
     fn follow(mut self, mut is_healthy: bool, news: &Receiver<News>, output: &Output) {
         let (mut is_failing, mut pause) = (false, Duration::ZERO);
-        loop {
-            match news.recv_timeout(pause) {
-                Ok(News::Healthy(is)) => is_healthy = is,
-                Err(RecvTimeoutError::Timeout) => {}
-                Ok(News::Ended) | Err(RecvTimeoutError::Disconnected) => break,
+        'service: loop {
+            // A request may have taken long; only the last outcome of the check counts.
+            for told in news.recv_timeout(pause).into_iter().chain(news.try_iter()) {
+                let News::Healthy(is) = told else { break 'service };
+                is_healthy = is;
             }
             let outcome = if is_healthy { self.keep() } else { self.remove() };
             match (&outcome, is_failing) {
@@ -206,36 +202,28 @@ impl Check {
         loop {
             let outcome = self.run();
             if before.replace(outcome.is_ok()) != Some(outcome.is_ok()) {
-                let said = outcome
-                    .as_ref()
-                    .map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
-                Output::speaking(self.voice).note(&format!("the check {said}"));
                 let _ = tell.send(News::Healthy(outcome.is_ok()));
+                let said = outcome.map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
+                Output::speaking(self.voice).note(&format!("the check {said}"));
             }
             thread::sleep(self.pause);
         }
     }
 
+    /// A guard ends it in time, with all that it starts; and at once if we die and its stdin ends.
     fn run(&self) -> Result<(), String> {
-        let mut command =
-            Launch::new(Signal::SIGKILL, false, self.voice).command(&child::shell(&self.line));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut child = command.spawn().map_err(|error| error.to_string())?;
-        let group = i32::try_from(child.id()).expect("it is a process id");
-        let deadline = Instant::now() + self.timeout;
-        let outcome = loop {
-            match child.try_wait() {
-                Ok(Some(status)) if status.success() => break Ok(()),
-                Ok(Some(status)) => {
-                    break Err(format!("exit code {}", Exit::of_child(status).code()));
-                }
-                Ok(None) if Instant::now() < deadline => thread::sleep(LOOK),
-                Ok(None) | Err(_) => break Err("it took too long".to_owned()),
-            }
-        };
-        // What it leaves behind has become ours.
-        let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
-        while waitpid(Pid::from_raw(-group), None).is_ok() {}
-        outcome
+        let (kill_at, (stdin, stdout)) =
+            (BootTime::now() + self.timeout, (io::stdin(), io::stdout()));
+        let deadlines = Deadlines { term_at: kill_at, kill_at };
+        let settings = Settings::new((stdin.as_fd(), stdout.as_fd()), deadlines, false, self.voice);
+        let mut command = settings.command(&child::shell(&self.line));
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut guard = command.spawn().map_err(|error| error.to_string())?;
+        let _orders = guard.stdin.take();
+        match guard.wait().map(Exit::of_child).map_err(|error| error.to_string())? {
+            Exit::DONE => Ok(()),
+            _ if BootTime::now() >= kill_at => Err("it took too long".to_owned()),
+            exit => Err(format!("exit code {}", exit.code())),
+        }
     }
 }

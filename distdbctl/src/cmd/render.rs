@@ -63,6 +63,7 @@ pub(super) fn render(globals: &Globals, asked: &Render, output: &Output) -> Resu
                 Some(format!("the reload failed with exit code {}; retrying", exit.code()))
             }
             Err(problem) if problem.code == Code::Node(ErrorCode::NotFound) => {
+                retry = again.filter(|_| target.reload_if_due() != Ok(Exit::DONE));
                 Some(format!("{problem}; {file} stays as it is"))
             }
             // At the start it is a mistake; later, a full disk.
@@ -162,18 +163,26 @@ impl Target<'_> {
     /// Returns the exit code of the reload, if there was one.
     fn update(&self, text: &[u8]) -> Result<Exit, Problem> {
         let path = &self.asked.file;
-        let mark = self.asked.reload.as_ref().map(|_| mark_of(path));
         if fs::read(path).ok().as_deref() != Some(text) {
-            let mut file = Replacement::begin(path)?;
+            // Hidden, because the reader may take all files of the directory.
+            let mut file = Replacement::begin_as(".", path)?;
             file.keep_rights(self.mode)?;
             file.write(text)?;
-            if let Some(mark) = mark.as_ref().filter(|mark| !mark.exists()) {
+            let mark = &mark_of(path);
+            if self.asked.reload.is_some() && !mark.exists() {
                 let made = File::create_new(mark).and_then(|_| sync_name(mark));
                 made.map_err(|error| unwritable(mark, &error))?;
             }
             file.finish()?;
         }
-        let Some(mark) = mark.filter(|mark| mark.exists()) else { return Ok(Exit::DONE) };
+        self.reload_if_due()
+    }
+
+    fn reload_if_due(&self) -> Result<Exit, Problem> {
+        let mark = mark_of(&self.asked.file);
+        if self.asked.reload.is_none() || !mark.exists() {
+            return Ok(Exit::DONE);
+        }
         let exit = self.reload.run(&[], Vec::new())?;
         if exit == Exit::DONE {
             fs::remove_file(&mark).map_err(|error| unwritable(&mark, &error))?;

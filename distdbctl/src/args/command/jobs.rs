@@ -121,7 +121,8 @@ const NAME_BYTES_MAX: usize = 256;
 /// One part of a key. With a slash, the keys of one name could lie among those of another.
 fn name(text: &str) -> Result<String, String> {
     let is_part = !text.contains(|it: char| it == '/' || it.is_control());
-    if is_part && (1..=NAME_BYTES_MAX).contains(&text.len()) {
+    if is_part && (1..=NAME_BYTES_MAX).contains(&text.strip_suffix(".failed").unwrap_or(text).len())
+    {
         return Ok(text.to_owned());
     }
     Err(format!("expected 1 to {NAME_BYTES_MAX} bytes without a slash or control characters"))

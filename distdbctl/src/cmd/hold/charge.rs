@@ -141,7 +141,7 @@ impl Charge {
                 }
             }
             while let Some(signal) = signals.next() {
-                if signals::is_handed_on(signal) {
+                for signal in signals::forwarded(signal) {
                     self.order(&Order::Signal(signal as i32));
                 }
             }

@@ -1,9 +1,10 @@
 //! `queue take`: claims an item under a lease, and works on it as under a lock.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::key::Key;
 use common::ops::compare::{Compare, Relation, Target};
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{Incr, Put, Range, Selection};
 use common::ops::reply::{Get, Item, List, OpDone, TxnDone};
 use common::ops::request::Request;
@@ -22,11 +23,12 @@ use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
 use crate::signals::{self, Signals};
+use crate::waiting;
 
 /// How many free items are tried before the queue is read again: others may be faster.
 const CANDIDATES: usize = 8;
 
-/// The pause of a loop after a failure, so that a short trouble does not use up all tries.
+/// How long a loop keeps an item that has failed, so that a short trouble does not use up its tries.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Exit, Problem> {
@@ -36,7 +38,7 @@ pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Ex
     let mut changes = Changes::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
     let signals = Signals::catch()?;
     let mut worker = Worker { client: changes.client.another(), queue, take, signals, output };
-    let mut when_empty = Exit::NO;
+    let mut when_empty = None;
     loop {
         match worker.claim() {
             Ok(Some(job)) => {
@@ -47,15 +49,14 @@ pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Ex
                 if !take.repeats {
                     return outcome;
                 }
-                when_empty = Exit::DONE;
-                match outcome {
-                    Ok(Exit::DONE) if worker.signals.ending().is_none() => continue,
-                    Ok(_) => {}
-                    Err(problem) => output.note(&problem.message),
-                }
-                changes.rest(PAUSE);
+                let exit = outcome
+                    .unwrap_or_else(|problem| Output::speaking(output.voice()).fail(&problem));
+                when_empty = when_empty.filter(|it| *it != Exit::DONE).or(Some(exit));
+                continue;
             }
-            Ok(None) if take.nonblock => return Ok(when_empty),
+            Ok(None) if take.nonblock && worker.signals.ending().is_none() => {
+                return Ok(when_empty.unwrap_or(Exit::NO));
+            }
             Ok(None) => drop(changes.outage.end()),
             Err(problem) if take.nonblock => return Err(problem),
             Err(problem) => changes.bear(problem, output)?,
@@ -86,9 +87,9 @@ struct Job {
 }
 
 impl Worker<'_> {
-    /// The oldest free item, ready to be worked on.
+    /// The oldest free item, ready to be worked on; none after a terminating signal.
     fn claim(&mut self) -> Result<Option<Job>, Problem> {
-        loop {
+        while self.signals.ending().is_none() {
             let taken = self.queue.values(&mut self.client, "taken/")?;
             let limit = Some((taken.len() + CANDIDATES) as u64);
             let (range, mut free) =
@@ -100,7 +101,7 @@ impl Worker<'_> {
                 Ok(())
             })?;
             if free.is_empty() {
-                return Ok(None);
+                break;
             }
             let tenure = Tenure::begin(self.client.another(), self.take.ttl)?;
             let mut job =
@@ -112,11 +113,16 @@ impl Worker<'_> {
             job.tenure.abandon();
             outcome.or_else(|it| if it.is_lease_over() { Ok(false) } else { Err(it) })?;
         }
+        Ok(None)
     }
 
     /// Whether one of the items has become the job's.
     fn claim_any(&mut self, free: &[Item], job: &mut Job) -> Result<bool, Problem> {
+        let mut outcome = Ok(false);
         for item in free {
+            // Not in the txn, whose answer the cluster would have to remember.
+            let read: Get = self.client.ask(&Request::get(item.key.clone(), None))?;
+            let Some(item) = &read.item else { continue };
             let id = self.queue.id(item);
             let (taken, lease) = (self.queue.key("taken/", id), Some(job.tenure.lease));
             let compares = vec![
@@ -130,22 +136,24 @@ impl Worker<'_> {
             let done: TxnDone =
                 self.client.ask(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
             let Some(OpDone::Incr(count)) = done.results.first() else { continue };
-            // Not in the txn, whose answer the cluster would have to remember.
-            let read: Get = self.client.ask(&Request::get(item.key.clone(), None))?;
-            let Some(read) = read.item else { return Ok(false) };
-            job.value = answer::of(&read)?;
-            (job.id, job.count, job.revision) = (id.to_owned(), count.value, done.revision);
-            if job.count > self.take.tries.into() {
-                // The worker of its last try has died.
-                return self.give_up(job).map(|()| false);
+            (job.id, job.value) = (id.to_owned(), answer::of(item)?);
+            (job.count, job.revision) = (count.value, done.revision);
+            if job.count <= self.take.tries.into() {
+                return job.tenure.freshen().map(|()| true);
             }
-            return job.tenure.freshen().map(|()| true);
+            // The worker of its last try has died. If it can't be moved, it must not block the next.
+            outcome = self.give_up(job).and(outcome);
         }
-        Ok(false)
+        outcome
     }
 
     fn work(&mut self, mut job: Job) -> Result<Exit, Problem> {
-        let outcome = self.run(&mut job).and_then(|exit| self.conclude(&job, exit).map(|()| exit));
+        let outcome = self.run(&mut job).and_then(|exit| {
+            self.conclude(&job, exit).map(|()| exit).map_err(|problem| hold::unrecorded(&problem))
+        });
+        if self.take.repeats && outcome != Ok(Exit::DONE) && self.signals.ending().is_none() {
+            waiting::until_readable_by([self.signals.as_fd()], Some(Instant::now() + PAUSE));
+        }
         match outcome {
             Ok(_) => hold::give_back(job.tenure, None, self.output),
             Err(_) => job.tenure.abandon(),
@@ -200,11 +208,10 @@ impl Worker<'_> {
     /// Does that unless somebody has taken the item after us.
     fn if_still_ours(&self, job: &Job, then: Vec<Request>) -> Result<(), Problem> {
         let compares = vec![is(self.queue.key("tries/", &job.id), Target::Mod(job.revision))];
-        match job.tenure.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() })) {
-            Ok(TxnDone { succeeded: true, .. }) => Ok(()),
-            Ok(_) => Err(hold::unrecorded(&"the item is no longer this worker's")),
-            Err(problem) => Err(hold::unrecorded(&problem)),
-        }
+        let done: TxnDone =
+            job.tenure.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
+        let lost = Failure::new(ErrorCode::LeaseLost, "the item is no longer this worker's");
+        if done.succeeded { Ok(()) } else { Err(lost.into()) }
     }
 }
 
