@@ -24,6 +24,13 @@ groups:
         annotations:
           summary: "The data of {{ $labels.instance }} differs from its peers'. Run distdbctl explain."
 
+      - alert: DistdbNotReady
+        expr: distdb_ready == 0 unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not serve clients. Run distdbctl explain."
+
       - alert: DistdbPeerDown
         expr: distdb_peer_up == 0 unless on (job, instance) distdb_has_leader == 0
         for: 5m
@@ -32,7 +39,7 @@ groups:
           summary: "{{ $labels.instance }} can't reach {{ $labels.peer }}. Start it, or check the network."
 
       - alert: DistdbPeerBehind
-        expr: distdb_peer_lag_writes > 10000 and distdb_peer_up == 1
+        expr: distdb_peer_lag_writes > 10000
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -85,11 +92,13 @@ groups:
           summary: "Requests are slow on {{ $labels.instance }}. Look for 'slow request' in its log."
 
       - alert: DistdbConnectionsRunningOut
-        expr: distdb_connections / distdb_connections_max > 0.8
+        expr: >
+          distdb_connections / distdb_connections_max > 0.8
+          or increase(distdb_connections_refused_total[10m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} will soon refuse clients. Find them with ss -xp, or raise LimitNOFILE."
+          summary: "{{ $labels.instance }} refuses clients, or soon will. Find them with ss -xp, or raise LimitNOFILE."
 
       - alert: DistdbConflicts
         expr: distdb_conflicts > 0

@@ -93,6 +93,11 @@ impl Client {
         Ok(Self::of(globals, Purpose::Lasting, or_later(place::several(globals))?))
     }
 
+    /// The same for a question that any node on this machine can answer, if none is named.
+    pub(crate) fn of_any(globals: &Globals) -> Result<Self, Problem> {
+        Ok(Self::of(globals, Purpose::Lasting, place::named_or_all(globals)?))
+    }
+
     /// For the node at `path`.
     pub(crate) fn at(path: &Path, timeout: Duration) -> Self {
         let globals = Globals { timeout, quiet: true, ..Globals::default() };

@@ -259,7 +259,7 @@ impl Driver {
             PeerInput::Reception(reception) => {
                 self.node.step(now, Input::Reception(reception), effects);
             }
-            PeerInput::Inspected(answer) => drop(answer.send(self.own_report())),
+            PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
             PeerInput::Removed => self.node.step(now, Input::Removed, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {

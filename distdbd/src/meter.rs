@@ -75,6 +75,11 @@ impl Meter {
         if let Some(code) = failure {
             *self.failures.entry(code).or_default() += 1;
         }
+        // Who has no right to a key must not put its name before an administrator.
+        if failure == Some(ErrorCode::Denied) {
+            let place = self.recent.iter().rposition(|(at, _)| *at == begun.read_at);
+            place.and_then(|place| self.recent.remove(place));
+        }
         let took = begun.read_at.elapsed();
         match begun.kind {
             Kind::Read => self.reads.add(took),

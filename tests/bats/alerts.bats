@@ -90,6 +90,20 @@ only() {
     only DistdbNoLeader
 }
 
+@test "a new node can't reach its cluster" {
+    data_dir=$dir/disk/node1 mode=broadcast start_node node1 --join "$NOWHERE" --metrics 0
+    port=$(sed -n 's/.*serving metrics.*:\([0-9]*\)$/\1/p' node1.log)
+    scrape >before
+    only DistdbNotReady
+}
+
+# No fault makes states differ: only a bug or damaged memory does.
+@test "a node says that it has diverged" {
+    begin 1
+    sed 's/^distdb_diverged 0/distdb_diverged 1/; s/^distdb_ready 1/distdb_ready 0/' before >after
+    only DistdbDiverged
+}
+
 @test "the leader changes again and again" {
     begin 2
     ctl member transfer node2
@@ -147,6 +161,14 @@ only() {
         background ctl watch a
     done
     eventually shows 'distdb_connections 14'
+    only DistdbConnectionsRunningOut
+    rm after
+    for _ in {1..3}; do
+        background ctl watch a
+    done
+    eventually shows 'distdb_connections_refused_total [1-9].*'
+    kill -- "${helpers[@]/#/-}"
+    eventually shows 'distdb_connections 0'
     only DistdbConnectionsRunningOut
 }
 

@@ -102,7 +102,9 @@ is_fed() {
     eventually shows_all || { cat page && false; }
     [ "$(LC_ALL=C.UTF-8 wc -L <page)" -le 80 ]
     refute grep $'\e' page
-    ctl top -d 100ms -o json | jq -es 'map(.state) == ["up", "up", "down"]'
+    ctl top -d 100ms -o json | jq -es 'map(.state) == ["up", "up", "down"] and .[2].lag == null'
+    ctl debug bundle - --keys >reports
+    refute grep evil reports
 }
 
 @test "top draws without clearing the screen, and gives the terminal back" {
@@ -146,6 +148,12 @@ offered() {
     [ "$(offered get --node '')" = 'node1 node2' ]
     [ "$(offered --node = node2)" = node2 ]
     [ "$(offered member remove n)" = 'node1 node2' ]
+    ctl --node node1 put -- --prefix 1
+    ctl --node node1 put ';touch run' 1
+    [[ $(offered get '') != *--prefix* ]]
+    [ "$(offered get '""')" = '' ]
+    [ "$(offered wait key cfg/n)" = cfg/name ]
+    [[ $(offered get big/) == 'big/ '* ]]
     [ "$(offered hist)" = history ]
     [ "$(offered get --rea)" = --read ]
     [ "$(offered --node gone get c)" = '' ]

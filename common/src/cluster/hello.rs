@@ -61,6 +61,9 @@ pub enum Purpose {
     Join,
     /// The report of the node that is dialled, for `debug bundle`; then the connection ends.
     Report,
+    /// The same with its activity, for `top`. It names keys, which an asker of version 0.2.0 would
+    /// not remove from a report; such a node refuses this.
+    Activity,
 }
 
 /// What another node is in relation to this one.

@@ -83,6 +83,8 @@ members! {
         member: Option<String> = None,
         /// Leaves keys and prefixes in it.
         keys: bool = false,
+        /// Instead: what `distdbctl top` shows, with prefixes and the values of locks.
+        activity: bool = false,
     }
 }
 

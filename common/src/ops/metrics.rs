@@ -14,7 +14,7 @@ pub struct Metrics {
     pub text: String,
 }
 
-/// What a node and its clients are doing; a part of its report.
+/// What a node and its clients are doing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Activity {
     /// The time of the report, in microseconds since the daemon's start.

@@ -174,6 +174,13 @@ pub struct PeerStatus {
     pub unacked: Option<u64>,
 }
 
+impl PeerStatus {
+    /// The writes that it lacks in all modes. Of one that is down, a new leader can't know that.
+    pub fn behind(&self) -> Option<u64> {
+        (self.state != PeerState::Down).then(|| self.lag + self.unacked.unwrap_or(0))
+    }
+}
+
 /// The failure detector's view of a peer. It never changes data: it only makes other nodes pass on
 /// what the peer may not be able to send.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

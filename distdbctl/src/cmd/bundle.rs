@@ -32,7 +32,7 @@ pub(crate) fn bundle(
     let file = (path != Path::new("-")).then(|| Replacement::begin(path)).transpose()?;
     let (socket, members) = first_answer(globals)?;
     let ask = |member| {
-        let inspect = Request::Inspect(Inspect { member: Some(member), keys });
+        let inspect = Request::Inspect(Inspect { member: Some(member), keys, activity: false });
         Client::at(&socket, STEP_TIME_MAX).ask::<Report>(&inspect)
     };
     let names = members.members.iter().map(|member| member.name.to_string());

@@ -58,6 +58,7 @@ pub(super) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
     let last = words.pop().unwrap_or_default();
     let flag = last.find('=').filter(|_| last.starts_with("--")).map_or(0, |at| at + 1);
     let (flag, typed) = last.split_at(flag);
+    let is_waited_for = words.last().is_some_and(|word| word == "key");
     words.push(format!("{flag}{MARK}"));
     let matches =
         Args::command().no_binary_name(true).ignore_errors(true).try_get_matches_from(words);
@@ -74,9 +75,11 @@ pub(super) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
                 .map(|all: Members| all.members.iter().map(|it| it.name.to_string()).collect())
         }
         Some("key" | "prefix") => keys(&globals, typed),
+        Some("words") if is_waited_for => keys(&globals, typed),
         Some(_) | None => return Ok(Exit::NO),
     };
-    for word in found.iter().flatten().filter(|word| word.starts_with(typed)) {
+    // A key that looks like a flag would be taken for one.
+    for word in found.iter().flatten().filter(|it| it.starts_with(typed) && !it.starts_with('-')) {
         output.line(format!("{flag}{word}").as_bytes())?;
     }
     Ok(Exit::DONE)
@@ -100,13 +103,15 @@ fn keys(globals: &Globals, typed: &str) -> Result<BTreeSet<String>, Problem> {
         words.extend(
             page.items.iter().map(|it| folder(it.key.as_str()).unwrap_or(it.key.to_string())),
         );
-        let Some(next) = page.next else { break };
+        let Some(next) = page.next else { return Ok(words) };
         let last = folder(next.as_str());
         // The rest of a folder is skipped: 0 is the sign after the slash.
         start =
             Some(last.as_ref().map_or(next.to_string(), |it| format!("{}0", &it[..it.len() - 1])));
         words.extend(last);
     }
+    // There are more. Without this, the shell would insert what only the first ones have in common.
+    words.extend([typed.to_owned(), format!("{typed}...")]);
     Ok(words)
 }
 
@@ -115,6 +120,5 @@ fn ask<R: DeserializeOwned>(
     request: Request,
     deadline: Deadline,
 ) -> Result<R, Problem> {
-    let mut client = Client::at(&place::named_or_all(globals)?[0], TIME_MAX);
-    decode::result(&client.ask_once(&Call::new(request), deadline)?)
+    decode::result(&Client::of_any(globals)?.ask_once(&Call::new(request), deadline)?)
 }

@@ -6,6 +6,8 @@ mod page;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use common::identity::NodeName;
@@ -21,86 +23,111 @@ use serde::Deserialize;
 use crate::answer::{Said, Text};
 use crate::args::Globals;
 use crate::args::command::Top;
-use crate::client::{Client, Deadline};
+use crate::client::Client;
 use crate::exit::Exit;
 use crate::output::{self, Output};
 use crate::problem::Problem;
 use crate::signals::{End, Signals};
-use crate::{decode, place, waiting};
+use crate::{decode, waiting};
 
-/// How long a member's answer is waited for. No key is read meanwhile.
-const ANSWER_TIME_MAX: Duration = Duration::from_millis(700);
+/// How often the screen is compared with what it should show.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// An update that is this late is pointed out.
+const LATE: Duration = Duration::from_secs(2);
 
 /// Each update costs each member a handshake.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(super) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<Exit, Problem> {
-    // Any node shows the whole cluster.
-    let socket = place::named_or_all(globals)?.into_iter().map(Into::into).collect();
-    let mut cluster = Cluster::new(Client::lasting(&Globals { socket, ..globals.clone() })?)?;
-    let interval = top.interval.max(INTERVAL_MIN);
-    if output.is_for_people() && !output::is_dumb() {
-        let signals = Signals::catch()?;
-        return live(&mut cluster, interval, &signals, output).map(End::reach);
+    let client = Client::of_any(globals)?;
+    let mut source = Source { client, others: BTreeMap::new(), before: BTreeMap::new() };
+    let (first, interval) = (source.fetch()?, top.interval.max(INTERVAL_MIN));
+    if !output.is_for_people() || output::is_dumb() {
+        thread::sleep(interval);
+        let cluster = source.fetch()?;
+        let lines = page::lines(&cluster, (output::terminal().width, 24));
+        return output.answer(&Said::each(Text::Plain(lines.join("\n")), page::rows(&cluster)));
     }
-    std::thread::sleep(interval);
-    cluster.update(cluster.client.deadline())?;
-    let lines = page::lines(&cluster, (output::terminal().width, 24));
-    output.answer(&Said::each(Text::Plain(lines.join("\n")), page::rows(&cluster)))
+    // Keys must work while a node hangs.
+    let (signals, (tell, updates)) = (Signals::catch()?, mpsc::sync_channel(0));
+    thread::spawn(move || {
+        thread::sleep(interval);
+        while tell.send(source.fetch()).is_ok() {
+            thread::sleep(interval);
+        }
+    });
+    live(first, &updates, interval, &signals, output).map(End::reach)
 }
 
 fn live(
-    cluster: &mut Cluster,
+    mut cluster: Cluster,
+    updates: &Receiver<Result<Cluster, Problem>>,
     interval: Duration,
     signals: &Signals,
     output: &mut Output,
 ) -> Result<End, Problem> {
     let (screen, stdin) = (Screen::enter(), io::stdin());
-    let (mut next, mut first, mut is_paused, mut trouble) =
-        (Instant::now() + interval, 0, false, None);
+    let keyboard = screen.before.is_some().then(|| stdin.as_fd());
+    let (mut first, mut is_paused, mut drawn) = (0, false, String::new());
+    let (mut updated_at, mut trouble) = (Instant::now(), None);
     loop {
-        let size = terminal_size::terminal_size()
-            .map_or((80, 24), |(it, height)| (it.0.into(), height.0.into()));
-        let (lines, height) = (page::lines(cluster, size), size.1.saturating_sub(1));
-        first = lines.len().saturating_sub(height).min(first);
-        let help =
-            if is_paused { "paused   q quit   p go on" } else { "q quit   p pause   j k scroll" };
-        let shown =
-            lines[first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(height);
-        // Each line is overwritten in its place: to clear the screen would flicker.
-        let frame: String = shown.map(|line| format!("{}\r\n", erased(line, size.0))).collect();
-        let last = page::cut(trouble.as_deref().unwrap_or(help), size.0);
-        output.bytes(format!("\x1b[H{frame}{}", erased(&last, size.0)).as_bytes())?;
-        output.flush()?;
-        let keyboard = screen.before.is_some().then(|| stdin.as_fd());
-        waiting::until_readable_by(keyboard.into_iter().chain([signals.as_fd()]), Some(next));
+        match updates.try_recv() {
+            Ok(Ok(new)) if !is_paused => {
+                (cluster, updated_at, trouble) = (new, Instant::now(), None);
+            }
+            Ok(Err(problem)) => trouble = Some(problem.message),
+            Ok(Ok(_)) | Err(_) => {}
+        }
+        let age = updated_at.elapsed();
+        let last = match trouble.as_deref().or((age > interval + LATE).then_some("waiting")) {
+            _ if is_paused => "paused   q quit   p go on".to_owned(),
+            Some(why) => format!("NOT CURRENT for {} s: {why}", age.as_secs()),
+            None => "q quit   p pause   j k scroll".to_owned(),
+        };
+        let frame = frame(&cluster, &mut first, &last);
+        if frame != drawn {
+            output.bytes(frame.as_bytes()).and_then(|()| output.flush())?;
+            drawn = frame;
+        }
+        waiting::until_readable_by(
+            keyboard.into_iter().chain([signals.as_fd()]),
+            Some(Instant::now() + LOOK),
+        );
         if let Some(signal) = signals.ending() {
             return Ok(End::By(signal));
         }
-        let mut keys = [0; 16];
+        let mut keys = [0; 64];
         let read = keyboard.map_or(Ok(0), |keyboard| nix::unistd::read(keyboard, &mut keys));
-        match &keys[..read.unwrap_or(0)] {
-            keys if keys.iter().any(|key| b"qQ\x03\x04".contains(key)) => {
-                return Ok(End::With(Exit::DONE));
-            }
-            b"p" | b" " => is_paused = !is_paused,
-            b"j" | b"\x1b[B" => first += 1,
-            b"k" | b"\x1b[A" => first = first.saturating_sub(1),
-            _ => {}
-        }
-        if Instant::now() >= next {
-            next = Instant::now() + interval;
-            if !is_paused {
-                let failed = cluster.update(Deadline::after(ANSWER_TIME_MAX)).err();
-                trouble = failed.map(|problem| format!("NOT CURRENT: {problem}"));
+        let Ok(read) = read else { return Ok(End::With(Exit::DONE)) }; // The terminal is gone.
+        // The arrows end with A and B.
+        for key in &keys[..read] {
+            match key {
+                b'q' | b'Q' | 0x03 | 0x04 => return Ok(End::With(Exit::DONE)),
+                b'p' | b' ' => is_paused = !is_paused,
+                b'j' | b'B' => first += 1,
+                b'k' | b'A' => first = first.saturating_sub(1),
+                _ => {}
             }
         }
     }
 }
 
+/// The page from its line `first` on. Each line is overwritten: to clear the screen would flicker.
+fn frame(cluster: &Cluster, first: &mut usize, last: &str) -> String {
+    let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
+    let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
+    let (lines, room) = (page::lines(cluster, (width, height)), height.saturating_sub(1));
+    *first = lines.len().saturating_sub(room).min(*first);
+    let shown = lines[*first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(room);
+    let last = page::cut(last, width);
+    let shown: Vec<_> = shown.chain([&*last]).map(|line| erased(line, width)).collect();
+    format!("\x1b[H{}", shown.join("\r\n"))
+}
+
 /// A line that erases what was behind it. After the last column, that would take its last sign.
 fn erased(line: &str, width: usize) -> String {
-    format!("{line}{}", if line.chars().count() < width { "\x1b[K" } else { "" })
+    format!("{line}{}", if textwrap::core::display_width(line) < width { "\x1b[K" } else { "" })
 }
 
 /// The terminal while we draw: a screen of its own, no wrapping, no cursor, single keys.
@@ -146,64 +173,41 @@ struct Inspected {
     report: Report,
 }
 
-/// What is known of the cluster.
+/// The cluster at one time.
 struct Cluster {
-    client: Client,
-    /// That of the node that we are connected to.
+    /// The report of the node that we are connected to.
     own: Report,
     /// Those of all members that answered, now and the time before.
     reports: BTreeMap<NodeName, Report>,
     before: BTreeMap<NodeName, Report>,
-    /// A connection for each other member, so that a silent one holds up no other.
-    others: BTreeMap<NodeName, Client>,
 }
 
-impl Cluster {
-    fn new(mut client: Client) -> Result<Self, Problem> {
-        let own = client.ask::<Inspected>(&inspect(None).request)?.report;
-        let (reports, before, others) = Default::default();
-        let mut cluster = Self { client, own, reports, before, others };
-        cluster.ask_others();
-        Ok(cluster)
-    }
+/// Where the reports come from.
+struct Source {
+    client: Client,
+    /// A connection for each other member, so that all are asked at once.
+    others: BTreeMap<NodeName, Client>,
+    before: BTreeMap<NodeName, Report>,
+}
 
-    fn update(&mut self, deadline: Deadline) -> Result<(), Problem> {
-        let own = self
-            .client
-            .ask_once(&inspect(None), deadline)
-            .and_then(|it| decode::result::<Inspected>(&it));
-        self.own = own
-            .inspect_err(|_| {
-                self.client.leave();
-                self.others.clear();
-            })?
-            .report;
-        self.ask_others();
-        Ok(())
-    }
-
-    fn ask_others(&mut self) {
-        let deadline = Deadline::after(ANSWER_TIME_MAX);
+impl Source {
+    fn fetch(&mut self) -> Result<Cluster, Problem> {
+        let inspect = |member| Request::Inspect(Inspect { member, keys: true, activity: true });
         let mut known = std::mem::take(&mut self.others);
-        for peer in self.own.status.peers.iter().filter(|peer| peer.state != PeerState::Down) {
+        let own = self.client.ask::<Inspected>(&inspect(None))?.report;
+        let deadline = self.client.deadline();
+        for peer in own.status.peers.iter().filter(|peer| peer.state != PeerState::Down) {
             let mut client = known.remove(&peer.name).unwrap_or_else(|| self.client.another());
-            if client.send(&inspect(Some(&peer.name)), deadline).is_ok() {
+            if client.send(&Call::new(inspect(Some(peer.name.to_string()))), deadline).is_ok() {
                 self.others.insert(peer.name.clone(), client);
             }
         }
-        let answer =
-            |client: &mut Client| decode::result::<Inspected>(&client.receive(deadline).ok()?).ok();
-        let reports = self
-            .others
-            .values_mut()
-            .filter_map(answer)
-            .map(|it| it.report)
-            .chain([self.own.clone()]);
-        let reports = reports.map(|report| (report.status.node.clone(), report)).collect();
-        self.before = std::mem::replace(&mut self.reports, reports);
+        let mut reports = BTreeMap::from([(own.status.node.clone(), own.clone())]);
+        for (name, client) in &mut self.others {
+            let answer = client.receive(deadline).and_then(|line| decode::result(&line));
+            reports.extend(answer.map(|Inspected { report }| (name.clone(), report)));
+        }
+        let before = std::mem::replace(&mut self.before, reports.clone());
+        Ok(Cluster { own, reports, before })
     }
-}
-
-fn inspect(member: Option<&NodeName>) -> Call {
-    Call::new(Request::Inspect(Inspect { member: member.map(ToString::to_string), keys: true }))
 }

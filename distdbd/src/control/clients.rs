@@ -124,9 +124,9 @@ impl Clients {
         self.clients.insert(connection, client);
     }
 
-    /// How many clients are connected, and how many can be.
-    pub(crate) fn connections(&self) -> (usize, usize) {
-        (self.clients.len(), self.room.connections_max)
+    /// How many clients are connected, how many can be, and how many were refused.
+    pub(crate) fn connections(&self) -> (usize, usize, usize) {
+        (self.clients.len(), self.room.connections_max, self.room.refused.load(Ordering::Relaxed))
     }
 
     fn close(&mut self, connection: u64) {

@@ -19,6 +19,7 @@ pub(crate) mod users;
 
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use common::identity::NodeName;
@@ -110,6 +111,7 @@ impl Control {
     fn admit(&self, stream: UnixStream, connection: u64) -> io::Result<()> {
         let peer = Peer::of(&stream)?;
         let Some(flow) = Flow::new(&self.room, peer.credentials.uid) else {
+            self.room.refused.fetch_add(1, Ordering::Relaxed);
             let message = "too many clients are connected, in all or of this user";
             let failure = Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100);
             return stream.into_std()?.write_all(&refusal(self.node.clone(), failure));

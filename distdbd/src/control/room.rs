@@ -48,6 +48,8 @@ pub(crate) struct Room {
     unread: Arc<AtomicUsize>,
     connections: Pool,
     pub(super) connections_max: usize,
+    /// The connections that found no place.
+    pub(super) refused: AtomicUsize,
     requests: Pool,
     long_lines: Pool,
     lists: Pool,
@@ -76,6 +78,7 @@ impl Room {
             unread: Arc::default(),
             connections: Pool::new(Some(connections), DIVIDED),
             connections_max: connections,
+            refused: AtomicUsize::new(0),
             requests: Pool::new(None, DIVIDED),
             long_lines: Pool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
             lists: Pool::new(Some(LISTS_MAX), LISTS_MAX),

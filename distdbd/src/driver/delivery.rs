@@ -54,7 +54,7 @@ impl Driver {
     fn deliver(&mut self, outbox: Outbox<Node>) -> io::Result<bool> {
         let Outbox { messages, disconnects, answers, tasks, events } = outbox;
         // The trace must have the events before their effects can be seen elsewhere.
-        let is_news = self.witness.observe(self.origin.elapsed(), events)?;
+        let is_news = watchdog::at_disk(|| self.witness.observe(self.origin.elapsed(), events))?;
         // A token may be used at once, so the peer port must know its invitation.
         let is_news = is_news || !self.secrets.is_empty();
         self.peers.send(self.node.clock(), messages);

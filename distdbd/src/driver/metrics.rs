@@ -59,16 +59,17 @@ impl Driver {
             let help = "Whether its data differs from its peers'. If 1, run distdbctl explain.";
             page.gauge("distdb_diverged", help, u8::from(differs || !desk.is_in_good_standing()));
         }
-        let mut of_peers = |name, help, value: fn(&PeerStatus) -> u64| {
+        let mut of_peers = |name, help, value: fn(&PeerStatus) -> Option<u64>| {
             page.family(name, "gauge", help);
-            for peer in &status.peers {
-                page.sample(format_args!("{{peer=\"{}\"}}", peer.name), value(peer));
+            for (peer, value) in status.peers.iter().filter_map(|it| Some((&it.name, value(it)?))) {
+                page.sample(format_args!("{{peer=\"{peer}\"}}"), value);
             }
         };
         let help = "Whether a peer is connected. If 0, start it, or check the network.";
-        of_peers("distdb_peer_up", help, |peer| u64::from(peer.state != PeerState::Down));
-        let help = "Writes that a peer lacks. If it stays high, check its disk and network.";
-        of_peers("distdb_peer_lag_writes", help, |peer| peer.lag + peer.unacked.unwrap_or(0));
+        of_peers("distdb_peer_up", help, |it| Some(u64::from(it.state != PeerState::Down)));
+        let help =
+            "Writes that a connected peer lacks. If it stays high, check its disk and network.";
+        of_peers("distdb_peer_lag_writes", help, PeerStatus::behind);
     }
 
     fn of_data(&self, status: &Status, page: &mut Page) {
@@ -108,11 +109,13 @@ impl Driver {
             let count = meter.failures.get(&code).unwrap_or(&0);
             page.sample(format_args!("{{code=\"{code}\"}}"), count);
         }
-        let (connections, connections_max) = self.clients.connections();
+        let (connections, connections_max, refused) = self.clients.connections();
         let help = "Connected clients. If near the limit, find who leaks them with ss -xp.";
         page.gauge("distdb_connections", help, connections);
         let help = "The limit of clients. If too low, raise LimitNOFILE or ulimit -n.";
         page.gauge("distdb_connections_max", help, connections_max);
+        let help = "Clients over the limit, of which a user gets a quarter. If it grows, raise it.";
+        page.counter("distdb_connections_refused_total", help, refused);
     }
 
     fn of_machine(&self, status: &Status, page: &mut Page) {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Mutex;
 
+use common::cluster::hello::Purpose;
 use common::ops::admin::{Inspect, Recent};
 use common::ops::cluster::Report;
 use common::ops::failure::{ErrorCode, Failure};
@@ -19,7 +20,7 @@ use crate::peers;
 /// The most events, and lines of the log, in a report.
 const LINES_MAX: usize = 200;
 
-/// The most events about links, roles and members: under load, the last events have none.
+/// The most events about links, roles and members that `top` gets.
 const NEWS_MAX: usize = 32;
 
 /// A longer line of the log is cut.
@@ -60,17 +61,18 @@ pub(crate) fn settings(args: &Args) -> Vec<String> {
 impl Driver {
     /// `None` if another member is asked, and the answer comes later.
     pub(super) fn inspect(&self, id: RequestId, asked: &Inspect) -> Option<Result<Reply, Failure>> {
-        let (own, has_keys) = (self.node.hello().name, asked.keys);
+        let (own, has_keys) = (self.node.hello().name, asked.keys || asked.activity);
+        let purpose = if asked.activity { Purpose::Activity } else { Purpose::Report };
         let told =
             move |report| Reply::Report(if has_keys { report } else { without_keys(report) });
         let Some(name) = asked.member.as_deref().filter(|name| *name != own.as_str()) else {
-            return Some(Ok(told(self.own_report())));
+            return Some(Ok(told(self.own_report(purpose))));
         };
         let Some(member) = self.node.other_members().find(|it| it.name.as_str() == name) else {
             return Some(Err(Failure::new(ErrorCode::NotFound, "no member has that name")));
         };
-        let fetched =
-            peers::report::fetch(member.id, member.address.clone(), self.peers.shared().clone());
+        let shared = self.peers.shared().clone();
+        let fetched = peers::report::fetch(member.id, member.address.clone(), purpose, shared);
         let (answers, name) = (self.answers.clone(), member.name.clone());
         tokio::spawn(async move {
             let silent =
@@ -82,16 +84,18 @@ impl Driver {
         None
     }
 
-    pub(super) fn own_report(&self) -> Report {
+    pub(super) fn own_report(&self, purpose: Purpose) -> Report {
         let recent = Recent { last: None, limit: Some(LINES_MAX) };
-        let mut report = json!({
-            "version": env!("CARGO_PKG_VERSION"),
-            "settings": self.settings,
-            "trace": self.witness.recent(self.origin.elapsed(), recent),
-            "news": self.witness.news(NEWS_MAX),
-            "activity": self.activity(),
-            "log": *LOG_END.lock().expect("no holder panics"),
-        });
+        let mut report = if purpose == Purpose::Activity {
+            json!({ "activity": self.activity(), "news": self.witness.news(NEWS_MAX) })
+        } else {
+            json!({
+                "version": env!("CARGO_PKG_VERSION"),
+                "settings": self.settings,
+                "trace": self.witness.recent(self.origin.elapsed(), recent),
+                "log": *LOG_END.lock().expect("no holder panics"),
+            })
+        };
         for (name, mut outcome) in self.node.overview(self.now()) {
             outcome.iter_mut().for_each(|reply| self.add_to(reply));
             report[name] = outcome.map_or_else(|failure| json!(failure), |reply| json!(reply));
@@ -104,15 +108,10 @@ fn without_keys(Report { mut report }: Report) -> Report {
     for mode in list(&mut report, "/status/modes").filter_map(Value::as_object_mut) {
         mode.remove("prefix");
     }
-    for events in ["/trace/events", "/news"] {
-        for event in list(&mut report, events).filter_map(Value::as_object_mut) {
-            event.retain(|name, it| {
-                it.is_number() || it.is_boolean() || it.is_string() && HARMLESS.contains(&&**name)
-            });
-        }
-    }
-    for names in ["/activity/prefixes", "/activity/locks"] {
-        report.pointer_mut(names).map(Value::take);
+    for event in list(&mut report, "/trace/events").filter_map(Value::as_object_mut) {
+        event.retain(|name, it| {
+            it.is_number() || it.is_boolean() || it.is_string() && HARMLESS.contains(&&**name)
+        });
     }
     for line in list(&mut report, "/log") {
         // Only the lines of `audit` have keys, in their last field.

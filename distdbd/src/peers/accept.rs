@@ -98,8 +98,8 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
     channel.say(Kind::Hello, &ours.hello).await?;
     if theirs.purpose == Purpose::Snapshot {
         snapshot::receive(channel, &theirs, &ours, shared)?;
-    } else if theirs.purpose == Purpose::Report {
-        report::give(channel, shared).await?;
+    } else if matches!(theirs.purpose, Purpose::Report | Purpose::Activity) {
+        report::give(channel, theirs.purpose, shared).await?;
     } else if ours.hello.is_dialler_to(theirs.node) {
         // A node with a larger id only wants to be dialled back.
         let Hello { node, incarnation, address, .. } = theirs;

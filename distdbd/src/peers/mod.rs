@@ -67,7 +67,7 @@ pub(crate) enum PeerInput {
     /// A member that was dialled says that this node was removed.
     Removed,
     /// A member asks for this node's report.
-    Inspected(oneshot::Sender<Report>),
+    Inspected(Purpose, oneshot::Sender<Report>),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
@@ -98,7 +98,7 @@ impl PeerInput {
             | Self::Newcomer { .. }
             | Self::Reception(_)
             | Self::Removed
-            | Self::Inspected(_)
+            | Self::Inspected(..)
             | Self::KeyMade(_)
             | Self::Verified { .. }
             | Self::SnapshotSent { .. }

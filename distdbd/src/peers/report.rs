@@ -13,16 +13,21 @@ use crate::peers::{PeerInput, Shared};
 pub(crate) async fn fetch(
     node: NodeId,
     address: String,
+    purpose: Purpose,
     shared: Shared,
 ) -> Result<Report, HandshakeError> {
-    let ours = shared.view().with_purpose(Purpose::Report);
+    let ours = shared.view().with_purpose(purpose);
     let (mut channel, _) = handshake::dial(node, &address, &ours).await?;
     channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await
 }
 
-pub(super) async fn give(mut channel: Channel, shared: &Shared) -> Result<(), HandshakeError> {
+pub(super) async fn give(
+    mut channel: Channel,
+    purpose: Purpose,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
     let (answer, report) = oneshot::channel();
-    let _ = shared.inputs.send(PeerInput::Inspected(answer)).await;
+    let _ = shared.inputs.send(PeerInput::Inspected(purpose, answer)).await;
     let report = report.await.map_err(|_| HandshakeError::Ended)?;
     let fits = serde_json::to_vec(&report).is_ok_and(|json| json.len() < LINE_BYTES_MAX / 2);
     let report = if fits { report } else { Report { report: "too long; ask that node".into() } };

@@ -159,7 +159,7 @@ impl Life {
                 Input::Newcomer(Box::new(theirs), Some(ticket))
             }
             Purpose::Messages | Purpose::Snapshot => Input::PeerUp(Box::new(theirs)),
-            Purpose::Report => return, // The daemon answers it without the core.
+            Purpose::Report | Purpose::Activity => return, // The daemon answers it without the core.
         };
         self.inbox.push(input);
     }

@@ -6,6 +6,7 @@ use common::identity::NodeName;
 use common::ops::metrics::{Activity, HeldLock, Histogram};
 use common::ops::status::{MemberStatus, PeerState, Status};
 use serde::Serialize;
+use textwrap::core::display_width;
 
 use crate::cmd::or_dash;
 use crate::cmd::top::{Cluster, Report};
@@ -80,21 +81,25 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
         suspected_by,
         writes: rate(|activity| activity.writes),
         reads: rate(|activity| activity.reads),
-        lag: views.map(|(_, peer)| peer.lag + peer.unacked.unwrap_or(0)).max(),
+        lag: views.filter_map(|(_, peer)| peer.behind()).max(),
         disk_used_percent: report.map(|report| (100.0 - report.activity.disk_free * 100.0).ceil()),
     }
 }
 
 pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<String> {
-    let Status { node, leader, term, keys, revision, .. } = &cluster.own.status;
-    let leader = leader.as_ref().map_or("no leader".to_owned(), |name| format!("leader {name}"));
+    let Status { node, leader, term, keys, revision, raft, .. } = &cluster.own.status;
+    let leader = match leader {
+        Some(name) => format!("leader {name}, term {term}"),
+        None if raft.is_some() => format!("no leader, term {term}"),
+        None => "broadcast mode".to_owned(),
+    };
     let rows = rows(cluster);
     let (up, all) = (rows.iter().filter(|row| row.state != "down").count(), rows.len());
     let add = |sum, rate: Rate| sum + rate.per_second;
     let writes = rows.iter().filter_map(|row| row.writes).fold(0.0, add);
     let reads = rows.iter().filter_map(|row| row.reads).fold(0.0, add);
     let mut lines = vec![
-        format!("{leader}, term {term}, {up} of {all} up, as {node} sees it"),
+        format!("{leader}, {up} of {all} up, as {node} sees it"),
         format!("{writes:.0} writes/s, {reads:.0} reads/s, {keys} keys, revision {revision}"),
         String::new(),
     ];
@@ -116,7 +121,8 @@ fn members(rows: &[Row], width: usize) -> Vec<String> {
     };
     let mut lines = vec![line(HEADER.split(' ').map(str::to_owned).collect())];
     for row in rows {
-        let words = [row.node.as_str(), &row.role, row.state].map(str::to_owned);
+        let role = if row.role == "candidate" { "electing" } else { &row.role };
+        let words = [row.node.as_str(), role, row.state].map(str::to_owned);
         let lag = row.lag.map(|lag| if lag < 100_000 { lag.to_string() } else { ">99k".into() });
         let rest = [lag, row.disk_used_percent.map(|used| format!("{used}%"))].map(or_dash);
         lines.push(line([&words[..], &cells(row.writes), &cells(row.reads), &rest].concat()));
@@ -149,7 +155,9 @@ fn prefixes_and_locks(cluster: &Cluster, width: usize, room: usize) -> Vec<Strin
     rates.sort_by(|(_, one), (_, other)| other.total_cmp(one));
     let Activity { locks, locks_held, .. } = &cluster.own.activity;
     let left = (width * 2 / 5).saturating_sub(8);
-    let prefix = |(it, rate): &(&str, f64)| format!("{:left$}{rate:>8.1}", cut(it, left));
+    let prefix = |(it, rate): &(&str, f64)| {
+        format!("{}{rate:>8.1}", cut(&format!("{it}{:left$}", ""), left))
+    };
     let lock = |HeldLock { name, holder, waiting }: &HeldLock| {
         let (name, holder) = (cut_inside(name.as_str(), width / 4), cut(holder, width / 5));
         format!("{name} by {holder}, {waiting} wait")
@@ -183,9 +191,13 @@ fn events(cluster: &Cluster, room: usize) -> Vec<String> {
     events.iter().filter_map(line).take(room).collect()
 }
 
-/// At most `width` signs, of which none can steer the terminal.
+/// At most `width` columns of signs, of which none can steer the terminal.
 pub(super) fn cut(text: &str, width: usize) -> String {
-    text.chars().map(|sign| if sign.is_control() { ' ' } else { sign }).take(width).collect()
+    let mut text: String = text.replace(char::is_control, " ").chars().take(width).collect();
+    while display_width(&text) > width {
+        text.pop();
+    }
+    text
 }
 
 /// The same with the end kept, in which names tend to differ.
