@@ -94,8 +94,10 @@ impl Client {
     }
 
     /// The same for a question that any node on this machine can answer, if none is named.
+    /// It prints nothing: a screen or a prompt would be garbled.
     pub(crate) fn of_any(globals: &Globals) -> Result<Self, Problem> {
-        Ok(Self::of(globals, Purpose::Lasting, place::named_or_all(globals)?))
+        let quiet = Globals { quiet: true, ..globals.clone() };
+        Ok(Self::of(&quiet, Purpose::Lasting, place::named_or_all(globals)?))
     }
 
     /// For the node at `path`.

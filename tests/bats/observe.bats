@@ -123,6 +123,7 @@ is_fed() {
     printf q >&5
     wait "$helper"
     cmp a b
+    refute grep distdbctl: shown
     refute grep -E $'\e\\[(2J|[0-9;]*m)' shown
     grep -q $'\e\\[?1049l' shown
 }

@@ -223,3 +223,11 @@ item_comes_back() {
     expect 75 ctl once n --per 1d -- touch ran
     [ ! -e ran ]
 }
+
+@test "a second node gets all the time that is left, if both are slow" {
+    start_node slow --bootstrap --enable-faults --election-timeout 1m
+    start_node slow2 --join "$(invite slow)" --election-timeout 1m
+    eventually has_voters slow 2
+    ctl --node slow fault delay slow2 4500ms --out
+    expect 1 ctl --node slow,slow leader l --timeout 12s
+}

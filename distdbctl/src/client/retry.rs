@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// The pause of long-running commands: a fraction of an election.
 const PAUSE_LASTING: Duration = Duration::from_millis(100);
 
-/// The shortest time that one of several nodes gets for its answer.
+/// The shortest time that the first of several nodes gets for its answer.
 const TRY_MIN: Duration = Duration::from_secs(1);
 
 /// All attempts at one request.
@@ -43,6 +43,7 @@ pub(crate) struct Tries<'a> {
     patience: Patience,
     deadline: Deadline,
     pause: Duration,
+    is_first: bool,
     /// The last try that may have been applied, if there was one.
     unknown: Option<Problem>,
     /// Whether the node executes the call once, however often it gets it.
@@ -67,6 +68,7 @@ impl<'a> Tries<'a> {
             client,
             deadline: if is_remembered { deadline.min(forgotten) } else { deadline },
             pause: PAUSE_MIN,
+            is_first: true,
             unknown: None,
             is_once: (tag.is_none() || !is_for_all_modes).then_some(tag.is_some()),
             call: Call { tag, once: once.cloned(), ..Call::new(request.clone()) },
@@ -118,10 +120,10 @@ impl<'a> Tries<'a> {
     }
 
     fn try_connected(&mut self) -> Result<Vec<u8>, Problem> {
-        // A node that hangs must leave time for the others.
+        // A node that hangs must leave time for another. That one gets the rest: all may be slow.
         let share = Deadline::after(TRY_MIN.max(self.deadline.remaining() / 3));
-        let deadline =
-            if self.client.has_others() { self.deadline.min(share) } else { self.deadline };
+        let is_short = std::mem::take(&mut self.is_first) && self.client.has_others();
+        let deadline = if is_short { self.deadline.min(share) } else { self.deadline };
         if let Some(unknown) = &self.unknown {
             let is_once = match self.is_once {
                 Some(is_once) => is_once,

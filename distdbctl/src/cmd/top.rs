@@ -98,8 +98,9 @@ fn live(
             return Ok(End::By(signal));
         }
         let mut keys = [0; 64];
-        let read = keyboard.map_or(Ok(0), |keyboard| nix::unistd::read(keyboard, &mut keys));
-        let Ok(read) = read else { return Ok(End::With(Exit::DONE)) }; // The terminal is gone.
+        // A terminal that is gone still reads as empty.
+        let read = keyboard.map_or(Ok(0), |it| tcgetattr(it).and(nix::unistd::read(it, &mut keys)));
+        let Ok(read) = read else { return Ok(End::With(Exit::DONE)) };
         // The arrows end with A and B.
         for key in &keys[..read] {
             match key {
