@@ -1,0 +1,135 @@
+#!/usr/bin/env bats
+# What the releases offered is still there, and what they stored still opens. The recordings are in
+# tests/compat/releases; tests/compat/README.md describes them.
+
+load common
+load ../compat/interface
+
+mode=raft
+releases=("$compat"/releases/*/)
+
+# Fails if a released item of the given kinds is not in the file `today`.
+still_offered() {
+    cat "${releases[@]/%/interface.txt}" | grep -E "$@" >released
+    if grep -vxFf today released >gone; then
+        sed 's/^/released, but gone: /' gone
+        return 1
+    fi
+}
+
+COMMAND_LINE='^(command|switch|option|value) '
+RUNNING='^(metric|label|line|variable|exported) '
+
+@test "the released commands, flags and their values are accepted" {
+    grep -hE "$COMMAND_LINE" "${releases[@]/%/interface.txt}" | sort -u |
+        "$compat/command-line.sh" accepted "$bin" >today
+    still_offered "$COMMAND_LINE"
+}
+
+@test "a command, flag or value that does not exist is noticed" {
+    expect 0 "$compat/command-line.sh" accepted "$bin" <<'END'
+command distdbctl rain
+command distdbctl backup rain
+switch distdbctl put --rain
+switch distdbctl put --ttl
+option distdbctl put --rain
+option distdbctl put --previous
+option distdbd --rain
+value distdbctl get --read rain
+END
+    [ -z "$output" ]
+}
+
+@test "the released operations, fields, codes, files and make targets exist" {
+    interface_of_tree "$root" >today
+    still_offered -v "$COMMAND_LINE|$RUNNING"
+}
+
+@test "the released metrics, variables and fields of lines exist" {
+    interface_of_cluster >today
+    still_offered "$RUNNING"
+}
+
+# Runs a function for each release, in a directory with its unpacked data.
+for_each_release() {
+    local release
+    for release in "${releases[@]}"; do
+        echo "the data of $release"
+        mkdir "$dir/$(basename "$release")"
+        cd "$dir/$(basename "$release")" || return
+        tar --extract --gzip --no-same-owner --file "$release/data.tar.gz"
+        "$1"
+        for node in "${!pids[@]}"; do kill_node "$node"; done
+    done
+}
+
+# Whether a node gives the answers that are recorded in the named files.
+answers_as_recorded() {
+    local node=$1 files=("${@:2}")
+    cat "${files[@]/%/.ndjson}" >recorded
+    jq -c .request recorded | say "$node" >answered
+    jq --slurp --raw-output --slurpfile recorded recorded --from-file "$compat/content.jq" \
+        answered >differences
+    cat differences
+    [ -s recorded ] && [ ! -s differences ]
+}
+
+# The item whose worker has died stays taken, because its lease goes on.
+works_off_the_queue() {
+    [ "$(ctl --node "$1" queue take new --loop -n -- sh -c 'echo "$(cat):$DISTDB_TRY"' | paste -sd ' ')" = \
+        'retried:2 waiting:1' ]
+}
+
+open_data_directories() {
+    data_dir=$PWD/data-node1 start_node node1 --moved
+    data_dir=$PWD/data-node2 start_node node2 --moved --join "$(address node1)"
+    # They connect only if each proves the key that the other has stored.
+    wait_for node1 members=2
+    wait_for node2 members=2
+    answers_as_recorded node1 durable members
+    answers_as_recorded node2 durable members
+    works_off_the_queue node2
+    [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
+    holds node2 new/counter/key 4
+}
+
+@test "the released data directories open with the same content, and take writes" {
+    for_each_release open_data_directories
+}
+
+open_broadcast_directory() {
+    data_dir=$PWD/data-lone start_node lone --moved
+    answers_as_recorded lone lone
+}
+
+@test "the released data directory of a cluster in broadcast mode keeps its identity" {
+    for_each_release open_broadcast_directory
+}
+
+restore() {
+    data_dir=$PWD/restored-$1 start_node "$1" --restore "${@:2}"
+    wait_for "$1" synced
+}
+
+restore_one_off() {
+    ctl backup verify one-off.backup
+    restore whole one-off.backup
+    answers_as_recorded whole durable broadcast
+    works_off_the_queue whole
+}
+
+@test "the released one-off backups restore with the same content" {
+    for_each_release restore_one_off
+}
+
+restore_followed() {
+    ctl backup verify follow
+    restore newest follow
+    answers_as_recorded newest durable broadcast
+    restore earlier follow --at "$(<earlier.revision)"
+    answers_as_recorded earlier earlier
+}
+
+@test "the released continuous backups restore the newest and an earlier revision" {
+    for_each_release restore_followed
+}
