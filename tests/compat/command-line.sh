@@ -30,13 +30,46 @@ is_help_of_parent() {
     [ $# -gt 3 ] && [ "$1" = "$("$bin/$2" "${@:3:$#-3}" -h 2>&1)" ]
 }
 
-accepted() {
+probed() {
     local words
     while read -ra words; do
         if accepts "${words[@]}"; then
             echo "${words[*]}"
         fi
     done
+}
+
+# Hundreds of probes take seconds. So they are spared for what the parsers declare themselves.
+accepted() {
+    local asked known
+    asked=$(cat)
+    known=$(in_completion && in_help distdbd && in_help distdbd recover)
+    grep -xF "$known" <<<"$asked" || true
+    { grep -vxF "$known" <<<"$asked" || true; } | probed
+}
+
+# clap generates the script from the parser. It has a section for each command, with all its flags
+# in `opts`, and a case for each that takes a value.
+in_completion() {
+    "$bin/distdbctl" completion bash | awk '
+        { label = $1; sub(/\)$/, "", label); gsub(/__subcmd__|,/, " ", label) }
+        /^ *distdbctl[a-z_-]*,[a-z-]+\)$/ { print "command " label }
+        /^ *distdbctl[a-z_-]*\)$/ { command = label }
+        /^ *opts="-/ {
+            gsub(/opts=|"/, "")
+            for (i = 1; i <= NF; i++) if ($i ~ /^-/) kind[command " " $i] = "switch"
+        }
+        /^ *-[a-zA-Z-]+\)$/ { flag = command " " label; kind[flag] = "option" }
+        flag && split($0, quoted, "\"") && /compgen -W/ {
+            for (i = split(quoted[2], values, " "); i; i--) print "value " flag " " values[i]
+        }
+        /;;/ { flag = "" }
+        END { for (flag in kind) print kind[flag] " " flag }'
+}
+
+in_help() {
+    "$bin/$1" "${@:2}" --help |
+        sed -nE "s/^ {6}(--[a-z-]+) <.*/option $* \1/p; s/^ {6}(--[a-z-]+)$/switch $* \1/p"
 }
 
 # Candidates for a command's flags and values, from its help and from the sources, which also have
@@ -105,5 +138,5 @@ list() {
 
 case $1 in
     accepted) accepted ;;
-    list) list "$3" | accepted ;;
+    list) list "$3" | probed ;;
 esac
