@@ -82,6 +82,9 @@ impl<'a> Reader<'a> {
         let (about, example) = row.comment.rsplit_once(" `{").expect("an example");
         let answer = self.kind(between(row.line, "::", ":").expect("an answer"));
         let members = between(row.line, "(", ")").map(|it| self.request(it).expect("its members"));
+        // `Request::FilteredWatch` adds a field to this row.
+        let filter = (name == "watch").then(|| self.by_hand("EventKinds").expect("its field"));
+        let members = members.map(|rows| rows + &filter.unwrap_or_default());
         let members = members.map_or(String::new(), |rows| format!("{TABLE}{rows}"));
         let needs = items(self.body("pub enum Need {", "\n}").expect("the needs"));
         let is_its = |need: &&Item<'_>| row.line.rsplit(' ').next() == Some(need.line);

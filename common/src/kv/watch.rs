@@ -35,7 +35,7 @@ use crate::ops::access::By;
 use crate::ops::bytes;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Selection;
-use crate::ops::watching::{Events, WatchEvent, WatchLine};
+use crate::ops::watching::{EventKinds, Events, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Change, RequestId};
 use crate::time::{Time, Timers};
 
@@ -56,6 +56,8 @@ pub struct Watch {
 #[derive(Debug)]
 struct Follower {
     watch: Watch,
+    /// The kinds of events that it gets.
+    kinds: EventKinds,
     /// In raft mode, while it is catching up: where it continues.
     next: Option<Place>,
     /// In the other modes: what was sent since the client last read.
@@ -84,26 +86,43 @@ pub struct Watches {
 impl Watches {
     /// Begins a live watch.
     pub fn begin(&mut self, now: Time, request: RequestId, watch: Watch) {
+        self.begin_filtered(now, request, watch, EventKinds::ALL);
+    }
+
+    /// Begins a live watch that gets only some kinds of events.
+    pub(crate) fn begin_filtered(
+        &mut self,
+        now: Time,
+        request: RequestId,
+        watch: Watch,
+        kinds: EventKinds,
+    ) {
         if let Some(interval) = watch.progress {
             self.progress.set(request, progress_at(now, interval));
         }
         if let Some(id) = &watch.id {
             self.names.insert((request.connection, id.clone()), request);
         }
-        for mode in &watch.modes {
-            self.live.entry(*mode).or_default().add(request, &watch);
+        let follower = Follower { watch, kinds, next: None, unread: Unread::default() };
+        for mode in &follower.watch.modes {
+            self.live.entry(*mode).or_default().add(request, &follower);
         }
-        self.all.insert(request, Follower { watch, next: None, unread: Unread::default() });
+        self.all.insert(request, follower);
     }
 
     /// Begins a watch in raft mode at a revision, past or future.
     pub fn begin_at(&mut self, now: Time, request: RequestId, watch: Watch, from: u64) {
         self.begin(now, request, watch);
+        self.move_to(request, from);
+    }
+
+    /// Makes a watch in raft mode that has just begun start at a revision, past or future.
+    pub(crate) fn move_to(&mut self, request: RequestId, from: u64) {
         if from == self.position + 1 {
             return;
         }
         let Some(follower) = self.all.get_mut(&request) else { return };
-        self.live.entry(Mode::Raft).or_default().remove(request, &follower.watch);
+        self.live.entry(Mode::Raft).or_default().remove(request, follower);
         follower.next = Some(Place::at(from));
         if from <= self.position {
             self.catching_up.insert(request);
@@ -119,9 +138,10 @@ impl Watches {
 
     /// Removes a watch, if it exists.
     pub fn forget(&mut self, request: RequestId) {
-        let Some(Follower { watch, next, .. }) = self.all.remove(&request) else { return };
+        let Some(follower) = self.all.remove(&request) else { return };
+        let Follower { watch, next, .. } = &follower;
         for mode in &watch.modes {
-            self.live.entry(*mode).or_default().remove(request, &watch);
+            self.live.entry(*mode).or_default().remove(request, &follower);
         }
         self.notes.values_mut().for_each(|notes| notes.settle(request));
         if let Some(id) = &watch.id {
@@ -204,7 +224,7 @@ impl Watches {
         let behind = teller.end();
         full.extend(behind.into_iter().map(|(request, start)| (request, Some(start.passed))));
         for (request, passed) in full {
-            groups.remove(request, &all[&request].watch);
+            groups.remove(request, &all[&request]);
             notes.lack(request, passed.map_or(notes.end(), |passed| begun + passed as u64));
         }
         notes.tidy();

@@ -1,17 +1,17 @@
 //! Decides which protocol gets a request, and answers what the node knows itself.
 
 use crate::desk::{self, Desk};
-use crate::kv::watch;
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::mismatch::check_once;
-use crate::ops::admin::{Cancel, Watch};
+use crate::ops::admin::Cancel;
 use crate::ops::backup::BackupPiece;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Element, Range, Resolve};
 use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
+use crate::ops::watching::EventKinds;
 use crate::protocol::{Answer, Effects, Input, RequestId};
 use crate::time::Time;
 
@@ -215,12 +215,8 @@ impl Node {
             Request::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
             }
-            Request::Watch(Watch { selection, from, previous, progress }) => {
-                self.modes_watched(&selection).and_then(|modes| {
-                    let watch = watch::Watch { id: call.id, selection, modes, previous, progress };
-                    self.watch(now, id, watch, from)
-                })
-            }
+            Request::Watch(watch) => self.watch(now, id, call.id, watch, EventKinds::ALL),
+            Request::FilteredWatch(it) => self.watch(now, id, call.id, it.watch, it.events),
             Request::Wait(condition) => {
                 return self.wait(now, id, call.id, condition, call.timeout, effects);
             }

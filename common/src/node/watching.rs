@@ -4,11 +4,11 @@ use crate::desk::compacted;
 use crate::kv::watch::Watch;
 use crate::modes::Mode;
 use crate::node::Node;
-use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Selection;
 use crate::ops::reply::{Cancelled, Reply};
-use crate::ops::watching::WatchBegun;
+use crate::ops::watching::{EventKinds, WatchBegun};
+use crate::ops::{Id, admin};
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::time::Time;
 
@@ -20,9 +20,13 @@ impl Node {
         &mut self,
         now: Time,
         request: RequestId,
-        watch: Watch,
-        from: Option<u64>,
+        id: Option<Id>,
+        asked: admin::Watch,
+        kinds: EventKinds,
     ) -> Result<Reply, Failure> {
+        let admin::Watch { selection, from, previous, progress } = asked;
+        let modes = self.modes_watched(&selection)?;
+        let watch = Watch { id, selection, modes, previous, progress };
         let name = watch.id.as_ref();
         if name.is_some_and(|id| self.watches.find(request.connection, id).is_some()) {
             let message = "this connection already has a watch with that id";
@@ -45,11 +49,12 @@ impl Node {
                 if from < floor {
                     return Err(compacted(floor));
                 }
-                self.watches.begin_at(now, request, watch, from);
+                self.watches.begin_filtered(now, request, watch, kinds);
+                self.watches.move_to(request, from);
                 from
             }
             Some(_) | None => {
-                self.watches.begin(now, request, watch);
+                self.watches.begin_filtered(now, request, watch, kinds);
                 next
             }
         };
@@ -59,7 +64,7 @@ impl Node {
     }
 
     /// The modes of a watch's keys. If raft is one of them, its revisions count.
-    pub(super) fn modes_watched(&self, selection: &Selection) -> Result<Vec<Mode>, Failure> {
+    fn modes_watched(&self, selection: &Selection) -> Result<Vec<Mode>, Failure> {
         let (text, has_more) = match selection {
             Selection::Key(key) => (key.as_str(), false),
             Selection::Prefix(prefix) => (prefix.as_str(), true),

@@ -12,6 +12,7 @@ use crate::ops::failure::Failure;
 use crate::ops::fault::{Direction, Fault, FaultKind};
 use crate::ops::keys::Selection;
 use crate::ops::members::{Group, Member, Members, Object, members};
+use crate::ops::watching::{EventKind, EventKinds};
 
 /// A longer delay is better simulated by a partition, or a failed disk.
 const DELAY_MS_MAX: f64 = 60_000.0;
@@ -28,6 +29,26 @@ members! {
         previous: bool = false,
         /// The longest silence before the watch reports its revision.
         progress as "progress_ms": Option<Duration> = None,
+    }
+}
+
+/// A `watch` with the field `events`: it gets only some kinds of events.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FilteredWatch {
+    pub watch: Watch,
+    pub events: EventKinds,
+}
+
+/// - `events` (list of `put`, `delete`, `expire`): Only events of these kinds are sent; default:
+///   all. A key that ends with its lease is an `expire`, not a `delete`.
+impl Member for EventKinds {
+    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+        let kinds: Option<Vec<EventKind>> = from.read("events")?;
+        Ok(kinds.map(Self::from_iter))
+    }
+
+    fn put(&self, _: &str, to: &mut Object) {
+        to.json("events", "", &self.iter().collect::<Vec<_>>());
     }
 }
 

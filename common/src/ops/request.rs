@@ -9,7 +9,8 @@ use crate::access::{Actor, User};
 use crate::ops::Id;
 use crate::ops::access::{Allow, Disallow, Inquiry};
 use crate::ops::admin::{
-    Cancel, Explain, Inspect, ModeSet, OfMember, Recent, Seats, Sync, TransferLeader, Watch,
+    Cancel, Explain, FilteredWatch, Inspect, ModeSet, OfMember, Recent, Seats, Sync,
+    TransferLeader, Watch,
 };
 use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
@@ -19,7 +20,7 @@ use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
-use crate::ops::members::{Group, Members, Object};
+use crate::ops::members::{Group, Member as _, Members, Object};
 use crate::ops::needs::Need;
 use crate::ops::rules::unknown;
 use crate::ops::trust::{Invite, RotateKey, Withdraw};
@@ -54,6 +55,10 @@ macro_rules! operations {
                 #[doc = concat!("is answered with [`crate::ops::", stringify!($answer), "`].")]
                 $variant $(($type))?,
             )*
+            /// A `watch` with `events`. It is a variant of its own because programs build
+            /// [`Watch`] themselves, and a new field would break them.
+            #[serde(skip)]
+            FilteredWatch(FilteredWatch),
         }
 
         /// The operations of this version, by their names in lines.
@@ -64,6 +69,7 @@ macro_rules! operations {
             pub fn name(&self) -> &'static str {
                 match self {
                     $(Self::$variant { .. } => $name,)*
+                    Self::FilteredWatch(_) => "watch",
                 }
             }
 
@@ -71,6 +77,7 @@ macro_rules! operations {
             pub fn kind(&self) -> Kind {
                 match self {
                     $(Self::$variant { .. } => Kind::$kind,)*
+                    Self::FilteredWatch(_) => Kind::Own,
                 }
             }
 
@@ -78,19 +85,29 @@ macro_rules! operations {
             pub fn need(&self) -> Need {
                 match self {
                     $(Self::$variant { .. } => Need::$need,)*
+                    Self::FilteredWatch(_) => Need::ReadSome,
                 }
             }
 
             pub(super) fn read_members(name: &str, from: &mut Members<'_>) -> Result<Self, Failure> {
-                Ok(match name {
+                let request = match name {
                     $($name => Self::$variant $((<$type as Group>::read(from)?))?,)*
                     _ => return Err(unknown(name)),
+                };
+                let Self::Watch(watch) = request else { return Ok(request) };
+                Ok(match from.take("events")? {
+                    Some(events) => Self::FilteredWatch(FilteredWatch { watch, events }),
+                    None => Self::Watch(watch),
                 })
             }
 
             pub(super) fn write_members(&self, to: &mut Object) {
                 match self {
                     $(Self::$variant $((bound!(it $type)))? => { $(<$type as Group>::write(it, to))? })*
+                    Self::FilteredWatch(FilteredWatch { watch, events }) => {
+                        watch.write(to);
+                        events.put("events", to);
+                    }
                 }
             }
         }

@@ -8,7 +8,7 @@ use crate::clock::context::Context;
 use crate::key::{Key, check_prefix};
 use crate::ops::access::{Allow, check_who};
 use crate::ops::acks::Acks;
-use crate::ops::admin::{ModeSet, OfMember, Sync, Watch};
+use crate::ops::admin::{FilteredWatch, ModeSet, OfMember, Sync, Watch};
 use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{
@@ -72,10 +72,15 @@ impl Request {
         }
     }
 
+    /// Whether it begins a watch, with or without a filter.
+    pub fn is_watch(&self) -> bool {
+        matches!(self, Self::Watch(_) | Self::FilteredWatch(_))
+    }
+
     /// Whether it may take any amount of time.
     pub fn is_long(&self) -> bool {
         match self {
-            Self::Watch(_) | Self::Wait(_) => true,
+            Self::Watch(_) | Self::FilteredWatch(_) | Self::Wait(_) => true,
             Self::Lock(lock) | Self::Elect(lock) => !lock.no_wait,
             Self::Leader(leader) => leader.after.is_some(),
             _ => false,
@@ -234,7 +239,9 @@ impl Request {
             | Self::Sync(Sync { prefix: Some(prefix), .. }) => {
                 vec![Selection::Prefix(prefix.clone())]
             }
-            Self::Delete(Delete { selection, .. }) | Self::Watch(Watch { selection, .. }) => {
+            Self::Delete(Delete { selection, .. })
+            | Self::Watch(Watch { selection, .. })
+            | Self::FilteredWatch(FilteredWatch { watch: Watch { selection, .. }, .. }) => {
                 vec![selection.clone()]
             }
             Self::Txn(txn) => {
@@ -261,7 +268,11 @@ impl Request {
             | Self::Resign(Unlock { name: key, .. })
             | Self::Leader(Leader { name: key, .. })
             | Self::Delete(Delete { selection: Selection::Key(key), .. })
-            | Self::Watch(Watch { selection: Selection::Key(key), .. }) => Some(key),
+            | Self::Watch(Watch { selection: Selection::Key(key), .. })
+            | Self::FilteredWatch(FilteredWatch {
+                watch: Watch { selection: Selection::Key(key), .. },
+                ..
+            }) => Some(key),
             _ => None,
         }
     }
@@ -303,7 +314,9 @@ impl Request {
             Self::Elect(lock) if lock.sharing != Sharing::Exclusive => Err(Failure::bad_request(
                 "an election has a single winner; it can't be shared or have slots",
             )),
-            Self::Watch(watch) if watch.progress.is_some_and(|it| it < PROGRESS_MIN) => {
+            Self::Watch(watch) | Self::FilteredWatch(FilteredWatch { watch, .. })
+                if watch.progress.is_some_and(|it| it < PROGRESS_MIN) =>
+            {
                 Err(Failure::bad_request("field `progress_ms`: expected 10 or more"))
             }
             _ => Ok(()),

@@ -262,6 +262,40 @@ impl EventKind {
     }
 }
 
+/// A set of kinds of events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EventKinds(u8);
+
+impl EventKinds {
+    /// Every kind.
+    pub const ALL: Self = Self(0b111);
+
+    /// Whether `kind` is in the set.
+    pub fn contains(self, kind: EventKind) -> bool {
+        self.0 & Self::bit(kind) != 0
+    }
+
+    /// The kinds in the set.
+    pub fn iter(self) -> impl Iterator<Item = EventKind> {
+        let all = [EventKind::Put, EventKind::Delete, EventKind::Expire];
+        all.into_iter().filter(move |kind| self.contains(*kind))
+    }
+
+    fn bit(kind: EventKind) -> u8 {
+        match kind {
+            EventKind::Put => 0b001,
+            EventKind::Delete => 0b010,
+            EventKind::Expire => 0b100,
+        }
+    }
+}
+
+impl FromIterator<EventKind> for EventKinds {
+    fn from_iter<I: IntoIterator<Item = EventKind>>(kinds: I) -> Self {
+        Self(kinds.into_iter().fold(0, |bits, kind| bits | Self::bit(kind)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

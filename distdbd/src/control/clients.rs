@@ -13,7 +13,7 @@ use common::kv::watch::newest::UNREAD_LINES_MAX;
 use common::ops::Id;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{Header, Reply};
-use common::ops::request::{Call, Request};
+use common::ops::request::Call;
 use common::ops::status::PeerCredentials;
 use common::ops::watching::WatchLine;
 use common::protocol::{Answer, RequestId};
@@ -147,7 +147,7 @@ impl Clients {
     #[must_use]
     pub(crate) fn expect(&mut self, request: RequestId, call: &Call, taken: Taken) -> bool {
         let Some(client) = self.clients.get_mut(&request.connection) else { return false };
-        let is_watch = matches!(call.request, Request::Watch { .. });
+        let is_watch = call.request.is_watch();
         let read_at = taken.read_at.unwrap_or_else(Instant::now);
         let stopwatch = (!call.request.is_long()).then(|| self.meter.begin(&call.request, read_at));
         let tells = call.request.tells().then(|| call.request.is_local());

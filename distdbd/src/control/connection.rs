@@ -209,7 +209,7 @@ impl Reader {
             }
         };
         let is_last = self.flow.outstanding.load(Ordering::Relaxed) + 1 >= OUTSTANDING_MAX;
-        if is_last && matches!(call.request, Request::Watch { .. }) {
+        if is_last && call.request.is_watch() {
             // It may last forever, and there would be no room for the request that cancels it.
             let failure = overloaded("this connection has too many open watches and requests");
             self.decline(line, call.id, failure).await;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::key::Key;
-use crate::kv::watch::Watch;
+use crate::kv::watch::Follower;
 use crate::ops::keys::Selection;
-use crate::ops::watching::{Events, Piece};
+use crate::ops::watching::{EventKinds, Events, Piece};
 use crate::protocol::Change;
 use crate::protocol::RequestId;
 
@@ -15,8 +15,15 @@ pub(super) const LIVE_EVENTS_MAX: usize = 4_096;
 /// The same in bytes.
 pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 
-/// The watches of the same keys, by whether they want previous values.
-type Group = BTreeMap<bool, BTreeSet<RequestId>>;
+/// The options that decide which lines a watch gets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Shape {
+    previous: bool,
+    kinds: EventKinds,
+}
+
+/// The watches of the same keys, by their options.
+type Group = BTreeMap<Shape, BTreeSet<RequestId>>;
 
 /// All groups of a mode.
 #[derive(Debug, Default)]
@@ -27,9 +34,9 @@ pub(super) struct Groups {
     lengths: BTreeMap<usize, usize>,
 }
 
-/// Identifies watches with the same lines: the key or prefix, whether it is a prefix, and whether
-/// they want previous values.
-type Place<'a> = (&'a str, bool, bool);
+/// Identifies watches with the same lines: the key or prefix, whether it is a prefix, and their
+/// options.
+type Place<'a> = (&'a str, bool, Shape);
 
 /// The beginning of a revision.
 #[derive(Debug, Clone, Copy, Default)]
@@ -64,9 +71,15 @@ struct Told<'a> {
     waits_from: Option<Start>,
 }
 
+impl Shape {
+    fn of(follower: &Follower) -> Self {
+        Self { previous: follower.watch.previous, kinds: follower.kinds }
+    }
+}
+
 impl Groups {
-    pub(super) fn add(&mut self, request: RequestId, watch: &Watch) {
-        let group = match &watch.selection {
+    pub(super) fn add(&mut self, request: RequestId, follower: &Follower) {
+        let group = match &follower.watch.selection {
             Selection::Key(key) => self.of_keys.entry(key.clone()).or_default(),
             Selection::Prefix(prefix) => {
                 if !self.of_prefixes.contains_key(prefix) {
@@ -75,20 +88,21 @@ impl Groups {
                 self.of_prefixes.entry(prefix.clone()).or_default()
             }
         };
-        group.entry(watch.previous).or_default().insert(request);
+        group.entry(Shape::of(follower)).or_default().insert(request);
     }
 
-    pub(super) fn remove(&mut self, request: RequestId, watch: &Watch) {
-        match &watch.selection {
+    pub(super) fn remove(&mut self, request: RequestId, follower: &Follower) {
+        let shape = Shape::of(follower);
+        match &follower.watch.selection {
             Selection::Key(key) => {
                 let Some(group) = self.of_keys.get_mut(key) else { return };
-                if leave(group, watch.previous, request) {
+                if leave(group, shape, request) {
                     self.of_keys.remove(key);
                 }
             }
             Selection::Prefix(prefix) => {
                 let Some(group) = self.of_prefixes.get_mut(prefix) else { return };
-                if leave(group, watch.previous, request) {
+                if leave(group, shape, request) {
                     self.of_prefixes.remove(prefix);
                     let count = self.lengths.get_mut(&prefix.len()).expect("it was counted");
                     *count -= 1;
@@ -122,11 +136,11 @@ impl Groups {
 }
 
 /// Returns whether the group is empty now.
-fn leave(group: &mut Group, previous: bool, request: RequestId) -> bool {
-    if let Some(requests) = group.get_mut(&previous) {
+fn leave(group: &mut Group, shape: Shape, request: RequestId) -> bool {
+    if let Some(requests) = group.get_mut(&shape) {
         requests.remove(&request);
         if requests.is_empty() {
-            group.remove(&previous);
+            group.remove(&shape);
         }
     }
     group.is_empty()
@@ -147,8 +161,8 @@ impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
         }
         self.taken += 1;
         for (text, is_prefix, group) in self.groups.of(&change.key) {
-            for (previous, requests) in group {
-                self.add((text, is_prefix, *previous), requests, change);
+            for (shape, requests) in group.iter().filter(|(it, _)| it.kinds.contains(change.kind)) {
+                self.add((text, is_prefix, *shape), requests, change);
             }
         }
     }
@@ -171,7 +185,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
             }
             self.concerned.push(place);
         }
-        if told.piece.push(change.to_event(place.2)).is_err() {
+        if told.piece.push(change.to_event(place.2.previous)).is_err() {
             told.piece.take();
             told.waits_from = Some(self.begun);
         }

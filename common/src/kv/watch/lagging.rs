@@ -59,7 +59,7 @@ impl Watches {
     pub(super) fn fall_behind(&mut self, request: RequestId, from: u64) {
         let follower = self.all.get_mut(&request).expect("it is live");
         follower.next = Some(Place::at(from));
-        self.live.entry(Mode::Raft).or_default().remove(request, &follower.watch);
+        self.live.entry(Mode::Raft).or_default().remove(request, follower);
         self.catching_up.insert(request);
     }
 
@@ -122,7 +122,8 @@ impl Watches {
                 follower.next = Some(next);
                 return true;
             }
-            let is_asked = follower.watch.selection.contains(&event.key);
+            let is_asked = follower.kinds.contains(event.kind)
+                && follower.watch.selection.contains(&event.key);
             if is_asked && piece.push(Change::of(event).to_event(follower.watch.previous)).is_err()
             {
                 follower.next = Some(next);
@@ -135,7 +136,7 @@ impl Watches {
         turn.told += line(&mut piece, next.revision, false);
         follower.next = None;
         self.catching_up.remove(&request);
-        self.live.entry(Mode::Raft).or_default().add(request, &follower.watch);
+        self.live.entry(Mode::Raft).or_default().add(request, follower);
         true
     }
 }

@@ -167,8 +167,7 @@ impl Notes {
 impl Watches {
     /// Makes a watch get all existing keys of a mode before their changes.
     pub fn begin_with_state(&mut self, request: RequestId, mode: Mode) {
-        let watch = &self.all[&request].watch;
-        self.live.entry(mode).or_default().remove(request, watch);
+        self.live.entry(mode).or_default().remove(request, &self.all[&request]);
         let notes = self.notes.entry(mode).or_default();
         notes.lacks.insert(request, Lack::State(None, notes.end()));
     }
@@ -234,8 +233,10 @@ impl Watches {
             let Some(key) = last else { break };
             passed += 1;
             if watch.selection.contains(key) && told.insert(key) {
-                let event = holder.newest(key).to_event(false);
-                piece.push(event).expect("a line has room for it");
+                let change = holder.newest(key);
+                if follower.kinds.contains(change.kind) {
+                    piece.push(change.to_event(false)).expect("a line has room for it");
+                }
             }
         }
         let (is_state, has_more) = (matches!(lack, Lack::State(..)), last.is_some());
@@ -256,7 +257,7 @@ impl Watches {
         } else {
             notes.settle(request);
             follower.unread = Unread::default();
-            self.live.entry(H::MODE).or_default().add(request, &follower.watch);
+            self.live.entry(H::MODE).or_default().add(request, follower);
         }
         bytes
     }

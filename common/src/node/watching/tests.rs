@@ -133,3 +133,93 @@ fn a_watch_of_all_keys_tells_those_of_each_mode() {
     let expected = [("b/1", Some(Mode::Broadcast)), ("c/1", Some(Mode::Causal)), ("r", None)];
     assert_eq!(told, expected.map(|(key, mode)| (key.to_owned(), put(mode))));
 }
+
+/// The keys of the events that the watch with this id got, each with the kind's first letter.
+fn got(served: &Served, watch: u64) -> String {
+    let events = served.lines.iter().filter_map(|line| match line {
+        WatchLine::Events { id, events, .. } if *id == Some(Id::Unsigned(watch)) => Some(events),
+        WatchLine::Events { .. } | WatchLine::Progress { .. } | WatchLine::End { .. } => None,
+    });
+    let words = events.flat_map(|events| events.iter());
+    let words = words.map(|event| format!("{}:{}", &event.kind.as_str()[..1], event.key));
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn live_watches_get_only_their_kinds_of_events_in_each_mode() {
+    for mode in [Mode::Raft, Mode::Causal, Mode::Broadcast] {
+        let mut served = Served::by(mode);
+        for (id, events) in
+            [r#"["put"]"#, r#"["delete","delete"]"#, "[]", "null"].iter().enumerate()
+        {
+            served.ask(&format!(r#"{{"id":{id},"op":"watch","prefix":"","events":{events}}}"#));
+        }
+        served.ask(r#"{"id":4,"op":"watch","key":"a","events":["delete"]}"#);
+        served.put("a");
+        served.ask(r#"{"op":"delete","key":"a"}"#);
+        served.ask(r#"{"op":"cancel","target":0}"#);
+        served.put("b");
+        let all = [0, 1, 2, 3, 4].map(|id| got(&served, id));
+        assert_eq!(all, ["p:a", "d:a", "", "p:a d:a p:b", "d:a"], "{mode:?}");
+    }
+}
+
+#[test]
+fn a_filter_applies_to_history_and_to_what_follows_it() {
+    let mut served = Served::by(Mode::Raft);
+    served.put("a");
+    served.ask(r#"{"op":"put","key":"b","value":"v","ttl_ms":100}"#);
+    served.ask(r#"{"op":"txn","then":[{"op":"delete","key":"a"},{"op":"incr","key":"n"}]}"#);
+    served.now = served.now + std::time::Duration::from_secs(1);
+    served.rest();
+    for (id, kind) in ["put", "delete", "expire"].iter().enumerate() {
+        served.ask(&format!(
+            r#"{{"id":{id},"op":"watch","prefix":"","from":1,"events":["{kind}"]}}"#
+        ));
+    }
+    served.read();
+    served.put("c");
+    served.ask(r#"{"op":"delete","key":"c"}"#);
+    assert_eq!([0, 1, 2].map(|id| got(&served, id)), ["p:a p:b p:n p:c", "d:a d:c", "e:b"]);
+}
+
+#[test]
+fn a_filter_applies_to_resumed_and_lagging_watches_without_history() {
+    for mode in [Mode::Causal, Mode::Broadcast] {
+        let mut served = Served::by(mode);
+        let keys = 3 * UNREAD_LINES_MAX / 2;
+        (0..keys).for_each(|n| served.put(&format!("k{n}")));
+        served.ask(r#"{"id":0,"op":"watch","prefix":"k","from":1,"events":["delete"]}"#);
+        served.read();
+        assert_eq!(got(&served, 0), "", "existing keys are puts");
+        served.ask(r#"{"op":"delete","prefix":"k"}"#);
+        served.rest();
+        assert!(served.node.catching_up().next().is_some(), "the watch lags");
+        served.put("k-new");
+        served.read();
+        let told = served.told();
+        assert_eq!(told.len(), keys);
+        assert!(told.values().all(|told| *told == [(EventKind::Delete, Some(mode))]));
+    }
+}
+
+/// Permissions and limits are decided by these properties.
+#[test]
+fn a_filtered_watch_is_a_watch_in_every_other_way() {
+    for keys in [r#""key":"a""#, r#""prefix":"a""#] {
+        let parse =
+            |rest: &str| Call::parse(format!(r#"{{"op":"watch",{keys}{rest}}}"#).as_bytes());
+        let filtered = parse(r#","events":["expire","put"]"#).expect("valid");
+        assert_eq!(Call::parse(filtered.to_line().trim_ascii_end()).as_ref(), Ok(&filtered));
+        let [plain, filtered] = [parse("").expect("valid"), filtered].map(|call| {
+            let it = call.request;
+            let flags = [it.is_watch(), it.is_long(), it.tells(), it.may_change()];
+            (it.name(), it.kind(), it.need(), it.selections(), it.key().cloned(), flags)
+        });
+        assert_eq!(plain, filtered);
+        for wrong in [r#"["create"]"#, r#""put""#, r#"["put"],"progress_ms":1"#] {
+            assert!(parse(&format!(r#","events":{wrong}"#)).is_err(), "{wrong}");
+        }
+    }
+    assert!(Call::parse(br#"{"op":"get","key":"a","events":["put"]}"#).is_err());
+}

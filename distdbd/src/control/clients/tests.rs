@@ -3,6 +3,7 @@ use common::ops::bytes::split;
 use common::ops::keys::Range;
 use common::ops::locks::Leader;
 use common::ops::reply::{Cancelled, Get, Holder, Item};
+use common::ops::request::Request;
 use common::sizes::{LISTS_MAX, UNREAD_BYTES_MAX, VALUE_BYTES_MAX};
 use common::value::Value;
 use tokio::io::AsyncReadExt;
