@@ -192,7 +192,8 @@ impl Client {
         let Some(file) = self.session.clone() else { return Ok(None) };
         let (seen, deadline) = (file.load()?, self.deadline());
         let hello = Tries::new(self, &Request::Hello, None, deadline).patiently().run()?;
-        let seen = file.check(seen, result::<Hello>(&hello)?.cluster)?;
+        let hello: Hello = result(&hello)?;
+        let seen = file.check(seen, hello.cluster)?.for_node(&hello);
         Ok(Some((file, seen)))
     }
 

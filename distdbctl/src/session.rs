@@ -32,6 +32,7 @@ use common::identity::ClusterId;
 use common::ops::keys::{Get, Range, Read};
 use common::ops::reply::ReplyLine;
 use common::ops::request::Request;
+use common::ops::status::Hello;
 use serde::Deserialize;
 
 use crate::decode;
@@ -46,9 +47,16 @@ pub(crate) struct Seen {
     context: Context,
     /// In raft mode: the state up to this revision.
     revision: u64,
+    /// Whether the node that is asked lacks the read `seen`. It is not kept in the file.
+    is_for_old_node: bool,
 }
 
 impl Seen {
+    /// Adapts the session's reads to the node that has sent `hello`.
+    pub(crate) fn for_node(self, hello: &Hello) -> Self {
+        Self { is_for_old_node: lacks_seen(hello), ..self }
+    }
+
     /// What the node that gave this answer has seen.
     pub(crate) fn of(line: &[u8]) -> Result<Self, Problem> {
         let reply: ReplyLine<Outcome> =
@@ -103,7 +111,7 @@ impl Seen {
             if !matches!(read, None | Some(Read::Session)) {
                 return; // So it is wanted, whatever was seen.
             }
-            *read = Some(Read::Seen);
+            *read = Some(if self.is_for_old_node { Read::Session } else { Read::Seen });
             *min_revision = min_revision.or(Some(self.revision).filter(|seen| *seen > 0));
         }
         let Some(context) = request.context_mut() else { return };
@@ -111,6 +119,12 @@ impl Seen {
             *context = Some(self.context.clone());
         }
     }
+}
+
+/// Whether a node refuses the read `seen`, as version 0.1 does. `session` is as fresh, but waits
+/// for a revision that the cluster never had.
+pub(crate) fn lacks_seen(hello: &Hello) -> bool {
+    hello.version.starts_with("0.1.")
 }
 
 /// Whether sessions apply to this request.

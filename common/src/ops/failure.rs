@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeName;
+use crate::ops::word::Word;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
@@ -147,6 +148,7 @@ pub enum Applied {
 
 /// The `error` member of a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(from = "Received")]
 #[error("{message}")]
 pub struct Failure {
     pub code: ErrorCode,
@@ -170,6 +172,36 @@ pub struct Failure {
     /// What the user can do about it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<Box<str>>,
+}
+
+/// A failure as it is read. One from a later version must still tell its message, and whether the
+/// write took effect.
+#[derive(Deserialize)]
+struct Received {
+    code: Word<ErrorCode>,
+    applied: Option<Word<Applied>>,
+    acks: Option<Vec<NodeName>>,
+    context: Option<String>,
+    floor: Option<NonZeroU64>,
+    message: String,
+    retry_after_ms: Option<u64>,
+    hint: Option<Box<str>>,
+}
+
+impl From<Received> for Failure {
+    fn from(received: Received) -> Self {
+        let Received { code, applied, acks, context, floor, message, retry_after_ms, hint } =
+            received;
+        let (code, message) = match code {
+            Word::Known(code) => (code, message),
+            Word::Unknown(code) => (
+                ErrorCode::Version,
+                format!("{message} (this client does not know the error code {code:?})"),
+            ),
+        };
+        let applied = applied.map(|word| word.known().unwrap_or(Applied::Unknown));
+        Self { code, applied, acks, context, floor, message, retry_after_ms, hint }
+    }
 }
 
 impl Failure {

@@ -15,6 +15,9 @@
 //! - `id` (a string or an integer) is echoed. Requests with an id may be pipelined, up to
 //!   [`OUTSTANDING_MAX`]; writes take effect in the order sent; replies may come out of order. A
 //!   request without an id is answered before the next line of its connection is read.
+//! - Answers grow: a client ignores fields that it does not know, and accepts answers without the
+//!   fields that were added later. So a new field of an answer is an `Option`, or has a default
+//!   that says nothing false. A test reads the recorded answers of earlier versions.
 //! - Half-close means: finish the outstanding requests, answer, close.
 //!
 //! [`request`] has what clients send. [`reply`], [`status`], [`conflict`] and [`watching`] have
@@ -39,6 +42,8 @@ pub mod locks;
 mod members;
 pub mod metrics;
 pub mod needs;
+#[cfg(test)]
+mod recorded;
 pub mod reply;
 pub mod request;
 pub(crate) mod rules;
@@ -47,6 +52,7 @@ pub mod trace;
 pub mod trust;
 pub mod txn;
 pub mod watching;
+mod word;
 
 use std::fmt;
 use std::sync::Arc;

@@ -26,6 +26,7 @@ use crate::ops::status::{Check, Health, Hello, Members, Status};
 use crate::ops::trace::Trace;
 use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
 use crate::ops::watching::WatchBegun;
+use crate::ops::word::if_known;
 use crate::value::Value;
 
 /// One line of a node.
@@ -69,7 +70,7 @@ impl<R> ReplyLine<R> {
 pub struct Header {
     pub node: NodeName,
     /// The mode of the keys in the request.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
     /// In raft mode: the node's current term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,7 +84,7 @@ pub struct Header {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modes_revision: Option<u64>,
     /// Only for reads.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
     pub served: Option<Served>,
 }
 

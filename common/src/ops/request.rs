@@ -111,6 +111,17 @@ macro_rules! operations {
                 }
             }
         }
+
+        /// Reads the result of an operation as its type, and writes it again.
+        #[cfg(test)]
+        pub(super) fn reread(name: &str, result: &str) -> serde_json::Result<serde_json::Value> {
+            use crate::ops::{access, backup, cluster, conflict, fault, metrics, reply};
+            use crate::ops::{status, trace, trust, watching};
+            match name {
+                $($name => serde_json::to_value(serde_json::from_str::<$answer>(result)?),)*
+                _ => panic!("the operation {name} is gone"),
+            }
+        }
     };
 }
 

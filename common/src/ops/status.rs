@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::modes::ModeRow;
@@ -114,7 +115,10 @@ pub struct Status {
 }
 
 /// What a node holds in raft mode beyond keys.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+///
+/// A node of version 0.1 does not send `quota_used_bytes`, nor the fields from `seats` on. They are
+/// 0 or empty then, and are not serialized: see [`Self::known_version`].
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct RaftStatus {
     /// The oldest revision that is kept.
     pub floor: u64,
@@ -123,7 +127,6 @@ pub struct RaftStatus {
     /// What they take, in bytes, without the current keys.
     pub history_bytes: u64,
     /// The most bytes for keys and history together; `None` means no limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<u64>,
     /// How much of the quota is in use, in bytes.
     #[serde(default)]
@@ -138,13 +141,67 @@ pub struct RaftStatus {
     /// leases.
     pub log_ms: u64,
     /// How many members should vote.
+    #[serde(default)]
     pub seats: usize,
     /// The version that all members know.
+    #[serde(default)]
     pub cluster_version: u32,
     /// The newest version that this node knows.
+    #[serde(default)]
     pub node_version: u32,
     /// If some member knows a newer version than the cluster's: those that don't, or are down.
+    #[serde(default)]
     pub held_back_by: Vec<NodeName>,
+}
+
+impl RaftStatus {
+    /// The cluster's version; `None` if the node is too old to have one.
+    pub fn known_version(&self) -> Option<u32> {
+        Some(self.cluster_version).filter(|version| *version > 0)
+    }
+}
+
+// A derived writer would turn what an old node has not said into zeros.
+impl Serialize for RaftStatus {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self {
+            floor,
+            history_events,
+            history_bytes,
+            quota_bytes,
+            quota_used_bytes,
+            leases,
+            claims,
+            once_ids,
+            log_ms,
+            seats,
+            cluster_version,
+            node_version,
+            held_back_by,
+        } = self;
+        let (mut map, is_complete) =
+            (serializer.serialize_map(None)?, self.known_version().is_some());
+        map.serialize_entry("floor", floor)?;
+        map.serialize_entry("history_events", history_events)?;
+        map.serialize_entry("history_bytes", history_bytes)?;
+        if let Some(quota_bytes) = quota_bytes {
+            map.serialize_entry("quota_bytes", quota_bytes)?;
+        }
+        if is_complete {
+            map.serialize_entry("quota_used_bytes", quota_used_bytes)?;
+        }
+        map.serialize_entry("leases", leases)?;
+        map.serialize_entry("claims", claims)?;
+        map.serialize_entry("once_ids", once_ids)?;
+        map.serialize_entry("log_ms", log_ms)?;
+        if is_complete {
+            map.serialize_entry("seats", seats)?;
+            map.serialize_entry("cluster_version", cluster_version)?;
+            map.serialize_entry("node_version", node_version)?;
+            map.serialize_entry("held_back_by", held_back_by)?;
+        }
+        map.end()
+    }
 }
 
 /// The state of a peer, as seen by this node.
@@ -258,7 +315,8 @@ pub struct MemberStatus {
     /// `leader`, `follower`, `learner` or `observer`; `none` in a cluster founded in broadcast mode.
     pub role: String,
     pub state: PeerState,
-    /// Its public key.
+    /// Its public key. Nodes of version 0.1 have no keys.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
     /// The key that replaces it once all members have heard of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

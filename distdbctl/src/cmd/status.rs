@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use common::identity::NodeName;
 use common::ops::request::Request;
-use common::ops::status::{MemberStatus, Members, PeerState, PeerStatus, Status, Suspicion};
+use common::ops::status::{
+    MemberStatus, Members, PeerState, PeerStatus, RaftStatus, Status, Suspicion,
+};
 
 use crate::answer::{Said, Text};
 use crate::args::Globals;
@@ -203,7 +205,7 @@ fn status_row(status: &Status) -> Vec<String> {
         cmd::or_dash(status.causal.as_ref().map(|causal| causal.conflicts)),
         cmd::or_dash(status.causal.as_ref().map(|causal| causal.waiting)),
         each(status.peers.iter().filter_map(unacked)),
-        cmd::or_dash(status.raft.as_ref().map(|raft| raft.cluster_version)),
+        cmd::or_dash(status.raft.as_ref().and_then(RaftStatus::known_version)),
         each(status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string)),
     ]
 }

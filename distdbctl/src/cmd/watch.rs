@@ -29,6 +29,7 @@ use crate::cmd::{self, child};
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::{Code, Problem};
+use crate::session;
 use crate::signals::End;
 use crate::waiting;
 
@@ -96,7 +97,10 @@ fn check_reached(
     let range = Range { prefix, limit, keys_only: true, read, min_revision, ..Range::default() };
     match client.ask_until::<IgnoredAny>(&Request::List(range), deadline) {
         Err(problem) if problem.code == Code::Node(ErrorCode::BadRequest) => {
-            Err(problem.with_hint(wish.anew.clone()))
+            // A node that does not know this read can't tell.
+            let hello = client.ask_until(&Request::Hello, deadline).ok().and_then(|it| it.result);
+            let is_known = hello.is_none_or(|hello| !session::lacks_seen(&hello));
+            if is_known { Err(problem.with_hint(wish.anew.clone())) } else { Ok(()) }
         }
         Ok(_) | Err(_) => Ok(()), // A node that is behind, or cut off, is waited for by the watch.
     }

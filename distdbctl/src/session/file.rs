@@ -77,7 +77,7 @@ impl SessionFile {
         };
         let context: Result<Context, _> = context.parse();
         let context = context.map_err(|_| self.0.foreign("its context is invalid"))?;
-        Ok(Seen { cluster, context, revision })
+        Ok(Seen { cluster, context, revision, ..Seen::default() })
     }
 
     fn check_writable(&self) -> Result<(), Problem> {

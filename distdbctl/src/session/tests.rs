@@ -23,7 +23,7 @@ use crate::session::file::SessionFile;
 
 fn seen(dots: &[(u64, u64)], revision: u64) -> Seen {
     let dot = |(node, counter): &(u64, u64)| Dot { node: NodeId(*node), counter: *counter };
-    Seen { cluster: None, context: Context::of(dots.iter().map(dot).collect()), revision }
+    Seen { context: Context::of(dots.iter().map(dot).collect()), revision, ..Seen::default() }
 }
 
 fn any_seen() -> impl Strategy<Value = Seen> {
@@ -191,6 +191,9 @@ fn a_request_says_what_was_seen_unless_it_says_something_else() {
     let range =
         Range { read: by_session, context: context(), min_revision: Some(7), ..Range::default() };
     assert_eq!(told(Request::List(Range::default())), Request::List(range));
+    let mut of_old_node = get(None, None, None);
+    Seen { is_for_old_node: true, ..session.clone() }.tell(&mut of_old_node);
+    assert_eq!(of_old_node, get(Some(Read::Session), context(), Some(7)));
     let mut first = put(None);
     Seen::default().tell(&mut first);
     assert_eq!(first, put(None));
@@ -200,7 +203,7 @@ fn a_request_says_what_was_seen_unless_it_says_something_else() {
     assert!(concerns(&mut Request::delete(Selection::Key(key()))));
 }
 
-const HELLO: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"protocol":1,"version":"0.1.0","node":"n","cluster":null,"features":[],"limits":{"line_bytes":1,"nesting":1,"outstanding":1,"key_bytes":1,"value_bytes":1},"peer":null}}"#;
+const HELLO: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"protocol":1,"version":"0.2.0","node":"n","cluster":null,"features":[],"limits":{"line_bytes":1,"nesting":1,"outstanding":1,"key_bytes":1,"value_bytes":1},"peer":null}}"#;
 
 /// A daemon that greets, gives these answers, and then the lines that it got.
 fn daemon(dir: &tempfile::TempDir, answers: Vec<&'static str>) -> JoinHandle<Vec<Request>> {

@@ -1,0 +1,27 @@
+//! Words in answers that a later version may add to.
+
+use serde::{Deserialize, Deserializer};
+
+/// A value of an enum, or a word that this version does not know.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+pub(super) enum Word<T> {
+    Known(T),
+    Unknown(String),
+}
+
+impl<T> Word<T> {
+    pub(super) fn known(self) -> Option<T> {
+        match self {
+            Self::Known(it) => Some(it),
+            Self::Unknown(_) => None,
+        }
+    }
+}
+
+/// Reads an optional field. An unknown word counts as missing.
+pub(super) fn if_known<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(Option::<Word<T>>::deserialize(deserializer)?.and_then(Word::known))
+}
