@@ -3,7 +3,8 @@
 //! A backup is a *section* ([`mod@format`]). A full one has everything. A section of changes has
 //! what has happened since the one before: the changes of raft mode one by one, so that every
 //! revision can be restored, and of all else only the difference. A continuous backup is a
-//! [`directory`] of full sections, each with a file of changes.
+//! [`directory`] of full sections, each with a file of changes. The [`builder`] makes a backup from
+//! data that comes from elsewhere.
 //!
 //! No key of a node, no member and no invitation is in a backup.
 //!
@@ -12,6 +13,7 @@
 //! - A moment within a section is exact only for keys in raft mode and their leases. All else is as
 //!   at the end of the section before; or of this one, if those keys need its modes.
 
+pub mod builder;
 pub mod directory;
 pub mod format;
 mod restore;

@@ -60,7 +60,12 @@ pub struct Row {
 impl Row {
     /// A lease of which only the id is known.
     pub(crate) fn bare(id: LeaseId, ttl_ms: u64, now_ms: u64) -> Self {
-        Self { id, ttl_ms, ends_ms: now_ms.saturating_add(ttl_ms), is_own: false, owner: None }
+        Self::ending(id, ttl_ms, now_ms.saturating_add(ttl_ms))
+    }
+
+    /// A lease without an owner that ends at a time of the log's clock.
+    pub(crate) fn ending(id: LeaseId, ttl_ms: u64, ends_ms: u64) -> Self {
+        Self { id, ttl_ms, ends_ms, is_own: false, owner: None }
     }
 }
 

@@ -1,0 +1,375 @@
+//! Builds a backup from plain items, for data that comes from another program or format.
+//!
+//! Items may come in any order. A key in raft mode is given as its versions: all of them from the
+//! start of history on, and the last one before that. Without history, that is one item for each
+//! key. The builder replays them by revision; those of one revision keep their order.
+//!
+//! ```
+//! use common::backup::builder::{Builder, Entry, Item, Source};
+//! use common::{identity::ClusterId, key::Key, modes::Mode, value::Value};
+//!
+//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let mut source = Source::new(ClusterId(1), "importer".parse()?, Mode::Raft, 1_800_000_000_000);
+//! source.revision = 9;
+//! let mut builder = Builder::new(source);
+//! let entry = Entry::new(Key::try_from("name")?, Value::try_from(b"alice".to_vec())?, 7);
+//! builder.add(Item::Value(entry));
+//! let mut file = Vec::new();
+//! builder.finish()?.write(true, &mut file)?;
+//! # Ok(())
+//! # }
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::backup::Contents;
+use crate::causal::hybrid::Timestamp;
+use crate::causal::version::Version;
+use crate::clock::version::CLOCK_PEER_MAX;
+use crate::clock::{self, Dot};
+use crate::identity::{ClusterId, Incarnation, LeaseId, NodeId, NodeName};
+use crate::key::{Key, check_prefix};
+use crate::kv::history::Author;
+use crate::kv::lock::Claim;
+use crate::kv::state::State;
+use crate::kv::{lease, store};
+use crate::modes::{MODES_MAX, Mode, ModeTable, Rule};
+use crate::ops::watching::EventKind;
+use crate::raft::message::NUMBER_MAX;
+use crate::value::Value;
+use crate::{broadcast, causal};
+
+/// Stands for the unknown writer of a value in causal or broadcast mode.
+const NOBODY: NodeId = NodeId(0);
+
+/// Where the items come from, and as of when.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Source {
+    /// `backup show` prints the cluster and the node.
+    pub cluster: ClusterId,
+    pub node: NodeName,
+    /// The mode of keys that no [`Item::Mode`] covers.
+    pub mode: Mode,
+    /// The time of the copy, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// The latest revision of raft mode. A restored cluster goes on far above it.
+    pub revision: u64,
+    /// The revision from which on the items have every change; `None` keeps no history.
+    pub floor: Option<u64>,
+    /// The last applied log entry. A restored cluster makes lease ids from numbers far above it.
+    pub index: u64,
+}
+
+/// A value of a key, with its revisions.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    pub key: Key,
+    pub value: Value,
+    pub create_revision: u64,
+    pub mod_revision: u64,
+    /// The number of writes since the key was created.
+    pub version: u64,
+    /// Only in raft mode. The lease of a key's latest version must be among the items.
+    pub lease: Option<LeaseId>,
+    /// Only for history; the default means that user and time are unknown.
+    pub author: Author,
+}
+
+/// One of the concurrent values of a key in causal mode, or an element of a set.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sibling {
+    pub value: Value,
+    /// The write that made it.
+    pub dot: Dot,
+    /// The time of that write, in milliseconds since 1970.
+    pub unix_ms: u64,
+}
+
+/// A piece of the data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Item {
+    /// A row of the mode table.
+    Mode { prefix: String, rule: Rule },
+    /// A version of a key in raft mode, or the value of a key in another mode. The value of a
+    /// counter is its sum.
+    Value(Entry),
+    /// The removal of a key in raft mode, by a client or at the end of its lease.
+    Removal { key: Key, revision: u64, is_expired: bool, author: Author },
+    /// A key in causal mode with its siblings, the winner first. They replace the entry's value.
+    Siblings(Entry, Vec<Sibling>),
+    /// A lease. After a restore it goes on with the time that it has left.
+    Lease { id: LeaseId, ttl_ms: u64, remaining_ms: u64 },
+    /// A claim to a lock. Claims are granted in the order of their tokens.
+    Claim { name: Key, token: u64, claim: Claim },
+}
+
+/// Why the items make no backup.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BuildError {
+    #[error("{0} is given twice")]
+    Duplicate(Key),
+    #[error("lease {0} is given twice")]
+    DuplicateLease(LeaseId),
+    #[error("{0} needs lease {1}, which is missing")]
+    MissingLease(Key, LeaseId),
+    #[error("the mode of {0} can't hold its item")]
+    WrongMode(Key),
+    #[error("{0} has a revision or a counter that is 0, or beyond the latest")]
+    Revision(Key),
+    #[error("the mode table is too long, has an invalid prefix, or contradicts the source's mode")]
+    Modes,
+    #[error("a cluster in broadcast mode has no leases")]
+    NoLog,
+    #[error("the source's revision or index is too large")]
+    TooLarge,
+}
+
+/// Collects items in memory, and turns them into the contents of a backup.
+#[derive(Debug)]
+pub struct Builder {
+    source: Source,
+    items: Vec<Item>,
+}
+
+/// A change of a key in raft mode.
+struct Change {
+    key: Key,
+    kind: EventKind,
+    revision: u64,
+    author: Author,
+    after: Option<store::Item>,
+}
+
+impl Source {
+    /// A source at revision 1, without history.
+    pub fn new(cluster: ClusterId, node: NodeName, mode: Mode, unix_ms: u64) -> Self {
+        Self { cluster, node, mode, unix_ms, revision: 1, floor: None, index: 0 }
+    }
+}
+
+impl Entry {
+    /// The first version of a key, without a lease.
+    pub fn new(key: Key, value: Value, revision: u64) -> Self {
+        let (create_revision, mod_revision, author) = (revision, revision, Author::default());
+        Self { key, value, create_revision, mod_revision, version: 1, lease: None, author }
+    }
+
+    /// The same, written by `author`.
+    #[must_use]
+    pub fn by(self, author: Author) -> Self {
+        Self { author, ..self }
+    }
+}
+
+impl Builder {
+    /// A builder without items.
+    pub fn new(source: Source) -> Self {
+        Self { source, items: Vec::new() }
+    }
+
+    /// Adds an item. It is checked by [`Self::finish`].
+    pub fn add(&mut self, item: Item) {
+        self.items.push(item);
+    }
+
+    /// The contents, which [`Contents::write`] turns into a file.
+    ///
+    /// # Errors
+    ///
+    /// [`BuildError`], if the items contradict each other or the source.
+    pub fn finish(self) -> Result<Contents, BuildError> {
+        let mut contents = self.empty()?;
+        let (mut changes, mut leases, mut claims) = (Vec::new(), Vec::new(), Vec::new());
+        for item in self.items {
+            match item {
+                Item::Mode { .. } => {}
+                Item::Value(entry) => match contents.state.modes.mode_of(entry.key.as_str()) {
+                    Mode::Raft => changes.push(Change::put(entry)),
+                    Mode::Causal => add_causal(&mut contents, entry, Vec::new())?,
+                    Mode::Broadcast => add_broadcast(&mut contents.broadcast, entry)?,
+                },
+                Item::Removal { key, revision, is_expired, author } => {
+                    let kind = if is_expired { EventKind::Expire } else { EventKind::Delete };
+                    changes.push(Change { key, kind, revision, author, after: None });
+                }
+                Item::Siblings(entry, siblings) => add_causal(&mut contents, entry, siblings)?,
+                Item::Lease { .. } if !contents.mode.has_log() => return Err(BuildError::NoLog),
+                Item::Lease { id, ttl_ms, remaining_ms } => leases.push((id, ttl_ms, remaining_ms)),
+                Item::Claim { name, token, claim } => claims.push((token, name, claim)),
+            }
+        }
+        replay(&mut contents.state, changes, &self.source)?;
+        add_leases(&mut contents.state, leases)?;
+        add_claims(&mut contents.state, claims)?;
+        Ok(contents)
+    }
+
+    /// Contents that have only the mode table.
+    fn empty(&self) -> Result<Contents, BuildError> {
+        let Source { cluster, node, mode, unix_ms, revision, index, .. } = self.source.clone();
+        if revision.max(index) >= NUMBER_MAX / 2 {
+            return Err(BuildError::TooLarge);
+        }
+        let mut rows = BTreeMap::from([(String::new(), Rule::from(mode))]);
+        for item in &self.items {
+            if let Item::Mode { prefix, rule } = item {
+                check_prefix(prefix).map_err(|_| BuildError::Modes)?;
+                rows.insert(prefix.clone(), *rule);
+            }
+        }
+        let rows_max = if mode.has_log() { MODES_MAX } else { 1 };
+        let modes = ModeTable::from_rows(rows);
+        let modes = modes.filter(|it| it.len() <= rows_max && it.mode_of("") == mode);
+        let modes = modes.ok_or(BuildError::Modes)?;
+        let state = State { modes, revision: revision.max(1), ..State::new(mode) };
+        let (causal, broadcast) = Default::default();
+        Ok(Contents { cluster, node, mode, unix_ms, index, state, causal, broadcast })
+    }
+}
+
+impl Extend<Item> for Builder {
+    fn extend<I: IntoIterator<Item = Item>>(&mut self, items: I) {
+        self.items.extend(items);
+    }
+}
+
+impl Change {
+    fn put(entry: Entry) -> Self {
+        let Entry { key, value, create_revision, mod_revision, version, lease, author } = entry;
+        let head = store::Head { create_revision, mod_revision, version, lease };
+        let after = Some(store::Item::new(head, value.as_bytes()));
+        Self { key, kind: EventKind::Put, revision: mod_revision, author, after }
+    }
+}
+
+/// Applies the changes to the keys, and records those from the floor on.
+///
+/// History ages by the log's clock. That clock starts at the oldest known time, so each change is
+/// as old after a restore as it was in the source.
+fn replay(state: &mut State, mut changes: Vec<Change>, source: &Source) -> Result<(), BuildError> {
+    let floor = source.floor.unwrap_or(u64::MAX).min(state.revision + 1);
+    let times = changes.iter().map(|change| change.author.unix_ms).filter(|ms| *ms > 0);
+    let start_ms = times.min().unwrap_or(u64::MAX).min(source.unix_ms);
+    changes.sort_by_key(|change| change.revision);
+    let (mut last, mut keys_of_last) = (0, BTreeSet::new());
+    for Change { key, kind, revision, author, after } in changes {
+        if state.modes.mode_of(key.as_str()) != Mode::Raft {
+            return Err(BuildError::WrongMode(key));
+        }
+        if !(1..=state.revision).contains(&revision) {
+            return Err(BuildError::Revision(key));
+        }
+        if std::mem::replace(&mut last, revision) != revision {
+            keys_of_last.clear();
+        }
+        if !keys_of_last.insert(key.clone()) {
+            return Err(BuildError::Duplicate(key));
+        }
+        let before = state.store.remove(&key);
+        after.iter().for_each(|item| state.store.load(key.clone(), item.clone()));
+        if revision >= floor {
+            let log_ms = author.unix_ms.min(source.unix_ms).saturating_sub(start_ms);
+            state.log_ms = state.log_ms.max(log_ms);
+            state.history.push(key, kind, revision, (author, state.log_ms), (before, after));
+        }
+    }
+    state.history.compact(floor);
+    state.log_ms = source.unix_ms - start_ms;
+    Ok(())
+}
+
+fn add_leases(state: &mut State, leases: Vec<(LeaseId, u64, u64)>) -> Result<(), BuildError> {
+    for (id, ttl_ms, remaining_ms) in leases {
+        let row = lease::Row::ending(id, ttl_ms, state.log_ms.saturating_add(remaining_ms));
+        if !state.leases.load(row) {
+            return Err(BuildError::DuplicateLease(id));
+        }
+    }
+    for (key, item) in state.store.iter() {
+        if let Some(lease) = item.lease.filter(|id| !state.leases.attach(*id, key.clone())) {
+            return Err(BuildError::MissingLease(key.clone(), lease));
+        }
+    }
+    Ok(())
+}
+
+fn add_claims(state: &mut State, mut claims: Vec<(u64, Key, Claim)>) -> Result<(), BuildError> {
+    claims.sort_by_key(|(token, ..)| *token);
+    let mut last = 0;
+    for (token, name, claim) in claims {
+        if state.modes.mode_of(name.as_str()) != Mode::Raft {
+            return Err(BuildError::WrongMode(name));
+        }
+        if !(1..=state.revision).contains(&token) {
+            return Err(BuildError::Revision(name));
+        }
+        if token == last || state.leases.token_of(claim.lease, &name).is_some() {
+            return Err(BuildError::Duplicate(name));
+        }
+        if !state.leases.claim(claim.lease, name.clone(), token) {
+            return Err(BuildError::MissingLease(name, claim.lease));
+        }
+        state.locks.claim(name, token, claim, &mut Vec::new());
+        last = token;
+    }
+    Ok(())
+}
+
+/// Without siblings, the entry's value is the only version.
+fn add_causal(
+    contents: &mut Contents,
+    entry: Entry,
+    mut siblings: Vec<Sibling>,
+) -> Result<(), BuildError> {
+    let Entry { key, value, create_revision, mod_revision, version, lease, .. } = entry;
+    let causal::snapshot::Snapshot { clock, lamport, time, store, .. } = &mut contents.causal;
+    if contents.state.modes.mode_of(key.as_str()) != Mode::Causal || lease.is_some() {
+        return Err(BuildError::WrongMode(key));
+    }
+    if siblings.is_empty() {
+        let dot = Dot { node: NOBODY, counter: clock.get(NOBODY) + 1 };
+        siblings.push(Sibling { value, dot, unix_ms: contents.unix_ms });
+    }
+    let (mut versions, mut last) = (BTreeMap::new(), Timestamp::default());
+    for Sibling { value, dot, unix_ms } in siblings.into_iter().rev() {
+        // Within one millisecond, the hybrid clock's counter keeps the given order.
+        last = if last.unix_ms() == unix_ms { last.next() } else { Timestamp::of_ms(unix_ms) };
+        let (created, writes, value) = (create_revision, version, value.as_bytes().into());
+        let version = Version { dot, lamport: mod_revision, time: last, created, writes, value };
+        if !version.is_plausible() || mod_revision > CLOCK_PEER_MAX {
+            return Err(BuildError::Revision(key));
+        }
+        if versions.insert(dot, version).is_some() {
+            return Err(BuildError::Duplicate(key));
+        }
+        clock.advance(dot);
+        (*lamport, *time) = (mod_revision.max(*lamport), last.max(*time));
+    }
+    let changed = store.load(key.clone(), versions.into_values().collect());
+    changed.before.map_or(Ok(()), |_| Err(BuildError::Duplicate(key)))
+}
+
+fn add_broadcast(store: &mut broadcast::store::Store, entry: Entry) -> Result<(), BuildError> {
+    let Entry { key, value, create_revision: created, mod_revision, version: writes, .. } = entry;
+    if entry.lease.is_some() {
+        return Err(BuildError::WrongMode(key));
+    }
+    if !(1..=CLOCK_PEER_MAX).contains(&mod_revision) || created.max(writes) > CLOCK_PEER_MAX {
+        return Err(BuildError::Revision(key));
+    }
+    if store.entry(&key).is_some() {
+        return Err(BuildError::Duplicate(key));
+    }
+    let version =
+        clock::version::Version { clock: mod_revision, node: NOBODY, incarnation: Incarnation(1) };
+    let entry = broadcast::store::Entry { version, created, writes, value: Some(value) };
+    store.merge(broadcast::store::Write { key, entry });
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;
