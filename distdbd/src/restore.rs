@@ -20,7 +20,7 @@ use common::{broadcast, desk};
 
 use crate::args::{Args, Fsync};
 use crate::disk::keyring::Keyring;
-use crate::disk::snapshot;
+use crate::disk::{former, snapshot};
 use crate::peers::join::Seeds;
 use crate::process::Failure;
 use crate::start::{self, Start};
@@ -29,6 +29,7 @@ use crate::start::{self, Start};
 pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
     let Some(backup) = &args.restore else { return start::open(args, path, seeds) };
     if path.join(RECORD).exists() {
+        former::check(path)?;
         let why = format!("{} is not empty, so the backup is not restored", path.display());
         if args.restore_only {
             return Err(Failure::Configuration(anyhow!(why)));

@@ -4,6 +4,7 @@
 //! the next time. The process ends, and its next start reads what is really there.
 
 mod copied;
+pub(crate) mod former;
 pub(crate) mod keyring;
 pub(crate) mod snapshot;
 pub(crate) mod temporary;
@@ -52,6 +53,7 @@ impl DataDir {
     /// Opens and locks the directory. It is not changed if it is in use, or is a copy; `is_moved`
     /// says that the copy has replaced the original.
     pub(crate) fn open(path: PathBuf, sync: bool, is_moved: bool) -> Result<Self, Failure> {
+        former::check(&path)?;
         let mut lock = place::take(&path, 0o700).map_err(Failure::at_start)?;
         copied::check(&path, &mut lock, is_moved)?;
         if sync {

@@ -1,0 +1,51 @@
+//! Recognises a data directory of format 2, which only its own version can read.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use anyhow::anyhow;
+use common::node::files::RECORD;
+
+use crate::process::Failure;
+
+/// How the record of such a directory begins: magic and format.
+const FORMAT_2: [u8; 8] = *b"distdb\0\x02";
+
+/// Refuses such a directory, with the steps of the migration. It only reads, so that the old
+/// version finds the directory as it left it.
+pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
+    let mut begin = [0; FORMAT_2.len()];
+    let read = File::open(directory.join(RECORD)).and_then(|mut it| it.read_exact(&mut begin));
+    if read.is_err() || begin != FORMAT_2 {
+        return Ok(());
+    }
+    Err(Failure::Configuration(anyhow!(
+        "{} has data format 2, of distdb 0.1, and was not changed. To migrate it:\n  \
+         1. start the old distdbd on it, and on a majority of its cluster; stop their clients\n  \
+         2. run this version's distdbctl backup FILE against one of them\n  \
+         3. stop the old daemons, and move their data directories away\n  \
+         4. start this version with --restore FILE and an empty directory; others --join it\n  \
+         distdbctl help distdbd has the details, under \"Upgrading from 0.1\"",
+        directory.display()
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::disk::DataDir;
+
+    #[test]
+    fn a_directory_of_format_2_is_refused_with_the_steps_and_stays_as_it_is() {
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join(RECORD), b"distdb\0\x02rest").expect("written");
+        let opened = DataDir::open(directory.path().to_owned(), true, false);
+        let Err(Failure::Configuration(error)) = opened else { panic!("{opened:?}") };
+        let message = error.to_string();
+        assert!(message.contains("distdbctl backup FILE") && message.contains("--restore FILE"));
+        assert_eq!(fs::read_dir(directory.path()).expect("listed").count(), 1, "no LOCK is made");
+    }
+}
