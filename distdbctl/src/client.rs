@@ -4,6 +4,7 @@
 //! one fails. Simple requests use [`Client::ask`], which will [`retry`] if that is safe. Long-
 //! running commands send and receive themselves.
 
+pub(crate) mod bulk;
 pub(crate) mod retry;
 
 use std::os::fd::BorrowedFd;

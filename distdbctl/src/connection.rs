@@ -47,6 +47,7 @@ pub(crate) struct Connection {
     path: PathBuf,
     stream: BufReader<UnixStream>,
     line: Vec<u8>,
+    line_bytes_max: usize,
     /// Becomes readable on Ctrl-C, if that is being caught.
     interrupts: Option<SignalFd>,
 }
@@ -84,6 +85,7 @@ impl Connection {
             path: path.to_owned(),
             stream: BufReader::with_capacity(READ_BYTES, stream),
             line: Vec::new(),
+            line_bytes_max: REPLY_BYTES_MAX,
             interrupts: None,
         }
     }
@@ -106,6 +108,11 @@ impl Connection {
     /// Whether a part of what comes next has been read already.
     pub(crate) fn has_buffered(&self) -> bool {
         !self.stream.buffer().is_empty()
+    }
+
+    /// Accepts lines of up to 4 GiB, for a daemon that does not split long answers.
+    pub(crate) fn accept_long_lines(&mut self) {
+        self.line_bytes_max = u32::MAX as usize;
     }
 
     /// Catches Ctrl-C, so that a message can be printed before exiting.
@@ -165,13 +172,13 @@ impl Connection {
 
     /// The next line, if all of it is there.
     pub(crate) fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost> {
-        let room = (REPLY_BYTES_MAX - self.line.len()) as u64;
+        let room = (self.line_bytes_max - self.line.len()) as u64;
         match self.stream.by_ref().take(room).read_until(b'\n', &mut self.line) {
             Ok(_) if self.line.last() == Some(&b'\n') => {
                 self.line.pop();
                 Ok(Some(std::mem::take(&mut self.line)))
             }
-            Ok(_) if self.line.len() >= REPLY_BYTES_MAX => Err(Lost::Endless),
+            Ok(_) if self.line.len() >= self.line_bytes_max => Err(Lost::Endless),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
             Ok(_) | Err(_) => Err(Lost::Closed),
         }
@@ -227,7 +234,8 @@ impl Connection {
                 Problem::new(OwnCode::Disconnected, message)
             }
             Lost::Endless => {
-                let message = format!("{path} sent a line of more than {REPLY_BYTES_MAX} bytes");
+                let message =
+                    format!("{path} sent a line of more than {} bytes", self.line_bytes_max);
                 Problem::new(OwnCode::Protocol, message)
             }
             Lost::Interrupted => {

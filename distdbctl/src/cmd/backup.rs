@@ -1,6 +1,7 @@
 //! `backup`: fetches a backup from a node.
 
 mod follow;
+mod format2;
 mod look;
 
 use std::fs::File;
@@ -8,7 +9,9 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use common::backup::format::MAGIC;
+use common::key::Key;
 use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
+use common::ops::failure::ErrorCode;
 use common::ops::keys;
 use common::ops::request::{Call, Request};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -17,10 +20,12 @@ use crate::args::Globals;
 use crate::args::command::backup::{Backup, Look};
 use crate::arrival::Awaits;
 use crate::client::Client;
+use crate::cmd;
+use crate::cmd::backup::format2::Migrated;
 use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::replacement::{Replacement, unwritable};
 
 pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, Problem> {
@@ -35,7 +40,9 @@ pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Resu
         (None, Some(directory)) => follow::follow(globals, directory, asked, &args.keep, output),
         (None, None) => {
             let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
-            once(&mut Client::new(globals)?, &asked, file, output).map(|()| Exit::DONE)
+            let locks =
+                args.lock.iter().map(|name| cmd::key(name)).collect::<Result<Vec<_>, _>>()?;
+            once(&mut Client::new(globals)?, &asked, &locks, file, output).map(|()| Exit::DONE)
         }
     }
 }
@@ -43,6 +50,7 @@ pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Resu
 fn once(
     client: &mut Client,
     asked: &backup::Backup,
+    locks: &[Key],
     path: Option<&Path>,
     output: &mut Output,
 ) -> Result<(), Problem> {
@@ -65,11 +73,36 @@ fn once(
         }
     });
     bar.finish_and_clear();
-    let revision = fetched?;
+    let revision = match fetched {
+        Err(refusal) if refusal.code == Code::Node(ErrorCode::UnknownOp) => {
+            return store(format2::migrate(client, !asked.no_history, locks)?, file, output);
+        }
+        fetched => fetched?,
+    };
     file.map_or_else(|| output.flush(), Replacement::finish)?;
     report(client, asked);
     if output.is_verbose() {
         output.note(&format!("{} bytes, as of revision {revision}", bar.position()));
+    }
+    Ok(())
+}
+
+/// Writes a backup that was built here, and says what it lacks.
+fn store(
+    Migrated { contents, notes }: Migrated,
+    file: Option<Replacement>,
+    output: &mut Output,
+) -> Result<(), Problem> {
+    let mut bytes = Vec::new();
+    contents.write(true, &mut bytes).expect("memory takes every write");
+    match file {
+        Some(mut file) => file.write(&bytes).and_then(|()| file.finish())?,
+        None => output.bytes(&bytes).and_then(|()| output.flush())?,
+    }
+    notes.iter().for_each(|note| output.note(note));
+    if output.is_verbose() {
+        let (bytes, revision) = (bytes.len(), contents.state.revision);
+        output.note(&format!("{bytes} bytes, as of revision {revision}, from data format 2"));
     }
     Ok(())
 }

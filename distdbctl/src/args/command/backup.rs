@@ -1,5 +1,6 @@
 //! The flags of `backup`.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Subcommand};
@@ -22,6 +23,9 @@ pub(crate) struct Backup {
     /// Leave out old values
     #[arg(long)]
     pub(crate) no_history: bool,
+    /// From a daemon of version 0.1, which can't list locks: keep this one; may be repeated
+    #[arg(long, value_name = "NAME", conflicts_with = "follow")]
+    pub(crate) lock: Vec<OsString>,
     #[command(flatten)]
     pub(crate) freshness: Freshness,
 }

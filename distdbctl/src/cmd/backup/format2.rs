@@ -1,0 +1,686 @@
+//! The migration from data format 2. Those daemons have no `backup` operation, so a backup is built
+//! from ordinary reads. Nothing is written to the cluster.
+//!
+//! 1. A watch from the start of history notes which keys in raft mode change at which revisions.
+//! 2. All keys are listed, page by page. The pages are of different revisions, because such a
+//!    daemon lists at a past revision only prefixes that have a single mode.
+//! 3. The leases are listed in one answer. Its revision is that of the backup.
+//! 4. Keys that have changed between their page and that revision are read again, at that revision.
+//! 5. The history of each changed key is read. If the daemon compacts it meanwhile, the backup's
+//!    history starts later.
+//!
+//! No operation lists locks. Their names come from `--lock`, and from a search of the daemon's
+//! files, if this user may read them. The daemon is asked for the holder of each name, so a wrong
+//! name does no harm.
+//!
+//! # Not done
+//!
+//! - Keys in causal and broadcast mode are each as of their page. A note says so if it matters.
+//! - The daemon shows only the first holder of a lock, and no `once` ids. Notes count the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use common::access::Actor;
+use common::backup::Contents;
+use common::backup::builder::{Builder, Entry, Item, Sibling, Source};
+use common::identity::LeaseId;
+use common::key::Key;
+use common::kv::history::Author;
+use common::kv::lock::Claim;
+use common::modes::{Mode, ModeTable, Resolver};
+use common::ops::admin::{Cancel, Watch};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{self, Moment, Range, Read, Selection};
+use common::ops::locks::{Leader, LeaseList, Sharing};
+use common::ops::reply::{self, Get, Holder, Leases, List};
+use common::ops::request::Request;
+use common::ops::status::Status;
+use common::ops::watching::EventKind;
+use common::ops::{Id, bytes};
+use common::time::millis;
+use nix::sys::socket::{getsockopt, sockopt};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::client::Client;
+use crate::client::bulk::{BATCH_MAX, Bulk};
+use crate::client::retry::{self, Patience};
+use crate::connection::{self, Lost};
+use crate::decode;
+use crate::problem::{Code, OwnCode, Problem};
+
+/// How often the copy is begun: a failover, a change of modes or a compaction spoils one.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The pause before the next attempt: about half an election.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The most old versions of a key whose lease is read. For each, the daemon walks back through all
+/// later ones.
+const VERSIONS_READ_MAX: usize = 500;
+
+/// The most keys that a note names.
+const NAMED_MAX: usize = 10;
+
+/// A backup, and a sentence for each thing that it lacks.
+#[derive(Debug)]
+pub(super) struct Migrated {
+    pub(super) contents: Contents,
+    pub(super) notes: Vec<String>,
+}
+
+/// Copies all that the daemon shows. `locks` are names to look for, beside those that are found.
+pub(super) fn migrate(
+    client: &Client,
+    has_history: bool,
+    locks: &[Key],
+) -> Result<Migrated, Problem> {
+    let mut attempts = 1;
+    loop {
+        let problem = match Migration::begin(client).and_then(|it| it.run(has_history, locks)) {
+            Ok(migrated) => return Ok(migrated),
+            Err(problem) => problem,
+        };
+        let is_spoiled = matches!(problem.code, Code::Node(ErrorCode::Compacted | ErrorCode::Busy));
+        if attempts == ATTEMPTS_MAX && is_spoiled {
+            return Err(problem.with_hint("the cluster changes too fast; stop its clients"));
+        }
+        if attempts == ATTEMPTS_MAX
+            || !is_spoiled && !retry::may_pass(&problem, Patience::Failover, client)
+        {
+            return Err(problem);
+        }
+        connection::pause(PAUSE).map_err(|_| Problem::new(OwnCode::Interrupted, "interrupted"))?;
+        attempts += 1;
+    }
+}
+
+/// One attempt.
+struct Migration {
+    daemon: Bulk,
+    /// As of the beginning.
+    status: Status,
+    modes: ModeTable,
+    /// The latest version of each key in raft mode.
+    keys: BTreeMap<Key, Entry>,
+    /// Everything else, except for history.
+    items: Vec<Item>,
+    notes: Vec<String>,
+}
+
+impl Migration {
+    fn begin(client: &Client) -> Result<Self, Problem> {
+        let mut daemon = Bulk::open(client)?;
+        // A node that has just started or joined must catch up before its status means anything.
+        daemon.ask::<List>(Request::List(Range { limit: Some(1), ..Range::new() }))?;
+        let status: Status = daemon.ask(Request::Status)?;
+        let modes = retry::modes_of(&status).ok_or_else(decode::contradictory)?;
+        let rows = modes.rows().iter();
+        let items = rows.map(|(prefix, rule)| Item::Mode { prefix: prefix.clone(), rule: *rule });
+        let items = items.collect();
+        Ok(Self { daemon, status, modes, keys: BTreeMap::new(), items, notes: Vec::new() })
+    }
+
+    fn run(mut self, has_history: bool, locks: &[Key]) -> Result<Migrated, Problem> {
+        let floor = self.status.raft.as_ref().map(|raft| raft.floor).filter(|_| has_history);
+        let first = self.status.revision + 1;
+        let mut changes = Changes::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
+        let clocks = self.clocks()?;
+        self.copy_keys(&mut changes)?;
+        if self.clocks()? != clocks {
+            self.note("keys in causal or broadcast mode were written meanwhile: not of one moment");
+        }
+        let cluster = self.status.cluster.ok_or_else(decode::contradictory)?;
+        let mut source = Source::new(cluster, self.status.node.clone(), self.modes.mode_of(""), 0);
+        if self.status.raft.is_some() {
+            source.revision = self.copy_leases_and_locks(locks)?;
+            changes.end_at(source.revision)?;
+            if changes.floor > first {
+                let message = "history was compacted before the keys were copied";
+                return Err(Failure::new(ErrorCode::Compacted, message).into());
+            }
+            self.update_keys(&changes.of_keys, source.revision)?;
+        }
+        if floor.is_some() {
+            source.floor = Some(self.copy_history(&changes, source.revision)?);
+        }
+        self.finish(source)
+    }
+
+    /// The logical clocks of causal and broadcast mode, which move with each write.
+    fn clocks(&mut self) -> Result<(Option<String>, u64), Problem> {
+        let status: Status = self.daemon.ask(Request::Status)?;
+        let rows = self.modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Broadcast);
+        let broadcast =
+            match rows.filter_map(|(prefix, _)| Key::try_from(prefix.as_str()).ok()).next() {
+                Some(key) => self.daemon.ask_at::<IgnoredAny>(Request::get(key, None))?.1,
+                None if status.raft.is_none() => status.revision,
+                None => 0,
+            };
+        Ok((status.causal.map(|causal| causal.clock), broadcast))
+    }
+
+    fn copy_keys(&mut self, changes: &mut Changes) -> Result<(), Problem> {
+        let (mut start, mut cut) = (None, Vec::new());
+        loop {
+            let page: List = self.daemon.ask(Request::List(Range { start, ..Range::new() }))?;
+            let mut with_siblings = Vec::new();
+            for item in page.items {
+                let rule = self.modes.rule_of(item.key.as_str());
+                if rule.mode() == Mode::Raft {
+                    self.keys.insert(item.key.clone(), entry(item)?);
+                } else if matches!(rule.resolver(), Some(Resolver::Siblings | Resolver::Set)) {
+                    with_siblings.push(Request::get(item.key, None));
+                } else {
+                    self.items.push(Item::Value(entry(item)?));
+                }
+            }
+            for got in self.daemon.ask_all::<Get>(with_siblings)? {
+                self.items.extend(causal_item(got?.0, &mut cut)?);
+            }
+            changes.take_ready()?;
+            let Some(next) = page.next else { break };
+            start = Some(next.to_string());
+        }
+        self.note_keys("not kept: siblings or elements beyond the first 2 MiB of", &cut);
+        Ok(())
+    }
+
+    /// Returns the revision that the leases are of.
+    fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, Problem> {
+        let list = || Request::LeaseList(LeaseList::new());
+        let ids = |all: &Leases| all.leases.iter().map(|it| it.lease).collect::<BTreeSet<_>>();
+        let mut names = BTreeMap::new();
+        if self.claims()? > 0 {
+            let leases = ids(&self.daemon.ask(list())?);
+            let directory = data_directory(&self.daemon.client);
+            names = directory.map(|it| lock_names(&it, &leases)).unwrap_or_default();
+        }
+        for name in named {
+            names.entry(name.clone()).or_default();
+        }
+        names.retain(|name, _| self.modes.mode_of(name.as_str()) == Mode::Raft);
+        let (leases, revision) = self.daemon.ask_at::<Leases>(list())?;
+        let asked = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
+        let holders = self.daemon.ask_all::<Holder>(asked.collect())?;
+        let (claims, ids) = (self.claims()?, ids(&leases));
+        let (mut seen, mut crowded) = (0, Vec::new());
+        for ((name, sharings), holder) in names.into_iter().zip(holders) {
+            let Holder { token, lease, value, value_b64, holders, waiting, .. } = holder?.0;
+            let Some((token, lease)) = token.zip(lease) else { continue };
+            seen += holders + waiting;
+            let is_kept = token <= revision && ids.contains(&lease);
+            if holders + waiting > u64::from(is_kept) {
+                crowded.push(name.clone());
+            }
+            if is_kept {
+                // If it is unknown, exclusive is safe: nobody gets the lock too early.
+                let sharing = sharings.get(&lease).copied().unwrap_or(Sharing::Exclusive);
+                let value = bytes::join(value, value_b64)?.unwrap_or_default();
+                let claim = Claim { lease, sharing, value };
+                self.items.push(Item::Claim { name, token, claim });
+            }
+        }
+        self.note_keys("not kept: waiting claims and further holders of the locks", &crowded);
+        if claims > seen {
+            self.note(format!(
+                "not kept: {} claims to locks whose names the daemon does not list; name \
+                 them with --lock NAME, or run this command as root on the daemon's machine",
+                claims - seen
+            ));
+        }
+        self.items.extend(leases.leases.iter().map(|it| Item::Lease {
+            id: it.lease,
+            ttl_ms: it.ttl_ms,
+            remaining_ms: it.remaining_ms,
+        }));
+        Ok(revision)
+    }
+
+    fn claims(&mut self) -> Result<u64, Problem> {
+        Ok(self.daemon.ask::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
+    }
+
+    /// Brings the keys in raft mode from the revisions of their pages to `revision`.
+    fn update_keys(
+        &mut self,
+        changed: &BTreeMap<Key, Vec<Noted>>,
+        revision: u64,
+    ) -> Result<(), Problem> {
+        let mut stale = Vec::new();
+        for (key, last) in changed.iter().filter_map(|(key, all)| Some((key, all.last()?))) {
+            if last.kind != EventKind::Put {
+                self.keys.remove(key);
+            } else if self.keys.get(key).is_none_or(|it| it.mod_revision != last.revision) {
+                stale.push(read_at(key, revision));
+            }
+        }
+        for got in self.daemon.ask_all::<Get>(stale)? {
+            let item = got?.0.item.ok_or_else(decode::contradictory)?;
+            self.keys.insert(item.key.clone(), entry(item)?);
+        }
+        Ok(())
+    }
+
+    /// Adds the versions of all changed keys. Returns the revision from which on they are complete.
+    fn copy_history(&mut self, changes: &Changes, revision: u64) -> Result<u64, Problem> {
+        let is_raft = |key: &&Key| self.modes.mode_of(key.as_str()) == Mode::Raft;
+        let (keys, moved): (Vec<_>, Vec<_>) = changes.of_keys.keys().partition(is_raft);
+        let (mut floor, mut all) = (changes.floor, Vec::new());
+        for batch in keys.chunks(BATCH_MAX) {
+            while floor <= revision {
+                match self.versions(batch, floor, revision) {
+                    Ok(read) => {
+                        all.extend(batch.iter().copied().zip(read));
+                        break;
+                    }
+                    Err(it) => {
+                        floor = it.floor.map(u64::from).filter(|it| *it > floor).ok_or(it)?;
+                    }
+                }
+            }
+        }
+        let (mut placed, mut long) = (Vec::new(), Vec::new());
+        for (key, versions) in all.into_iter().filter(|(_, versions)| !versions.is_empty()) {
+            long.extend((versions.len() > VERSIONS_READ_MAX).then(|| key.clone()));
+            self.keys.remove(key);
+            placed.extend(versions.into_iter().map(|(at, item)| (changes.place(key, at), item)));
+        }
+        let floor = floor.min(revision + 1);
+        placed.sort_by_key(|(place, _)| *place);
+        self.items.extend(placed.into_iter().map(|(_, item)| item));
+        let moved: Vec<_> = moved.into_iter().cloned().collect();
+        self.note_keys("not kept: the history of deleted keys that have left raft mode:", &moved);
+        if self.status.raft.as_ref().is_some_and(|raft| raft.floor < floor) {
+            self.note(format!("not kept: history before revision {floor}, compacted meanwhile"));
+        }
+        let what = format!(
+            "not kept: the lease ids, if any, of versions before the last {VERSIONS_READ_MAX} of"
+        );
+        self.note_keys(&what, &long);
+        Ok(floor)
+    }
+
+    /// For each key, its version at `floor` and all later ones, each with its revision.
+    fn versions(
+        &mut self,
+        keys: &[&Key],
+        floor: u64,
+        revision: u64,
+    ) -> Result<Vec<Vec<(u64, Item)>>, Problem> {
+        let firsts = keys.iter().map(|key| read_at(key, floor)).collect();
+        let firsts = self.daemon.ask_all::<Get>(firsts)?;
+        let pages =
+            self.daemon.ask_all::<Past>(keys.iter().map(|key| history(key, floor)).collect())?;
+        let mut all = Vec::new();
+        for ((key, first), page) in keys.iter().zip(firsts).zip(pages) {
+            let (first, Past { mut versions, mut next }) = (first?.0.item, page?.0);
+            while let Some(from) = next.filter(|from| *from <= revision) {
+                let page: Past = self.daemon.ask(history(key, from))?;
+                versions.extend(page.versions);
+                next = page.next;
+            }
+            versions.retain(|it| it.change.revision <= revision);
+            all.push(chain(key, first.map(entry).transpose()?, versions)?);
+        }
+        // `history` shows no leases, so the versions are read once more.
+        let mut unknown = Vec::new();
+        for (_, item) in all.iter_mut().flat_map(|it| it.iter_mut().rev().take(VERSIONS_READ_MAX)) {
+            let Item::Value(entry) = item else { continue };
+            match self.keys.get(&entry.key).filter(|it| it.mod_revision == entry.mod_revision) {
+                Some(latest) => *entry = Entry::clone(latest).by(entry.author.clone()),
+                None if entry.mod_revision > floor => unknown.push(entry),
+                None => {}
+            }
+        }
+        for batch in unknown.chunks_mut(BATCH_MAX) {
+            let asked = batch.iter().map(|it| read_at(&it.key, it.mod_revision)).collect();
+            for (entry, got) in batch.iter_mut().zip(self.daemon.ask_all::<Get>(asked)?) {
+                entry.lease = got?.0.item.and_then(|item| item.lease);
+            }
+        }
+        Ok(all)
+    }
+
+    fn finish(mut self, mut source: Source) -> Result<Migrated, Problem> {
+        let status: Status = self.daemon.ask(Request::Status)?;
+        if (status.cluster, &status.modes) != (self.status.cluster, &self.status.modes) {
+            return Err(Failure::new(ErrorCode::Busy, "the modes changed during the copy").into());
+        }
+        if status.raft.is_some() && status.revision > source.revision {
+            self.note(format!(
+                "not kept: what clients have written after revision {}",
+                source.revision
+            ));
+        }
+        if let Some(count) = status.raft.map(|raft| raft.once_ids).filter(|count| *count > 0) {
+            self.note(format!("not kept: {count} ids of --once, so their writes can happen again"));
+        }
+        source.index = status.applied_index;
+        source.unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+        let mut builder = Builder::new(source);
+        builder.extend(self.items.into_iter().chain(self.keys.into_values().map(Item::Value)));
+        let contents = builder.finish().map_err(|error| {
+            Problem::new(
+                OwnCode::Protocol,
+                format!("the node's answers do not fit together: {error}"),
+            )
+        })?;
+        Ok(Migrated { contents, notes: self.notes })
+    }
+
+    fn note(&mut self, note: impl Into<String>) {
+        self.notes.push(note.into());
+    }
+
+    fn note_keys(&mut self, what: &str, keys: &[Key]) {
+        let mut names: Vec<_> =
+            keys.iter().take(NAMED_MAX).map(|key| format!("{:?}", key.as_str())).collect();
+        names.extend(
+            (keys.len() > NAMED_MAX).then(|| format!("and {} more", keys.len() - NAMED_MAX)),
+        );
+        if !names.is_empty() {
+            self.note(format!("{what} {}", names.join(", ")));
+        }
+    }
+}
+
+/// A read of a revision that this node has already shown, so it needs no majority.
+fn read_at(key: &Key, revision: u64) -> Request {
+    let (at, read) = (Some(Moment::Revision(revision)), Some(Read::Stale));
+    Request::Get(keys::Get { at, read, ..keys::Get::new(key.clone()) })
+}
+
+fn history(key: &Key, from: u64) -> Request {
+    let (from, read) = (Some(from), Some(Read::Stale));
+    Request::History(keys::History { from, read, ..keys::History::new(key.clone()) })
+}
+
+fn entry(item: reply::Item) -> Result<Entry, Problem> {
+    let value = bytes::join(item.value, item.value_b64)?.ok_or_else(decode::contradictory)?;
+    let mut entry = Entry::new(item.key, value, item.mod_revision);
+    (entry.create_revision, entry.version, entry.lease) =
+        (item.create_revision, item.version, item.lease);
+    Ok(entry)
+}
+
+/// `None` if the key was deleted meanwhile. It is added to `cut` if the answer omits values.
+fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, Problem> {
+    let Some(item) = got.item else { return Ok(None) };
+    let (count, mut siblings) = (got.siblings.len(), Vec::new());
+    for sibling in got.siblings {
+        let (dot, unix_ms) = (sibling.dot(), sibling.time_ms);
+        let value = bytes::join(sibling.value, sibling.value_b64)?;
+        siblings.extend(value.map(|value| Sibling { value, dot, unix_ms }));
+    }
+    if siblings.len() < count {
+        cut.push(item.key.clone());
+    }
+    Ok(Some(Item::Siblings(entry(item)?, siblings)))
+}
+
+/// A page of `history`.
+#[derive(Deserialize)]
+struct Past {
+    versions: Vec<Version>,
+    next: Option<u64>,
+}
+
+/// A change in `history`. Of its author, only the user id is known.
+#[derive(Deserialize)]
+struct Version {
+    #[serde(flatten)]
+    change: reply::Version,
+    uid: Option<u32>,
+}
+
+/// The items of a key from its value at the floor and its changes, each with its revision.
+fn chain(
+    key: &Key,
+    first: Option<Entry>,
+    versions: Vec<Version>,
+) -> Result<Vec<(u64, Item)>, Problem> {
+    let node = "unknown".parse().expect("a valid name");
+    let mut create_revision = first.as_ref().map(|it| it.create_revision);
+    let mut items: Vec<_> =
+        first.iter().map(|it| (it.mod_revision, Item::Value(it.clone()))).collect();
+    for Version { change, uid } in versions {
+        let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
+        let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
+        let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };
+        // A change at the floor is the value at the floor.
+        if let Some((_, Item::Value(entry))) = items.last_mut().filter(|(at, _)| *at == revision) {
+            entry.author = author;
+            continue;
+        }
+        let item = match bytes::join(value, value_b64)? {
+            Some(value) => {
+                let mut entry = Entry::new(key.clone(), value, revision).by(author);
+                entry.version = version.unwrap_or(1);
+                create_revision.take_if(|_| entry.version == 1);
+                entry.create_revision = *create_revision.get_or_insert(revision);
+                Item::Value(entry)
+            }
+            None => Item::Removal {
+                key: key.clone(),
+                revision,
+                is_expired: kind == EventKind::Expire,
+                author,
+            },
+        };
+        items.push((revision, item));
+    }
+    Ok(items)
+}
+
+/// What is needed of any line on the connection of the watches.
+#[derive(Deserialize)]
+struct Line {
+    id: Option<u64>,
+    error: Option<Failure>,
+    #[serde(default)]
+    events: Vec<Event>,
+    resume: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Event {
+    key: Key,
+    #[serde(rename = "type")]
+    kind: EventKind,
+    revision: u64,
+}
+
+/// A change of a key in raft mode.
+struct Noted {
+    revision: u64,
+    kind: EventKind,
+    /// Orders the changes of one revision.
+    place: usize,
+}
+
+/// The changes of all keys in raft mode, from watches on a connection of their own.
+struct Changes {
+    daemon: Bulk,
+    /// The prefixes whose watches have not ended, by the watches' ids.
+    running: BTreeMap<u64, String>,
+    /// The last revision that is wanted, once it is known.
+    last: Option<u64>,
+    /// No change from this revision on was missed.
+    floor: u64,
+    of_keys: BTreeMap<Key, Vec<Noted>>,
+    count: usize,
+}
+
+impl Changes {
+    /// Watches that are silent for this long have probably sent everything.
+    const QUIET: Duration = Duration::from_millis(50);
+
+    /// The id of `cancel`, which no watch has.
+    const CANCEL: u64 = u64::MAX;
+
+    /// A watch gets the changes of raft mode only if its prefix is in that mode, and then all.
+    fn begin(other: &Bulk, modes: &ModeTable, floor: u64) -> Result<Self, Problem> {
+        let mut prefixes: Vec<String> = Vec::new();
+        for (prefix, _) in modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Raft) {
+            if !prefixes.last().is_some_and(|last| prefix.starts_with(last)) {
+                prefixes.push(prefix.clone());
+            }
+        }
+        let (daemon, running) = (Bulk::open(&other.client)?, (0..).zip(prefixes).collect());
+        let mut changes =
+            Self { daemon, running, last: None, floor, of_keys: BTreeMap::new(), count: 0 };
+        (0..changes.running.len() as u64).try_for_each(|id| changes.watch(id, floor))?;
+        Ok(changes)
+    }
+
+    fn watch(&mut self, id: u64, from: u64) -> Result<(), Problem> {
+        let prefix = self.running.get(&id).ok_or_else(decode::contradictory)?;
+        let watch = Watch { from: Some(from), ..Watch::new(Selection::Prefix(prefix.clone())) };
+        self.daemon.send([(id, Request::Watch(watch))])
+    }
+
+    /// Reads the lines that have come, but not for long: under load they never end.
+    fn take_ready(&mut self) -> Result<(), Problem> {
+        let until = Instant::now() + Self::QUIET;
+        while Instant::now() < until
+            && let Some(line) = self.daemon.client.receive_ready()?
+        {
+            self.take(&line)?;
+        }
+        Ok(())
+    }
+
+    /// Reads all changes up to a revision, and forgets later ones. A watch that is cancelled tells
+    /// how far it has got, and is resumed if that is not far enough.
+    fn end_at(&mut self, last: u64) -> Result<(), Problem> {
+        self.last = Some(last);
+        while !self.running.is_empty() {
+            match self.daemon.connection()?.receive(Some(Instant::now() + Self::QUIET)) {
+                Ok(line) => self.take(&line)?,
+                Err(Lost::TimedOut) => {
+                    self.cancel(self.running.keys().copied().collect())?;
+                    let line = self.daemon.receive()?;
+                    self.take(&line)?;
+                }
+                Err(lost) => return Err(self.daemon.client.lose(lost)),
+            }
+        }
+        self.of_keys.retain(|_, all| {
+            all.retain(|it| it.revision <= last);
+            !all.is_empty()
+        });
+        Ok(())
+    }
+
+    fn cancel(&mut self, ids: Vec<u64>) -> Result<(), Problem> {
+        let cancel = |id| (Self::CANCEL, Request::Cancel(Cancel::new(Id::Unsigned(id))));
+        self.daemon.send(ids.into_iter().map(cancel))
+    }
+
+    fn take(&mut self, line: &[u8]) -> Result<(), Problem> {
+        let Line { id, error, events, resume } =
+            serde_json::from_slice(line).map_err(|it| decode::unreadable(&it))?;
+        let Some(id) = id else {
+            return Err(error.map_or_else(decode::contradictory, Problem::from));
+        };
+        if !self.running.contains_key(&id) {
+            return Ok(());
+        }
+        let reached = events.last().map(|it| it.revision).or(resume);
+        for Event { key, kind, revision } in events {
+            self.of_keys.entry(key).or_default().push(Noted { revision, kind, place: self.count });
+            self.count += 1;
+        }
+        if self.last.zip(reached).is_some_and(|(last, reached)| reached > last) {
+            self.running.remove(&id);
+            return self.cancel(vec![id]);
+        }
+        match (error, resume) {
+            (Some(Failure { floor: Some(floor), .. }), _) => {
+                self.floor = self.floor.max(floor.get());
+                self.watch(id, floor.get())
+            }
+            (None | Some(Failure { code: ErrorCode::SlowConsumer, .. }), Some(from)) => {
+                self.watch(id, from)
+            }
+            (Some(failure), _) => Err(failure.into()),
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// Where a change stands among those of its revision.
+    fn place(&self, key: &Key, revision: u64) -> usize {
+        let all = &self.of_keys[key];
+        all.binary_search_by_key(&revision, |it| it.revision).map_or(0, |at| all[at].place)
+    }
+}
+
+/// Possible names of locks, each with how its claims share it, by their leases.
+type Names = BTreeMap<Key, BTreeMap<LeaseId, Sharing>>;
+
+/// The directory that the daemon has locked for its data, if this user may see it.
+fn data_directory(client: &Client) -> Option<PathBuf> {
+    let pid = getsockopt(&client.as_fd()?, sockopt::PeerCredentials).ok()?.pid();
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    let locks =
+        open.filter_map(|it| fs::read_link(it.path()).ok().filter(|it| it.ends_with("LOCK")));
+    // The daemon may have other mounts than we do, in a container or under systemd.
+    let root = PathBuf::from(format!("/proc/{pid}/root"));
+    let mut locked = locks.filter_map(|it| Some(root.join(it.parent()?.strip_prefix("/").ok()?)));
+    locked.find(|directory| directory.join("node").is_file())
+}
+
+/// Searches the files of a running daemon for what looks like a claim of one of these leases. Files
+/// that can't be read are skipped: a note counts the claims that are not found.
+fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> Names {
+    let (mut names, mut searched) = (Names::new(), BTreeSet::new());
+    // A new snapshot may replace files during the search, so the directory is listed again. In the
+    // order of the names, later claims replace earlier ones.
+    let files = (0..ATTEMPTS_MAX).flat_map(|_| {
+        let files = fs::read_dir(directory).into_iter().flatten().flatten();
+        files.filter_map(|it| it.file_name().into_string().ok()).collect::<BTreeSet<_>>()
+    });
+    let mut add = |(name, lease, sharing): (&str, LeaseId, Sharing)| {
+        if leases.contains(&lease)
+            && let Ok(name) = Key::try_from(name)
+        {
+            names.entry(name).or_default().insert(lease, sharing);
+        }
+    };
+    for file in files.filter(|file| searched.insert(file.clone())) {
+        if file.starts_with("snapshot-") {
+            // A lock is its name, the number of its claims, and the first claim with its token.
+            let head = snapshot_head(&directory.join(file)).unwrap_or_default();
+            let locks = (0..head.len()).filter_map(|at| postcard::from_bytes(&head[at..]).ok());
+            locks.for_each(|(name, [_, _], lease, sharing): (_, [u64; 2], _, _)| {
+                add((name, lease, sharing));
+            });
+        } else if file.starts_with("wal-") {
+            let log = fs::read(directory.join(file)).unwrap_or_default();
+            let starts = memchr::memmem::find_iter(&log, &LOCK_COMMAND);
+            let claim = |at| postcard::from_bytes(&log[at + LOCK_COMMAND.len()..]).ok();
+            starts.filter_map(claim).for_each(&mut add);
+        }
+    }
+    names
+}
+
+/// The first bytes of a log entry that claims a lock: the positions of two variants.
+const LOCK_COMMAND: [u8; 2] = [5, 9];
+
+/// The first frame of a snapshot, which has the locks. It follows the file's header of 64 bytes,
+/// its own length and its checksum.
+fn snapshot_head(path: &Path) -> Option<Vec<u8>> {
+    let (mut file, mut before, mut head) = (File::open(path).ok()?, [0; 72], Vec::new());
+    file.read_exact(&mut before).ok()?;
+    let length = u32::from_le_bytes(*before[64..].first_chunk()?);
+    file.take(length.into()).read_to_end(&mut head).ok().map(|_| head)
+}
+
+#[cfg(test)]
+mod tests;
