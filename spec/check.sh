@@ -4,7 +4,8 @@
 #   spec/check.sh              the rows marked quick or default
 #   spec/check.sh quick        the rows marked quick
 #   spec/check.sh full         all rows, some of which take minutes
-#   spec/check.sh full NAME    the rows whose configuration contains NAME, in any case
+#   spec/check.sh full NAME    the rows whose name contains NAME, in any case
+# The configuration and the log of each run are left in target/tlc/logs.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")"
@@ -28,8 +29,9 @@ short="$long -XX:TieredStopAtLevel=1"
 # Tells a missing TLC (one message) from a failing run (one line each).
 logs=../target/tlc/logs
 mkdir -p "$logs" "$(dirname "$archive")"
+./config.sh reach_refused_donor >"$logs/probe.cfg"
 if ! TLC_JAVA="$short -XX:ArchiveClassesAtExit=$archive" ./tlc.sh DistributedDb.tla \
-    -config mc/reach_refused_donor.cfg >"$logs/probe" 2>&1 &&
+    -config "$logs/probe.cfg" >"$logs/probe" 2>&1 &&
     ! grep -q 'is violated' "$logs/probe"; then
     cat "$logs/probe" >&2
     exit 69
@@ -62,21 +64,20 @@ row '' run want violating got violating states secs meaning
 
 # Runs TLC, and leaves its exit code and its seconds beside its log.
 run() {
-    local module=$1 cfg=$2 log=$3 status=0 start
+    local module=$1 log=$2 status=0 start
     start=$(date +%s)
-    ./tlc.sh "$module" -config "$cfg" </dev/null >"$log" 2>&1 || status=$?
+    ./tlc.sh "$module" -config "$log.cfg" </dev/null >"$log" 2>&1 || status=$?
     echo "$status $(($(date +%s) - start))" >"$log.part"
     mv "$log.part" "$log.done"
 }
 
 # Compares a run that is over with what its row expects.
 judge() {
-    local cfg=$1 want_exit=$2 want_name=$3 states_min=$4 meaning=$5
-    local name log got_exit got_name seconds states verdict=ok
-    name=$(basename "$cfg" .cfg)
+    local name=$1 want_exit=$2 want_name=$3 states_min=$4 meaning=$5
+    local log got_exit got_name seconds states verdict=ok
     log=$logs/$name
     read -r got_exit seconds <"$log.done"
-    got_name=$(violated_in "$log" "$cfg")
+    got_name=$(violated_in "$log" "$log.cfg")
     states=$(sed -nE 's/^[0-9]+ states generated, ([0-9]+) distinct states found.*/\1/p' "$log" |
         tail -n 1)
     if [ "$got_exit" != "$want_exit" ] || [ "$got_name" != "$want_name" ] ||
@@ -96,11 +97,11 @@ begun=()
 
 # Judges what is over, as far as it is in order.
 judge_some() {
-    local cfg want_exit want_name states_min meaning
+    local name want_exit want_name states_min meaning
     while [ ${#begun[@]} -gt 0 ]; do
-        IFS=$'\t' read -r cfg want_exit want_name states_min meaning <<<"${begun[0]}"
-        [ -e "$logs/$(basename "$cfg" .cfg).done" ] || return 0
-        judge "$cfg" "$want_exit" "$want_name" "$states_min" "$meaning"
+        IFS=$'\t' read -r name want_exit want_name states_min meaning <<<"${begun[0]}"
+        [ -e "$logs/$name.done" ] || return 0
+        judge "$name" "$want_exit" "$want_name" "$states_min" "$meaning"
         begun=("${begun[@]:1}")
     done
 }
@@ -113,19 +114,20 @@ wait_for() {
     done
 }
 
-while IFS=$'\t' read -r module cfg when want_exit want_name states_min meaning; do
+while IFS=$'\t' read -r module name when want_exit want_name states_min meaning _; do
     [[ $modes == *" $when "* ]] || continue
-    [[ ${cfg,,} == *"${only,,}"* ]] || continue
+    [[ ${name,,} == *"${only,,}"* ]] || continue
     runs=$((runs + 1))
-    log=$logs/$(basename "$cfg" .cfg)
+    log=$logs/$name
     rm -f "$log.done"
-    begun+=("$cfg"$'\t'"$want_exit"$'\t'"$want_name"$'\t'"$states_min"$'\t'"$meaning")
+    ./config.sh "$name" >"$log.cfg"
+    begun+=("$name"$'\t'"$want_exit"$'\t'"$want_name"$'\t'"$states_min"$'\t'"$meaning")
     case $when in
-        quick) TLC_JAVA=$short TLC_WORKERS=1 run "$module" "$cfg" "$log" & ;;
-        default) TLC_JAVA=$long TLC_WORKERS=1 run "$module" "$cfg" "$log" & ;;
+        quick) TLC_JAVA=$short TLC_WORKERS=1 run "$module" "$log" & ;;
+        default) TLC_JAVA=$long TLC_WORKERS=1 run "$module" "$log" & ;;
         full)
             wait_for 0
-            run "$module" "$cfg" "$log" &
+            run "$module" "$log" &
             wait_for 0
             ;;
     esac

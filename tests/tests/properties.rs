@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// The shape of variables, which is a matter of types in the program; and what a context does not
 /// promise.
@@ -58,22 +59,16 @@ fn each_property_is_defined_in_a_specification() -> Result<(), Box<dyn Error>> {
 fn each_property_that_tlc_checks_is_promised() -> Result<(), Box<dyn Error>> {
     let promised: BTreeSet<String> =
         rows()?.iter().flat_map(|[_, _, names, ..]| names.split(", ").map(str::to_owned)).collect();
-    let mut checked = 0;
-    for file in [files("spec", "cfg")?, files("spec/mc", "cfg")?].concat() {
-        // Those of traces check the same properties, some in forms that cost less.
-        if file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("Trace")) {
-            continue;
-        }
-        let text = fs::read_to_string(&file)?;
-        let mut is_property = false;
-        for word in text.split_whitespace() {
-            if word.chars().all(|c| c.is_ascii_uppercase()) {
-                is_property =
-                    matches!(word, "INVARIANTS" | "PROPERTIES" | "INVARIANT" | "PROPERTY");
-            } else if is_property && !word.starts_with("Never") && !NOT_PROMISES.contains(&word) {
-                checked += 1;
-                assert!(promised.contains(word), "{}: {word} is in no row", file.display());
-            }
+    // Without those of traces, which check the same properties, some in forms that cost less.
+    let configurations = Command::new(root().join("spec/config.sh")).output()?;
+    assert!(configurations.status.success(), "{}", String::from_utf8_lossy(&configurations.stderr));
+    let (mut checked, mut is_property) = (0, false);
+    for word in String::from_utf8(configurations.stdout)?.split_whitespace() {
+        if word.chars().all(|c| c.is_ascii_uppercase()) {
+            is_property = matches!(word, "INVARIANTS" | "PROPERTIES");
+        } else if is_property && !word.starts_with("Never") && !NOT_PROMISES.contains(&word) {
+            checked += 1;
+            assert!(promised.contains(word), "TLC checks {word}, which is in no row");
         }
     }
     assert!(checked > 100, "{checked} properties were found");
