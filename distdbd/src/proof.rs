@@ -4,9 +4,9 @@
 //! member has only that hash: enough to check the proof and to answer it, but not to make one. Both
 //! proofs cover the [`binding`](crate::tls::Tls::binding), so they are useless on another connection.
 
-use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::{digest, hmac};
 use common::invitation::Verifier;
+use ring::{digest, hmac};
+use subtle::ConstantTimeEq;
 
 type Block = [u8; 32];
 
@@ -21,11 +21,11 @@ pub(crate) fn of_newcomer(secret: &Block, binding: &Block) -> Block {
 /// The member's proof, if that of the newcomer is right.
 pub(crate) fn of_member(known: &Verifier, theirs: &Block, binding: &Block) -> Option<Block> {
     let shown = verifier(&mask(theirs, known, binding));
-    verify_slices_are_equal(&shown.0, &known.0).ok().map(|()| sign(known, "member", binding))
+    bool::from(shown.0.ct_eq(&known.0)).then(|| sign(known, "member", binding))
 }
 
 pub(crate) fn is_of_member(secret: &Block, theirs: &Block, binding: &Block) -> bool {
-    verify_slices_are_equal(theirs, &sign(&verifier(secret), "member", binding)).is_ok()
+    theirs.ct_eq(&sign(&verifier(secret), "member", binding)).into()
 }
 
 fn mask(block: &Block, verifier: &Verifier, binding: &Block) -> Block {

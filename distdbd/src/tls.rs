@@ -6,12 +6,12 @@
 use std::io::{self, BufRead, Write};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use aws_lc_rs::signature::Ed25519KeyPair;
 use bytes::BytesMut;
 use common::identity::PublicKey;
+use ring::rand::{SecureRandom, SystemRandom};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
-use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider, kx_group, sign};
+use rustls::crypto::ring::{cipher_suite, kx_group, sign};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
@@ -24,6 +24,11 @@ use rustls::{
 
 /// What stands before the 32 bytes of an Ed25519 key on the wire (RFC 8410 §4).
 const KEY_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
+
+/// What stands before the 32 bytes of a private key in its file: version 1 of PKCS #8 (RFC 8410 §7).
+/// ring itself would write version 2, which is not what data format 3 has.
+const PRIVATE_KEY_HEAD: [u8; 16] =
+    [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 fn public_key(raw: &[u8]) -> Result<PublicKey, Error> {
     let bytes = raw.strip_prefix(&KEY_HEAD).and_then(|key| key.try_into().ok());
@@ -47,8 +52,11 @@ impl PartialEq for NodeKey {
 impl NodeKey {
     /// A new private key, in PKCS #8.
     pub(crate) fn generate() -> io::Result<Vec<u8>> {
-        let key = Ed25519KeyPair::generate().and_then(|pair| pair.to_pkcs8v1());
-        key.map(|key| key.as_ref().to_vec()).map_err(io::Error::other)
+        // Any 32 random bytes are a key (RFC 8032 §5.1.5).
+        let mut key = [0; 32];
+        let drawn = SystemRandom::new().fill(&mut key);
+        drawn.map_err(|_| io::Error::other("the system gives no random numbers"))?;
+        Ok([PRIVATE_KEY_HEAD.as_slice(), &key].concat())
     }
 
     pub(crate) fn read(pkcs8: &[u8]) -> Result<Self, Error> {
@@ -56,10 +64,11 @@ impl NodeKey {
         let raw = signer.public_key().ok_or(CertificateError::BadEncoding)?.to_vec();
         let public = public_key(&raw)?;
         let key = Arc::new(CertifiedKey::new(vec![raw.into()], signer));
+        #[expect(deprecated, reason = "for lack of post-quantum key exchange; peers use X25519")]
         let provider = Arc::new(CryptoProvider {
             cipher_suites: vec![cipher_suite::TLS13_AES_128_GCM_SHA256],
             kx_groups: vec![kx_group::X25519],
-            ..default_provider()
+            ..rustls::crypto::ring::default_provider()
         });
         let verifier = Arc::new(AnyKey(provider.signature_verification_algorithms));
         let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))

@@ -4,6 +4,7 @@ use common::invitation::token::Token;
 use common::node::Node;
 use common::ops::request::{Call, Request};
 use common::ops::trust::Invited;
+use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::proof;
 
@@ -14,7 +15,7 @@ const ADDRESSES_MAX: usize = 5;
 pub(super) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
     let Request::MemberInvite(invite) = &mut call.request else { return None };
     let mut secret = [0; 32];
-    aws_lc_rs::rand::fill(&mut secret).expect("the system has random numbers");
+    SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
     invite.verifier = proof::verifier(&secret);
     // A repetition can't get the first answer: that secret is gone.
     (call.tag, call.once) = (None, None);
