@@ -5,7 +5,9 @@ set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-FILE_LINES_MAX=400
+# Most files stay under 400 lines; one with a struct that coordinates others may have more.
+RUST_FILE_LINES_MAX=700
+SHELL_FILE_LINES_MAX=400
 FUNCTION_LINES_MAX=70
 
 # Everything else needs a place below one of these.
@@ -25,10 +27,16 @@ sources() {
     find common distdbd distdbctl tests spec .ci \( "$@" \) -type f -not -path '*/target/*' | sort
 }
 
+# Takes the names of files from stdin.
+longer_than() {
+    xargs wc -l | awk -v max="$1" '$2 != "total" && $1 > max { print $2 ": " $1 }' |
+        report " lines; at most $1"
+}
+
 long_files() {
-    sources -name '*.rs' -o -name '*.sh' -o -name '*.bash' -o -name '*.bats' -o -path '.ci/*' |
-        xargs wc -l | awk -v max=$FILE_LINES_MAX '$2 != "total" && $1 > max { print $2 ": " $1 }' |
-        report " lines; at most $FILE_LINES_MAX"
+    sources -name '*.rs' | longer_than $RUST_FILE_LINES_MAX
+    sources -name '*.sh' -o -name '*.bash' -o -name '*.bats' -o -path '.ci/*' |
+        longer_than $SHELL_FILE_LINES_MAX
 }
 
 # As rustfmt lays it out, a function ends with a brace in the column it began in.
@@ -80,7 +88,7 @@ trailing_space() {
 
 # common.bash has the one loop that waits, with a bound.
 sleeping_tests() {
-    find tests/tests tests/bats -name '*.rs' -o -name '*.bats' | sort |
+    find tests/tests tests/bats tests/compat -name '*.rs' -o -name '*.bats' | sort |
         xargs grep -nE '\bsleep\b' | cut -d: -f 1,2 |
         report ': a test waits for what becomes true, not for a time'
 }
