@@ -183,10 +183,9 @@ start_cluster() {
     done
 }
 
-# Whether a node knows so many voters.
+# Whether a node knows so many voters. Every cluster polls this, and jq 1.6 takes 35 ms to start.
 has_voters() {
-    local voters='members | map(select(.role == "leader" or .role == "follower")) | length'
-    [ "$(of "$1" members "$voters")" = "$2" ]
+    [ "$(ctl --node "$1" call members | grep -oE '"role":"(leader|follower)"' | wc -l)" = "$2" ]
 }
 
 # Who leads, as a node sees it; nothing if it knows none.

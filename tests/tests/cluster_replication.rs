@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use common::modes::Mode;
+use common::ops::Id;
 use common::ops::condition::Condition;
 use common::ops::fault::FaultKind;
 use common::ops::request::{Call, Request};
@@ -23,12 +24,14 @@ fn fill(client: &mut Client, count: usize) {
         let mut lines = Vec::new();
         for number in first..first + 500 {
             let put = Request::put(key(&format!("fill/{number:06}")), text(&value));
-            lines.extend(Call::new(put).to_line());
+            // With an id it does not wait for the one before, and shares a message with others.
+            let id = Some(Id::Unsigned(number as u64));
+            lines.extend(Call { id, ..Call::new(put) }.to_line());
         }
         client.send(&lines);
         for _ in 0..500 {
             let line = client.line().expect("an answer");
-            assert!(line.starts_with(r#"{"ok":true"#), "{line}");
+            assert!(line.contains(r#""ok":true"#), "{line}");
         }
     }
 }

@@ -21,14 +21,14 @@ impl Drop for Running {
     }
 }
 
+/// Plays the sample, and checks that it has kept all properties and had every kind of fault.
 fn try_all(lab: Lab) {
+    let mut all = Statistics::default();
     for seed in SEEDS {
-        let running = Running(lab, seed);
-        if let Err(told) = report::examine(lab, seed) {
-            panic!("{told}");
-        }
-        drop(running);
+        let _running = Running(lab, seed);
+        all += report::examine(lab, seed).unwrap_or_else(|told| panic!("{told}"));
     }
+    assert_every_kind_of_fault_happened(lab, &all);
 }
 
 /// Q3: whatever the faults, every commit of every node keeps what `tests::check` lists, and
@@ -61,51 +61,38 @@ fn a_seed_is_a_run() {
     }
 }
 
-fn counts(lab: Lab) -> Statistics {
-    let mut all = Statistics::default();
-    for seed in SEEDS {
-        let _running = Running(lab, seed);
-        all += sim::run(lab, seed, Recording::Nothing).statistics;
-    }
-    all
-}
-
-/// A simulator that brings no faults would find nothing: over the sample, every kind happens.
-#[test]
-fn every_kind_of_fault_happens() {
-    for lab in Lab::ALL {
-        let all = counts(lab);
-        let counts = [
-            all.events,
-            all.operations,
-            all.lossless,
-            all.lost,
-            all.duplicated,
-            all.reordered,
-            all.blocked,
-            all.partitions,
-            all.breaks,
-            all.crashes,
-            all.wipes,
-            all.disk_failures,
-            all.pauses,
-        ];
-        assert!(counts.iter().all(|count| *count > 0), "{lab}: {all:?}");
-        let of_raft = [all.snapshots_sent, all.retired, all.full_disks, all.retirements];
-        let are_there = of_raft.iter().all(|count| *count > 0);
-        assert_eq!(are_there, lab != Lab::Broadcast, "{lab}: {all:?}");
-        let of_causal = [
-            all.writes,
-            all.held,
-            all.relayed,
-            all.overflows,
-            all.transfers,
-            all.abandoned,
-            all.suspicions,
-            all.parked,
-            all.siblings,
-        ];
-        let are_there = of_causal.iter().all(|count| *count > 0);
-        assert_eq!(are_there, lab == Lab::Causal, "{lab}: {all:?}");
-    }
+/// A simulator that brings no faults would find nothing.
+fn assert_every_kind_of_fault_happened(lab: Lab, all: &Statistics) {
+    let counts = [
+        all.events,
+        all.operations,
+        all.lossless,
+        all.lost,
+        all.duplicated,
+        all.reordered,
+        all.blocked,
+        all.partitions,
+        all.breaks,
+        all.crashes,
+        all.wipes,
+        all.disk_failures,
+        all.pauses,
+    ];
+    assert!(counts.iter().all(|count| *count > 0), "{lab}: {all:?}");
+    let of_raft = [all.snapshots_sent, all.retired, all.full_disks, all.retirements];
+    let are_there = of_raft.iter().all(|count| *count > 0);
+    assert_eq!(are_there, lab != Lab::Broadcast, "{lab}: {all:?}");
+    let of_causal = [
+        all.writes,
+        all.held,
+        all.relayed,
+        all.overflows,
+        all.transfers,
+        all.abandoned,
+        all.suspicions,
+        all.parked,
+        all.siblings,
+    ];
+    let are_there = of_causal.iter().all(|count| *count > 0);
+    assert_eq!(are_there, lab == Lab::Causal, "{lab}: {all:?}");
 }

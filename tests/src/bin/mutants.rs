@@ -19,9 +19,9 @@
 //! starts three real daemons, which `distdbctl check FLAGS` must refuse in one of a few runs. `trace LAB
 //! N` has TLC judge the traces of N seeds; it may stand on a line of its own besides.
 //!
-//! First all checks must pass without a bug. `--sample N` takes N of the bugs, others each day, and
-//! leaves that to whoever has just tested the tree. It is copied to `target/mutants`, so that nothing
-//! here is touched.
+//! First all checks must pass without a bug. `--sample N [SEED]` takes N of the bugs, chosen by the
+//! seed or else by the day, and leaves that to whoever has just tested the tree. It is copied to
+//! `target/mutants`, so that nothing here is touched.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 
@@ -74,10 +74,13 @@ fn run(arguments: &[String]) -> io::Result<bool> {
     let tree = PathBuf::from("target/mutants/tree");
     copy_tree(&tree)?;
     let mut mutants = mutants(Path::new("tests/mutants"))?;
-    if let [option, count] = arguments
+    if let [option, count, seed @ ..] = arguments
         && option == "--sample"
     {
-        mutants = sample(mutants, count.parse().map_err(io::Error::other)?);
+        let seed = seed.first().map_or_else(|| Ok(day()), |seed| seed.parse());
+        let (count, seed) = (count.parse(), seed.map_err(io::Error::other)?);
+        println!("a sample from seed {seed}");
+        mutants = sample(mutants, count.map_err(io::Error::other)?, seed);
     } else {
         mutants.retain(|mutant| arguments.is_empty() || arguments.contains(&mutant.name));
         see_that_all_pass(&tree, &mutants)?;
@@ -107,13 +110,16 @@ fn run(arguments: &[String]) -> io::Result<bool> {
     Ok(missed == 0 && !mutants.is_empty())
 }
 
-/// Some of those that take no minutes: others each day.
-fn sample(mut mutants: Vec<Mutant>, count: usize) -> Vec<Mutant> {
+fn day() -> usize {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    usize::try_from(now.as_secs() / (24 * 3_600)).unwrap_or_default()
+}
+
+/// Some of those that take no minutes.
+fn sample(mut mutants: Vec<Mutant>, count: usize, seed: usize) -> Vec<Mutant> {
     let is_short = |check: &Check| matches!(check, Check::Simulation { .. } | Check::Test(_));
     mutants.retain(|mutant| mutant.checks.iter().all(is_short));
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let days = usize::try_from(now.as_secs() / (24 * 3_600)).unwrap_or_default();
-    let first = days * count % mutants.len().max(1);
+    let first = seed.wrapping_mul(count) % mutants.len().max(1);
     mutants.rotate_left(first);
     mutants.truncate(count);
     mutants
@@ -257,7 +263,7 @@ impl Check {
             }
             Self::Real { file, name } => {
                 cargo(tree, &["build", "-p", "distdbd"])?;
-                test(tree, &["-p", "tests", "--test", file], name)
+                test(tree, &["-p", "tests", "--test", "all"], &format!("{file}::{name}"))
             }
             Self::Live(flags) => {
                 cargo(tree, &["build", "--release", "-p", "distdbd", "-p", "distdbctl"])?;

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! traces --lab raft --seeds 100             of simulated clusters, seeds 1 to 100
+//! traces --lab raft --seed 7 --seeds 100    of seeds 7 to 106
 //! traces --lab raft --seed 7                of one, whose steps are left in target/traces
 //! traces --lab raft FOLDER...               of real ones: a folder for each, with a file a node
 //! traces --lab raft --real FOLDER           of all in FOLDER/raft
@@ -50,7 +51,7 @@ struct Trace {
 fn main() -> ExitCode {
     let Some(arguments) = arguments() else {
         eprintln!(
-            "usage: traces [--lab broadcast|causal|raft|all] [--seed N | --seeds COUNT] [--real FOLDER] [--corrupted] [--recorded FOLDER] [FOLDER...]"
+            "usage: traces [--lab broadcast|causal|raft|all] [--seed N] [--seeds COUNT] [--real FOLDER] [--corrupted] [--recorded FOLDER] [FOLDER...]"
         );
         return ExitCode::from(2);
     };
@@ -70,6 +71,7 @@ fn main() -> ExitCode {
 /// None if the command line says anything else.
 fn arguments() -> Option<Arguments> {
     let mut found = Arguments { labs: Lab::ALL.to_vec(), ..Arguments::default() };
+    let (mut first, mut count) = (None::<u64>, None);
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
         match name.as_str() {
@@ -77,8 +79,8 @@ fn arguments() -> Option<Arguments> {
                 "all" => found.labs = Lab::ALL.to_vec(),
                 lab => found.labs = vec![lab.parse().ok()?],
             },
-            "--seed" => found.seeds = vec![arguments.next()?.parse().ok()?],
-            "--seeds" => found.seeds = (1..=arguments.next()?.parse().ok()?).collect(),
+            "--seed" => first = Some(arguments.next()?.parse().ok()?),
+            "--seeds" => count = Some(arguments.next()?.parse().ok()?),
             "--corrupted" => found.is_corrupted = true,
             "--real" => found.real = Some(arguments.next()?.into()),
             "--recorded" => found.recorded = Some(arguments.next()?.into()),
@@ -86,6 +88,8 @@ fn arguments() -> Option<Arguments> {
             _ => return None,
         }
     }
+    let count = count.unwrap_or(usize::from(first.is_some()));
+    found.seeds = (first.unwrap_or(1)..=u64::MAX).take(count).collect();
     let some = [!found.seeds.is_empty(), !found.folders.is_empty(), found.real.is_some()];
     (some.contains(&true) || found.recorded.is_some()).then_some(found)
 }

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! After a change that is meant to change what nodes say, write the scripts anew with
-//! `UPDATE_GOLDENFILES=1 cargo test -p tests --test scripts`, and read the difference.
+//! `UPDATE_GOLDENFILES=1 cargo test -p tests --test all scripts::`, and read the difference.
 
 mod stage;
 

@@ -2,7 +2,7 @@
 //! else.
 
 mod kinds;
-#[path = "../../../distdbd/src/tls.rs"]
+#[path = "../../distdbd/src/tls.rs"]
 #[expect(dead_code, reason = "a stranger has no secret to prove")]
 mod tls;
 

@@ -1,0 +1,41 @@
+//! The integration tests, as one program: it is linked once, and tests that wait for daemons run
+//! beside those of other files. `cargo test -p tests --test all cluster_raft::` runs one file.
+
+mod cluster_causal;
+mod cluster_causal_away;
+mod cluster_causal_crashes;
+mod cluster_data;
+mod cluster_disk;
+mod cluster_members;
+mod cluster_memory;
+mod cluster_partitions;
+mod cluster_raft;
+mod cluster_replication;
+mod cluster_sessions;
+mod linearizability;
+mod mutants;
+mod properties;
+mod scripts;
+mod sim;
+mod soak;
+mod strangers;
+mod wire;
+mod wire_causal;
+mod wire_kv;
+mod wire_raft;
+
+use std::fs;
+use std::path::Path;
+
+/// Cargo does not look for these files, so one that is not listed would silently not run.
+#[test]
+fn each_file_is_a_module() -> std::io::Result<()> {
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests"))? {
+        let path = entry?.path();
+        let name = path.file_stem().unwrap_or_default().to_string_lossy();
+        if name != "all" && path.extension().is_some_and(|extension| extension == "rs") {
+            assert!(include_str!("all.rs").contains(&format!("\nmod {name};\n")), "{name}");
+        }
+    }
+    Ok(())
+}
