@@ -8,6 +8,7 @@ mkdir -p "$1"
 folder=$(realpath "$1")
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
+maintainer=$(distdbd/debian/maintainer.sh)
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 architecture=$(dpkg --print-architecture)
 # The same commit and binaries give the same package.
@@ -33,7 +34,8 @@ doc=usr/share/doc/distdb
 cat $doc/NOTICE - $doc/LICENSE-MIT >$doc/copyright <<END
 
 On Debian, the licences are in /usr/share/common-licenses/Apache-2.0 and
-/usr/share/common-licenses/MPL-2.0. LICENSE-MIT follows.
+/usr/share/common-licenses/MPL-2.0, and licenses.txt is compressed as
+/usr/share/doc/distdb/licenses.txt.gz. LICENSE-MIT follows.
 
 END
 rm $doc/NOTICE $doc/LICENSE-*
@@ -42,14 +44,16 @@ distdb ($version) unstable; urgency=medium
 
   * CHANGELOG.md.gz lists the changes.
 
- -- $(sed -n 's/^Maintainer: //p' <<<"$control")  $(date -Rud "@$SOURCE_DATE_EPOCH")
+ -- $maintainer  $(date -Rud "@$SOURCE_DATE_EPOCH")
 END
-gzip -9n $doc/changelog $doc/CHANGELOG.md usr/share/man/*/*
+gzip -9n $doc/changelog $doc/CHANGELOG.md $doc/licenses.txt usr/share/man/*/*
 
 find usr -type f | LC_ALL=C sort | xargs md5sum >DEBIAN/md5sums
 # It wants the control file of a source package, but needs nothing of it.
 touch "$work/debian/control"
 libraries=$(cd "$work" && dpkg-shlibdeps -O "$tree"/usr/bin/*)
+# The name is inserted as text: sed would read & and / in it.
+control=${control/@MAINTAINER@/"$maintainer"}
 sed "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@LIBRARIES@/${libraries#*=}/
     s/@SIZE@/$(du -sk --apparent-size usr | cut -f 1)/" <<<"$control" >DEBIAN/control
 dpkg-deb --root-owner-group --build . "$folder/distdb_${version}_$architecture.deb"

@@ -1,0 +1,57 @@
+#!/usr/bin/env bash
+# Prints the licence texts and notices of the crates that distdbd and distdbctl contain, from the
+# crates' own files; a text that several share is printed once. With --list, it prints only their
+# names, versions and licences.
+set -euo pipefail
+export LC_ALL=C
+
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+# Those of the workspace have a path in parentheses.
+crates() {
+    cargo tree --locked -p distdbd -p distdbctl --edges normal,no-proc-macro --prefix none \
+        --format '{p}: {l}' | sed -E '/^$|\(\//d; s/ \(\*\)$//' | sort -u
+}
+
+# Lines of "NAME vVERSION", a tab, and the directory of its source. Building must not need jq.
+directories() {
+    cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" |
+        grep -oE '\{"name":"[^"]+","version":"[^"]+"|"manifest_path":"[^"]+"' | paste - - |
+        awk -F '"' '{ sub(/\/Cargo.toml$/, "", $12); print $4 " v" $8 "\t" $12 }'
+}
+
+# At any depth: a crate that bundles C code has its licence beside that code.
+license_files() {
+    find "$1" -type f -regextype posix-extended -not -name '*.rs' \
+        -iregex '.*/((un)?licen[cs]e|copying|copyright|notice|licenses/)[^/]*' | sort
+}
+
+if [ "${1:-}" = --list ]; then
+    crates
+    exit
+fi
+
+listed=$(crates)
+located=$(directories)
+declare -A directory_of=() users_of=()
+texts=()
+while IFS=$'\t' read -r crate directory; do
+    directory_of[$crate]=$directory
+done <<<"$located"
+
+while IFS=: read -r crate _; do
+    directory=${directory_of[$crate]}
+    mapfile -t files < <(license_files "$directory")
+    [ ${#files[@]} -gt 0 ] || { echo "licenses.sh: $crate has no licence file" >&2 && exit 1; }
+    while read -r hash file; do
+        [ -n "${users_of[$hash]:-}" ] || texts+=("$hash $file")
+        users_of[$hash]+="$crate, ${file#"$directory"/}"$'\n'
+    done < <(sha256sum "${files[@]}")
+done <<<"$listed"
+
+rule=$(printf '=%.0s' {1..78})
+echo 'The licences and notices of the crates in distdbd and distdbctl.'
+for text in "${texts[@]}"; do
+    printf '\n%s\n%s%s\n\n' "$rule" "${users_of[${text%% *}]}" "$rule"
+    cat "${text#* }"
+done
