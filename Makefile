@@ -6,6 +6,7 @@ SHELL := bash
 
 N ?= 3
 SEEDS ?= 200
+FIRST ?= 1
 LAB ?= all
 # What is fuzzed, and for how many seconds each.
 TARGET ?= all
@@ -16,41 +17,70 @@ MINUTES ?= 30
 OPS ?= 20000
 PREFIX ?= /usr/local
 DESTDIR ?=
-# Shell tests at a time: they wait more than they work.
-JOBS ?= $(shell echo $$((2 * $$(nproc))))
+# Rust tests, and files of shell tests, at a time: they wait more than they work.
+JOBS ?= $(shell echo $$((3 * $$(nproc))))
+# Of the simulator. With `dev`, it is the one that `make test` has built.
+PROFILE ?= release
 
 BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 RELEASE := $(BUILT)/release
+PROGRAMS := -p distdbd -p distdbctl
+KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
+CARGO_DEV := env "RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}" cargo
+# With the features of the tests, or cargo would compile everything twice.
+BUILD_DEV := $(CARGO_DEV) build --locked --workspace --all-targets
+BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
+    -p tests --bin sim --bin traces) --quiet
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
-    $(addprefix distdbd/debian/,build.sh config postinst prerm postrm)
+    $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
+    $(addprefix distdbd/debian/,config postinst prerm postrm)
+DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
+LGPL := /usr/share/common-licenses/LGPL-2.1
 UNITS := lib/systemd/system
 # The C file comes after rustc's libraries, so libc is named again; -lc would be the shared one.
 # Left to itself, getrandom looks for its call with dlsym, finds none, and needs /dev/random.
 STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend="linux_getrandom" \
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
-.PHONY: build test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    soak upgrade compare-etcd mutants bench measure install deb deb-check static manual clean help
+.PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
+    check-all compat soak upgrade compare-etcd mutants bench measure install deb deb-check static manual clean help
 
-build: ## build the release binaries (the default)
+NOTICES := $(RELEASE)/crates.txt $(RELEASE)/licenses.txt
+.DELETE_ON_ERROR:
+
+build: $(NOTICES) ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
-	cargo build --release --locked -p distdbd -p distdbctl
-	@cargo tree --locked -p distdbd -p distdbctl --edges normal,no-proc-macro --prefix none --format '{p}: {l}' | \
-	    sed -E '/^$$|\(\//d; s/ \(\*\)$$//' | sort -u >$(RELEASE)/crates.txt
+	cargo build --release --locked $(PROGRAMS)
+
+$(NOTICES): Cargo.lock distdbd/licenses.sh
+	@.ci/tools cargo
+	@mkdir -p $(@D)
+	distdbd/licenses.sh $(if $(filter %/crates.txt,$@),--list) >$@
+
+build-quick: ## build them in half the time, somewhat slower, also in target/release
+	@.ci/tools cargo cc
+	cargo build --profile quick --locked $(PROGRAMS)
+	@mkdir -p $(RELEASE) && rm -f $(RELEASE)/distdbd.d
+	ln -f $(BUILT)/quick/{distdbd,distdbctl} $(RELEASE)
 
 test: ## run the Rust tests and the shell tests
 	@.ci/tools cargo cc bats parallel socat jq script man
-	@# With the tests' features, or cargo would compile everything twice.
-	cargo build --locked --workspace --all-targets
+	@# A test among the targets gives the dependencies the features of the tests, too.
+	$(CARGO_DEV) build --locked --workspace --bins --test all
+	@# The unit tests are built while the shell tests wait; `cargo test` reports any error.
 	@status=0; \
 	export DISTDB_BIN=$(BUILT)/debug; \
-	cargo test --locked --workspace --no-fail-fast || status=$$?; \
-	bats --jobs $(JOBS) tests/bats || status=$$?; \
+	nice -n 19 $(BUILD_DEV) >/dev/null 2>&1 & \
+	bats --jobs $(JOBS) --no-parallelize-within-files tests/bats || status=$$?; \
+	wait; \
+	$(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS) || status=$$?; \
 	exit $$status
 
-cluster: build ## start N=3 nodes under ./run, and say how to use them
+# Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
+cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run
+	@$(MAKE) --no-print-directory $(if $(wildcard $(RELEASE)/distdbd.d),build,build-quick)
 	@DISTDB_BIN=$(RELEASE) tests/cluster.sh start $(N)
 
 cluster-stop: ## stop the nodes that `make cluster` started
@@ -60,6 +90,7 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	@.ci/tools cargo cc cargo-fmt cargo-clippy cargo-deny
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
+	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
 	cargo deny check licenses bans sources
@@ -67,7 +98,7 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	@.ci/advisories
 	@if command -v shellcheck >/dev/null; then \
 	    shellcheck --external-sources $(SCRIPTS); \
-	    shellcheck --exclude=$(BATS_EXCLUDED) tests/*.bats tests/bats/*.bats; \
+	    shellcheck --exclude=$(BATS_EXCLUDED) tests/*.bats tests/*/*.bats; \
 	else \
 	    echo 'warning: shellcheck is missing; shell scripts were not checked' >&2; \
 	fi
@@ -80,9 +111,9 @@ fix: ## format, and apply what clippy suggests
 manual: ## write the generated parts of the manual again: operations, flags of distdbd, exit codes
 	UPDATE_EXPECT=1 cargo test --locked --workspace --bin distdbd --bin distdbctl --test operations generated_
 
-spec: ## check the TLA+ models
+spec: ## check the TLA+ models; with SAMPLE=8, the short runs and an eighth of the others, drawn from SEED
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
-	spec/check.sh
+	spec/check.sh $(if $(SAMPLE),sample $(SAMPLE) $(or $(SEED),0))
 
 spec-quick: ## check the TLA+ models that take seconds
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
@@ -92,28 +123,29 @@ spec-full: ## check all TLA+ models, some of which take minutes
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	spec/check.sh full
 
-sim: ## play random histories in the simulator: SEEDS=200 of them, or just SEED=N; LAB=broadcast|causal|raft|all
-	cargo run --release --locked --quiet -p tests --bin sim -- --lab $(LAB) $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
+sim: ## play random histories in the simulator: SEEDS=200 from FIRST=1 on, or just SEED=N; LAB=broadcast|causal|raft|all
+	$(BUILD_KIT)
+	$(KIT)/sim --lab $(LAB) $(DRAWN)
 
 trace-check: ## hold traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	@.ci/tools cargo cc bats parallel socat jq script
-	cargo build --locked --workspace
+	$(BUILD_DEV)
 	rm -rf $(BUILT)/traces
 	@for lab in $(if $(filter all,$(LAB)),broadcast causal raft,$(LAB)); do \
 	    TRACES=$(BUILT)/traces/real/$$lab DISTDB_BIN=$(BUILT)/debug \
 	        bats --jobs $(JOBS) --filter-tags traced:$$lab tests/bats; \
 	done
-	cargo build --release --locked --quiet -p tests --bin traces
-	$(RELEASE)/traces --lab $(LAB) --real $(BUILT)/traces/real
+	$(BUILD_KIT)
+	$(KIT)/traces --lab $(LAB) --real $(BUILT)/traces/real
 	@$(MAKE) --no-print-directory trace-quick
 
 trace-quick: ## the same of simulated clusters and recorded traces only
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
-	cargo build --release --locked --quiet -p tests --bin traces
-	$(RELEASE)/traces --lab $(LAB) $(if $(SEED),--seed $(SEED),--seeds $(SEEDS))
-	$(RELEASE)/traces --lab $(LAB) --recorded spec/traces
-	$(RELEASE)/traces --lab $(LAB) --seed $(or $(SEED),4) --corrupted
+	$(BUILD_KIT)
+	$(KIT)/traces --lab $(LAB) $(DRAWN)
+	$(KIT)/traces --lab $(LAB) --recorded spec/traces
+	$(KIT)/traces --lab $(LAB) --seed $(or $(SEED),4) --corrupted
 
 fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_step|wal|snapshot|txn|all
 	@.ci/tools cargo cc c++
@@ -124,13 +156,19 @@ fuzz-quick: ## fuzz each for a few seconds, from the inputs in tests/fuzz/corpus
 
 soak: ## run real clusters under faults of all kinds for MINUTES=30, drawn from SEED, and judge them; ONLY=storm
 	@.ci/tools cargo cc
-	cargo build --release --locked -p distdbd -p distdbctl
+	cargo build --release --locked $(PROGRAMS)
 	cargo run --release --locked --quiet -p tests --bin soak -- --minutes $(MINUTES) \
 	    $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
+compat: ## check this tree against the released commits: their tests, clients, data and interface; or STEPS=...
+	tests/compat/run.sh $(STEPS)
+
+check-all: ## run in full all that .ci/run only samples, and `make compat`; hours
+	.ci/run --all
+
 upgrade: ## roll three nodes to a patched next version and back, under load
 	@.ci/tools cargo cc bats socat jq
-	cargo build --locked --workspace
+	$(BUILD_DEV)
 	rm -rf $(BUILT)/next/tree && mkdir -p $(BUILT)/next/tree
 	git ls-files | xargs cp --parents -pt $(BUILT)/next/tree
 	patch -sp1 -d $(BUILT)/next/tree <tests/next-version.patch
@@ -142,9 +180,9 @@ compare-etcd: ## ask distdb and a real etcd the same OPS=20000 random things, fr
 	cargo build --release --locked -p distdbd
 	cargo run --release --locked --quiet -p tests --bin compare_etcd -- $(or $(SEED),1) $(OPS)
 
-mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2
-	cargo build --locked --quiet --workspace --all-targets
-	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE),$(MUTANTS))
+mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, drawn from SEED
+	$(BUILD_DEV) --quiet
+	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
 
 bench: build ## measure a cluster of three on this machine, beside etcd if it is installed; 4 minutes
 	@.ci/tools jq
@@ -156,9 +194,9 @@ measure: build ## measure failover, a million keys, restarts and requests in raf
 	@.ci/tools jq
 	@DISTDB_BIN=$(RELEASE) tests/measure.sh
 
-# With sudo, cargo is often out of reach: then what was built before is installed.
-install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
-	@if command -v cargo >/dev/null || [ ! -x $(RELEASE)/distdbd ]; then $(MAKE) --no-print-directory build; fi
+# With sudo, cargo is often out of reach: then what `make build` has built before is installed.
+install: $(NOTICES) ## install below DESTDIR and PREFIX=/usr/local, systemd units included
+	@if command -v cargo >/dev/null || [ ! -e $(RELEASE)/distdbd.d ]; then $(MAKE) --no-print-directory build; fi
 	install -d -m 0700 $(DESTDIR)/etc/distdb
 	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/$(UNITS) \
 	    $(DESTDIR)$(PREFIX)/lib/sysusers.d $(DESTDIR)$(PREFIX)/lib/tmpfiles.d \
@@ -174,7 +212,7 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	install -m 0644 distdbd/systemd/distdb.tmpfiles $(DESTDIR)$(PREFIX)/lib/tmpfiles.d/distdb.conf
 	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml $(DESTDIR)$(PREFIX)/share/distdb
 	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb
-	install -m 0644 $(RELEASE)/crates.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
+	install -m 0644 $(NOTICES) $(DESTDIR)$(PREFIX)/share/doc/distdb
 	$(RELEASE)/distdbctl completion bash \
 	    >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/distdbctl
 	$(RELEASE)/distdbctl completion zsh \
@@ -194,12 +232,15 @@ deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=F
 	    DISTDB_BIN=$(BUILT) bats tests/package.bats
 
 # Only with --target do the flags spare build scripts and macros, which can't be static.
-static: ## build target/static/distdbd and distdbctl, which need no library
+static: $(NOTICES) ## build target/static/distdbd and distdbctl, which need no library
 	@.ci/tools cargo cc
 	host=$$(rustc --print host-tuple); \
-	RUSTFLAGS='$(STATIC)' cargo build --release --locked --target $$host -p distdbd -p distdbctl; \
+	RUSTFLAGS='$(STATIC)' cargo build --release --locked --target $$host $(PROGRAMS); \
 	install -Dt $(BUILT)/static $(BUILT)/$$host/release/{distdbd,distdbctl}
-	! readelf --dynamic $(BUILT)/static/* | grep NEEDED
+	install -m 0644 -t $(BUILT)/static distdbd/LICENSE-* distdbd/NOTICE $(NOTICES)
+	printf '\nThese binaries contain %s.\n' "$$(ldd --version | sed -n '1s/^ldd/glibc/p')" >>$(BUILT)/static/NOTICE
+	[ ! -e $(LGPL) ] || install -m 0644 $(LGPL) $(BUILT)/static/LICENSE-glibc
+	! readelf --dynamic $(BUILT)/static/{distdbd,distdbctl} | grep NEEDED
 
 clean: cluster-stop ## stop the cluster, and remove what was built and what it left
 	cargo clean

@@ -4,6 +4,7 @@
 #   spec/check.sh              the rows marked quick or default
 #   spec/check.sh quick        the rows marked quick
 #   spec/check.sh full         all rows, some of which take minutes
+#   spec/check.sh sample N S   the rows marked quick, and every Nth one marked default, from the seed S on
 #   spec/check.sh full NAME    the rows whose name contains NAME, in any case
 # The configuration and the log of each run are left in target/tlc/logs.
 set -euo pipefail
@@ -11,11 +12,17 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 mode=${1:-default}
 only=${2:-}
+every=1
+drawn=0
 case $mode in
     quick) modes=" quick " ;;
     default) modes=" quick default " ;;
     full) modes=" quick default full " ;;
-    *) echo "usage: check.sh [quick | default | full] [NAME]" >&2; exit 64 ;;
+    sample)
+        modes=" quick default " only='' every=${2:?how many} drawn=${3:?a seed}
+        echo "all short runs, and one in $every of the others, from seed $drawn"
+        ;;
+    *) echo "usage: check.sh [quick | default | full] [NAME], or check.sh sample N SEED" >&2; exit 64 ;;
 esac
 
 # Most runs take a second, and as long as half of that to start: they run side by side, with one
@@ -117,6 +124,7 @@ wait_for() {
 while IFS=$'\t' read -r module name when want_exit want_name states_min meaning _; do
     [[ $modes == *" $when "* ]] || continue
     [[ ${name,,} == *"${only,,}"* ]] || continue
+    [ "$when" != default ] || [ $((drawn++ % every)) = 0 ] || continue
     runs=$((runs + 1))
     log=$logs/$name
     rm -f "$log.done"

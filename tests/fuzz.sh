@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # Fuzzes with libFuzzer, on stable Rust and without cargo-fuzz:
 #   tests/fuzz.sh SECONDS [TARGET...]       each target for so long, as many at a time as there are cores
+#   tests/fuzz.sh build                     only builds them
 #   tests/fuzz.sh reproduce TARGET FILE     one input that was found
 #   tests/fuzz.sh minimise TARGET FILE      the smallest input that does the same
+# With SEED set, libFuzzer draws from that seed.
 # The inputs that reached something new are kept in target/fuzz/corpus, and a longer run goes on from
 # them; what fails is kept in target/fuzz/found. The targets are those of tests/fuzz/src/lib.rs.
 set -euo pipefail
@@ -38,6 +40,7 @@ fuzz() {
     local target=$1 seconds=$2 log=$root/logs/$1 status=0
     local dictionary=tests/fuzz/dictionaries/$target options=()
     [ ! -e "$dictionary" ] || options+=("-dict=$dictionary")
+    [ -z "${SEED:-}" ] || options+=("-seed=$SEED")
     mkdir -p "$root/corpus/$target" "$root/found/$target"
     RUST_BACKTRACE=1 "$programs/$target" -max_total_time="$seconds" -max_len=$INPUT_BYTES_MAX \
         -timeout=$INPUT_SECONDS_MAX -rss_limit_mb=$MEMORY_MIB_MAX -len_control=20 \
@@ -52,8 +55,8 @@ summary() {
     local target=$1 log=$2 executed
     executed=$(sed -nE 's/^stat::number_of_executed_units: ([0-9]+)/\1/p' "$log" | tail -n 1)
     coverage() { sed -nE "s/^#[0-9]+\s+$1.* cov: ([0-9]+) .*/\\1/p" "$log" | tail -n 1; }
-    printf '%-14s %9s inputs, coverage %s to %s\n' "$target" "${executed:-?}" \
-        "$(coverage INITED)" "$(coverage '[A-Z]')"
+    printf '%-14s %9s inputs, coverage %s to %s, seed %s\n' "$target" "${executed:-?}" \
+        "$(coverage INITED)" "$(coverage '[A-Z]')" "$(sed -n 's/^INFO: Seed: //p' "$log")"
     # Without this the fuzzer is blind, and finds nothing.
     if [ -z "$(coverage INITED)" ] && [ -z "$(coverage '[A-Z]')" ]; then
         echo "$target: no coverage was reported: target/fuzz/logs/$target" >&2
@@ -71,6 +74,10 @@ finding() {
 }
 
 case ${1:-} in
+    build)
+        build
+        exit
+        ;;
     reproduce)
         build "$2"
         RUST_BACKTRACE=1 exec "$programs/$2" "$3"
@@ -80,7 +87,7 @@ case ${1:-} in
         exec "$programs/$2" -minimize_crash=1 -max_total_time=60 "$3"
         ;;
     '' | *[!0-9]*)
-        sed -n '2,5s/^# //p' "${BASH_SOURCE[0]}" >&2
+        sed -n '2,6s/^# //p' "${BASH_SOURCE[0]}" >&2
         exit 64
         ;;
 esac

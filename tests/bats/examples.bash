@@ -101,7 +101,7 @@ squeezed() {
 make() {
     mkdir -p target/release
     ln -sf "$bin/distdbd" "$bin/distdbctl" target/release
-    touch target/release/crates.txt
+    touch target/release/{crates,licenses}.txt
     MAKEFLAGS='' command make -s -C "$root" -o build MAKE=true RELEASE="$PWD/target/release" "$@"
 }
 

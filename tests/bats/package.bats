@@ -12,9 +12,9 @@ setup_file() {
     command -v dpkg-shlibdeps >/dev/null || return 0
     mkdir "$built/release"
     ln -s "$bin/distdbd" "$bin/distdbctl" "$built/release"
-    echo 'crate v1.0.0: MIT' >"$built/release/crates.txt"
     # With MAKE=true, nothing is compiled.
-    MAKEFLAGS='' DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 \
+    DEBFULLNAME='R&D / Packaging' DEBEMAIL=packaging@distdb.test MAKEFLAGS='' \
+        DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 \
         make -s -C "$root" deb MAKE=true BUILT="$built"
     dpkg-deb --raw-extract "$built"/distdb_*.deb "$tree"
 }
@@ -64,6 +64,32 @@ maintain() {
         share/bash-completion/completions/distdbctl share/fish/vendor_completions.d/distdbctl.fish
     grep -q '^ExecStart=/usr/bin/distdbd ' lib/systemd/system/distdbd@.service
     refute grep -r /usr/local lib
+}
+
+@test "the package has the licence texts of each crate in it" {
+    cd "$tree/usr/share/doc/distdb"
+    zcat licenses.txt.gz >"$dir/texts"
+    grep -q '^tokio v' crates.txt
+    diff <(cut -d : -f 1 crates.txt) <(grep -oE '^[a-z0-9_-]+ v[0-9][^ ,]*, ' "$dir/texts" |
+        cut -d , -f 1 | LC_ALL=C sort -u)
+    grep -q 'Mozilla Public License Version 2.0' "$dir/texts"
+    # Of the C code in a crate.
+    grep -q 'Microsoft Corporation, Daan Leijen' "$dir/texts"
+}
+
+@test "the maintainer comes from DEBFULLNAME and DEBEMAIL, else from git, and is never made up" {
+    [ "$(dpkg-deb --field "$built"/distdb_*.deb Maintainer)" = 'R&D / Packaging <packaging@distdb.test>' ]
+    maintainer() {
+        env -u DEBFULLNAME -u DEBEMAIL GIT_DIR="$dir/none" GIT_CONFIG_NOSYSTEM=1 \
+            GIT_CONFIG_GLOBAL="$dir/gitconfig" "$@" "$root/distdbd/debian/maintainer.sh"
+    }
+    expect 78 maintainer
+    [[ $stderr == *DEBFULLNAME*user.name* ]]
+    [ "$(maintainer DEBEMAIL='Build Team <b@distdb.test>')" = 'Build Team <b@distdb.test>' ]
+    printf '[user]\nname = From Git\nemail = git@distdb.test\n' >gitconfig
+    [ "$(maintainer)" = 'From Git <git@distdb.test>' ]
+    [ "$(maintainer DEBEMAIL=b@distdb.test)" = 'From Git <b@distdb.test>' ]
+    expect 78 maintainer DEBEMAIL=nobody
 }
 
 @test "lintian has neither an error nor a warning" {

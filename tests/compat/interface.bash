@@ -19,7 +19,7 @@ interface_of_tree() {
 installed_files() {
     mkdir release
     ln -s "$bin/distdbd" "$bin/distdbctl" release
-    touch release/crates.txt
+    touch release/{crates,licenses}.txt
     # With MAKE=true, nothing is compiled.
     MAKEFLAGS='' make -s -C "$1" MAKE=true RELEASE="$dir/release" DESTDIR="$dir/installed" install >&2
     find installed -not -type d -printf 'file /%P\n'

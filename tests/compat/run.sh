@@ -74,7 +74,8 @@ build_today() {
     .ci/tools bats parallel socat jq script man
     [ -z "$is_built" ] || return 0
     .ci/tools cargo cc
-    cargo build --quiet --locked --workspace --bin distdbd --bin distdbctl
+    # As `make test` builds them: with other features, cargo would compile everything again.
+    cargo build --quiet --locked --workspace --bins --test all
 }
 
 # Runs a step in a subshell, so that a failure ends only that step.
