@@ -6,7 +6,7 @@ SHELL := bash
 
 N ?= 3
 SEEDS ?= 200
-FIRST ?= 1
+FIRST = 1
 LAB ?= all
 # What is fuzzed, and for how many seconds each.
 TARGET ?= all
@@ -20,7 +20,7 @@ DESTDIR ?=
 # Rust tests, and files of shell tests, at a time: they wait more than they work.
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
 # Of the simulator. With `dev`, it is the one that `make test` has built.
-PROFILE ?= release
+PROFILE = release
 
 BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 RELEASE := $(BUILT)/release
@@ -34,6 +34,8 @@ BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --p
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(addprefix distdbd/debian/,config postinst prerm postrm)
+# Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
+BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
 DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
@@ -47,23 +49,16 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade compare-etcd mutants bench measure install deb deb-check static manual clean help
 
-NOTICES := $(RELEASE)/crates.txt $(RELEASE)/licenses.txt
-.DELETE_ON_ERROR:
-
-build: $(NOTICES) ## build the fully optimized binaries in target/release (the default)
+build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
 	cargo build --release --locked $(PROGRAMS)
-
-$(NOTICES): Cargo.lock distdbd/licenses.sh
-	@.ci/tools cargo
-	@mkdir -p $(@D)
-	distdbd/licenses.sh $(if $(filter %/crates.txt,$@),--list) >$@
+	@distdbd/licenses.sh "$(RELEASE)"
 
 build-quick: ## build them in half the time, somewhat slower, also in target/release
 	@.ci/tools cargo cc
 	cargo build --profile quick --locked $(PROGRAMS)
-	@mkdir -p $(RELEASE) && rm -f $(RELEASE)/distdbd.d
-	ln -f $(BUILT)/quick/{distdbd,distdbctl} $(RELEASE)
+	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
+	ln -f "$(BUILT)"/quick/{distdbd,distdbctl} "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests
 	@.ci/tools cargo cc bats parallel socat jq script man
@@ -73,7 +68,7 @@ test: ## run the Rust tests and the shell tests
 	@status=0; \
 	export DISTDB_BIN=$(BUILT)/debug; \
 	nice -n 19 $(BUILD_DEV) >/dev/null 2>&1 & \
-	bats --jobs $(JOBS) --no-parallelize-within-files tests/bats || status=$$?; \
+	$(BATS) tests/bats || status=$$?; \
 	wait; \
 	$(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS) || status=$$?; \
 	exit $$status
@@ -125,7 +120,7 @@ spec-full: ## check all TLA+ models, some of which take minutes
 
 sim: ## play random histories in the simulator: SEEDS=200 from FIRST=1 on, or just SEED=N; LAB=broadcast|causal|raft|all
 	$(BUILD_KIT)
-	$(KIT)/sim --lab $(LAB) $(DRAWN)
+	"$(KIT)/sim" --lab $(LAB) $(DRAWN)
 
 trace-check: ## hold traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
@@ -134,18 +129,18 @@ trace-check: ## hold traces of real clusters, and of SEEDS=200 simulated ones, a
 	rm -rf $(BUILT)/traces
 	@for lab in $(if $(filter all,$(LAB)),broadcast causal raft,$(LAB)); do \
 	    TRACES=$(BUILT)/traces/real/$$lab DISTDB_BIN=$(BUILT)/debug \
-	        bats --jobs $(JOBS) --filter-tags traced:$$lab tests/bats; \
+	        $(BATS) --filter-tags traced:$$lab tests/bats; \
 	done
 	$(BUILD_KIT)
-	$(KIT)/traces --lab $(LAB) --real $(BUILT)/traces/real
+	"$(KIT)/traces" --lab $(LAB) --real $(BUILT)/traces/real
 	@$(MAKE) --no-print-directory trace-quick
 
 trace-quick: ## the same of simulated clusters and recorded traces only
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	$(BUILD_KIT)
-	$(KIT)/traces --lab $(LAB) $(DRAWN)
-	$(KIT)/traces --lab $(LAB) --recorded spec/traces
-	$(KIT)/traces --lab $(LAB) --seed $(or $(SEED),4) --corrupted
+	"$(KIT)/traces" --lab $(LAB) $(DRAWN)
+	"$(KIT)/traces" --lab $(LAB) --recorded spec/traces
+	"$(KIT)/traces" --lab $(LAB) --seed $(or $(SEED),4) --corrupted
 
 fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_step|wal|snapshot|txn|all
 	@.ci/tools cargo cc c++
@@ -195,8 +190,14 @@ measure: build ## measure failover, a million keys, restarts and requests in raf
 	@DISTDB_BIN=$(RELEASE) tests/measure.sh
 
 # With sudo, cargo is often out of reach: then what `make build` has built before is installed.
-install: $(NOTICES) ## install below DESTDIR and PREFIX=/usr/local, systemd units included
-	@if command -v cargo >/dev/null || [ ! -e $(RELEASE)/distdbd.d ]; then $(MAKE) --no-print-directory build; fi
+install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
+	@if command -v cargo >/dev/null; then \
+	    $(MAKE) --no-print-directory build; \
+	    [ -e $(RELEASE)/licenses.txt ] || distdbd/licenses.sh $(RELEASE); \
+	elif [ ! -e $(RELEASE)/distdbd.d ] || [ ! -e $(RELEASE)/licenses.txt ]; then \
+	    echo 'there is no cargo, and no optimized build: run `make` first, as a user that has Rust' >&2; \
+	    exit 69; \
+	fi
 	install -d -m 0700 $(DESTDIR)/etc/distdb
 	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/$(UNITS) \
 	    $(DESTDIR)$(PREFIX)/lib/sysusers.d $(DESTDIR)$(PREFIX)/lib/tmpfiles.d \
@@ -212,7 +213,7 @@ install: $(NOTICES) ## install below DESTDIR and PREFIX=/usr/local, systemd unit
 	install -m 0644 distdbd/systemd/distdb.tmpfiles $(DESTDIR)$(PREFIX)/lib/tmpfiles.d/distdb.conf
 	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml $(DESTDIR)$(PREFIX)/share/distdb
 	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb
-	install -m 0644 $(NOTICES) $(DESTDIR)$(PREFIX)/share/doc/distdb
+	install -m 0644 $(RELEASE)/{crates,licenses}.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
 	$(RELEASE)/distdbctl completion bash \
 	    >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/distdbctl
 	$(RELEASE)/distdbctl completion zsh \
@@ -232,12 +233,13 @@ deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=F
 	    DISTDB_BIN=$(BUILT) bats tests/package.bats
 
 # Only with --target do the flags spare build scripts and macros, which can't be static.
-static: $(NOTICES) ## build target/static/distdbd and distdbctl, which need no library
+static: ## build target/static/distdbd and distdbctl, which need no library
 	@.ci/tools cargo cc
 	host=$$(rustc --print host-tuple); \
 	RUSTFLAGS='$(STATIC)' cargo build --release --locked --target $$host $(PROGRAMS); \
 	install -Dt $(BUILT)/static $(BUILT)/$$host/release/{distdbd,distdbctl}
-	install -m 0644 -t $(BUILT)/static distdbd/LICENSE-* distdbd/NOTICE $(NOTICES)
+	install -m 0644 -t $(BUILT)/static distdbd/LICENSE-* distdbd/NOTICE
+	distdbd/licenses.sh $(BUILT)/static
 	printf '\nThese binaries contain %s.\n' "$$(ldd --version | sed -n '1s/^ldd/glibc/p')" >>$(BUILT)/static/NOTICE
 	[ ! -e $(LGPL) ] || install -m 0644 $(LGPL) $(BUILT)/static/LICENSE-glibc
 	! readelf --dynamic $(BUILT)/static/{distdbd,distdbctl} | grep NEEDED

@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
-# Prints the licence texts and notices of the crates that distdbd and distdbctl contain, from the
-# crates' own files; a text that several share is printed once. With --list, it prints only their
-# names, versions and licences.
+# Writes two files about the crates that distdbd and distdbctl contain:
+#   distdbd/licenses.sh FOLDER
+# crates.txt has their names, versions and licences. licenses.txt has their licence texts and notices,
+# from the crates' own files; a text that several share is there once.
 set -euo pipefail
 export LC_ALL=C
 
+mkdir -p "$1"
+folder=$(realpath "$1")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Those of the workspace have a path in parentheses.
@@ -26,11 +29,6 @@ license_files() {
         -iregex '.*/((un)?licen[cs]e|copying|copyright|notice|licenses/)[^/]*' | sort
 }
 
-if [ "${1:-}" = --list ]; then
-    crates
-    exit
-fi
-
 listed=$(crates)
 located=$(directories)
 declare -A directory_of=() users_of=()
@@ -50,8 +48,11 @@ while IFS=: read -r crate _; do
 done <<<"$listed"
 
 rule=$(printf '=%.0s' {1..78})
-echo 'The licences and notices of the crates in distdbd and distdbctl.'
-for text in "${texts[@]}"; do
-    printf '\n%s\n%s%s\n\n' "$rule" "${users_of[${text%% *}]}" "$rule"
-    cat "${text#* }"
-done
+{
+    echo 'The licences and notices of the crates in distdbd and distdbctl.'
+    for text in "${texts[@]}"; do
+        printf '\n%s\n%s%s\n\n' "$rule" "${users_of[${text%% *}]}" "$rule"
+        cat "${text#* }"
+    done
+} >"$folder/licenses.txt"
+echo "$listed" >"$folder/crates.txt"

@@ -24,8 +24,12 @@ if excused | grep -vxFf <(sed -n 's/^@test "\(.*\)" {$/\1/p' ./*.bats); then
     exit 1
 fi
 
+jobs=${JOBS:-$((3 * $(nproc)))}
+options=(--tap --jobs "$jobs")
+[ "$jobs" = 1 ] || options+=(--no-parallelize-within-files)
+
 # Its exit code can't tell an excused failure from another, so the verdict is read from the log.
-bats --tap --jobs "${JOBS:-$((2 * $(nproc)))}" --no-parallelize-within-files "${files[@]}" 2>&1 |
+bats "${options[@]}" "${files[@]}" 2>&1 |
     tee "$log" | grep --line-buffered -v '^ok ' || true
 
 planned=$(sed -n 's/^1\.\.//p' "$log")
