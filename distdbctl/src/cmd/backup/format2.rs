@@ -18,38 +18,37 @@
 //! - Keys in causal and broadcast mode are each as of their page. A note says so if it matters.
 //! - The daemon shows only the first holder of a lock, and no `once` ids. Notes count the rest.
 
+mod changes;
+mod locks;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::Read as _;
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use common::access::Actor;
 use common::backup::Contents;
 use common::backup::builder::{Builder, Entry, Item, Sibling, Source};
-use common::identity::LeaseId;
 use common::key::Key;
 use common::kv::history::Author;
 use common::kv::lock::Claim;
 use common::modes::{Mode, ModeTable, Resolver};
-use common::ops::admin::{Cancel, Watch};
+use common::ops::bytes;
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Moment, Range, Read, Selection};
+use common::ops::keys::{self, Moment, Range, Read};
 use common::ops::locks::{Leader, LeaseList, Sharing};
 use common::ops::reply::{self, Get, Holder, Leases, List};
 use common::ops::request::Request;
 use common::ops::status::Status;
 use common::ops::watching::EventKind;
-use common::ops::{Id, bytes};
 use common::time::millis;
-use nix::sys::socket::{getsockopt, sockopt};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::client::Client;
 use crate::client::bulk::{BATCH_MAX, Bulk};
 use crate::client::retry::{self, Patience};
-use crate::connection::{self, Lost};
+use crate::cmd::backup::format2::changes::{Changes, Noted};
+use crate::cmd::backup::format2::locks::{data_directory, lock_names};
+use crate::connection;
 use crate::decode;
 use crate::problem::{Code, OwnCode, Problem};
 
@@ -475,211 +474,6 @@ fn chain(
         items.push((revision, item));
     }
     Ok(items)
-}
-
-/// What is needed of any line on the connection of the watches.
-#[derive(Deserialize)]
-struct Line {
-    id: Option<u64>,
-    error: Option<Failure>,
-    #[serde(default)]
-    events: Vec<Event>,
-    resume: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct Event {
-    key: Key,
-    #[serde(rename = "type")]
-    kind: EventKind,
-    revision: u64,
-}
-
-/// A change of a key in raft mode.
-struct Noted {
-    revision: u64,
-    kind: EventKind,
-    /// Orders the changes of one revision.
-    place: usize,
-}
-
-/// The changes of all keys in raft mode, from watches on a connection of their own.
-struct Changes {
-    daemon: Bulk,
-    /// The prefixes whose watches have not ended, by the watches' ids.
-    running: BTreeMap<u64, String>,
-    /// The last revision that is wanted, once it is known.
-    last: Option<u64>,
-    /// No change from this revision on was missed.
-    floor: u64,
-    of_keys: BTreeMap<Key, Vec<Noted>>,
-    count: usize,
-}
-
-impl Changes {
-    /// Watches that are silent for this long have probably sent everything.
-    const QUIET: Duration = Duration::from_millis(50);
-
-    /// The id of `cancel`, which no watch has.
-    const CANCEL: u64 = u64::MAX;
-
-    /// A watch gets the changes of raft mode only if its prefix is in that mode, and then all.
-    fn begin(other: &Bulk, modes: &ModeTable, floor: u64) -> Result<Self, Problem> {
-        let mut prefixes: Vec<String> = Vec::new();
-        for (prefix, _) in modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Raft) {
-            if !prefixes.last().is_some_and(|last| prefix.starts_with(last)) {
-                prefixes.push(prefix.clone());
-            }
-        }
-        let (daemon, running) = (Bulk::open(&other.client)?, (0..).zip(prefixes).collect());
-        let mut changes =
-            Self { daemon, running, last: None, floor, of_keys: BTreeMap::new(), count: 0 };
-        (0..changes.running.len() as u64).try_for_each(|id| changes.watch(id, floor))?;
-        Ok(changes)
-    }
-
-    fn watch(&mut self, id: u64, from: u64) -> Result<(), Problem> {
-        let prefix = self.running.get(&id).ok_or_else(decode::contradictory)?;
-        let watch = Watch { from: Some(from), ..Watch::new(Selection::Prefix(prefix.clone())) };
-        self.daemon.send([(id, Request::Watch(watch))])
-    }
-
-    /// Reads the lines that have come, but not for long: under load they never end.
-    fn take_ready(&mut self) -> Result<(), Problem> {
-        let until = Instant::now() + Self::QUIET;
-        while Instant::now() < until
-            && let Some(line) = self.daemon.client.receive_ready()?
-        {
-            self.take(&line)?;
-        }
-        Ok(())
-    }
-
-    /// Reads all changes up to a revision, and forgets later ones. A watch that is cancelled tells
-    /// how far it has got, and is resumed if that is not far enough.
-    fn end_at(&mut self, last: u64) -> Result<(), Problem> {
-        self.last = Some(last);
-        while !self.running.is_empty() {
-            match self.daemon.connection()?.receive(Some(Instant::now() + Self::QUIET)) {
-                Ok(line) => self.take(&line)?,
-                Err(Lost::TimedOut) => {
-                    self.cancel(self.running.keys().copied().collect())?;
-                    let line = self.daemon.receive()?;
-                    self.take(&line)?;
-                }
-                Err(lost) => return Err(self.daemon.client.lose(lost)),
-            }
-        }
-        self.of_keys.retain(|_, all| {
-            all.retain(|it| it.revision <= last);
-            !all.is_empty()
-        });
-        Ok(())
-    }
-
-    fn cancel(&mut self, ids: Vec<u64>) -> Result<(), Problem> {
-        let cancel = |id| (Self::CANCEL, Request::Cancel(Cancel::new(Id::Unsigned(id))));
-        self.daemon.send(ids.into_iter().map(cancel))
-    }
-
-    fn take(&mut self, line: &[u8]) -> Result<(), Problem> {
-        let Line { id, error, events, resume } =
-            serde_json::from_slice(line).map_err(|it| decode::unreadable(&it))?;
-        let Some(id) = id else {
-            return Err(error.map_or_else(decode::contradictory, Problem::from));
-        };
-        if !self.running.contains_key(&id) {
-            return Ok(());
-        }
-        let reached = events.last().map(|it| it.revision).or(resume);
-        for Event { key, kind, revision } in events {
-            self.of_keys.entry(key).or_default().push(Noted { revision, kind, place: self.count });
-            self.count += 1;
-        }
-        if self.last.zip(reached).is_some_and(|(last, reached)| reached > last) {
-            self.running.remove(&id);
-            return self.cancel(vec![id]);
-        }
-        match (error, resume) {
-            (Some(Failure { floor: Some(floor), .. }), _) => {
-                self.floor = self.floor.max(floor.get());
-                self.watch(id, floor.get())
-            }
-            (None | Some(Failure { code: ErrorCode::SlowConsumer, .. }), Some(from)) => {
-                self.watch(id, from)
-            }
-            (Some(failure), _) => Err(failure.into()),
-            (None, None) => Ok(()),
-        }
-    }
-
-    /// Where a change stands among those of its revision.
-    fn place(&self, key: &Key, revision: u64) -> usize {
-        let all = &self.of_keys[key];
-        all.binary_search_by_key(&revision, |it| it.revision).map_or(0, |at| all[at].place)
-    }
-}
-
-/// Possible names of locks, each with how its claims share it, by their leases.
-type Names = BTreeMap<Key, BTreeMap<LeaseId, Sharing>>;
-
-/// The directory that the daemon has locked for its data, if this user may see it.
-fn data_directory(client: &Client) -> Option<PathBuf> {
-    let pid = getsockopt(&client.as_fd()?, sockopt::PeerCredentials).ok()?.pid();
-    let open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-    let locks =
-        open.filter_map(|it| fs::read_link(it.path()).ok().filter(|it| it.ends_with("LOCK")));
-    // The daemon may have other mounts than we do, in a container or under systemd.
-    let root = PathBuf::from(format!("/proc/{pid}/root"));
-    let mut locked = locks.filter_map(|it| Some(root.join(it.parent()?.strip_prefix("/").ok()?)));
-    locked.find(|directory| directory.join("node").is_file())
-}
-
-/// Searches the files of a running daemon for what looks like a claim of one of these leases. Files
-/// that can't be read are skipped: a note counts the claims that are not found.
-fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> Names {
-    let (mut names, mut searched) = (Names::new(), BTreeSet::new());
-    // A new snapshot may replace files during the search, so the directory is listed again. In the
-    // order of the names, later claims replace earlier ones.
-    let files = (0..ATTEMPTS_MAX).flat_map(|_| {
-        let files = fs::read_dir(directory).into_iter().flatten().flatten();
-        files.filter_map(|it| it.file_name().into_string().ok()).collect::<BTreeSet<_>>()
-    });
-    let mut add = |(name, lease, sharing): (&str, LeaseId, Sharing)| {
-        if leases.contains(&lease)
-            && let Ok(name) = Key::try_from(name)
-        {
-            names.entry(name).or_default().insert(lease, sharing);
-        }
-    };
-    for file in files.filter(|file| searched.insert(file.clone())) {
-        if file.starts_with("snapshot-") {
-            // A lock is its name, the number of its claims, and the first claim with its token.
-            let head = snapshot_head(&directory.join(file)).unwrap_or_default();
-            let locks = (0..head.len()).filter_map(|at| postcard::from_bytes(&head[at..]).ok());
-            locks.for_each(|(name, [_, _], lease, sharing): (_, [u64; 2], _, _)| {
-                add((name, lease, sharing));
-            });
-        } else if file.starts_with("wal-") {
-            let log = fs::read(directory.join(file)).unwrap_or_default();
-            let starts = memchr::memmem::find_iter(&log, &LOCK_COMMAND);
-            let claim = |at| postcard::from_bytes(&log[at + LOCK_COMMAND.len()..]).ok();
-            starts.filter_map(claim).for_each(&mut add);
-        }
-    }
-    names
-}
-
-/// The first bytes of a log entry that claims a lock: the positions of two variants.
-const LOCK_COMMAND: [u8; 2] = [5, 9];
-
-/// The first frame of a snapshot, which has the locks. It follows the file's header of 64 bytes,
-/// its own length and its checksum.
-fn snapshot_head(path: &Path) -> Option<Vec<u8>> {
-    let (mut file, mut before, mut head) = (File::open(path).ok()?, [0; 72], Vec::new());
-    file.read_exact(&mut before).ok()?;
-    let length = u32::from_le_bytes(*before[64..].first_chunk()?);
-    file.take(length.into()).read_to_end(&mut head).ok().map(|_| head)
 }
 
 #[cfg(test)]

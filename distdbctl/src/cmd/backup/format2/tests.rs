@@ -1,7 +1,9 @@
+use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread;
 
+use common::identity::LeaseId;
 use serde_json::{Value, json};
 
 use super::*;

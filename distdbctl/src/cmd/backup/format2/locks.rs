@@ -1,0 +1,78 @@
+//! Finds the names of locks in the files of a running daemon of data format 2.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use common::identity::LeaseId;
+use common::key::Key;
+use common::ops::locks::Sharing;
+use nix::sys::socket::{getsockopt, sockopt};
+
+use crate::client::Client;
+
+/// Possible names of locks, each with how its claims share it, by their leases.
+pub(super) type Names = BTreeMap<Key, BTreeMap<LeaseId, Sharing>>;
+
+/// The directory that the daemon has locked for its data, if this user may see it.
+pub(super) fn data_directory(client: &Client) -> Option<PathBuf> {
+    let pid = getsockopt(&client.as_fd()?, sockopt::PeerCredentials).ok()?.pid();
+    let open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
+    let locks =
+        open.filter_map(|it| fs::read_link(it.path()).ok().filter(|it| it.ends_with("LOCK")));
+    // The daemon may have other mounts than we do, in a container or under systemd.
+    let root = PathBuf::from(format!("/proc/{pid}/root"));
+    let mut locked = locks.filter_map(|it| Some(root.join(it.parent()?.strip_prefix("/").ok()?)));
+    locked.find(|directory| directory.join("node").is_file())
+}
+
+/// How often the directory is listed: each snapshot during the search needs one more.
+const LISTINGS_MAX: usize = 8;
+
+/// Searches the files of a running daemon for what looks like a claim of one of these leases. Files
+/// that can't be read are skipped: a note counts the claims that are not found.
+pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> Names {
+    let (mut names, mut searched) = (Names::new(), BTreeSet::new());
+    // A new snapshot may replace files during the search, so the directory is listed again. In the
+    // order of the names, later claims replace earlier ones.
+    let files = (0..LISTINGS_MAX).flat_map(|_| {
+        let files = fs::read_dir(directory).into_iter().flatten().flatten();
+        files.filter_map(|it| it.file_name().into_string().ok()).collect::<BTreeSet<_>>()
+    });
+    let mut add = |(name, lease, sharing): (&str, LeaseId, Sharing)| {
+        if leases.contains(&lease)
+            && let Ok(name) = Key::try_from(name)
+        {
+            names.entry(name).or_default().insert(lease, sharing);
+        }
+    };
+    for file in files.filter(|file| searched.insert(file.clone())) {
+        if file.starts_with("snapshot-") {
+            // A lock is its name, the number of its claims, and the first claim with its token.
+            let head = snapshot_head(&directory.join(file)).unwrap_or_default();
+            let locks = (0..head.len()).filter_map(|at| postcard::from_bytes(&head[at..]).ok());
+            locks.for_each(|(name, [_, _], lease, sharing): (_, [u64; 2], _, _)| {
+                add((name, lease, sharing));
+            });
+        } else if file.starts_with("wal-") {
+            let log = fs::read(directory.join(file)).unwrap_or_default();
+            let starts = memchr::memmem::find_iter(&log, &LOCK_COMMAND);
+            let claim = |at| postcard::from_bytes(&log[at + LOCK_COMMAND.len()..]).ok();
+            starts.filter_map(claim).for_each(&mut add);
+        }
+    }
+    names
+}
+
+/// The first bytes of a log entry that claims a lock: the positions of two variants.
+const LOCK_COMMAND: [u8; 2] = [5, 9];
+
+/// The first frame of a snapshot, which has the locks. It follows the file's header of 64 bytes,
+/// its own length and its checksum.
+fn snapshot_head(path: &Path) -> Option<Vec<u8>> {
+    let (mut file, mut before, mut head) = (File::open(path).ok()?, [0; 72], Vec::new());
+    file.read_exact(&mut before).ok()?;
+    let length = u32::from_le_bytes(*before[64..].first_chunk()?);
+    file.take(length.into()).read_to_end(&mut head).ok().map(|_| head)
+}
