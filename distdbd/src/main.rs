@@ -141,7 +141,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let descriptors = Descriptors::take().map_err(Failure::Configuration)?;
     let seeds = start::seeds(args, &data_dir).map_err(Failure::Configuration)?;
     if args.check_config {
-        return Ok(());
+        return disk::former::check(&data_dir);
     }
     let start = restore::open(args, &data_dir, &seeds)?;
     if args.restore_only {

@@ -22,10 +22,11 @@ pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
     }
     Err(Failure::Configuration(anyhow!(
         "{} has data format 2, of distdb 0.1, and was not changed. To migrate it:\n  \
-         1. start the old distdbd on it, and on a majority of its cluster; stop their clients\n  \
-         2. run this version's distdbctl backup FILE against one of them\n  \
+         1. start the old distdbd on it, and on all other nodes; stop their clients\n  \
+         2. on one node, run distdbctl sync, then this version's distdbctl backup FILE\n  \
          3. stop the old daemons, and move their data directories away\n  \
-         4. start this version with --restore FILE and an empty directory; others --join it\n  \
+         4. start this version with --restore FILE and an empty directory\n  \
+         5. start each other node with --join and a token from distdbctl member invite\n  \
          distdbctl help distdbd has the details, under \"Upgrading from 0.1\"",
         directory.display()
     )))
