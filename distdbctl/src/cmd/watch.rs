@@ -57,7 +57,8 @@ pub(crate) fn watch(
         let deadline = client.deadline();
         check_reached(&mut client, &wish, handled, deadline)?;
     }
-    if watch.initial && from.is_none() {
+    let is_initial = watch.initial && from.is_none();
+    if is_initial {
         // A cursor has no place amid what is there: that is handed out as a whole.
         hand.is_whole = cursor.is_some();
         match take_initial(&mut client, &wish, &mut hand, output)? {
@@ -66,7 +67,8 @@ pub(crate) fn watch(
         }
         hand.is_whole = false;
     }
-    let (mut stream, begun) = Stream::begin(client, wish, from)?;
+    let (mut stream, begun) = Stream::begin(client, wish, from)
+        .map_err(|it| if is_initial { after_initial(it) } else { it })?;
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
         stream.pass_over(last.clone());
@@ -79,6 +81,18 @@ pub(crate) fn watch(
         output.note(&format!("watching from revision {}", begun.from));
     }
     Follower { watch, stream, hand, cursor }.follow(output).map(End::reach)
+}
+
+/// Corrects the hint of a watch that can't begin after the initial keys. Only version 0.1 refuses
+/// it without a compaction revision, in the modes that have no history.
+fn after_initial(problem: Problem) -> Problem {
+    if problem.code != Code::Node(ErrorCode::Compacted) || problem.floor.is_some() {
+        return problem;
+    }
+    problem.with_hint(
+        "version 0.1 has --initial only in raft mode; leave it out, and list the keys once the \
+         watch has begun",
+    )
 }
 
 /// Fails if the cluster is behind the revision already handled. It was then restored from an older

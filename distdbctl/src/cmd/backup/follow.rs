@@ -91,6 +91,10 @@ pub(super) fn follow(
                 }
                 follower.client.leave();
             }
+            Err(problem) if problem.code == Code::Node(ErrorCode::UnknownOp) => {
+                let hint = "version 0.1 can't be followed, but distdbctl backup FILE works";
+                return Err(problem.with_hint(hint));
+            }
             Err(problem) => return Err(problem),
         }
         std::thread::sleep(PAUSE);
