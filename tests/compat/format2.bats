@@ -101,7 +101,8 @@ has_conflict() {
     fill node1 12000
     contents node1 >before
     expect 0 one backup backup
-    [ "$stderr" = '' ]
+    [[ $stderr == *'a resolver hides in "max/k"'*'lease of a --ttl key'* ]]
+    [ "${#stderr_lines[@]}" = 2 ]
     ctl backup verify backup
     kill_node node1
     restore
@@ -209,16 +210,99 @@ has_snapshot() {
     [ "$(ctl --node new history runs)" = '' ]
 }
 
+is_down() {
+    [ "$(of "$1" status "peers[] | select(.name == \"$2\") | .state")" = down ]
+}
+
+@test "a member that is down is named if it may have the only copy of a write" {
+    start_old_cluster
+    kill_node node3
+    eventually is_down node1 node3
+    expect 0 one backup backup
+    [ "$stderr" = '' ]
+    one mode set c/ causal
+    expect 0 one backup backup
+    [[ $stderr == *'only on node3 (down); start all members, run distdbctl sync'* ]]
+}
+
+@test "a lock that its holder has also requested as shared stays exclusive" {
+    start_old node1 --bootstrap
+    result node1 lease_grant '{"lease":"1a","ttl_ms":600000}'
+    result node1 lease_grant '{"lease":"2b","ttl_ms":600000}'
+    result node1 lock '{"name":"x","lease":"1a"}'
+    result node1 lock '{"name":"x","lease":"1a","shared":true}'
+    expect 0 one backup backup --lock typo
+    [[ $stderr == *'kept as exclusive'*'"x"'*'nobody holds'*'"typo"'* ]]
+    restore
+    expect 4 ctl --node new call lock '{"name":"x","lease":"2b","shared":true,"no_wait":true}'
+}
+
+@test "--read stale copies a node without a majority, and names the leases that it can't list" {
+    start_old_cluster
+    fill_all_modes
+    one backup backup --read stale
+    restore
+    [ "$(ctl --node new leader job)" = me ]
+    kill_node new
+    kill_node node2
+    kill_node node3
+    expect 0 one backup backup --read stale --timeout 2s
+    [[ $stderr == *'no majority'*'2 leases and 2 claims'*'never expire: "leased", "ttl"'* ]]
+    data_dir=$dir/stale restore
+    [ "$(ctl --node new get leased)" = new ]
+    [ "$(ctl --node new history name -o json | wc -l)" = 2 ]
+    [ "$(ctl --node new get n/k)" = 5 ]
+}
+
+@test "released locks and previous values at the compaction revision are named only if they exist" {
+    start_old node1 --bootstrap
+    result node1 lease_grant '{"lease":"1a","ttl_ms":600000}'
+    result node1 lock '{"name":"x","lease":"1a"}'
+    one put p before
+    one put p after
+    expect 0 one backup backup
+    [ "$stderr" = '' ]
+    result node1 unlock '{"name":"x","lease":"1a"}'
+    expect 0 one backup backup
+    [[ $stderr == *'tokens of released locks'* ]]
+    result node1 compact '{"revision":3}'
+    expect 0 one backup backup
+    [[ $stderr == *'--previous shows at revision 3 for "p"'* ]]
+}
+
+@test "the history of a prefix that has left raft mode in a causal cluster is named" {
+    mode=causal start_old node1 --bootstrap
+    one mode set r/ raft
+    one put r/k 1
+    one delete r/k
+    expect 0 one backup backup
+    [ "$stderr" = '' ]
+    one mode set r/ causal
+    expect 0 one backup backup
+    [[ $stderr == *'have left raft mode, up to 2 changes'* ]]
+}
+
+@test "backup --follow and watch --initial say what works with an old daemon" {
+    start_old node1 --bootstrap
+    one mode set c/ causal
+    one put c/k 1
+    expect 76 one backup --follow directory
+    [[ $stderr == *'distdbctl backup FILE works'* ]]
+    expect 10 one watch c/ --prefix --initial
+    [[ $stderr == *'--initial only in raft mode; leave it out'* && $stderr != *'start again'* ]]
+}
+
 @test "today's daemon refuses the directory with the steps, and the old one still opens it" {
     start_old node1 --bootstrap
     one put name alice
     one backup backup
     kill_node node1
     cp -a data-node1 copy
-    for flags in '' --bootstrap '--restore backup'; do
+    for flags in '' --bootstrap '--restore backup' --check-config; do
         # shellcheck disable=SC2086  # They are several words.
         refused --node node1 --listen 127.0.0.1:0 --data-dir data-node1 $flags
-        [[ $stderr == *'format 2'*'distdbctl backup FILE'*'--restore FILE'* ]]
+        [[ $stderr == *'format 2'*'all other nodes'*'distdbctl sync'*'distdbctl backup FILE'* ]]
+        [[ $stderr == *'--restore FILE'*'member invite'* ]]
     done
     diff -r data-node1 copy
     start_old node1

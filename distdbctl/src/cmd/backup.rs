@@ -75,7 +75,7 @@ fn once(
     bar.finish_and_clear();
     let revision = match fetched {
         Err(refusal) if refusal.code == Code::Node(ErrorCode::UnknownOp) => {
-            return store(format2::migrate(client, !asked.no_history, locks)?, file, output);
+            return store(format2::migrate(client, asked, locks)?, file, output);
         }
         fetched => fetched?,
     };

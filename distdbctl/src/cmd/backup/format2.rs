@@ -16,6 +16,7 @@
 //! # Not done
 //!
 //! - Keys in causal and broadcast mode are each as of their page. A note says so if it matters.
+//! - Without a majority the daemon lists no leases, so a stale backup has neither them nor locks.
 //! - The daemon shows only the first holder of a lock, and no `once` ids. Notes count the rest.
 
 mod changes;
@@ -27,17 +28,19 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use common::access::Actor;
 use common::backup::Contents;
 use common::backup::builder::{Builder, Entry, Item, Sibling, Source};
+use common::identity::LeaseId;
 use common::key::Key;
 use common::kv::history::Author;
 use common::kv::lock::Claim;
 use common::modes::{Mode, ModeTable, Resolver};
+use common::ops::backup::Backup;
 use common::ops::bytes;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Moment, Range, Read};
 use common::ops::locks::{Leader, LeaseList, Sharing};
 use common::ops::reply::{self, Get, Holder, Leases, List};
 use common::ops::request::Request;
-use common::ops::status::Status;
+use common::ops::status::{PeerState, Status};
 use common::ops::watching::EventKind;
 use common::time::millis;
 use serde::Deserialize;
@@ -47,7 +50,7 @@ use crate::client::Client;
 use crate::client::bulk::{BATCH_MAX, Bulk};
 use crate::client::retry::{self, Patience};
 use crate::cmd::backup::format2::changes::{Changes, Noted};
-use crate::cmd::backup::format2::locks::{data_directory, lock_names};
+use crate::cmd::backup::format2::locks::{Names, data_directory, lock_names};
 use crate::connection;
 use crate::decode;
 use crate::problem::{Code, OwnCode, Problem};
@@ -73,20 +76,22 @@ pub(super) struct Migrated {
 }
 
 /// Copies all that the daemon shows. `locks` are names to look for, beside those that are found.
-pub(super) fn migrate(
-    client: &Client,
-    has_history: bool,
-    locks: &[Key],
-) -> Result<Migrated, Problem> {
+pub(super) fn migrate(client: &Client, asked: &Backup, locks: &[Key]) -> Result<Migrated, Problem> {
+    let read = asked.read.filter(|read| *read != Read::Linearizable).map(|_| Read::Stale);
+    let attempt = || Migration::begin(client, read)?.run(!asked.no_history, locks);
     let mut attempts = 1;
     loop {
-        let problem = match Migration::begin(client).and_then(|it| it.run(has_history, locks)) {
+        let problem = match attempt() {
             Ok(migrated) => return Ok(migrated),
             Err(problem) => problem,
         };
         let is_spoiled = matches!(problem.code, Code::Node(ErrorCode::Compacted | ErrorCode::Busy));
         if attempts == ATTEMPTS_MAX && is_spoiled {
             return Err(problem.with_hint("the cluster changes too fast; stop its clients"));
+        }
+        if attempts == ATTEMPTS_MAX && problem.code == Code::Node(ErrorCode::NoLeader) {
+            let hint = "start the other nodes; if they are lost, --read stale copies this one";
+            return Err(problem.with_hint(hint));
         }
         if attempts == ATTEMPTS_MAX
             || !is_spoiled && !retry::may_pass(&problem, Patience::Failover, client)
@@ -101,6 +106,10 @@ pub(super) fn migrate(
 /// One attempt.
 struct Migration {
     daemon: Bulk,
+    /// `Stale` if this node's copy will do; otherwise `None`.
+    read: Option<Read>,
+    /// Whether the leases can be listed.
+    has_leases: bool,
     /// As of the beginning.
     status: Status,
     modes: ModeTable,
@@ -112,22 +121,24 @@ struct Migration {
 }
 
 impl Migration {
-    fn begin(client: &Client) -> Result<Self, Problem> {
+    fn begin(client: &Client, read: Option<Read>) -> Result<Self, Problem> {
         let mut daemon = Bulk::open(client)?;
         // A node that has just started or joined must catch up before its status means anything.
-        daemon.ask::<List>(Request::List(Range { limit: Some(1), ..Range::new() }))?;
+        daemon.ask::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
         let status: Status = daemon.ask(Request::Status)?;
         let modes = retry::modes_of(&status).ok_or_else(decode::contradictory)?;
         let rows = modes.rows().iter();
         let items = rows.map(|(prefix, rule)| Item::Mode { prefix: prefix.clone(), rule: *rule });
         let items = items.collect();
-        Ok(Self { daemon, status, modes, keys: BTreeMap::new(), items, notes: Vec::new() })
+        let (keys, notes) = Default::default();
+        Ok(Self { daemon, read, has_leases: true, status, modes, keys, items, notes })
     }
 
     fn run(mut self, has_history: bool, locks: &[Key]) -> Result<Migrated, Problem> {
         let floor = self.status.raft.as_ref().map(|raft| raft.floor).filter(|_| has_history);
         let first = self.status.revision + 1;
         let mut changes = Changes::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
+        self.note_members();
         let clocks = self.clocks()?;
         self.copy_keys(&mut changes)?;
         if self.clocks()? != clocks {
@@ -143,11 +154,51 @@ impl Migration {
                 return Err(Failure::new(ErrorCode::Compacted, message).into());
             }
             self.update_keys(&changes.of_keys, source.revision)?;
+            if !self.has_leases {
+                self.detach_leases();
+            }
+            self.note_released_locks(&changes, source.revision);
         }
         if floor.is_some() {
             source.floor = Some(self.copy_history(&changes, source.revision)?);
+            self.note_unwatched_history(&changes);
         }
         self.finish(source)
+    }
+
+    fn has_mode(&self, mode: Mode) -> bool {
+        self.modes.rows().iter().any(|(_, rule)| rule.mode() == mode)
+    }
+
+    /// In causal and broadcast mode, a confirmed write may be on a single member.
+    fn note_members(&mut self) {
+        let has_broadcast = self.has_mode(Mode::Broadcast);
+        if !has_broadcast && !self.has_mode(Mode::Causal) {
+            return;
+        }
+        // At a leader, `lag` counts what the peer lacks instead.
+        let shows_lag = has_broadcast && self.status.role != "leader";
+        let members = self.status.peers.iter().filter_map(|peer| match peer.state {
+            PeerState::Up if shows_lag && peer.lag > 0 => Some(format!("{} (ahead)", peer.name)),
+            PeerState::Up => None,
+            PeerState::Syncing | PeerState::Down => {
+                Some(format!("{} ({})", peer.name, peer.state.as_str()))
+            }
+        });
+        let members = members.collect::<Vec<_>>().join(", ");
+        if !members.is_empty() {
+            self.note(format!(
+                "not kept: writes in causal or broadcast mode, if any, that are only on {members}; \
+                 start all members, run distdbctl sync on this node, and repeat the backup"
+            ));
+        }
+        let waiting = self.status.causal.as_ref().map_or(0, |causal| causal.waiting);
+        if waiting > 0 {
+            self.note(format!(
+                "not kept: {waiting} writes in causal mode that wait for earlier ones; run \
+                 distdbctl sync on this node, and repeat the backup"
+            ));
+        }
     }
 
     /// The logical clocks of causal and broadcast mode, which move with each write.
@@ -164,9 +215,10 @@ impl Migration {
     }
 
     fn copy_keys(&mut self, changes: &mut Changes) -> Result<(), Problem> {
-        let (mut start, mut cut) = (None, Vec::new());
+        let (read, mut start, mut cut, mut resolved) = (self.read, None, Vec::new(), Vec::new());
         loop {
-            let page: List = self.daemon.ask(Request::List(Range { start, ..Range::new() }))?;
+            let page: List =
+                self.daemon.ask(Request::List(Range { start, read, ..Range::new() }))?;
             let mut with_siblings = Vec::new();
             for item in page.items {
                 let rule = self.modes.rule_of(item.key.as_str());
@@ -175,6 +227,11 @@ impl Migration {
                 } else if matches!(rule.resolver(), Some(Resolver::Siblings | Resolver::Set)) {
                     with_siblings.push(Request::get(item.key, None));
                 } else {
+                    let may_hide = matches!(
+                        rule.resolver(),
+                        Some(Resolver::Lww | Resolver::Max | Resolver::Min)
+                    );
+                    resolved.extend(may_hide.then(|| item.key.clone()));
                     self.items.push(Item::Value(entry(item)?));
                 }
             }
@@ -186,51 +243,45 @@ impl Migration {
             start = Some(next.to_string());
         }
         self.note_keys("not kept: siblings or elements beyond the first 2 MiB of", &cut);
+        self.note_keys("not kept: concurrent values, if any, that a resolver hides in", &resolved);
         Ok(())
     }
 
-    /// Returns the revision that the leases are of.
+    /// Returns the revision of the backup: that of the leases, if the daemon lists them.
     fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, Problem> {
+        if self.read.is_some() && !self.has_majority()? {
+            return self.forgo_leases_and_locks();
+        }
         let list = || Request::LeaseList(LeaseList::new());
         let ids = |all: &Leases| all.leases.iter().map(|it| it.lease).collect::<BTreeSet<_>>();
-        let mut names = BTreeMap::new();
-        if self.claims()? > 0 {
-            let leases = ids(&self.daemon.ask(list())?);
-            let directory = data_directory(&self.daemon.client);
-            names = directory.map(|it| lock_names(&it, &leases)).unwrap_or_default();
+        let (directory, mut names) = (data_directory(&self.daemon.client), Names::new());
+        if let Some(directory) = &directory
+            && self.claims()? > 0
+        {
+            names = lock_names(directory, &ids(&self.daemon.ask(list())?));
         }
         for name in named {
             names.entry(name.clone()).or_default();
         }
         names.retain(|name, _| self.modes.mode_of(name.as_str()) == Mode::Raft);
         let (leases, revision) = self.daemon.ask_at::<Leases>(list())?;
-        let asked = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
-        let holders = self.daemon.ask_all::<Holder>(asked.collect())?;
-        let (claims, ids) = (self.claims()?, ids(&leases));
-        let (mut seen, mut crowded) = (0, Vec::new());
-        for ((name, sharings), holder) in names.into_iter().zip(holders) {
-            let Holder { token, lease, value, value_b64, holders, waiting, .. } = holder?.0;
-            let Some((token, lease)) = token.zip(lease) else { continue };
-            seen += holders + waiting;
-            let is_kept = token <= revision && ids.contains(&lease);
-            if holders + waiting > u64::from(is_kept) {
-                crowded.push(name.clone());
-            }
-            if is_kept {
-                // If it is unknown, exclusive is safe: nobody gets the lock too early.
-                let sharing = sharings.get(&lease).copied().unwrap_or(Sharing::Exclusive);
-                let value = bytes::join(value, value_b64)?.unwrap_or_default();
-                let claim = Claim { lease, sharing, value };
-                self.items.push(Item::Claim { name, token, claim });
-            }
-        }
-        self.note_keys("not kept: waiting claims and further holders of the locks", &crowded);
-        if claims > seen {
+        let held = self.copy_locks(names, &ids(&leases), revision)?;
+        let free: Vec<_> = named.iter().filter(|it| !held.contains_key(*it)).cloned().collect();
+        self.note_keys("nobody holds these locks of --lock:", &free);
+        let unseen = self.claims()?.saturating_sub(held.values().sum());
+        if unseen > 0 {
+            let advice = match directory {
+                Some(_) => "stop the clients that take locks, and repeat the backup",
+                None => "run this command as root on the daemon's machine",
+            };
             self.note(format!(
-                "not kept: {} claims to locks whose names the daemon does not list; name \
-                 them with --lock NAME, or run this command as root on the daemon's machine",
-                claims - seen
+                "not kept: {unseen} claims to locks whose names were not found; {advice}, or name \
+                 them with --lock NAME"
             ));
+        }
+        // The daemon does not show which leases were made by `--ttl`.
+        if leases.leases.iter().any(|it| it.keys_count > 0) {
+            self.note("not kept: that the lease of a --ttl key, if any, ends when it is deleted");
         }
         self.items.extend(leases.leases.iter().map(|it| Item::Lease {
             id: it.lease,
@@ -238,6 +289,92 @@ impl Migration {
             remaining_ms: it.remaining_ms,
         }));
         Ok(revision)
+    }
+
+    /// Whether the daemon can list its leases. It has no stale read for them.
+    fn has_majority(&self) -> Result<bool, Problem> {
+        use ErrorCode::{LeaderLost, NoLeader, NoQuorum, Timeout};
+        if self.status.leader.is_none() {
+            return Ok(false);
+        }
+        // An answer that comes too late must not be taken for that of another request.
+        let mut daemon = Bulk::open(&self.daemon.client)?;
+        match daemon.ask::<IgnoredAny>(Request::LeaseList(LeaseList::new())) {
+            Ok(_) => Ok(true),
+            Err(it)
+                if matches!(it.code, Code::Node(LeaderLost | NoLeader | NoQuorum | Timeout)) =>
+            {
+                Ok(false)
+            }
+            Err(problem) => Err(problem),
+        }
+    }
+
+    /// Names what a node without a majority can't show. Returns its revision.
+    fn forgo_leases_and_locks(&mut self) -> Result<u64, Problem> {
+        let Status { revision, raft, .. } = self.daemon.ask(Request::Status)?;
+        self.note(format!(
+            "not kept: writes in raft mode after revision {revision}, if any; this node has no \
+             majority, so copy the node with the highest revision"
+        ));
+        if let Some(raft) = raft.filter(|raft| raft.leases > 0) {
+            self.note(format!(
+                "not kept: {} leases and {} claims to locks; listing them needs a majority",
+                raft.leases, raft.claims
+            ));
+        }
+        self.has_leases = false;
+        Ok(revision)
+    }
+
+    /// Keeps the first holder of each lock. Returns the number of claims to each that is held.
+    fn copy_locks(
+        &mut self,
+        names: Names,
+        leases: &BTreeSet<LeaseId>,
+        revision: u64,
+    ) -> Result<BTreeMap<Key, u64>, Problem> {
+        let asked = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
+        let holders = self.daemon.ask_all::<Holder>(asked.collect())?;
+        let (mut held, mut crowded, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for ((name, sharings), holder) in names.into_iter().zip(holders) {
+            let Holder { token, lease, value, value_b64, holders, waiting, .. } = holder?.0;
+            let Some((token, lease)) = token.zip(lease) else { continue };
+            held.insert(name.clone(), holders + waiting);
+            let is_kept = token <= revision && leases.contains(&lease);
+            if holders + waiting > u64::from(is_kept) {
+                crowded.push(name.clone());
+            }
+            if is_kept {
+                let sharing = sharings.get(&lease).copied().flatten();
+                unsure.extend(sharing.is_none().then(|| name.clone()));
+                // If it is unknown, exclusive is safe: nobody gets the lock too early.
+                let sharing = sharing.unwrap_or(Sharing::Exclusive);
+                let value = bytes::join(value, value_b64)?.unwrap_or_default();
+                let claim = Claim { lease, sharing, value };
+                self.items.push(Item::Claim { name, token, claim });
+            }
+        }
+        self.note_keys("not kept: waiting claims and further holders of the locks", &crowded);
+        self.note_keys("kept as exclusive, as it is unknown whether they are shared:", &unsure);
+        Ok(held)
+    }
+
+    /// A key outlives its unknown lease, because a guessed time could delete it too early.
+    fn detach_leases(&mut self) {
+        let leased =
+            self.keys.values_mut().filter_map(|it| it.lease.take().map(|_| it.key.clone()));
+        let leased: Vec<_> = leased.collect();
+        self.note_keys("kept without their leases, so they never expire:", &leased);
+    }
+
+    /// A claim takes a revision that changes no key. If keys and current claims account for all
+    /// revisions, no lock was ever released.
+    fn note_released_locks(&mut self, changes: &Changes, revision: u64) {
+        let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
+        if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
+            self.note("not kept: the tokens of released locks, if any; --fence refuses them");
+        }
     }
 
     fn claims(&mut self) -> Result<u64, Problem> {
@@ -283,9 +420,12 @@ impl Migration {
                 }
             }
         }
-        let (mut placed, mut long) = (Vec::new(), Vec::new());
+        let (mut placed, mut long, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
         for (key, versions) in all.into_iter().filter(|(_, versions)| !versions.is_empty()) {
             long.extend((versions.len() > VERSIONS_READ_MAX).then(|| key.clone()));
+            let (at, first) = &versions[0];
+            let is_creation = matches!(first, Item::Value(entry) if entry.version == 1);
+            replaced.extend((*at == floor && !is_creation).then(|| key.clone()));
             self.keys.remove(key);
             placed.extend(versions.into_iter().map(|(at, item)| (changes.place(key, at), item)));
         }
@@ -301,7 +441,20 @@ impl Migration {
             "not kept: the lease ids, if any, of versions before the last {VERSIONS_READ_MAX} of"
         );
         self.note_keys(&what, &long);
+        let what = format!("not kept: what watch --previous shows at revision {floor} for");
+        self.note_keys(&what, &replaced);
         Ok(floor)
+    }
+
+    /// No watch shows the history outside of all prefixes in raft mode, but the daemon counts it.
+    fn note_unwatched_history(&mut self, changes: &Changes) {
+        let all = self.status.raft.as_ref().map_or(0, |raft| raft.history_events);
+        let unseen = all.saturating_sub(changes.count_until(self.status.revision));
+        if self.modes.mode_of("") != Mode::Raft && unseen > 0 {
+            self.note(format!(
+                "not kept: the history of prefixes that have left raft mode, up to {unseen} changes"
+            ));
+        }
     }
 
     /// For each key, its version at `floor` and all later ones, each with its revision.

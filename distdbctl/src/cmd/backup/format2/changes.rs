@@ -1,6 +1,6 @@
 //! Notes which keys in raft mode change at which revisions, on a daemon of data format 2.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use common::key::Key;
@@ -152,6 +152,16 @@ impl Changes {
             (Some(failure), _) => Err(failure.into()),
             (None, None) => Ok(()),
         }
+    }
+
+    /// The number of changes up to a revision.
+    pub(super) fn count_until(&self, last: u64) -> u64 {
+        self.of_keys.values().flatten().filter(|it| it.revision <= last).count() as u64
+    }
+
+    /// The number of revisions that have a change.
+    pub(super) fn count_revisions(&self) -> u64 {
+        self.of_keys.values().flatten().map(|it| it.revision).collect::<BTreeSet<_>>().len() as u64
     }
 
     /// Where a change stands among those of its revision.

@@ -12,8 +12,9 @@ use nix::sys::socket::{getsockopt, sockopt};
 
 use crate::client::Client;
 
-/// Possible names of locks, each with how its claims share it, by their leases.
-pub(super) type Names = BTreeMap<Key, BTreeMap<LeaseId, Sharing>>;
+/// Possible names of locks, each with how its claims share it, by their leases. That is `None` if
+/// the records disagree: the log also has requests that changed nothing, and claims that have ended.
+pub(super) type Names = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
 
 /// The directory that the daemon has locked for its data, if this user may see it.
 pub(super) fn data_directory(client: &Client) -> Option<PathBuf> {
@@ -34,8 +35,7 @@ const LISTINGS_MAX: usize = 8;
 /// that can't be read are skipped: a note counts the claims that are not found.
 pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> Names {
     let (mut names, mut searched) = (Names::new(), BTreeSet::new());
-    // A new snapshot may replace files during the search, so the directory is listed again. In the
-    // order of the names, later claims replace earlier ones.
+    // A new snapshot may replace files during the search, so the directory is listed again.
     let files = (0..LISTINGS_MAX).flat_map(|_| {
         let files = fs::read_dir(directory).into_iter().flatten().flatten();
         files.filter_map(|it| it.file_name().into_string().ok()).collect::<BTreeSet<_>>()
@@ -44,7 +44,8 @@ pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> Names 
         if leases.contains(&lease)
             && let Ok(name) = Key::try_from(name)
         {
-            names.entry(name).or_default().insert(lease, sharing);
+            let known = names.entry(name).or_default().entry(lease).or_insert(Some(sharing));
+            known.take_if(|known| *known != sharing);
         }
     };
     for file in files.filter(|file| searched.insert(file.clone())) {

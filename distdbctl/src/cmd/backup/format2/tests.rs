@@ -3,7 +3,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::thread;
 
-use common::identity::LeaseId;
 use serde_json::{Value, json};
 
 use super::*;
@@ -112,7 +111,8 @@ fn a_named_lock_is_kept_and_all_that_is_not_kept_is_named() {
     let Migrated { contents, notes } = migrated(1, true, &[key("l")]);
     assert_eq!(contents.state.locks.is_held(&key("l"), 5), Some(true));
     assert_eq!(contents.causal.store.get(&key("set/s")).len(), 1);
-    let expected = ["2 MiB of \"set/s\"", "of the locks \"l\"", "1 claims", "4 ids of --once"];
+    let expected =
+        ["2 MiB of \"set/s\"", "of the locks \"l\"", "exclusive", "1 claims", "4 ids of --once"];
     assert_eq!(notes.len(), expected.len(), "{notes:?}");
     assert!(notes.iter().zip(expected).all(|(note, part)| note.contains(part)), "{notes:?}");
 }
@@ -127,7 +127,7 @@ fn names_of_locks_are_found_in_the_log_and_in_a_snapshot() {
     fs::write(directory.path().join("wal-1"), log).unwrap();
     fs::write(directory.path().join("snapshot-1"), snapshot).unwrap();
     let found = lock_names(directory.path(), &[LeaseId(300)].into());
-    let claim = |name, sharing| (key(name), [(LeaseId(300), sharing)].into());
+    let claim = |name, sharing| (key(name), [(LeaseId(300), Some(sharing))].into());
     assert_eq!(found, [claim("ab", Sharing::Slots(3)), claim("ef", Sharing::Shared)].into());
 }
 
@@ -141,7 +141,8 @@ fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> Migrated {
             thread::spawn(move || serve(&stream.unwrap(), floor));
         }
     });
-    migrate(&Client::at(&path, Duration::from_secs(30)), has_history, locks).unwrap()
+    let asked = Backup { no_history: !has_history, ..Backup::new() };
+    migrate(&Client::at(&path, Duration::from_secs(30)), &asked, locks).unwrap()
 }
 
 fn serve(mut stream: &UnixStream, floor: u64) {
