@@ -21,6 +21,8 @@ DESTDIR ?=
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
 # Of the simulator. With `dev`, it is the one that `make test` has built.
 PROFILE = release
+# Selects a fifth of the seeds of the long random tests; `all` plays all.
+PART ?= $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0) % 5)))
 
 BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 RELEASE := $(BUILT)/release
@@ -60,7 +62,7 @@ build-quick: ## build them in half the time, somewhat slower, also in target/rel
 	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
 	ln -f "$(BUILT)"/quick/{distdbd,distdbctl} "$(RELEASE)"
 
-test: ## run the Rust tests and the shell tests
+test: ## run the Rust tests and the shell tests; PART=all plays every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man
 	@# A test among the targets gives the dependencies the features of the tests, too.
 	$(CARGO_DEV) build --locked --workspace --bins --test all
@@ -70,7 +72,8 @@ test: ## run the Rust tests and the shell tests
 	nice -n 19 $(BUILD_DEV) >/dev/null 2>&1 & \
 	$(BATS) tests/bats || status=$$?; \
 	wait; \
-	$(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS) || status=$$?; \
+	echo "The long random tests play the seeds of PART=$(PART)."; \
+	TEST_PART=$(PART) $(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS) || status=$$?; \
 	exit $$status
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.

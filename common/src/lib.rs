@@ -67,6 +67,8 @@ pub mod ops;
 pub mod peer;
 pub mod protocol;
 pub mod raft;
+#[cfg(test)]
+mod sample;
 pub mod sizes;
 pub mod storage;
 pub mod term;

@@ -23,7 +23,10 @@ pub mod disk;
 pub mod etcd;
 pub mod host;
 mod model;
+mod sample;
 pub mod script;
 pub mod sim;
 pub mod soak;
 pub mod trace;
+
+pub use sample::seeds;

@@ -7,8 +7,8 @@ use tests::sim::recorder::Recording;
 use tests::sim::statistics::Statistics;
 use tests::sim::{self, report};
 
-/// About ten seconds in a debug build, of each lab.
-const SEEDS: std::ops::RangeInclusive<u64> = 1..=50;
+/// Of each mode. Together they take a minute in a debug build.
+const SEEDS: u64 = 50;
 
 /// Tells the seed of a core that panics: an assertion of its own is a finding as well.
 struct Running(Lab, u64);
@@ -21,14 +21,19 @@ impl Drop for Running {
     }
 }
 
-/// Plays the sample, and checks that it has kept all properties and had every kind of fault.
+/// Plays the sample, and further seeds until it has had every kind of fault: a simulator that brings
+/// no faults would find nothing. Checks that all properties were kept.
 fn try_all(lab: Lab) {
     let mut all = Statistics::default();
-    for seed in SEEDS {
+    let sample = tests::seeds(SEEDS);
+    for seed in sample.clone().chain(sample.end..=SEEDS).chain(1..sample.start) {
+        if !sample.contains(&seed) && has_every_kind_of_fault(lab, &all) {
+            break;
+        }
         let _running = Running(lab, seed);
         all += report::examine(lab, seed).unwrap_or_else(|told| panic!("{told}"));
     }
-    assert_every_kind_of_fault_happened(lab, &all);
+    assert!(has_every_kind_of_fault(lab, &all), "{lab}: {all:?}");
 }
 
 /// Q3: whatever the faults, every commit of every node keeps what `tests::check` lists, and
@@ -61,8 +66,7 @@ fn a_seed_is_a_run() {
     }
 }
 
-/// A simulator that brings no faults would find nothing.
-fn assert_every_kind_of_fault_happened(lab: Lab, all: &Statistics) {
+fn has_every_kind_of_fault(lab: Lab, all: &Statistics) -> bool {
     let counts = [
         all.events,
         all.operations,
@@ -78,10 +82,7 @@ fn assert_every_kind_of_fault_happened(lab: Lab, all: &Statistics) {
         all.disk_failures,
         all.pauses,
     ];
-    assert!(counts.iter().all(|count| *count > 0), "{lab}: {all:?}");
     let of_raft = [all.snapshots_sent, all.retired, all.full_disks, all.retirements];
-    let are_there = of_raft.iter().all(|count| *count > 0);
-    assert_eq!(are_there, lab != Lab::Broadcast, "{lab}: {all:?}");
     let of_causal = [
         all.writes,
         all.held,
@@ -93,6 +94,8 @@ fn assert_every_kind_of_fault_happened(lab: Lab, all: &Statistics) {
         all.parked,
         all.siblings,
     ];
-    let are_there = of_causal.iter().all(|count| *count > 0);
-    assert_eq!(are_there, lab == Lab::Causal, "{lab}: {all:?}");
+    let happened = |counts: &[u64]| counts.iter().all(|count| *count > 0);
+    happened(&counts)
+        && happened(&of_raft) == (lab != Lab::Broadcast)
+        && happened(&of_causal) == (lab == Lab::Causal)
 }

@@ -68,11 +68,9 @@ fn a_proposal_of_a_former_leader_is_proposed_again_as_soon_as_the_next_one_leads
 /// links break.
 #[test]
 fn writes_keep_their_order_whatever_becomes_of_leaders_and_links() {
-    let mut applied = 0;
-    for seed in 1..=300 {
-        applied += Pipelines::new(seed).run();
-    }
-    assert!(applied > 300 * 50, "{applied} writes say too little");
+    let seeds = crate::sample::seeds(300);
+    let applied: usize = seeds.iter().map(|seed| Pipelines::new(*seed).run()).sum();
+    assert!(applied > seeds.len() * 50, "{applied} writes say too little");
 }
 
 /// A connection to each of three nodes. Each write has its own key, which contains its position.

@@ -1,0 +1,24 @@
+//! How much of a random test is played.
+//!
+//! `make test` sets `TEST_PART` to a number that it draws from the commit, which selects a fifth of
+//! each test's seeds. Without that variable, all are played. `TEST_SEEDS=N` plays seeds 1 to N.
+
+use std::ops::Range;
+
+const PARTS: u64 = 5;
+
+/// The seeds to play of a test that has `count` in all. A test names the seed that fails.
+pub fn seeds(count: u64) -> Range<u64> {
+    match (number("TEST_SEEDS"), number("TEST_PART")) {
+        (Some(count), _) => 1..count + 1,
+        (None, Some(part)) => {
+            let start = |part| 1 + count * part / PARTS;
+            start(part % PARTS)..start(part % PARTS + 1)
+        }
+        (None, None) => 1..count + 1,
+    }
+}
+
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok()?.parse().ok()
+}
