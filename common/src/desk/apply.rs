@@ -138,6 +138,7 @@ impl Desk {
             }
             (outcome, duplicate)
         });
+        self.reserve_seat(id.index, payload);
         self.raft.on_applied(|| self.state.hash());
         while let Some((proposed, Proposal { origin, change })) = self.proposed.take_up_to(id.index)
         {
@@ -168,6 +169,7 @@ impl Desk {
             if let Some((stamp, command)) = entry.payload.command() {
                 self.state.apply(id.index.0, stamp, command);
             }
+            self.reserve_seat(id.index, &entry.payload);
             self.raft.on_applied(|| self.state.hash());
         }
         self.describe_state();

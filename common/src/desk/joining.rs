@@ -2,8 +2,8 @@
 //!
 //! It asks any member, which forwards the request to the leader. The leader checks its invitation,
 //! and then that it answers at its address. If an absent member has the same name, its data
-//! directory was lost, and it is removed. The node is told that it is a member only after that was
-//! committed and can't be undone.
+//! directory was lost, and it is removed; if it was a voter, its seat is reserved. The node is told
+//! that it is a member only after that was committed and can't be undone.
 //!
 //! The entry that counts the use of an invitation comes right before the new configuration. The
 //! members change only when all earlier changes are committed, so the leader has counted every node
@@ -15,12 +15,14 @@ use crate::cluster::joining::Refusal;
 use crate::desk::apply::Origin;
 use crate::desk::message::{Message, Newcomer};
 use crate::desk::{Desk, Effects};
-use crate::identity::{NodeId, PublicKey};
+use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::invitation::Denial;
 use crate::kv::command::{self, Command};
 use crate::protocol::Task;
 use crate::raft::Way;
 use crate::raft::configuration::{Change, Configuration};
+use crate::raft::log::Payload;
+use crate::term::Index;
 use crate::time::Time;
 
 /// The most addresses that are checked at the same time.
@@ -141,6 +143,18 @@ impl Desk {
                 "the existing voter {name} can't be replaced: there would be no majority without it"
             ))
         })
+    }
+
+    /// An entry is being applied. If it removes a voter to free its name, the entry before it has
+    /// counted the successor's use of an invitation for that name.
+    pub(super) fn reserve_seat(&mut self, index: Index, payload: &Payload) {
+        let Payload::Configuration(_) = payload else { return };
+        let joining_as = |name: &NodeName| {
+            let named = self.state.invitations.iter().filter(|it| it.name.as_ref() == Some(name));
+            let users = named.filter(|it| !it.is_observer).flat_map(|it| &it.used_by);
+            users.map(|(node, _)| *node).collect()
+        };
+        self.raft.reserve_seat(self.clock.now, index, joining_as);
     }
 
     fn turn_away(&mut self, via: NodeId, who: Newcomer, why: Refusal, effects: &mut Effects) {

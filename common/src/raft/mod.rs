@@ -166,6 +166,8 @@ pub struct Raft {
     /// The last removed member that the other protocols were told of.
     removed_told: Option<NodeId>,
     feeding: Feeding,
+    /// The nodes that replace a voter, and since when its seat is reserved for them.
+    successors: BTreeMap<NodeId, Time>,
 }
 
 /// The role of a node in its term (Raft Figure 4, with pre-vote).

@@ -111,6 +111,7 @@ impl Raft {
             leader_heard: Time::default(),
             removed_told: None,
             feeding: Feeding::default(),
+            successors: BTreeMap::new(),
         }
     }
 

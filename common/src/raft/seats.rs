@@ -3,21 +3,74 @@
 //! If a voter stays away, an observer is promoted first, and then there is one voter too many: the
 //! absent one is demoted by a second entry. One entry for both would change two voters, and the
 //! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
+//!
+//! A voter whose data was lost is removed before its successor is added. The seat is reserved
+//! meanwhile, or an observer would take it. Every member notes that when it applies the removal, so
+//! a new leader knows it, too.
+//!
+//! # Not done
+//!
+//! - Snapshots don't hold reservations. A leader that starts from one may give the seat away.
 
-use crate::identity::NodeId;
+use std::time::Duration;
+
+use crate::identity::{NodeId, NodeName};
 use crate::raft::configuration::Change;
 use crate::raft::{Effects, Raft, Role};
+use crate::storage::Room;
+use crate::term::Index;
 use crate::time::Time;
 
 impl Raft {
     /// Whether this leader may give `node` a vote.
     pub(super) fn has_seat_for(&self, now: Time, node: NodeId) -> bool {
-        let members = self.configuration();
-        let patience = self.config.seating.seat_after.max(self.config.election_timeout);
+        let (members, patience) = (self.configuration(), self.seat_patience());
         let is_away = |voter| self.last_heard(voter).is_some_and(|at| now.since(at) >= patience);
         let (voters, seats) = (members.voters().count(), members.seats());
+        let reserved = self.successors.keys().filter(|it| self.has_reservation(now, **it)).count();
+        let is_free =
+            voters + reserved < seats || voters < seats && self.has_reservation(now, node);
         members.get(node).is_some_and(|member| !member.is_observer)
-            && (voters < seats || voters == seats && members.voters().any(is_away))
+            && (is_free || voters == seats && members.voters().any(is_away))
+    }
+
+    fn seat_patience(&self) -> Duration {
+        self.config.seating.seat_after.max(self.config.election_timeout)
+    }
+
+    /// A successor keeps its reservation as long as a voter would keep its seat, and beyond that
+    /// while it is catching up.
+    fn has_reservation(&self, now: Time, node: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let has_room = leader.progress.get(&node).is_some_and(|it| it.room == Room::Free);
+        let is_coming = |since: &Time| {
+            now.since(*since) < self.seat_patience() || has_room && self.is_heard(now, node)
+        };
+        let members = self.configuration();
+        self.successors.get(&node).is_some_and(is_coming)
+            && !members.is_voter(node)
+            && !members.is_removed(node)
+    }
+
+    /// The configuration at `index` is being applied. If it removes a voter, reserves the seat for
+    /// the node that is joining under the same name.
+    pub(crate) fn reserve_seat(
+        &mut self,
+        now: Time,
+        index: Index,
+        joining_as: impl Fn(&NodeName) -> Vec<NodeId>,
+    ) {
+        let patience = self.seat_patience();
+        let (before, after) =
+            (self.configurations.at(index.previous()), self.configurations.at(index));
+        self.successors.retain(|node, since| match after.get(*node) {
+            Some(member) => !member.votes,
+            None => now.since(*since) < patience,
+        });
+        let removed = before.members().filter(|(id, it)| it.votes && after.get(*id).is_none());
+        let joining = removed.flat_map(|(_, member)| joining_as(&member.name));
+        let is_new = |node: &NodeId| after.get(*node).is_none() && !after.is_removed(*node);
+        self.successors.extend(joining.filter(is_new).map(|node| (node, now)));
     }
 
     /// When another member last answered this leader, or its leadership began.
