@@ -139,13 +139,20 @@ impl Broadcast {
 
     /// Another member has confirmed that this node is a member.
     pub fn join(&mut self, now: Time, welcome: Welcome, effects: &mut Effects) {
-        let Welcome { cluster, mode, host } = welcome;
+        let Welcome { cluster, mode, mut host } = welcome;
         if self.cluster.is_none() {
             self.cluster = Some(cluster);
             self.config.mode = mode;
             self.refusal = None;
             self.announce_self();
             self.begin_gathering(now);
+        }
+        // It may have replaced a member of its name while this node was away.
+        if let Some(holder) = self.members.named(&host.name)
+            && ![host.id, self.config.node].contains(&holder.id)
+            && !self.is_connected(holder.id)
+        {
+            host.epoch = host.epoch.max(holder.epoch + 1);
         }
         self.learn_of(host, effects);
     }
