@@ -16,7 +16,7 @@
 //! raft: consensus on a log whose commands it does not read
 //! kv: the state that raft mode replicates: keys and their history, leases, locks, watches
 //! protocol: the common interface of the labs: inputs, effects, what may leave before a commit
-//! cluster: the members, their addresses and keys, the handshake, the failure detector
+//! cluster: the members, their addresses and keys, the handshake, failures, recovery
 //! storage, peer, observe, check: log and snapshots; frames; events; checkers of histories
 //! ops: the control protocol: every request and its answer
 //! config: the settings of a node's core

@@ -1,7 +1,10 @@
 //! The cluster, independent of the replication modes: its members and their addresses, how they
-//! greet each other, and which of them seem to have failed.
+//! greet each other, which of them seem to have failed, and what is left if the majority has.
 
 pub mod detector;
+pub mod greeting;
 pub mod hello;
 pub mod joining;
 pub mod members;
+pub mod recovery;
+pub mod survey;

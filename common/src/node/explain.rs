@@ -2,23 +2,37 @@
 //! in order.
 
 use crate::causal::Causal;
+use crate::cluster::survey::Survey;
 use crate::desk::Desk;
 use crate::key::Key;
 use crate::modes::Mode;
 use crate::node::Node;
-use crate::ops::admin::Purpose;
+use crate::node::advice::{Advice, Findings};
+use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
 use crate::ops::failure::Failure;
+use crate::ops::reply::Reply;
 use crate::ops::status::{PeerState, PeerStatus, Status, Suspicion};
+use crate::raft::Standing;
 use crate::time::Time;
 
 impl Node {
+    /// The explanation by this node's own knowledge.
     pub(super) fn explain(
         &self,
         now: Time,
         key: Option<&Key>,
         purpose: Option<Purpose>,
-    ) -> Result<crate::ops::reply::Reply, Failure> {
+    ) -> Result<Reply, Failure> {
+        let findings = Findings::of(Survey::new(&self.knowledge()));
+        let asked = admin::Explain { key: key.cloned(), purpose };
+        Ok(Reply::Explain(Box::new(self.explain_with(now, &asked, &findings))))
+    }
+
+    /// The answer to `explain` after the other members were asked.
+    pub fn explain_with(&self, now: Time, asked: &admin::Explain, findings: &Findings) -> Explain {
+        let (key, purpose) = (asked.key.as_ref(), asked.purpose);
+        let advice = Advice::new(self.knowledge(), findings);
         let what = match purpose {
             None => "reads and writes",
             Some(Purpose::Read) => "linearizable reads",
@@ -27,7 +41,7 @@ impl Node {
         let subject = key.map_or(what.to_owned(), |key| format!("{what} of {key}"));
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
-        let explained = match (mode, &self.desk) {
+        let mut explained = match (mode, &self.desk) {
             // Before it joins, its own mode is only that of a cluster it would found.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
@@ -37,7 +51,9 @@ impl Node {
                     "check the firewall and the members' --advertise; the daemon's log has the error".to_owned(),
                 ),
             },
-            (Ok(Mode::Raft), Some(desk)) => explain_raft(now, desk, &status, &subject, purpose),
+            (Ok(Mode::Raft), Some(desk)) => {
+                explain_raft(now, desk, &status, &advice, &subject, purpose)
+            }
             (Ok(Mode::Raft), None) | (Ok(Mode::Broadcast), _) => {
                 let check = self.broadcast.readiness();
                 let mut facts = vec![fact("mode", "broadcast: this node alone decides", true)];
@@ -55,11 +71,14 @@ impl Node {
                 next: failure.hint.map(String::from),
             },
         };
-        Ok(crate::ops::reply::Reply::Explain(Box::new(explained)))
+        // Members that refuse each other stay apart, whatever else is done.
+        let has_leader = status.leader.is_some();
+        if explained.ok || !has_leader && self.desk.as_ref().is_none_or(Desk::is_in_good_standing) {
+            explained.next = advice.introduction(has_leader).or(explained.next);
+        }
+        explained
     }
-}
 
-impl Node {
     fn explain_causal(&self, status: &Status, subject: &str, purpose: Option<Purpose>) -> Explain {
         let ready = self.require_causal().and_then(Causal::check_ready);
         let has_room = !status.disk_full || purpose == Some(Purpose::Read);
@@ -111,6 +130,7 @@ fn explain_raft(
     now: Time,
     desk: &Desk,
     status: &Status,
+    advice: &Advice<'_>,
     subject: &str,
     purpose: Option<Purpose>,
 ) -> Explain {
@@ -129,7 +149,7 @@ fn explain_raft(
             fact("leader", &format!("{leader}, last contact {ms} ms ago"), true)
         }
     };
-    let quorum = about_quorum(desk, status);
+    let quorum = advice.quorum();
     let (falls_behind, room) = (desk.raft().falls_behind(), desk.takes_writes(now));
     let disk = match (status.disk_full, falls_behind) {
         (false, _) => "has free space",
@@ -150,7 +170,7 @@ fn explain_raft(
     let leads = status.role == "leader";
     let takes_part = desk.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
-    let next = if ok { start_peers(status) } else { next_step(desk, status, &quorum, serves) };
+    let next = if ok { advice.reconnect() } else { next_step(desk, status, advice, serves) };
     let mut facts = vec![fact("mode", "raft: a majority decides", true), node, leader];
     facts.extend([quorum, disk, room]);
     facts.extend(status.peers.iter().map(about_peer));
@@ -165,24 +185,6 @@ fn explain_raft(
     Explain { ok, verdict, facts, next }
 }
 
-fn about_quorum(desk: &Desk, status: &Status) -> Fact {
-    let configuration = desk.raft().configuration();
-    let is_reachable = |name: &str| {
-        let mut peers = status.peers.iter();
-        status.node.as_str() == name
-            || peers.any(|peer| peer.name.as_str() == name && peer.state != PeerState::Down)
-    };
-    let voters = configuration.members().filter(|(_, member)| member.votes);
-    let (reachable, missing): (Vec<_>, Vec<_>) =
-        voters.map(|(_, member)| member.name.to_string()).partition(|name| is_reachable(name));
-    let (all, needed) = (reachable.len() + missing.len(), configuration.majority());
-    let mut is = format!("{needed} of {all} voters needed, {} reachable", reachable.len());
-    if !missing.is_empty() {
-        is = format!("{is}; unreachable: {}", missing.join(", "));
-    }
-    fact("quorum", &is, all > 0 && reachable.len() >= needed)
-}
-
 fn about_peer(peer: &PeerStatus) -> Fact {
     let contact = match peer.last_contact_ms {
         Some(ms) => format!("last contact {ms} ms ago"),
@@ -193,19 +195,10 @@ fn about_peer(peer: &PeerStatus) -> Fact {
     fact(&format!("peer {}", peer.name), &is, peer.state == PeerState::Up && !peer.disk_full)
 }
 
-/// What to do about peers that are down, if there are any.
-fn start_peers(status: &Status) -> Option<String> {
-    let down = |peer: &&PeerStatus| peer.state == PeerState::Down;
-    let down: Vec<_> = status.peers.iter().filter(down).map(|peer| peer.name.to_string()).collect();
-    let it = if down.len() == 1 { "it" } else { "them" };
-    (!down.is_empty())
-        .then(|| format!("start {}, or check the network connection to {it}", down.join(", ")))
-}
-
-/// A machine that was heard within this time may just be restarting.
-const RECENT_MS: u64 = 10 * 60 * 1_000;
-
-fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Option<String> {
+fn next_step(desk: &Desk, status: &Status, advice: &Advice<'_>, has_room: bool) -> Option<String> {
+    if desk.raft().standing() == Standing::Removed {
+        return Some("keep this node's data directory, and read the end of its log".to_owned());
+    }
     if !desk.is_in_good_standing() {
         return Some(
             "stop this node, back up its data, and rejoin with an empty data directory".to_owned(),
@@ -217,23 +210,16 @@ fn next_step(desk: &Desk, status: &Status, quorum: &Fact, has_room: bool) -> Opt
         return Some(format!("{how}; it then joins automatically"));
     }
     if status.role == "none" {
-        return Some("check the leader's log, then run distdbctl wait synced".to_owned());
+        let wait = || "check the leader's log, then run distdbctl wait synced".to_owned();
+        return Some(advice.reconnect().filter(|_| status.leader.is_none()).unwrap_or_else(wait));
     }
-    if !quorum.ok {
-        let is_recent = |it: &PeerStatus| {
-            it.state == PeerState::Down && it.last_contact_ms.is_some_and(|ms| ms < RECENT_MS)
-        };
-        let last_resort = if status.peers.iter().any(is_recent) {
-            "contact was lost only minutes ago, so waiting is better than distdbd recover"
-        } else {
-            "only if the majority is gone for good, stop this node and run distdbd recover --plan"
-        };
-        return start_peers(status).map(|start| format!("{start}; {last_resort}"));
+    if !advice.quorum().ok {
+        return advice.without_quorum(status);
     }
     if !has_room {
         return Some("delete keys or free disk space; writes resume automatically".to_owned());
     }
-    Some("an election is in progress; run distdbctl wait leader".to_owned())
+    Some(advice.without_leader())
 }
 
 fn fact(what: &str, is: &str, ok: bool) -> Fact {

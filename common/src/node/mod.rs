@@ -8,12 +8,14 @@
 //! ([`crate::cluster::members`]), so addresses may change without a majority. Where Raft runs, it
 //! alone decides who is a member; nodes that it removed are forgotten here as well.
 
+mod advice;
 mod backup;
 mod explain;
 pub mod files;
 mod guard;
 mod inviting;
 mod joining;
+mod knowledge;
 mod mismatch;
 mod mixed;
 mod nested;
@@ -22,6 +24,8 @@ mod room;
 mod routing;
 mod wait;
 mod watching;
+
+pub use advice::Findings;
 
 use serde::{Deserialize, Serialize};
 

@@ -1,0 +1,127 @@
+//! The rules of a recovery, one by one. `tests/tests/recovery.rs` tries them on random histories.
+
+use super::*;
+use crate::clock::Dot;
+use crate::cluster::members::Member;
+use crate::identity::Keys;
+
+#[test]
+fn a_majority_of_the_newest_configuration_counts_though_this_node_knows_none_of_it() {
+    let own = knowledge(3, (1, 5), &[1, 2, 3], &[1, 2, 3, 4]);
+    let newer = |node| knowledge(node, (2, 9), &[1, 5, 6], &[1, 3, 4, 5, 6]);
+    let plan = plan(&own, &[newer(4), newer(5), newer(6)], &[]);
+    let left = names(&[5, 6]);
+    assert_eq!(plan.objection(), Some(&Objection::MajorityLeft { left, newer: None }));
+    assert!(!plan.to_string().contains("--apply"), "{plan}");
+}
+
+#[test]
+fn a_majority_of_an_outdated_configuration_does_not_count() {
+    let own = knowledge(3, (1, 5), &[1, 2, 3], &ALL);
+    let plan = plan(&own, &[knowledge(2, (2, 9), &[1, 4, 5], &ALL)], &[]);
+    assert_eq!(plan.objection(), Some(&Objection::OtherSurvivor(name(2))));
+}
+
+#[test]
+fn a_majority_by_summaries_points_to_the_newer_log() {
+    let plan = plan(&knowledge(3, (1, 5), &[1, 2, 3], &ALL), &[], &["n2:2:9:7"]);
+    let (left, newer) = (names(&[2, 3]), Some(name(2)));
+    assert_eq!(plan.objection(), Some(&Objection::MajorityLeft { left, newer }));
+}
+
+#[test]
+fn a_running_observer_is_the_survivor_only_with_a_newer_log() {
+    let objection = |last| {
+        let own = knowledge(4, (2, 5), &[2, 3, 4], &ALL);
+        plan(&own, &[knowledge(1, last, &[2, 3, 4], &ALL)], &[]).objection().cloned()
+    };
+    assert_eq!([objection((1, 9)), objection((2, 5))], [None, None]);
+    assert_eq!(objection((2, 6)), Some(Objection::OtherSurvivor(name(1))));
+}
+
+#[test]
+fn a_running_member_without_an_exact_log_summary_must_be_stopped() {
+    let own = knowledge(3, (1, 5), &[1, 2, 3], &ALL);
+    let observer = knowledge(4, (1, 5), &[1, 2, 3], &ALL);
+    let released = Response::Knows(Box::new(Knowledge { is_estimate: true, ..observer }));
+    for response in [Response::Silent, Response::Unacquainted, released] {
+        let mut survey = Survey::new(&own);
+        survey.record(member(4), response);
+        let objection = |summaries: &[_]| Plan::new(&own, &survey, summaries).objection().cloned();
+        assert_eq!(objection(&[]), Some(Objection::Running(names(&[4]))));
+        assert_eq!(objection(&["n4:1:5:7".parse().expect("a summary")]), None);
+    }
+}
+
+#[test]
+fn a_member_that_only_another_one_reaches_is_running() {
+    let own = knowledge(3, (1, 5), &[1, 2, 3], &ALL);
+    let connected = BTreeSet::from([NodeId(5)]);
+    let observer = Knowledge { connected, ..knowledge(4, (1, 5), &[1, 2, 3], &ALL) };
+    assert_eq!(plan(&own, &[observer], &[]).objection(), Some(&Objection::Running(names(&[5]))));
+}
+
+#[test]
+fn a_stranger_holds_a_recovery_back_but_is_not_dialled() {
+    let own = knowledge(3, (1, 5), &[1, 2, 3], &[3]);
+    let mut survey = Survey::new(&own);
+    survey.set_strangers(vec![member(4)]);
+    assert_eq!(survey.take_unasked(), []);
+    let plan = Plan::new(&own, &survey, &[]);
+    assert_eq!(plan.objection(), Some(&Objection::Strangers(names(&[4]))));
+}
+
+#[test]
+fn the_plan_names_the_members_with_causal_writes_that_the_survivor_lacks() {
+    let with = |node, counter| Knowledge {
+        causal: [Dot { node: NodeId(4), counter }].into_iter().collect(),
+        ..knowledge(node, (1, 5), &[1, 2, 3], &ALL)
+    };
+    let text = plan(&with(3, 2), &[with(4, 5), with(5, 1)], &[]).to_string();
+    let line = "\ncausal writes lost: 3 on n4; unknown on n1, n2 (not compared)\n";
+    assert!(text.contains(line), "{text}");
+}
+
+const ALL: [u64; 5] = [1, 2, 3, 4, 5];
+
+/// The plan of `own`, while `running` answer if they are asked.
+fn plan(own: &Knowledge, running: &[Knowledge], summaries: &[&str]) -> Plan {
+    let mut survey = Survey::new(own);
+    while let unasked @ [_, ..] = survey.take_unasked().as_slice() {
+        for member in unasked {
+            if let Some(knowledge) = running.iter().find(|it| it.node == member.id) {
+                survey.record(member.clone(), Response::Knows(Box::new(knowledge.clone())));
+            }
+        }
+    }
+    let summaries: Vec<_> = summaries.iter().map(|it| it.parse().expect("a summary")).collect();
+    Plan::new(own, &survey, &summaries)
+}
+
+fn knowledge(node: u64, (term, index): (u64, u64), voters: &[u64], members: &[u64]) -> Knowledge {
+    Knowledge {
+        node: NodeId(node),
+        name: name(node),
+        last: EntryId { term: Term(term), index: Index(index) },
+        is_estimate: false,
+        leader: None,
+        voters: voters.iter().map(|voter| (NodeId(*voter), name(*voter))).collect(),
+        non_voters: BTreeMap::new(),
+        members: members.iter().copied().map(member).collect(),
+        connected: BTreeSet::new(),
+        causal: Default::default(),
+    }
+}
+
+fn member(node: u64) -> Member {
+    let address = format!("n{node}:7101");
+    Member { id: NodeId(node), name: name(node), address, epoch: 1, keys: Keys::default() }
+}
+
+fn name(node: u64) -> NodeName {
+    format!("n{node}").parse().expect("a name")
+}
+
+fn names(nodes: &[u64]) -> Vec<NodeName> {
+    nodes.iter().copied().map(name).collect()
+}

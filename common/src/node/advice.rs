@@ -1,0 +1,189 @@
+//! What `explain` advises while members are missing. It goes by what the running members know,
+//! because this node may have missed joins and changes of the voters.
+
+use std::collections::BTreeMap;
+
+use crate::cluster::members::Member;
+use crate::cluster::survey::{Knowledge, Response, Survey, listed};
+use crate::identity::{NodeId, NodeName};
+use crate::ops::cluster::Fact;
+use crate::ops::status::{PeerState, PeerStatus, Status};
+
+/// A machine that was heard within this time may just be restarting.
+const RECENT_MS: u64 = 10 * 60 * 1_000;
+
+/// What the daemon has found out for an `explain`.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Findings {
+    pub survey: Survey,
+    /// The command line of this daemon, without `--join`.
+    pub command: Option<String>,
+    /// Whether members that it does not know had no time yet to dial it.
+    pub has_just_started: bool,
+}
+
+impl Findings {
+    /// A survey, and nothing else.
+    pub fn of(survey: Survey) -> Self {
+        Self { survey, command: None, has_just_started: false }
+    }
+}
+
+/// This node's knowledge beside that of the others.
+pub(super) struct Advice<'a> {
+    own: Knowledge,
+    findings: &'a Findings,
+    running: BTreeMap<NodeId, NodeName>,
+}
+
+impl<'a> Advice<'a> {
+    pub(super) fn new(own: Knowledge, findings: &'a Findings) -> Self {
+        Self { running: findings.survey.running(&own), own, findings }
+    }
+
+    fn newest(&self) -> &Knowledge {
+        self.findings.survey.newest(&self.own)
+    }
+
+    fn is_linked(&self, node: NodeId) -> bool {
+        node == self.own.node || self.own.connected.contains(&node)
+    }
+
+    /// Whether this node has links to a majority, and whose list of voters says so.
+    pub(super) fn quorum(&self) -> Fact {
+        let newest = self.newest();
+        let missing = newest.voters.iter().filter(|(id, _)| !self.is_linked(**id));
+        let missing: Vec<_> = missing.map(|(_, name)| name).collect();
+        let (all, needed) = (newest.voters.len(), newest.majority());
+        let reachable = all - missing.len();
+        let mut is = format!("{needed} of {all} voters needed, {reachable} reachable");
+        if !missing.is_empty() {
+            is = format!("{is}; unreachable: {}", listed(missing));
+        }
+        let is_alone = self.own.leader.is_none() && self.findings.survey.knowledge().count() == 0;
+        if newest.voters != self.own.voters {
+            is = format!("{is}; by the newer log of {}", newest.name);
+        } else if is_alone && reachable < needed {
+            is = format!("{is}; by this node's log, which may be outdated");
+        }
+        Fact { what: "quorum".to_owned(), is, ok: reachable >= needed }
+    }
+
+    /// The command that makes this node and a running member know each other, if they don't. A
+    /// node that `has_leader` hears of all members, so it ignores strangers.
+    pub(super) fn introduction(&self, has_leader: bool) -> Option<String> {
+        let Findings { survey, command, .. } = self.findings;
+        let own = self.own.members.iter().find(|member| member.id == self.own.node)?;
+        let is_apart = |it: &&Member| !self.is_linked(it.id) && is_plain(&it.address);
+        if let Some(stranger) = survey.strangers().find(is_apart).filter(|_| !has_leader) {
+            let (name, key) = (&stranger.name, stranger.keys.current);
+            let command = command.clone().unwrap_or_else(|| command_of(own));
+            return Some(format!(
+                "{name} dials this node, and says that it has joined while this node was away. If \
+                 distdbctl members -o json on a member shows its key, {key}, stop this node and \
+                 run: {command} --join {}",
+                join_argument(stranger)
+            ));
+        }
+        let unaware = survey.responding(Response::Unacquainted).find(is_apart)?;
+        Some(format!(
+            "{} is running, but has missed that this node joined. Stop it, and run there, with its \
+             other usual flags: {} --join {}",
+            unaware.name,
+            command_of(unaware),
+            join_argument(own)
+        ))
+    }
+
+    /// What to do about members without a link, if there are any.
+    pub(super) fn reconnect(&self) -> Option<String> {
+        let members = self.own.members.iter().map(|member| (member.id, &member.name));
+        let voters = self.newest().voters.iter().map(|(id, name)| (*id, name));
+        let unlinked: BTreeMap<_, _> =
+            members.chain(voters).filter(|(id, _)| !self.is_linked(*id)).collect();
+        let names = |runs: bool| {
+            let those = unlinked.iter().filter(|(id, _)| self.running.contains_key(id) == runs);
+            let those: Vec<_> = those.map(|(_, name)| *name).collect();
+            let it = if those.len() == 1 { "it" } else { "them" };
+            (!those.is_empty()).then(|| (listed(those), it))
+        };
+        let start = names(false)
+            .map(|(down, it)| format!("start {down}, or check the network connection to {it}"));
+        let check = names(true).map(|(apart, it)| {
+            format!("running, but not connected: {apart}; check the network connection to {it}")
+        });
+        [check, start].into_iter().flatten().reduce(|check, start| format!("{check}; {start}"))
+    }
+
+    /// What to do while this node has no links to a majority.
+    pub(super) fn without_quorum(&self, status: &Status) -> Option<String> {
+        let newest = self.newest();
+        let runs = |id: &&NodeId| **id == self.own.node || self.running.contains_key(id);
+        let leaders = self.findings.survey.knowledge().filter_map(|it| it.leader.as_ref());
+        let is_recent = |it: &PeerStatus| {
+            it.state == PeerState::Down && it.last_contact_ms.is_some_and(|ms| ms < RECENT_MS)
+        };
+        let outlook = if let Some(leader) = { leaders }.find(|name| **name != self.own.name) {
+            format!("the others have a leader, {leader}")
+        } else if newest.voters.keys().filter(runs).count() >= newest.majority() {
+            "a majority of the voters is running".to_owned()
+        } else if status.peers.iter().any(is_recent) {
+            "contact was lost only minutes ago, so waiting is better than distdbd recover"
+                .to_owned()
+        } else if self.findings.has_just_started {
+            "this node has just started, so ask again in a few seconds".to_owned()
+        } else {
+            "only if the majority is gone for good, stop this node and run distdbd recover --plan"
+                .to_owned()
+        };
+        self.reconnect().map(|reconnect| format!("{reconnect}; {outlook}"))
+    }
+
+    /// What to do if this node has links to a majority, and yet no leader.
+    pub(super) fn without_leader(&self) -> String {
+        let mut leaders = self.findings.survey.knowledge().filter_map(|it| it.leader.as_ref());
+        let is_apart = |leader: &&NodeName| {
+            self.running.iter().any(|(id, name)| name == *leader && !self.is_linked(*id))
+        };
+        match leaders.find(is_apart) {
+            Some(leader) => {
+                format!("the others have a leader, {leader}; check the network connection to it")
+            }
+            None => "an election is in progress; run distdbctl wait leader".to_owned(),
+        }
+    }
+}
+
+/// Whether an address is safe in a command that an operator pastes. A stranger chooses its own.
+fn is_plain(address: &str) -> bool {
+    address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:-_[]%".contains(&byte))
+}
+
+fn command_of(member: &Member) -> String {
+    format!("distdbd --node {} --listen {}", member.name, quoted(member.address.clone()))
+}
+
+fn join_argument(member: &Member) -> String {
+    quoted(format!("{}.{}@{}", member.id, member.keys.current, member.address))
+}
+
+/// A shell would take the brackets of an IPv6 address for a pattern.
+fn quoted(word: String) -> String {
+    if word.contains('[') { format!("'{word}'") } else { word }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_that_a_shell_would_interpret_is_not_plain() {
+        for plain in ["10.0.0.1:7101", "[fe80::1%eth0]:7101", "db-1.example:1"] {
+            assert!(is_plain(plain), "{plain}");
+        }
+        for other in ["$(id):1", "a;b:1", "a'b:1", "a,b:1", "a\u{1b}:1"] {
+            assert!(!is_plain(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! A node's part in a survey ([`crate::cluster::survey`]).
+
+use crate::cluster::survey::{Knowledge, Survey};
+use crate::desk::snapshot::Snapshot;
+use crate::node::Node;
+use crate::raft::Raft;
+
+impl Node {
+    /// What this node knows of its log and its cluster.
+    pub fn knowledge(&self) -> Knowledge {
+        let logged = |votes: bool| {
+            let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
+            let members = members.filter(|(_, member)| member.votes == votes);
+            members.map(|(id, member)| (id, member.name.clone())).collect()
+        };
+        let leader = self.raft().and_then(Raft::leader).and_then(|id| self.broadcast.member(id));
+        let members = self.other_members().chain(self.broadcast.own_record());
+        Knowledge {
+            node: self.config.node,
+            name: self.config.name.clone(),
+            last: self.raft().map(|raft| raft.log().last()).unwrap_or_default(),
+            is_estimate: false,
+            leader: leader.map(|member| member.name.clone()),
+            voters: logged(true),
+            non_voters: logged(false),
+            members: members.cloned().collect(),
+            connected: self.broadcast.peers().iter().copied().collect(),
+            causal: self.causal().map(|causal| causal.clock().clone()).unwrap_or_default(),
+        }
+    }
+
+    /// [`Self::into_survivor`], which also shuts out the members that only others have heard of.
+    pub fn into_survivor_of(self, survey: &Survey) -> Option<Snapshot> {
+        let (own, running) = (self.config.node, survey.running(&self.knowledge()));
+        let named = survey.knowledge().flat_map(Knowledge::names).map(|(id, _)| id);
+        let mut snapshot = self.into_survivor()?;
+        snapshot.configuration =
+            snapshot.configuration.only(own, named.chain(running.into_keys()))?;
+        Some(snapshot)
+    }
+
+    /// Whether `explain` should ask the other members first.
+    pub fn wants_survey(&self) -> bool {
+        let lacks_leader = self.raft().is_some_and(|raft| raft.leader().is_none());
+        lacks_leader || self.other_members().any(|member| !self.is_connected(member.id))
+    }
+}
