@@ -9,6 +9,7 @@ mod audit;
 pub(crate) mod backups;
 mod delivery;
 mod ending;
+pub(crate) mod explaining;
 mod inviting;
 mod metrics;
 pub(crate) mod report;
@@ -40,6 +41,7 @@ use crate::control::socket::Socket;
 use crate::disk::DataDir;
 use crate::disk::keyring::Keyring;
 use crate::driver::backups::Backups;
+use crate::driver::explaining::Explaining;
 use crate::driver::waiting::{Waiting, Wake};
 use crate::fault::Faults;
 use crate::peers::{PeerInput, Peers, View};
@@ -81,6 +83,7 @@ pub(crate) struct Driver {
     pub(crate) origin: Instant,
     pub(crate) clients: Clients,
     pub(crate) backups: Backups,
+    pub(crate) explaining: Explaining,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
     /// A user has had a turn, so the sockets of all others are read before the next round.
@@ -260,7 +263,9 @@ impl Driver {
                 self.node.step(now, Input::Reception(reception), effects);
             }
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
-            PeerInput::Removed => self.node.step(now, Input::Removed, effects),
+            PeerInput::Asked(answer) => drop(answer.send(self.node.knowledge().into_report())),
+            PeerInput::Surveyed(survey) => self.on_surveyed(*survey, effects),
+            PeerInput::Removed(address) => self.on_shut_out(&address, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);
@@ -308,6 +313,13 @@ impl Driver {
     /// Everything else goes to the core.
     fn on_request(&mut self, id: RequestId, mut call: Call, effects: &mut Effects<Node>) {
         audit::log(&self.node, &mut call);
+        if matches!(call.request, Request::Explain(_))
+            && self.explains_later()
+            && self.node.permit(&mut call).is_ok()
+            && let Request::Explain(asked) = &call.request
+        {
+            return self.explain_later(id, asked.clone(), call.timeout);
+        }
         let is_ours = matches!(
             call.request,
             Request::Fault(_) | Request::Trace(_) | Request::BackupMore(_) | Request::Inspect(_)

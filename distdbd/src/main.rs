@@ -6,7 +6,7 @@
 //! - [`control`] is the Unix socket for clients, [`peers`] the TCP port and the links.
 //! - [`tls`] encrypts the links and shows who is at their ends; [`proof`] shows who is invited.
 //! - [`start`] decides between resuming, founding and joining; [`restore`] founds from a backup, and
-//!   [`recover`] goes on without the majority.
+//!   [`recover`] continues without the majority.
 //! - [`disk`] has the files of a node, [`upkeep`] writes snapshots in the background, and [`place`]
 //!   finds the directories.
 //! - [`process`] and [`watchdog`] deal with systemd and shells, [`witness`] and [`logging`] with logs
@@ -278,8 +278,7 @@ async fn serve(
     node.hear(witness.clock());
     let faults = Faults::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
-    let path = Arc::from(storage.disk().path());
-    let files = Files { path, sync: args.fsync == Fsync::Always };
+    let files = Files { path: Arc::from(storage.disk().path()), sync: args.fsync == Fsync::Always };
     let (upkeep, written) = Upkeep::start(files.clone());
     let (shared, peer_inputs, dial_events) =
         Shared::new(view_receiver, faults.clone(), files, descriptors.probes);
@@ -308,6 +307,7 @@ async fn serve(
         origin: Instant::now(),
         clients: Clients::new(room, Meter::new(args.slow_request)),
         backups: Backups::new(inputs.clone()),
+        explaining: Default::default(),
         answers: inputs,
         fed: 0,
         must_yield: false,

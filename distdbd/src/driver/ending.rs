@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use common::node::Node;
 use common::protocol::{Effects, Input, Protocol};
+use common::raft::Standing;
 use tokio::time::Instant;
 
 use crate::control::ClientInput;
@@ -36,6 +37,25 @@ impl Driver {
         self.supervisor.stopping();
         self.stop_listening(RETIRE_TIME_MAX);
         self.node.step(self.now(), Input::Retire, effects);
+    }
+
+    /// The member at `address` refuses this node as removed. That is also how the survivor of a
+    /// recovery answers, and this node's data may be the better copy. So nothing is saved.
+    pub(super) fn on_shut_out(&mut self, address: &str, effects: &mut Effects<Node>) {
+        let is_news = self.node.raft().is_some_and(|raft| raft.standing() != Standing::Removed);
+        if is_news {
+            let member = self.node.other_members().find(|member| member.address == address);
+            let by = member.map_or(address, |member| member.name.as_str());
+            tracing::warn!(
+                "{by} says that this node was removed, by distdbctl member remove or by distdbd \
+                 recover. Its data is kept in {}. To undo a recovery, stop {by} and the nodes that \
+                 have joined it since, move their data directories aside, and start the old \
+                 members again. That discards all later writes, and revisions and fencing tokens \
+                 fall back. See distdbctl help trouble",
+                self.storage.disk().path().display()
+            );
+        }
+        self.node.step(self.now(), Input::Removed, effects);
     }
 
     /// Stops because the node was removed from its cluster.

@@ -260,7 +260,7 @@ impl Dialler {
                 Target::Member(node) => attempt(node, &address, &shared).await,
             };
             if let Err(HandshakeError::Removed) = outcome {
-                let _ = shared.inputs.send(PeerInput::Removed).await;
+                let _ = shared.inputs.send(PeerInput::Removed(address)).await;
             }
             let _ = shared.dial.send(DialEvent::Tried(target, outcome));
         });
@@ -336,7 +336,7 @@ impl State {
 /// asks to be dialled back.
 async fn attempt(node: NodeId, address: &str, shared: &Shared) -> Result<(), HandshakeError> {
     let ours = shared.view();
-    let (channel, theirs) = handshake::dial(node, address, &ours).await?;
+    let (channel, theirs) = handshake::dial(node, address, &ours, &shared.vouchers).await?;
     if shared.faults.is_cut_off(&theirs.name) {
         return Err(HandshakeError::Fault);
     }

@@ -60,6 +60,9 @@ pub(super) async fn ask(
             Reception::Refused(Refusal { reason, is_final: true }) => {
                 return Err(HandshakeError::Denied(reason));
             }
+            Reception::Removed if ours.hello.cluster.is_some() => {
+                return Err(HandshakeError::Removed);
+            }
             it @ (Reception::Welcome(_) | Reception::Refused(_) | Reception::Removed) => it,
         };
         let is_welcome = matches!(reception, Reception::Welcome(_));

@@ -6,7 +6,7 @@
 //!  accept.rs ┘                              └─◀ socket ◀── Bytes ◀────── Peers::send
 //! ```
 //!
-//! [`join`], [`verify`], [`report`] and [`snapshot`] use separate connections.
+//! [`join`], [`verify`], [`report`], [`survey`] and [`snapshot`] use separate connections.
 
 pub(crate) mod accept;
 pub(crate) mod dial;
@@ -15,7 +15,10 @@ pub(crate) mod join;
 pub(crate) mod link;
 pub(crate) mod report;
 pub(crate) mod snapshot;
+mod strangers;
+pub(crate) mod survey;
 pub(crate) mod verify;
+pub(crate) mod vouchers;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,6 +27,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
+use common::cluster::survey::Survey;
 use common::desk::snapshot::Snapshot;
 use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
@@ -39,6 +43,8 @@ use tokio_util::task::TaskTracker;
 use crate::fault::Faults;
 use crate::peers::dial::DialEvent;
 use crate::peers::link::Link;
+use crate::peers::strangers::Strangers;
+use crate::peers::vouchers::Vouchers;
 use crate::tls::NodeKey;
 use crate::upkeep::Files;
 
@@ -64,10 +70,14 @@ pub(crate) enum PeerInput {
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: oneshot::Sender<Reception> },
     /// A member has answered this node's request to join.
     Reception(Reception),
-    /// A member that was dialled says that this node was removed.
-    Removed,
+    /// The member that was dialled at this address says that this node was removed.
+    Removed(String),
     /// A member asks for this node's report.
     Inspected(Purpose, oneshot::Sender<Report>),
+    /// A member asks only for this node's knowledge.
+    Asked(oneshot::Sender<Report>),
+    /// The members were asked for an `explain`.
+    Surveyed(Box<Survey>),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
@@ -97,7 +107,9 @@ impl PeerInput {
             | Self::Down { .. }
             | Self::Newcomer { .. }
             | Self::Reception(_)
-            | Self::Removed
+            | Self::Removed(_)
+            | Self::Asked(_)
+            | Self::Surveyed(_)
             | Self::Inspected(..)
             | Self::KeyMade(_)
             | Self::Verified { .. }
@@ -165,6 +177,12 @@ impl View {
         self.relations.get(&node).is_some_and(|relation| relation.has_key(key))
     }
 
+    /// Whether the node with the hello `theirs` would be accepted if only it were known.
+    fn is_unheard_of(&self, theirs: &Hello) -> bool {
+        !self.relations.contains_key(&theirs.node)
+            && self.hello.check(theirs, Relation::Member(theirs.keys)).is_ok()
+    }
+
     /// Whether this node accepts a peer with the hello `theirs`.
     pub(crate) fn check(&self, theirs: &Hello) -> Result<(), HelloError> {
         let relation = self.relations.get(&theirs.node).copied();
@@ -174,6 +192,12 @@ impl View {
         let is_other = linked_at.is_some_and(|address| *address != theirs.address);
         if is_other { Err(HelloError::Copy) } else { Ok(()) }
     }
+}
+
+/// The member that the sender of a hello claims to be.
+fn member_of(hello: &Hello) -> Member {
+    let Hello { node: id, name, address, epoch, keys, .. } = hello.clone();
+    Member { id, name, address, epoch, keys }
 }
 
 /// Why members are not connected.
@@ -210,6 +234,8 @@ pub(crate) struct Shared {
     pub(crate) dial: mpsc::UnboundedSender<DialEvent>,
     pub(crate) faults: Faults,
     pub(crate) troubles: Troubles,
+    pub(crate) vouchers: Vouchers,
+    pub(crate) strangers: Strangers,
     pub(crate) files: Files,
     /// Held while a member is asked to let this node join.
     joining: Arc<tokio::sync::Mutex<()>>,
@@ -242,6 +268,8 @@ impl Shared {
             dial,
             faults,
             troubles: Troubles::default(),
+            vouchers: Vouchers::start(files.clone()),
+            strangers: Strangers::default(),
             files,
             joining: Arc::default(),
             receiving: snapshot::receiving(),

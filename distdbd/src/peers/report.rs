@@ -1,5 +1,6 @@
 //! Fetches the report of another member, on a connection of its own.
 
+use common::cluster::greeting::Greeting;
 use common::cluster::hello::Purpose;
 use common::identity::NodeId;
 use common::ops::cluster::Report;
@@ -17,17 +18,21 @@ pub(crate) async fn fetch(
     shared: Shared,
 ) -> Result<Report, HandshakeError> {
     let ours = shared.view().with_purpose(purpose);
-    let (mut channel, _) = handshake::dial(node, &address, &ours).await?;
+    let (mut channel, _) = handshake::dial(node, &address, &ours, &shared.vouchers).await?;
     channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await
 }
 
 pub(super) async fn give(
     mut channel: Channel,
-    purpose: Purpose,
+    theirs: &Greeting,
     shared: &Shared,
 ) -> Result<(), HandshakeError> {
     let (answer, report) = oneshot::channel();
-    let _ = shared.inputs.send(PeerInput::Inspected(purpose, answer)).await;
+    let input = match theirs.asks_knowledge {
+        true => PeerInput::Asked(answer),
+        false => PeerInput::Inspected(theirs.hello.purpose, answer),
+    };
+    let _ = shared.inputs.send(input).await;
     let report = report.await.map_err(|_| HandshakeError::Ended)?;
     let fits = serde_json::to_vec(&report).is_ok_and(|json| json.len() < LINE_BYTES_MAX / 2);
     let report = if fits { report } else { Report { report: "too long; ask that node".into() } };

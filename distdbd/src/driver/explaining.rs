@@ -1,0 +1,111 @@
+//! `explain` while members are missing: the others are asked first, beside the loop.
+
+use std::time::Duration;
+
+use common::cluster::survey::Survey;
+use common::node::{Findings, Node};
+use common::ops::admin::Explain;
+use common::ops::reply::Reply;
+use common::protocol::{Answer, Effects, RequestId};
+
+use crate::driver::Driver;
+use crate::peers::PeerInput;
+use crate::peers::survey::Surveyor;
+
+/// How long a member has to prove its key, and again to answer. An operator waits meanwhile.
+const PATIENCE_MAX: Duration = Duration::from_millis(500);
+
+/// Within this time after a start, every member that runs has dialled this node.
+const START_TIME: Duration = Duration::from_secs(2);
+
+/// While so many requests wait for a survey, further ones get this node's own knowledge.
+const WAITING_MAX: usize = 256;
+
+/// The requests that wait for the survey. They share one, so that clients can't multiply the
+/// connections.
+#[derive(Debug, Default)]
+pub(crate) struct Explaining {
+    waiting: Vec<(RequestId, Explain)>,
+}
+
+impl Driver {
+    /// Whether an `explain` should wait for the other members.
+    pub(super) fn explains_later(&self) -> bool {
+        self.node.wants_survey()
+            && self.ending.is_none()
+            && self.explaining.waiting.len() < WAITING_MAX
+    }
+
+    /// Begins a survey, unless one is under way. It leaves time to answer within `timeout`.
+    pub(super) fn explain_later(
+        &mut self,
+        id: RequestId,
+        asked: Explain,
+        timeout: Option<Duration>,
+    ) {
+        self.explaining.waiting.push((id, asked));
+        if self.explaining.waiting.len() > 1 {
+            return;
+        }
+        let shared = self.peers.shared();
+        let surveyor = Surveyor {
+            ours: shared.view(),
+            vouchers: shared.vouchers.clone(),
+            faults: shared.faults.clone(),
+            patience: timeout.map_or(PATIENCE_MAX, |timeout| PATIENCE_MAX.min(timeout / 4)),
+        };
+        let (survey, inputs) = (Survey::new(&self.node.knowledge()), shared.inputs.clone());
+        tokio::spawn(async move {
+            let survey = surveyor.complete(survey).await;
+            // The receiver ends only when the process does.
+            let _ = inputs.send(PeerInput::Surveyed(Box::new(survey))).await;
+        });
+    }
+
+    pub(super) fn on_surveyed(&mut self, mut survey: Survey, effects: &mut Effects<Node>) {
+        survey.set_strangers(self.peers.shared().strangers.current());
+        let mut findings = Findings::of(survey);
+        let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+        findings.command = Some(without_join(words));
+        findings.has_just_started = self.origin.elapsed() < START_TIME;
+        for (id, asked) in std::mem::take(&mut self.explaining.waiting) {
+            let explained = self.node.explain_with(self.now(), &asked, &findings);
+            let outcome = Ok(Reply::Explain(Box::new(explained)));
+            effects.answer(id, Answer::Reply(self.node.header(), outcome));
+        }
+    }
+}
+
+/// A command line for a shell, without `--join`, whose token is secret.
+fn without_join(mut words: impl Iterator<Item = String>) -> String {
+    let mut kept = Vec::new();
+    while let Some(word) = words.next() {
+        if word == "--join" || word == "--join-file" {
+            words.next();
+        } else if !word.starts_with("--join=") && !word.starts_with("--join-file=") {
+            kept.push(quoted(word));
+        }
+    }
+    kept.join(" ")
+}
+
+fn quoted(word: String) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"%+,-./:=@_".contains(&byte);
+    if !word.is_empty() && word.bytes().all(is_plain) {
+        word
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_quoted_and_has_no_token() {
+        let words = ["distdbd", "--join", "secret", "--data-dir", "it's here", "--join=secret"];
+        let line = without_join(words.into_iter().map(str::to_owned));
+        assert_eq!(line, r"distdbd --data-dir 'it'\''s here'");
+    }
+}
