@@ -15,6 +15,7 @@ mod cluster_sessions;
 mod linearizability;
 mod mutants;
 mod properties;
+mod recovery;
 mod scripts;
 mod sim;
 mod soak;

@@ -2,11 +2,12 @@
 
 use std::io::{self, Read};
 
+use common::cluster::survey::Survey;
 use common::desk::snapshot::Snapshot;
 use common::storage::snapshot::{Content, HEADER_BYTES, Kind};
 use common::storage::{Disk, Owner};
 
-use super::Host;
+use super::{Host, Process, State};
 
 impl Host {
     fn owner(&mut self) -> Owner {
@@ -48,6 +49,25 @@ impl Host {
         let snapshot = Snapshot::read(&mut &*frames).map_err(io::Error::other)?;
         self.write_frames(Kind::Raft, snapshot.mark(), frames)?;
         Ok(snapshot)
+    }
+
+    /// Makes the node the only member and ends its process, as `distdbd recover --apply` does.
+    ///
+    /// # Errors
+    ///
+    /// That of the disk.
+    pub fn become_survivor(&mut self, survey: &Survey) -> io::Result<()> {
+        let header = Kind::Raft.header(self.owner());
+        let State::Up(process) =
+            std::mem::replace(&mut self.state, State::Down(Default::default()))
+        else {
+            panic!("the node was read from its disk")
+        };
+        let Process { node, mut storage } = *process;
+        let snapshot = node.into_survivor_of(survey).expect("it is a member");
+        let bytes: Vec<u8> = header.into_iter().chain(snapshot.frames().flatten()).collect();
+        self.state = State::Down(std::mem::take(storage.disk_mut()));
+        self.disk_mut().replace(&Kind::Raft.name(snapshot.mark()), &bytes)
     }
 
     /// Removes what a snapshot up to `mark` stands for.

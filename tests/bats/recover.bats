@@ -1,0 +1,127 @@
+#!/usr/bin/env bats
+# Nodes that have missed changes of the members: what `recover` and `explain` do there.
+
+load common
+
+mode=raft
+
+recover() {
+    "$bin/distdbd" recover --node "$1" --data-dir "$dir/data-$1" "${@:2}"
+}
+
+add_nodes() {
+    local node
+    for node in "$@"; do
+        start_node "$node" --join "$(invite node1)"
+        wait_for "$node" synced
+    done
+}
+
+# This is polled, so it does without jq.
+has_role() {
+    [[ $(ctl --node "$1" call members) =~ \"name\":\"$2\"[^}]*\"role\":\"$3\" ]]
+}
+
+# Whether the advice of a node has this text. It is left in $next.
+advises() {
+    next=$(of "$1" explain 'next // ""')
+    [[ $next == *"$2"* ]]
+}
+
+# Leaves node4 and node5 running, as two of five voters that node3 has never heard of.
+miss_two_joins() {
+    start_cluster 3
+    ctl --node node1 member seats 5
+    kill_node node3
+    add_nodes node4 node5
+    for node in node4 node5; do
+        eventually has_voters $node 5
+        eventually grep -qs "$(of node1 status id)" data-$node/vouchers
+    done
+    kill_node node1
+    kill_node node2
+}
+
+@test "a stale voter does not shut out the observers that have taken the seats" {
+    export DISTDB_SEAT_AFTER=1s
+    start_cluster 3
+    add_nodes node4 node5
+    wait_for node3 members=5
+    ctl --node node1 put k old
+    kill_node node3
+    eventually has_role node1 node3 observer
+    kill_node node2
+    eventually has_role node1 node2 observer
+    kill_node node1
+    ctl --node node4 put k new
+    expect 7 recover node3 --apply
+    [[ $stderr == *'a majority is left (node4, node5)'* ]]
+
+    expect 0 recover node3 --apply --force
+    start_node node3
+    for node in node4 node5; do
+        eventually grep -q 'node3 says.*data is kept.*undo a recovery.*fencing tokens' $node.log
+        reap $node
+    done
+    kill_node node3
+    for node in node4 node5; do start_node $node; done
+    holds node4 k new
+}
+
+@test "a running observer is asked for its log and its causal writes" {
+    start_cluster 3
+    add_nodes node4
+    ctl --node node1 mode set c/ causal
+    eventually have_one_state node{1..4}
+    kill_node node3
+    ctl --node node1 put k new
+    holds node4 k new
+    kill_node node1
+    kill_node node2
+    ctl --node node4 put c/k only-here
+    expect 7 recover node3 --apply
+    [[ $stderr == *'the survivor is node4'* ]]
+    start_node node3
+    eventually holds node3 c/k only-here
+    kill_node node4
+    ctl --node node3 put c/k later
+    expect 0 recover node4 --plan
+    [[ $stderr == *'survivor: node4'*'causal writes lost: 1 on node3;'* ]]
+}
+
+@test "a voter that has missed joins finds the new members by their vouchers" {
+    miss_two_joins
+    expect 7 recover node3 --apply
+    [[ $stderr == *'a majority is left (node3, node4, node5)'* ]]
+    start_node node3
+    ctl --node node3 put k v
+}
+
+@test "without vouchers, recover refuses, and explain prints the command that introduces them" {
+    miss_two_joins
+    for node in node4 node5; do
+        kill_node $node
+        rm data-$node/vouchers
+    done
+    for node in node4 node5; do start_node $node; done
+    expect 7 recover node3 --apply
+    [[ $stderr == *'has not heard of: node4, node5'* ]]
+    start_node node3
+    eventually advises node4 'node3 is running'
+    [[ $next == *" --join $(of node4 status id)."* ]]
+    eventually advises node3 ' --join '
+    [[ $next != *'distdbd recover'* && $(of node3 members 'members | length') = 3 ]]
+    kill_node node3
+    background eval "exec ${next#*run: } >>node3.log 2>&1"
+    ctl --node node3 put k v
+}
+
+@test "a voter whose disk is replaced keeps its seat although an observer waits" {
+    start_cluster 3
+    add_nodes node4
+    kill_node node3
+    rm -r data-node3
+    start_node node3 --join "$(invite node1 --name node3)"
+    eventually has_voters node3 3
+    has_role node3 node4 observer
+}

@@ -1,0 +1,354 @@
+//! Real nodes in memory, on a network without delays, and the daemon's part around them: dialling,
+//! joining, snapshots and surveys. Nobody vouches, so every introduction is up to the operator.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
+use common::cluster::members::Member;
+use common::cluster::survey::{Response, Survey};
+use common::config::Seating;
+use common::identity::{ClusterId, NodeId};
+use common::invitation::{Ticket, Verifier};
+use common::modes::Mode;
+use common::node::{Input, Node, Snapshot, Task};
+use common::ops::reply::Reply;
+use common::ops::request::{Call, Request};
+use common::ops::trust::Invite;
+use common::protocol::{Answer, Outbox, Protocol, RequestId};
+use common::raft::Raft;
+use common::storage::snapshot::Content;
+use common::time::Time;
+use tests::host::{Host, Pace, Setup, key_of};
+use tests::sim::dice::Dice;
+
+const BEAT: Duration = Duration::from_millis(100);
+
+/// Nodes that answer each other this often without a pause never stop.
+const DELIVERIES_MAX: usize = 100_000;
+
+/// Machines `n0`, `n1` and so on, by their numbers.
+pub(super) struct Fleet {
+    pub(super) now: Time,
+    pub(super) dice: Dice,
+    pub(super) hosts: Vec<Host>,
+    /// The machines that are cut off from all others.
+    pub(super) isolated: BTreeSet<usize>,
+    /// The machines whose nodes have stopped because they were removed.
+    pub(super) retired: BTreeSet<usize>,
+    /// The member that `--join` names on a machine that has data.
+    pub(super) introduced: BTreeMap<usize, usize>,
+    setup: Setup,
+    tickets: BTreeMap<usize, Ticket>,
+    /// Both directions of each link.
+    links: BTreeSet<(usize, usize)>,
+    /// Inputs under way: the other end if they come over a link, and the receiver.
+    queue: VecDeque<(Option<usize>, usize, Input)>,
+    requests: u64,
+    /// The reply to the last request.
+    pub(super) reply: Option<Reply>,
+}
+
+impl Fleet {
+    /// A cluster of one node.
+    pub(super) fn new(seed: u64, seating: Seating, snapshot_every: u64) -> Self {
+        let setup = Setup {
+            pace: Pace { heartbeat_interval: BEAT, election_timeout: BEAT * 4 },
+            mode: Mode::Raft,
+            seating,
+            snapshot_every,
+            log_kept_bytes: 0,
+            causal_log_bytes: 100_000,
+            segment_bytes: 16 * 1_024,
+            is_traced: false,
+            reads_every: 1,
+        };
+        let mut fleet = Self {
+            now: Time::default(),
+            dice: Dice::new(seed),
+            hosts: Vec::new(),
+            isolated: BTreeSet::new(),
+            retired: BTreeSet::new(),
+            introduced: BTreeMap::new(),
+            setup,
+            tickets: BTreeMap::new(),
+            links: BTreeSet::new(),
+            queue: VecDeque::new(),
+            requests: 0,
+            reply: None,
+        };
+        let first = fleet.add_machine();
+        fleet.hosts[first].bootstrap(NodeId(fleet.dice.draw()), ClusterId(7));
+        fleet.start(first);
+        fleet.run(2);
+        fleet
+    }
+
+    pub(super) fn add_machine(&mut self) -> usize {
+        let name = format!("n{}", self.hosts.len());
+        let address = format!("{name}:7101");
+        self.hosts.push(Host::new(name.parse().expect("a name"), address, self.setup));
+        self.hosts.len() - 1
+    }
+
+    pub(super) fn node(&self, machine: usize) -> &Node {
+        self.hosts[machine].node().expect("it runs")
+    }
+
+    pub(super) fn raft(&self, machine: usize) -> Option<&Raft> {
+        self.hosts[machine].node()?.raft()
+    }
+
+    pub(super) fn running(&self) -> Vec<usize> {
+        (0..self.hosts.len()).filter(|machine| self.hosts[*machine].node().is_some()).collect()
+    }
+
+    /// The leader with the highest term.
+    pub(super) fn leader(&self) -> Option<usize> {
+        let terms = self.running().into_iter().filter_map(|machine| {
+            self.raft(machine).filter(|raft| raft.leads()).map(|raft| (raft.term(), machine))
+        });
+        terms.max().map(|(_, machine)| machine)
+    }
+
+    /// Reads a machine's disk without starting its node, as `distdbd recover` does.
+    pub(super) fn open(&mut self, machine: usize) {
+        let (fresh, seed) = (NodeId(self.dice.draw()), self.dice.draw());
+        self.hosts[machine].start(fresh, seed).expect("its disk is intact");
+    }
+
+    pub(super) fn start(&mut self, machine: usize) {
+        self.open(machine);
+        self.step(machine, Input::Start);
+    }
+
+    pub(super) fn stop(&mut self, machine: usize) {
+        self.unlink_all(machine);
+        self.queue.retain(|(_, to, _)| *to != machine);
+        self.hosts[machine].end();
+    }
+
+    pub(super) fn isolate(&mut self, machine: usize) {
+        self.isolated.insert(machine);
+        self.unlink_all(machine);
+    }
+
+    /// Starts an empty machine with a token for its name, if the leader makes one.
+    pub(super) fn invite(&mut self, machine: usize, observer: bool) -> bool {
+        let Some(leader) = self.leader() else { return false };
+        let name = Some(self.hosts[machine].name().clone());
+        let verifier = Verifier(key_of(self.dice.draw()).0);
+        self.ask(
+            leader,
+            Request::MemberInvite(Invite { name, verifier, observer, ..Invite::new() }),
+        );
+        self.settle();
+        let Some(Reply::Invited(invited)) = &self.reply else { return false };
+        let ticket =
+            Ticket { invitation: invited.invitation, index: invited.index, is_proven: true };
+        self.tickets.insert(machine, ticket);
+        self.retired.remove(&machine);
+        self.hosts[machine].wipe();
+        self.start(machine);
+        true
+    }
+
+    pub(super) fn ask(&mut self, machine: usize, request: Request) {
+        (self.requests, self.reply) = (self.requests + 1, None);
+        let id = RequestId { connection: 1, sequence: self.requests };
+        self.step(machine, Input::Request { id, call: Call::new(request) });
+    }
+
+    /// Lets so many heartbeats pass.
+    pub(super) fn run(&mut self, beats: usize) {
+        for _ in 0..beats {
+            self.now = self.now + BEAT;
+            for machine in 0..self.hosts.len() {
+                self.look_around(machine);
+                let deadline = self.hosts[machine].node().and_then(Node::deadline);
+                if deadline.is_some_and(|deadline| deadline <= self.now) {
+                    self.step(machine, Input::Tick);
+                }
+                self.settle();
+            }
+        }
+    }
+
+    pub(super) fn settle(&mut self) {
+        self.deliver(DELIVERIES_MAX);
+        assert!(self.queue.is_empty(), "the nodes never stop talking");
+    }
+
+    pub(super) fn deliver(&mut self, most: usize) {
+        for _ in 0..most {
+            let Some((_, to, input)) = self.queue.pop_front() else { return };
+            self.step(to, input);
+        }
+    }
+
+    /// What the node on a machine finds out. If it `listens`, it is not started.
+    pub(super) fn survey(&self, machine: usize, listens: bool) -> Survey {
+        let (node, hello) = (self.node(machine), self.node(machine).hello());
+        let (mut survey, mut strangers) = (Survey::new(&node.knowledge()), Vec::new());
+        let callers = self.running().into_iter().filter(|other| {
+            self.can_talk(machine, *other)
+                && self.node(*other).other_members().any(|member| member.id == hello.node)
+        });
+        for caller in callers {
+            let Hello { node: id, name, address, epoch, keys, .. } = self.node(caller).hello();
+            let member = Member { id, name, address, epoch, keys };
+            match node.relation(id) {
+                Relation::Stranger => strangers.push(member),
+                Relation::Member(_) if listens => survey.add_caller(member),
+                Relation::Member(_) | Relation::Removed => {}
+            }
+        }
+        survey.set_strangers(strangers);
+        while let unasked @ [_, ..] = survey.take_unasked().as_slice() {
+            for member in unasked {
+                let Some(other) = self.reach(machine, member.id) else { continue };
+                let response = match self.node(other).check(&hello) {
+                    Ok(()) => Response::Knows(Box::new(self.node(other).knowledge())),
+                    Err(HelloError::Removed) => Response::Removed,
+                    Err(HelloError::Stranger) => Response::Unacquainted,
+                    Err(_) => Response::Silent,
+                };
+                survey.record(member.clone(), response);
+            }
+        }
+        survey
+    }
+
+    fn can_talk(&self, one: usize, other: usize) -> bool {
+        one != other && !self.isolated.contains(&one) && !self.isolated.contains(&other)
+    }
+
+    /// The machine on which `node` runs, if `from` can talk to it.
+    fn reach(&self, from: usize, node: NodeId) -> Option<usize> {
+        let is_it = |host: &Host| host.id() == node && host.node().is_some();
+        self.hosts.iter().position(is_it).filter(|other| self.can_talk(from, *other))
+    }
+
+    /// Dials the missing members, and asks where `--join` says.
+    fn look_around(&mut self, machine: usize) {
+        let Some(node) = self.hosts[machine].node() else { return };
+        let hello = Hello { purpose: Purpose::Join, ..node.hello() };
+        let missing = node.other_members().filter(|member| node.is_member(member.id));
+        let missing = missing.filter_map(|member| self.reach(machine, member.id));
+        let missing: Vec<_> = missing.filter(|it| !self.links.contains(&(machine, *it))).collect();
+        let seed = match hello.cluster {
+            None => self.leader(),
+            Some(_) => self.introduced.remove(&machine),
+        };
+        if let Some(seed) = seed.filter(|seed| self.can_talk(machine, *seed)) {
+            let ticket = self.tickets.get(&machine).copied();
+            self.queue.push_back((None, seed, Input::Newcomer(Box::new(hello), ticket)));
+        }
+        for other in missing {
+            self.dial(machine, other);
+        }
+    }
+
+    fn dial(&mut self, from: usize, to: usize) {
+        let (ours, theirs) = (self.node(from).hello(), self.node(to).hello());
+        match (self.node(to).check(&ours), self.node(from).check(&theirs)) {
+            (Ok(()), Ok(())) => {
+                self.links.extend([(from, to), (to, from)]);
+                self.queue.push_back((Some(to), from, Input::PeerUp(Box::new(theirs))));
+                self.queue.push_back((Some(from), to, Input::PeerUp(Box::new(ours))));
+            }
+            (Err(HelloError::Removed), _) => self.queue.push_back((None, from, Input::Removed)),
+            (_, _) => {}
+        }
+    }
+
+    fn unlink_all(&mut self, machine: usize) {
+        (0..self.hosts.len()).for_each(|other| self.unlink(machine, other));
+    }
+
+    fn unlink(&mut self, one: usize, other: usize) {
+        for (from, to) in [(one, other), (other, one)] {
+            if self.links.remove(&(from, to)) {
+                self.queue.retain(|(sender, receiver, _)| (*sender, *receiver) != (Some(from), to));
+                self.queue.push_back((None, to, Input::PeerDown(self.hosts[from].id())));
+            }
+        }
+    }
+
+    fn step(&mut self, machine: usize, input: Input) {
+        let host = &mut self.hosts[machine];
+        if host.node().is_none() {
+            return;
+        }
+        let (early, effects) = host.step(self.now, [input]).expect("its disk works");
+        let late = host.commit(effects).expect("its disk works");
+        let mut tasks = self.send(machine, early);
+        tasks.extend(self.send(machine, late));
+        for task in tasks {
+            if self.hosts[machine].node().is_some() {
+                self.work(machine, task);
+            }
+        }
+    }
+
+    fn send(&mut self, machine: usize, outbox: Outbox<Node>) -> Vec<Task> {
+        let from = self.hosts[machine].id();
+        for envelope in outbox.messages {
+            for peer in envelope.to.as_slice() {
+                let to = self.reach(machine, *peer);
+                if let Some(to) = to.filter(|to| self.links.contains(&(machine, *to))) {
+                    let input = Input::Message { from, message: envelope.message.clone() };
+                    self.queue.push_back((Some(machine), to, input));
+                }
+            }
+        }
+        for peer in outbox.disconnects {
+            self.reach(machine, peer).into_iter().for_each(|other| self.unlink(machine, other));
+        }
+        for (id, answer) in outbox.answers {
+            if let Answer::Reply(_, Ok(reply)) = answer
+                && id.sequence == self.requests
+            {
+                self.reply = Some(reply);
+            }
+        }
+        outbox.tasks
+    }
+
+    fn work(&mut self, machine: usize, task: Task) {
+        let done = match task {
+            Task::WriteSnapshot(Snapshot::Raft(snapshot)) => self.write(machine, &*snapshot),
+            Task::WriteSnapshot(Snapshot::Causal(snapshot)) => self.write(machine, &*snapshot),
+            Task::SendSnapshot(to) => Input::SnapshotSent { to, index: self.transfer(machine, to) },
+            Task::Verify(node, ..) => {
+                let outcome = self.reach(machine, node).map(drop).ok_or("no answer".to_owned());
+                Input::Verified { node, outcome }
+            }
+            Task::Receive(node, reception) => {
+                let asker = self.reach(machine, node);
+                return self.queue.extend(asker.map(|it| (None, it, Input::Reception(reception))));
+            }
+            Task::Release(kind, mark) => {
+                return self.hosts[machine].release(kind, mark).expect("its disk works");
+            }
+            Task::Retire => {
+                self.retired.insert(machine);
+                return self.stop(machine);
+            }
+            Task::MakeKey => unreachable!("nobody rotates a key"),
+        };
+        self.queue.push_back((None, machine, done));
+    }
+
+    fn write<C: Content>(&mut self, machine: usize, snapshot: &C) -> Input {
+        self.hosts[machine].write_snapshot(snapshot).expect("its disk works");
+        Input::written(C::KIND, Some(snapshot.mark()))
+    }
+
+    fn transfer(&mut self, from: usize, to: NodeId) -> Option<u64> {
+        let (to, (index, frames)) = (self.reach(from, to)?, self.hosts[from].newest_snapshot()?);
+        let snapshot = self.hosts[to].receive_snapshot(&frames).expect("its disk works");
+        self.step(to, Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
+        Some(index)
+    }
+}
