@@ -69,7 +69,7 @@ test: ## run the Rust tests and the shell tests; PART=all plays every seed of th
 	@# The unit tests are built while the shell tests wait; `cargo test` reports any error.
 	@status=0; \
 	export DISTDB_BIN=$(BUILT)/debug; \
-	nice -n 19 $(BUILD_DEV) >/dev/null 2>&1 & \
+	$(BUILD_DEV) >/dev/null 2>&1 & \
 	$(BATS) tests/bats || status=$$?; \
 	wait; \
 	echo "The long random tests play the seeds of PART=$(PART)."; \

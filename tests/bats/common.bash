@@ -16,6 +16,9 @@ export BATS_TEST_TIMEOUT=120
 # Of everything that is awaited. Machines may be slow and tests run side by side.
 WAIT_SECONDS_MAX=30
 
+# To clear huge pages is a fifth of the work of a daemon that lives for a second.
+export MIMALLOC_ALLOW_THP=0
+
 # A token of a cluster at 127.0.0.1:1.
 export NOWHERE=distdb1_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAQABCzEyNy4wLjAuMToxum-GTw
 
@@ -69,15 +72,16 @@ ctl() {
     "$bin/distdbctl" "$@"
 }
 
-# Asks again and again until the command succeeds.
+# Asks again and again until the command succeeds; after the first tries, only ten times a second.
 eventually() {
-    local deadline=$((SECONDS + WAIT_SECONDS_MAX))
+    local deadline=$((SECONDS + WAIT_SECONDS_MAX)) _pause=10
     until "$@"; do
         if [ $SECONDS -ge $deadline ]; then
             echo "never became true: $*" >&2
             return 1
         fi
-        sleep 0.02
+        _pause=$((_pause < 50 ? _pause * 2 : 99))
+        sleep "0.0$_pause"
     done
 }
 
