@@ -4,7 +4,7 @@ use clap::{Arg, Command};
 
 use crate::manual::markdown::Block;
 
-/// A line for the command, or one for each of its subcommands.
+/// A line for the command if it works by itself, and one for each of its subcommands.
 pub(super) fn synopsis(command: &Command) -> Block {
     let line = |command: &Command| {
         let mut words = vec![format!("`{}`", command.get_bin_name().unwrap_or("distdbctl"))];
@@ -14,10 +14,9 @@ pub(super) fn synopsis(command: &Command) -> Block {
     };
     Block::Synopsis(if command.get_name() == "distdbctl" {
         vec!["`distdbctl` [--node NAME] [-o text|json|raw] COMMAND ...".to_owned()]
-    } else if command.has_subcommands() {
-        command.get_subcommands().map(line).collect()
     } else {
-        vec![line(command)]
+        let itself = (!command.is_subcommand_required_set()).then_some(command);
+        itself.into_iter().chain(command.get_subcommands()).map(line).collect()
     })
 }
 
