@@ -162,6 +162,27 @@ write() {
     holds node1 count "$(<count.count)"
 }
 
+@test "the backup units notice damage, and DISTDB_RESTORE works in the daemon's sandbox" {
+    one_member
+    refute inside 'systemctl start distdb-backup-check@node1'
+    inside 'systemctl enable --now distdb-backup@node1 distdb-backup-check@node1.timer'
+    eventually ctl --node node1 health --backup-within 1m
+    backups=/var/lib/distdb-backup/node1
+    ctl --node node1 put k good
+    ctl --node node1 put k mistake
+    eventually inside "distdbctl backup verify $backups | grep -P '^revision\t3$'"
+    inside 'systemctl start distdb-backup-check@node1'
+    inside "printf '%s\n' DISTDB_LISTEN=127.0.0.2:7101 DISTDB_RESTORE=$backups DISTDB_AT=2 >/etc/distdb/old.env
+        systemctl start distdbd@old"
+    eventually holds old k good
+    inside 'distdbctl --node node1 backup /root/hidden.backup
+        printf "%s\n" DISTDB_LISTEN=127.0.0.3:7101 DISTDB_RESTORE=/root/hidden.backup >/etc/distdb/new.env'
+    refute inside 'systemctl start distdbd@new'
+    [ "$(inside 'systemctl show --property ExecMainStatus --value distdbd@new')" = 78 ]
+    inside "systemctl stop distdb-backup@node1; truncate -s -10 $backups/*.backup"
+    refute inside 'systemctl start distdb-backup-check@node1'
+}
+
 @test "a node that doesn't come back ends the restarts, but not the upgrade" {
     three_members
     pid=$(pid_of distdbd@node2)
