@@ -14,7 +14,7 @@ pub(crate) const UNFINISHED: &str = ".unfinished";
 
 /// How many bytes are written between two syncs. One long sync would delay those of a node on the
 /// same disk.
-const SYNC_BYTES: usize = 4 * 1024 * 1024;
+pub(crate) const SYNC_BYTES: usize = 4 * 1024 * 1024;
 
 /// A file that is being written. It is removed if this is dropped before [`Self::finish`].
 #[derive(Debug)]

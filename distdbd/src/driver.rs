@@ -244,6 +244,7 @@ impl Driver {
             PeerInput::Messages { from, serial, messages, bytes: _ } => {
                 if self.peers.is_current(from, serial) {
                     self.node.hear(messages.clock);
+                    messages.backup.into_iter().for_each(|it| self.node.hear_of_backup(now, it));
                     for message in messages.messages {
                         self.node.step(now, Input::Message { from, message }, effects);
                     }
@@ -301,6 +302,7 @@ impl Driver {
             ClientInput::Closed { .. } if self.ending.is_some() => {}
             ClientInput::Closed { connection } => {
                 self.backups.on_closed(connection);
+                self.node.keep_changes_after(self.backups.oldest_revision());
                 for request in self.clients.on_closed(connection) {
                     self.secrets.remove(&request);
                     self.node.step(self.now(), Input::Abandoned(request), effects);

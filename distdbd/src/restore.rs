@@ -5,10 +5,8 @@ use std::io::{self, BufReader};
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
-use common::backup::directory::{Chain, restore_from};
-use common::backup::format::BackupError;
-use common::backup::{Contents, REVISION_GAP, Restored, restore};
-use common::identity::ClusterId;
+use common::backup::directory::Chain;
+use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::ops::keys::Moment;
@@ -39,7 +37,7 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
     }
     let restored =
         read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
-    let Restored { contents, reached, is_before_gap } = restored.map_err(Failure::Configuration)?;
+    let (Restored { contents, reached, .. }, doubts) = restored.map_err(Failure::Configuration)?;
     let (hash, revision) = (contents.hash(), contents.state.revision);
     let mut contents = write(args, path, contents, reached)?;
     // What counts is what the files hold.
@@ -54,22 +52,25 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
     }
     let (time, hash) = (show_unix_ms(contents.unix_ms), format!("{hash:016x}"));
     tracing::info!(revision, %time, %hash, "restored a backup, and founded a new cluster");
-    if is_before_gap {
+    doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    if args.restore_only && contents.broadcast.keys() > 0 {
         tracing::warn!(
-            "the backup has a gap at that time; what was written after {time} is missing"
+            keys = contents.broadcast.keys(),
+            "keys in broadcast mode are only in memory, so this directory does not have them; to \
+             get them, start the node with --restore and an empty directory"
         );
     }
     start.found.broadcast = contents.broadcast;
     Ok(start)
 }
 
-fn read(path: &Path, until: Option<Moment>) -> Result<Restored, BackupError> {
+fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
     if !path.is_dir() {
-        return restore(BufReader::new(File::open(path)?), io::empty(), until);
+        return Ok((restore(BufReader::new(File::open(path)?), io::empty(), until)?, Vec::new()));
     }
     let files = fs::read_dir(path)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let open = |file: &str| File::open(path.join(file)).map(BufReader::new);
-    restore_from(&Chain::among(files), until, open)
+    Ok(restore_moment(&Chain::among(files), until, open)?)
 }
 
 /// Writes the files of a founder. Its record comes last: until then the directory counts as empty.
@@ -85,7 +86,7 @@ fn write(
         return Err(Failure::Configuration(anyhow!("{} is not empty", path.display())));
     }
     let keyring = Keyring::open(path, None)?;
-    let owner = Owner { cluster: ClusterId(rand::random()), node: keyring.first_id() };
+    let owner = Owner { cluster: successor(&contents, rand::random()), node: keyring.first_id() };
     let failed = |error| Failure::at_start(anyhow::Error::new(error).context("can't restore"));
     if contents.mode.has_log() {
         let empty = common::kv::state::State::new(contents.mode);

@@ -166,6 +166,12 @@ fn a_hello_keeps_its_text() {
 #[test]
 fn a_clock_keeps_its_bytes() {
     let mut bytes = Vec::new();
+    // A released node reads only the clock of a frame that also has the last backup.
+    frame::encode_stamp(300, postcard::from_bytes(&[7, 9]).ok(), &mut bytes);
+    assert_eq!(bytes[8..], [1, Kind::Clock as u8, 0xac, 0x02, 7, 9]);
+    let frame = frame::decode(&bytes, 64).expect("sound").expect("complete");
+    assert_eq!(frame.message(), Ok(300_u64));
+    bytes.clear();
     frame::encode_clock(300, &mut bytes);
     assert_eq!(bytes[8..], [1, Kind::Clock as u8, 0xac, 0x02]);
     let frame = frame::decode(&bytes, FRAME_BYTES_MAX).expect("sound").expect("whole");

@@ -4,9 +4,11 @@ use std::io::{self, Read};
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
 
+use serde::{Deserialize, Serialize};
+
 use crate::backup::format::BackupError;
-use crate::backup::restore::reaches;
-use crate::backup::{Restored, restore};
+use crate::backup::timeline::Damage;
+use crate::backup::{RestoreError, Restored, restore_moment};
 use crate::ops::keys::Moment;
 use crate::time::{millis, show_unix_ms};
 
@@ -43,13 +45,54 @@ impl Chain {
         self.file("changes")
     }
 
+    /// The name of the follower's [`Note`].
+    pub(super) fn note(self) -> String {
+        self.file("followed")
+    }
+
+    /// All its files, in an order in which they can be removed without leaving damage.
+    pub(super) fn files(self) -> [String; 3] {
+        [self.note(), self.changes(), self.full()]
+    }
+
+    /// The name of the subdirectory for the chains that this one has replaced.
+    pub(super) fn replaced(self) -> String {
+        self.file("replaced")
+    }
+
     /// Without colons, which some shares refuse.
     fn file(self, ending: &str) -> String {
         format!("{}_{}.{ending}", show_unix_ms(self.unix_ms).replace(':', "-"), self.revision)
     }
 }
 
-/// Restores a moment, or the newest, from the chains of a directory.
+/// What the follower knew of a chain when it last looked: a line of JSON. Version 0.2.0 wrote none.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Note {
+    /// The length of its changes.
+    pub(super) bytes: u64,
+    /// Nothing was changed from their end until this time.
+    pub(super) until_ms: u64,
+    /// Whether the cluster was put back to an older copy after this chain.
+    pub(super) is_replaced: bool,
+}
+
+/// A longer file is not a note.
+const NOTE_BYTES_MAX: u64 = 4_096;
+
+impl Note {
+    pub(super) fn read(file: impl Read) -> Option<Self> {
+        let mut bytes = Vec::new();
+        file.take(NOTE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+        serde_json::from_slice(&bytes).ok()
+    }
+
+    pub(super) fn to_bytes(self) -> Vec<u8> {
+        (serde_json::to_string(&self).expect("numbers serialize") + "\n").into_bytes()
+    }
+}
+
+/// The same as [`restore_moment`], without its doubts and the name of a damaged file.
 ///
 /// # Errors
 ///
@@ -59,24 +102,15 @@ pub fn restore_from<R: Read>(
     until: Option<Moment>,
     open: impl Fn(&str) -> io::Result<R>,
 ) -> Result<Restored, BackupError> {
-    let is_before = |it: &&Chain| until.is_none_or(|until| reaches(until, it.revision, it.unix_ms));
-    let chain = chains.iter().rfind(is_before).or(chains.first());
-    let chain = chain.ok_or_else(|| BackupError::Missing("it has no backup".to_owned()))?;
-    let full = open(&chain.full())?;
-    let mut restored = match open(&chain.changes()) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => restore(full, io::empty(), until),
-        changes => restore(full, changes?, until),
-    }?;
-    let (next, end) = (chains.iter().find(|it| *it > chain), restored.reached);
-    restored.is_before_gap = matches!(until, Some(Moment::UnixMs(_)))
-        && restored.contents.state.revision == end
-        && next.is_some_and(|next| next.revision > end);
-    restored.reached = chains.iter().map(|it| it.revision).fold(restored.reached, u64::max);
-    Ok(restored)
+    match restore_moment(chains, until, open) {
+        Ok((restored, _)) => Ok(restored),
+        Err(RestoreError::Damage(Damage { error, .. }) | RestoreError::Other(error)) => Err(error),
+    }
 }
 
-/// How long backups are kept: spans of age, the youngest first, each with the time between two full
-/// backups. Within the first span, changes are kept as well.
+/// How long backups are kept: spans of age, the youngest first, each with a step. Of the first
+/// span every moment is kept, with a full backup for each step. Of the others, the state at each
+/// multiple of the step is kept.
 ///
 /// Invariant: there is a span; ages increase; no step is zero.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +119,7 @@ pub struct Keep(Vec<(Duration, Duration)>);
 /// What is to be removed of a chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Surplus {
+    /// Never returned: the state at a step may be in the changes.
     Changes,
     All,
 }
@@ -112,19 +147,20 @@ impl Keep {
 
     /// What is too much, the oldest first. A chain ends where the next begins, so the newest stays.
     pub fn surplus(&self, chains: &[Chain], now_ms: u64) -> Vec<(Chain, Surplus)> {
-        let (mut surplus, mut last) = (Vec::new(), None);
-        for (chain, next) in chains.iter().zip(chains.iter().skip(1)) {
-            let age = Duration::from_millis(now_ms.saturating_sub(next.unix_ms));
-            let span = self.0.iter().position(|(age_max, _)| age <= *age_max);
-            // Steps are counted from 1970, so the same chain stays the first of its step.
-            let step = span.map(|span| (span, chain.unix_ms / millis(self.0[span].1)));
-            match step {
-                Some((0, _)) => {}
-                Some(_) if step != last => surplus.push((*chain, Surplus::Changes)),
-                Some(_) | None => surplus.push((*chain, Surplus::All)),
-            }
-            last = step;
-        }
-        surplus
+        let pairs = chains.iter().zip(chains.iter().skip(1));
+        let surplus =
+            pairs.filter(|(chain, next)| !self.needs(chain.unix_ms, next.unix_ms, now_ms));
+        surplus.map(|(chain, _)| (*chain, Surplus::All)).collect()
+    }
+
+    /// Whether the chain that has the states from one time to just before another is needed.
+    fn needs(&self, from_ms: u64, to_ms: u64, now_ms: u64) -> bool {
+        let age = Duration::from_millis(now_ms.saturating_sub(to_ms));
+        // Steps are counted from 1970. If a clock was set back, any of them may be in the chain.
+        let has_step = |step: Duration| {
+            to_ms < from_ms || from_ms.div_ceil(millis(step)) < to_ms.div_ceil(millis(step))
+        };
+        let mut spans = self.0.iter().enumerate();
+        spans.any(|(at, (age_max, step))| age <= *age_max && (at == 0 || has_step(*step)))
     }
 }

@@ -8,6 +8,8 @@
 //! Numbers are little-endian; head and items are postcard. Each CRC continues that of the frame
 //! before, so no frame can be missing or out of place, and the empty frame says that all are there.
 //! The length is checked by itself: a damaged one must not look like a file that is still growing.
+//!
+//! In its frame, the head is followed by details. Version 0.2.0 wrote none, and ignores them.
 
 use std::io::{self, Read, Write};
 
@@ -20,6 +22,7 @@ use crate::clock::VectorClock;
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
 use crate::kv::history::{Author, Event};
+use crate::kv::journal::{Mark, STEPS_MAX};
 use crate::kv::state::part::Part;
 use crate::kv::store;
 use crate::modes::Mode;
@@ -34,6 +37,12 @@ const FORMAT: u16 = 1;
 /// The size of the items in a frame; the item that exceeds it is its last.
 const CHUNK_BYTES: usize = 64 * 1024;
 const PLAIN_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
+
+// The marks of a section, five numbers each, fit into the frame of its head.
+const _: () = assert!((STEPS_MAX + 1) * 5 * 10 + CHUNK_BYTES < PLAIN_BYTES_MAX);
+
+/// A tail of so many zeros was left by a power cut. Fewer may be the end of a damaged checksum.
+const TORN_ZEROS_MIN: u64 = 4;
 
 /// What can't be compressed grows a little.
 const FRAME_BYTES_MAX: usize = 2 * PLAIN_BYTES_MAX;
@@ -83,6 +92,54 @@ pub struct Head {
     /// See [`super::Contents::hash`].
     pub hash: u64,
     pub counts: Counts,
+}
+
+/// All that a section says of itself.
+#[derive(Debug, Clone)]
+pub struct Summary {
+    pub head: Head,
+    pub(super) detail: Option<Detail>,
+}
+
+/// What follows a head. Add fields only behind it, in the same way.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Detail {
+    /// The keys in raft mode at the end of the section; for changes, also at their start.
+    pub(super) end: Fingerprint,
+    pub(super) start: Option<Fingerprint>,
+    /// Hashes of the tables, and of the keys in causal and broadcast mode.
+    pub(super) tables: u64,
+    pub(super) others: u64,
+    /// How long before, by a monotonic clock, the contents were last those of the section before.
+    pub(super) interval_ms: Option<u64>,
+    /// The entries that the rows of tables belong to, in order. The first has the rows that were
+    /// changed at an unknown time before it.
+    pub(super) marks: Vec<Mark>,
+}
+
+/// Identifies the keys in raft mode at a revision.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Fingerprint {
+    pub(super) keys: u64,
+    /// The time of their last change, if history has it.
+    pub(super) changed_ms: Option<u64>,
+}
+
+impl Summary {
+    /// Whether these changes begin where a section ends. `None` if only a restore can tell.
+    pub(super) fn continues(&self, before: &Self) -> Option<bool> {
+        let Head { cluster, since, is_whole, .. } = self.head;
+        if (cluster, since) != (before.head.cluster, Some(before.head.revision)) {
+            return Some(false);
+        }
+        let start = self.detail.as_ref().and_then(|detail| detail.start);
+        let Some((start, end)) = start.zip(before.detail.as_ref().map(|detail| detail.end)) else {
+            // A difference comes from the same process as the section before.
+            return (!is_whole).then_some(true);
+        };
+        let times = start.changed_ms.zip(end.changed_ms);
+        Some(start.keys == end.keys && times.is_none_or(|(start, end)| start == end))
+    }
 }
 
 /// How much there is of each kind.
@@ -140,10 +197,10 @@ pub(super) struct Writer<W> {
 }
 
 impl<W: Write> Writer<W> {
-    pub(super) fn begin(head: &Head, mut out: W) -> io::Result<Self> {
+    pub(super) fn begin(head: &Head, detail: &Detail, mut out: W) -> io::Result<Self> {
         out.write_all(MAGIC)?;
         out.write_all(&FORMAT.to_le_bytes())?;
-        let chunk = postcard::to_stdvec(head).expect("a head has no unsized part");
+        let chunk = postcard::to_stdvec(&(head, detail)).expect("a head has no unsized part");
         let mut writer = Self { out, chunk, crc: 0 };
         writer.flush()?;
         Ok(writer)
@@ -189,12 +246,14 @@ pub struct Reader<R> {
     crc: u32,
     /// The bytes that were read.
     offset: u64,
+    /// How many of the last of them are zeros.
+    zeros: u64,
 }
 
 impl<R: Read> Reader<R> {
     /// Begins with the first section.
     pub fn new(input: R) -> Self {
-        Self { input, crc: 0, offset: 0 }
+        Self { input, crc: 0, offset: 0, zeros: 0 }
     }
 
     /// The number of bytes that were read.
@@ -208,9 +267,57 @@ impl<R: Read> Reader<R> {
     ///
     /// [`BackupError`]
     pub fn skim(&mut self) -> Result<Option<Head>, BackupError> {
-        let head = self.head()?;
-        while head.is_some() && self.frame()?.is_some() {}
-        Ok(head)
+        Ok(self.skim_summary()?.map(|summary| summary.head))
+    }
+
+    /// Checks the frames of a file with a single section.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`]
+    pub fn only(&mut self) -> Result<Summary, BackupError> {
+        let summary = self.skim_summary()?.ok_or(BackupError::Truncated)?;
+        self.end().map(|()| summary)
+    }
+
+    fn skim_summary(&mut self) -> Result<Option<Summary>, BackupError> {
+        let summary = self.summary()?;
+        while summary.is_some() && self.frame()?.is_some() {}
+        Ok(summary)
+    }
+
+    /// Reads the next section of a file that is appended to. `None` at its end, and at a torn
+    /// tail: a part of a section, followed by nothing or by zeros. Its items must not be used.
+    pub(super) fn appended(
+        &mut self,
+        each: impl FnMut(Item),
+    ) -> Result<Option<Summary>, BackupError> {
+        let start = self.offset;
+        let read = self.summary().and_then(|summary| {
+            summary.map(|summary| self.items(each).map(|()| summary)).transpose()
+        });
+        match read {
+            Err(BackupError::Truncated) => Ok(None),
+            Err(BackupError::Damaged(_) | BackupError::Format(_))
+                if self.ends_in_zeros(start)? =>
+            {
+                Ok(None)
+            }
+            read => read,
+        }
+    }
+
+    /// Whether the last byte that was read is in a tail of zeros. Reads that tail.
+    fn ends_in_zeros(&mut self, section: u64) -> io::Result<bool> {
+        let failed = self.offset;
+        let is_in_tail = |reader: &Self| reader.offset - reader.zeros < failed;
+        while is_in_tail(self) && !self.read(CHUNK_BYTES)?.is_empty() {}
+        Ok(is_in_tail(self) && (self.zeros >= TORN_ZEROS_MIN || !self.has_data_after(section)))
+    }
+
+    /// Whether anything but zeros was read after an offset.
+    pub(super) fn has_data_after(&self, offset: u64) -> bool {
+        self.offset - self.zeros > offset
     }
 
     /// Checks that nothing follows.
@@ -224,7 +331,7 @@ impl<R: Read> Reader<R> {
     }
 
     /// Begins the next section; `None` at the end of the file.
-    pub(super) fn head(&mut self) -> Result<Option<Head>, BackupError> {
+    pub(super) fn summary(&mut self) -> Result<Option<Summary>, BackupError> {
         let magic = self.read(MAGIC.len())?;
         if magic.is_empty() {
             return Ok(None);
@@ -236,8 +343,10 @@ impl<R: Read> Reader<R> {
             FORMAT => self.crc = 0,
             other => return Err(BackupError::Format(other)),
         }
-        let head = postcard::from_bytes(&self.chunk()?.unwrap_or_default());
-        head.map(Some).map_err(|_| BackupError::Damaged("its head can't be read"))
+        let chunk = self.chunk()?.unwrap_or_default();
+        let (head, rest) = postcard::take_from_bytes(&chunk)
+            .map_err(|_| BackupError::Damaged("its head can't be read"))?;
+        Ok(Some(Summary { head, detail: postcard::from_bytes(rest).ok() }))
     }
 
     /// Reads the items after a head. After an error they must not be used.
@@ -288,6 +397,8 @@ impl<R: Read> Reader<R> {
     fn read(&mut self, count: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(count.min(CHUNK_BYTES));
         self.offset += self.input.by_ref().take(count as u64).read_to_end(&mut bytes)? as u64;
+        let zeros = bytes.iter().rev().take_while(|byte| **byte == 0).count();
+        self.zeros = zeros as u64 + if zeros == bytes.len() { self.zeros } else { 0 };
         Ok(bytes)
     }
 }

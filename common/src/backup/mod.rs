@@ -1,36 +1,52 @@
 //! Backups: the contents of a node as a file, and the way back.
 //!
 //! A backup is a *section* ([`mod@format`]). A full one has everything. A section of changes has
-//! what has happened since the one before: the changes of raft mode one by one, so that every
-//! revision can be restored, and of all else only the difference. A continuous backup is a
-//! [`directory`] of full sections, each with a file of changes. The [`builder`] makes a backup from
-//! data that comes from elsewhere.
+//! what has happened since the one before: the changes of raft mode one by one, from history and
+//! from the node's [`journal`], and of the keys in other modes only the difference. A continuous
+//! backup is a [`directory`] of full sections, each with a file of changes; [`follow`] writes it,
+//! and its [`timeline`] says what it can restore. The [`builder`] makes a backup from data that
+//! comes from elsewhere.
 //!
 //! No key of a node, no member and no invitation is in a backup.
 //!
+//! # Invariants
+//!
+//! - A restore gives the state at the moment that was asked for, or an error, or a [`Doubt`].
+//! - A chain has one history: each section begins with the keys with which the one before ends.
+//!
 //! # Not done
 //!
-//! - A moment within a section is exact only for keys in raft mode and their leases. All else is as
-//!   at the end of the section before; or of this one, if those keys need its modes.
+//! - Keys in causal and broadcast mode have no history. Within a section they are as at the end of
+//!   the one before.
 
 pub mod builder;
+mod changes;
 pub mod directory;
+pub mod follow;
 pub mod format;
+mod parts;
 mod restore;
+mod section;
+mod seek;
 #[cfg(test)]
 mod tests;
+pub mod timeline;
 
-pub use restore::{REVISION_GAP, Restored, restore};
+pub use changes::Source;
+pub use restore::{
+    REVISION_GAP, RestoreError, Restored, restore, restore_moment, successor, verify_chain,
+};
+pub use seek::Doubt;
 
-use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::backup::format::{Change, Counts, Head, Item, Writer};
+use crate::backup::format::{Counts, Detail, Fingerprint, Head, Item, Writer};
 use crate::desk::compacted;
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
+use crate::kv::journal;
 use crate::kv::state::State;
 use crate::kv::state::part::Part;
 use crate::modes::Mode;
@@ -45,7 +61,7 @@ pub struct Contents {
     pub node: NodeName,
     /// The mode in which the cluster was founded.
     pub mode: Mode,
-    /// The moment, by the node's clock.
+    /// The moment, by the leader's clock as far as the node knows it.
     pub unix_ms: u64,
     /// The last applied entry.
     pub index: u64,
@@ -57,10 +73,15 @@ pub struct Contents {
 impl Contents {
     /// Equal for equal keys, values, leases, locks, modes and rules, in whichever cluster.
     pub fn hash(&self) -> u64 {
-        let tables = self.state.tables().map(|row| id_of(&row)).fold(0, u64::wrapping_add);
-        let all =
-            [tables, self.state.store.hash(), self.causal.store.hash(), self.broadcast.hash()];
-        xxh3_64(all.map(u64::to_le_bytes).as_flattened())
+        hash_of(self.tables_hash(), self.state.store.hash(), self.other_hashes())
+    }
+
+    fn tables_hash(&self) -> u64 {
+        self.state.tables().map(|row| id_of(&row)).fold(0, u64::wrapping_add)
+    }
+
+    fn other_hashes(&self) -> [u64; 2] {
+        [self.causal.store.hash(), self.broadcast.hash()]
     }
 
     /// Checks that the changes which are asked for are known.
@@ -92,16 +113,18 @@ impl Contents {
         if !has_history {
             (head.history.0, head.counts.changes) = (head.revision + 1, 0);
         }
-        let mut writer = Writer::begin(&head, out)?;
+        let mut writer = Writer::begin(&head, &self.detail(), out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
         let history = has_history.then(|| self.state.history.kept().map(Part::Change));
         writer.add(keys.chain(history.into_iter().flatten()).map(Item::Part))?;
-        self.write_the_rest(&mut writer)?;
+        writer.add(self.state.tables().map(Item::Part))?;
+        self.write_other_modes(None, &mut writer)?;
         writer.end()
     }
 
     /// Writes the changes after a revision that [`Self::check`] has accepted. If the contents at
-    /// that revision are not at hand, all but the keys in raft mode is written again.
+    /// that revision are not at hand, all but the keys in raft mode is written again. Unlike
+    /// [`Source::write`], it can't say when leases and locks have changed.
     ///
     /// # Errors
     ///
@@ -112,34 +135,38 @@ impl Contents {
         then: Option<&Self>,
         out: impl Write,
     ) -> io::Result<()> {
-        let then = then.filter(|then| then.state.revision == since);
-        let head = self.head(Some(since), then.is_none());
-        if head.revision == since && then.is_some_and(|then| then.hash() == head.hash) {
-            return Ok(());
-        }
-        let mut writer = Writer::begin(&head, out)?;
-        writer.add(self.state.history.since(since + 1).map(|it| Item::Change(Change::of(it))))?;
-        match then {
-            Some(then) => self.write_difference(then, &mut writer)?,
-            None => self.write_the_rest(&mut writer)?,
-        }
-        writer.end()
+        changes::write(self, None, since, then, None, out)
     }
 
-    fn write_the_rest(&self, writer: &mut Writer<impl Write>) -> io::Result<()> {
-        writer.add(self.state.tables().map(Item::Part))?;
-        writer.add(self.causal.store.iter().flat_map(|(key, _)| self.versions(key)))?;
-        writer.add(self.broadcast.entries_after(None).filter_map(|(key, _)| self.entry(key)))
-    }
-
-    fn write_difference(&self, then: &Self, writer: &mut Writer<impl Write>) -> io::Result<()> {
-        let mut old: BTreeSet<u64> = then.state.tables().map(|row| id_of(&row)).collect();
-        writer.add(self.state.tables().filter(|row| !old.remove(&id_of(row))).map(Item::Part))?;
-        writer.add(old.into_iter().map(Item::Gone))?;
+    /// Writes the keys in causal and broadcast mode: all, or those that differ from `then`.
+    fn write_other_modes(
+        &self,
+        then: Option<&Self>,
+        writer: &mut Writer<impl Write>,
+    ) -> io::Result<()> {
+        let Some(then) = then else {
+            writer.add(self.causal.store.iter().flat_map(|(key, _)| self.versions(key)))?;
+            let keys = self.broadcast.entries_after(None);
+            return writer.add(keys.filter_map(|(key, _)| self.entry(key)));
+        };
         let anew = |key: &Key| std::iter::once(Item::Unset(key.clone()));
         let causal = self.causal.store.changed_since(&then.causal.store);
         writer.add(causal.flat_map(|key| anew(key).chain(self.versions(key))))?;
         writer.add(self.broadcast.changed_since(&then.broadcast).filter_map(|key| self.entry(key)))
+    }
+
+    /// The details of a full section.
+    fn detail(&self) -> Detail {
+        let State { store, history, revision, .. } = &self.state;
+        let others = postcard::to_stdvec(&(self.other_hashes(), &self.causal.clock));
+        Detail {
+            end: Fingerprint { keys: store.hash(), changed_ms: history.time_at(*revision) },
+            start: None,
+            tables: self.tables_hash(),
+            others: xxh3_64(&others.expect("a clock has no unsized part")),
+            interval_ms: None,
+            marks: Vec::new(),
+        }
     }
 
     fn versions(&self, key: &Key) -> impl Iterator<Item = Item> {
@@ -181,7 +208,11 @@ impl Contents {
     }
 }
 
+fn hash_of(tables: u64, raft: u64, [causal, broadcast]: [u64; 2]) -> u64 {
+    xxh3_64([tables, raft, causal, broadcast].map(u64::to_le_bytes).as_flattened())
+}
+
 /// Identifies a row of a table by all that it holds.
 fn id_of(row: &Part) -> u64 {
-    xxh3_64(&postcard::to_stdvec(row).expect("a row has no unsized part"))
+    xxh3_64(&journal::encode(row))
 }

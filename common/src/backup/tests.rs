@@ -1,5 +1,9 @@
 #![expect(clippy::cast_possible_truncation, reason = "the numbers are small")]
 
+mod following;
+mod life;
+mod world;
+
 use std::time::Duration;
 
 use super::directory::{Chain, Keep, Surplus};
@@ -143,11 +147,31 @@ fn every_revision_and_every_second_can_be_restored() {
 
 #[test]
 fn a_time_that_came_twice_is_refused() {
-    let mut moments = moments();
-    moments[3].unix_ms = 99_000;
-    let (full, changes) = (full(&moments[0]), changes(&moments, 1, false));
-    let restored = restore(&*full, &*changes, Some(Moment::UnixMs(6_000)));
-    assert!(matches!(restored, Err(BackupError::Missing(_))));
+    let mut world = world::World::new("1h:1h");
+    for offset_ms in [0, 5_000, 0] {
+        world.offset_ms = offset_ms;
+        world.put("k", "v");
+        world.idle(1);
+    }
+    let restored = world.directory.restore(Some(Moment::UnixMs(world.unix_ms())));
+    assert!(matches!(restored, Err(RestoreError::Other(BackupError::Missing(_)))));
+}
+
+/// Version 0.2.0 dated sections by the clock of the node.
+#[test]
+fn the_times_of_changes_count_and_not_those_of_sections() {
+    for offset_ms in [-5_000, 5_000] {
+        let mut moments = moments();
+        for moment in &mut moments[1..] {
+            moment.unix_ms = moment.unix_ms.saturating_add_signed(offset_ms);
+        }
+        let (full, changes) = (full(&moments[0]), changes(&moments, 2, false));
+        for (second, then) in moments.iter().enumerate() {
+            let until = Moment::UnixMs(1_000 * second as u64 + 500);
+            let restored = restore(&*full, &*changes, Some(until)).unwrap().contents;
+            assert_eq!(restored.state.store, then.state.store, "{offset_ms}: {until:?}");
+        }
+    }
 }
 
 #[test]

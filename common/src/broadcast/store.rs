@@ -115,6 +115,13 @@ impl Store {
         self.entries.differing(&earlier.entries).into_iter()
     }
 
+    /// Whether it is the result of merging writes into an earlier store. A node that syncs again
+    /// may have less.
+    pub(crate) fn has_all_of(&self, earlier: &Self) -> bool {
+        let version = |store: &Self, key| store.entry(key).map(|entry| entry.version);
+        self.changed_since(earlier).all(|key| version(self, key) > version(earlier, key))
+    }
+
     /// The number of existing keys.
     pub fn keys(&self) -> u64 {
         self.keys

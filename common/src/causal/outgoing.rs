@@ -21,7 +21,7 @@ use crate::causal::{Causal, Effects, Timer};
 use crate::clock::{Dot, VectorClock};
 use crate::identity::NodeId;
 use crate::observe::{CausalDetail, CausalEvent};
-use crate::time::Time;
+use crate::time::{Time, millis};
 
 /// The size of a message with writes, in bytes; the write that exceeds it is its last.
 const MESSAGE_BYTES: usize = 64 * 1024;
@@ -77,6 +77,12 @@ impl Causal {
             hash: self.store.hash(),
             disk_full: self.room.is_full(),
         })
+    }
+
+    /// The time of a peer's wall clock, from its last heartbeat.
+    pub(crate) fn wall_ms_of(&self, peer: NodeId, now: Time) -> Option<u64> {
+        let (at, wall_ms) = self.peers.get(&peer)?.wall?;
+        Some(wall_ms.saturating_add(millis(now.since(at))))
     }
 
     /// The connected members that are not suspected.

@@ -25,7 +25,7 @@ use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
 use crate::protocol::RequestId;
 use crate::sizes::VALUE_BYTES_MAX;
-use crate::time::{Time, millis};
+use crate::time::Time;
 use crate::value::Value;
 
 /// The timeout of a request that has none.
@@ -302,8 +302,7 @@ impl Causal {
         let news = self.clock.iter().filter(|dot| dot.node != own && !self.told.contains(*dot));
         let past: Vec<Dot> = news.collect();
         past.iter().for_each(|dot| self.told.advance(*dot));
-        let walls = self.peers.values().filter_map(|peer| peer.wall);
-        let walls = walls.map(|(at, ms)| ms.saturating_add(millis(now.since(at))));
+        let walls = self.peers.keys().filter_map(|peer| self.wall_ms_of(*peer, now));
         let limit = hybrid::limit_ms(self.hybrid.wall_ms(now), walls);
         let held = self.store.get(&key).iter().map(|version| version.time).max();
         let time = self.hybrid.tick(now, limit, held.unwrap_or_default());

@@ -129,6 +129,7 @@ impl Desk {
         let outcome = payload.command().map(|(stamp, command)| {
             let Applied { outcome, duplicate, turns } =
                 self.state.apply(id.index.0, stamp, command);
+            self.journal.record(id.index.0, stamp.unix_ms, &self.state);
             self.requests.turns.extend(turns);
             // After a restart without the others, a node must know modes and rules. So the commit
             // of this entry is saved now, and not only with the next heartbeat.
@@ -168,6 +169,7 @@ impl Desk {
         while let Some((id, entry)) = self.raft.next_committed() {
             if let Some((stamp, command)) = entry.payload.command() {
                 self.state.apply(id.index.0, stamp, command);
+                self.journal.record(id.index.0, stamp.unix_ms, &self.state);
             }
             self.reserve_seat(id.index, &entry.payload);
             self.raft.on_applied(|| self.state.hash());

@@ -65,6 +65,7 @@ use crate::desk::request::Requests;
 use crate::desk::snapshot::Snapshot;
 use crate::desk::upkeep::Upkeep;
 use crate::identity::NodeId;
+use crate::kv::journal::Journal;
 use crate::kv::state::State;
 use crate::ops::failure::Refusals;
 use crate::protocol::{self, Input, Protocol};
@@ -81,6 +82,7 @@ pub struct Desk {
     raft: Raft,
     /// The result of all applied entries.
     state: State,
+    journal: Journal,
     clock: Clock,
     timers: Timers<Timer>,
     requests: Requests,
@@ -199,6 +201,7 @@ impl Desk {
         let raft = Raft::recover(config.clone(), founds, covered, records)?;
         let draw = ChaCha8Rng::seed_from_u64(config.seed).next_u64();
         let mut desk = Self {
+            journal: Journal::new(raft.applied_index(), &state),
             config,
             raft,
             state,
@@ -228,6 +231,11 @@ impl Desk {
     /// The state after all entries applied here.
     pub fn state(&self) -> &State {
         &self.state
+    }
+
+    /// Its recent changes, for continuous backups.
+    pub(crate) fn journal(&mut self) -> &mut Journal {
+        &mut self.journal
     }
 
     fn with_raft<T>(

@@ -85,6 +85,7 @@ impl Desk {
         if !self.with_raft(effects, |raft, inner| raft.install(now, last, configuration, inner)) {
             return;
         }
+        self.journal.skip_to(last.index.0, &state);
         self.state = state;
         self.describe_state();
         self.forget_proposed(last, effects);

@@ -214,7 +214,18 @@ impl History {
         self.since_amid(revision, 0)
     }
 
-    /// The same without the first `passed` changes of that revision.
+    /// The changes after a revision that are still in memory, even if they are below the floor.
+    pub(crate) fn unswept_after(&self, revision: u64) -> impl Iterator<Item = &Event> {
+        self.events.focus().narrow(self.position(revision + 1)..).into_iter()
+    }
+
+    /// The time of the last change up to a revision, if it is still in memory.
+    pub(crate) fn time_at(&self, revision: u64) -> Option<u64> {
+        let last = self.position(revision + 1).checked_sub(1)?;
+        self.events.get(last).map(|event| event.author.unix_ms)
+    }
+
+    /// The changes from a revision on, without the first `passed` of that revision.
     pub fn since_amid(&self, revision: u64, passed: usize) -> impl Iterator<Item = &Event> {
         let from = self.position(revision.max(self.floor)) + passed;
         self.events.focus().narrow(from..).into_iter()

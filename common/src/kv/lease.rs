@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::kv::difference::difference;
 
 /// The most leases at the same time.
 pub const LEASES_MAX: usize = 1_000_000;
@@ -58,6 +59,11 @@ pub struct Row {
 }
 
 impl Row {
+    fn of(id: LeaseId, lease: &Lease) -> Self {
+        let Lease { ttl_ms, ends_ms, is_own, .. } = *lease;
+        Self { id, ttl_ms, ends_ms, is_own, owner: lease.owner.clone() }
+    }
+
     /// A lease of which only the id is known.
     pub(crate) fn bare(id: LeaseId, ttl_ms: u64, now_ms: u64) -> Self {
         Self::ending(id, ttl_ms, now_ms.saturating_add(ttl_ms))
@@ -186,10 +192,21 @@ impl Leases {
 
     /// All leases, for a snapshot.
     pub fn rows(&self) -> impl Iterator<Item = Row> {
-        self.iter().map(|(id, lease)| {
-            let Lease { ttl_ms, ends_ms, is_own, .. } = *lease;
-            Row { id, ttl_ms, ends_ms, is_own, owner: lease.owner.clone() }
-        })
+        self.iter().map(|(id, lease)| Row::of(id, lease))
+    }
+
+    /// Becomes a copy of a later version, and reports each lease that may differ, before and after.
+    pub(crate) fn catch_up(
+        &mut self,
+        later: &Self,
+        mut each: impl FnMut(Option<Row>, Option<Row>),
+    ) {
+        if !self.all.ptr_eq(&later.all) {
+            for (id, old, new) in difference(&self.all, &later.all) {
+                each(old.map(|it| Row::of(*id, it)), new.map(|it| Row::of(*id, it)));
+            }
+            *self = later.clone();
+        }
     }
 
     /// Adds a lease without keys or claims. Returns whether its id is new.

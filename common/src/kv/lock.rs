@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::kv::difference::difference;
 use crate::ops::locks::Sharing;
 use crate::value::Value;
 
@@ -235,6 +236,30 @@ impl Locks {
             claims.map(|(token, claim)| Row::Claim(name.clone(), *token, claim.clone()))
         });
         claims.chain(self.fences.iter().map(|(token, name)| Row::Valid(name.clone(), *token)))
+    }
+
+    /// Becomes a copy of a later version, and reports each row that differs, before and after.
+    pub(crate) fn catch_up(
+        &mut self,
+        later: &Self,
+        mut each: impl FnMut(Option<Row>, Option<Row>),
+    ) {
+        if self.all.ptr_eq(&later.all) && self.fences.ptr_eq(&later.fences) {
+            return;
+        }
+        let none = OrdMap::new();
+        for (name, old, new) in difference(&self.all, &later.all) {
+            let [old, new] = [old, new].map(|queue| queue.map_or(&none, |queue| &queue.claims));
+            for (token, old, new) in difference(old, new) {
+                let row = |claim: &Claim| Row::Claim(name.clone(), *token, claim.clone());
+                each(old.map(row), new.map(row));
+            }
+        }
+        for (token, old, new) in difference(&self.fences, &later.fences) {
+            let row = |name: &Key| Row::Valid(name.clone(), *token);
+            each(old.map(row), new.map(row));
+        }
+        *self = later.clone();
     }
 
     /// Adds an item of a snapshot. Returns whether it fits those before it.

@@ -3,7 +3,9 @@
 
 pub(crate) mod bytes_shared;
 pub mod command;
+mod difference;
 pub mod history;
+pub mod journal;
 pub mod lease;
 pub mod lock;
 pub mod once;

@@ -3,6 +3,7 @@
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
+use crate::kv::difference::difference;
 use crate::kv::outcome::{Outcome, Remembered};
 use crate::kv::session::Known;
 use crate::ops::request::OnceId;
@@ -94,6 +95,18 @@ impl Once {
     /// All ids, for a snapshot.
     pub fn rows(&self) -> impl Iterator<Item = (OnceId, Done)> {
         self.done.iter().map(|(id, done)| (id.clone(), done.clone()))
+    }
+
+    /// Becomes a copy of a later version, and reports each id that differs, before and after.
+    pub(crate) fn catch_up(
+        &mut self,
+        later: &Self,
+        mut each: impl FnMut(&OnceId, Option<&Done>, Option<&Done>),
+    ) {
+        if !self.done.ptr_eq(&later.done) {
+            difference(&self.done, &later.done).for_each(|(id, old, new)| each(id, old, new));
+            *self = later.clone();
+        }
     }
 
     /// Adds an item of a snapshot. Returns whether its id is new.

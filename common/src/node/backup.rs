@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
-use crate::backup::{Contents, REVISION_GAP};
+use crate::backup::{Contents, REVISION_GAP, Source};
 use crate::causal::Causal;
+use crate::causal::hybrid::SKEW_MS_MAX;
 use crate::desk::snapshot::Snapshot;
 use crate::invitation::Invitations;
+use crate::kv::journal::Journal;
 use crate::kv::state::State;
 use crate::node::Node;
+use crate::ops::backup::{BackedUp, LastBackup};
 use crate::ops::failure::Failure;
+use crate::ops::reply::Reply;
 use crate::raft::Raft;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
@@ -33,12 +37,30 @@ impl Node {
             cluster: self.cluster().expect("it has joined"),
             node: self.config.name.clone(),
             mode: self.config.mode,
-            unix_ms: self.unix_ms(now),
+            unix_ms: self.leader_unix_ms(now),
             index: self.raft().map_or(0, Raft::applied_index),
             state: state.unwrap_or_else(|| State::new(self.config.mode)),
             causal: self.causal.as_ref().map(Causal::keys_now).unwrap_or_default(),
             broadcast: self.broadcast.store().clone(),
         })
+    }
+
+    /// The same with the journal.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Self::contents`].
+    pub fn backup_source(&mut self, now: Time) -> Result<Source, Failure> {
+        let contents = self.contents(now)?;
+        let journal = self.desk.as_mut().map(|desk| desk.journal().clone());
+        let journal = journal.unwrap_or_else(|| Journal::new(0, &contents.state));
+        Ok(Source { contents, journal, now })
+    }
+
+    /// Keeps the changes after a revision for backups, even if history is compacted. `None` if no
+    /// backup is connected.
+    pub fn keep_changes_after(&mut self, revision: Option<u64>) {
+        self.desk.iter_mut().for_each(|desk| desk.journal().keep_after(revision));
     }
 
     /// The snapshot with which this node goes on as the only member. `None` without a log, or if it
@@ -61,8 +83,41 @@ impl Node {
 
     /// The time since a backup was last stored.
     pub fn backup_age(&self, now: Time) -> Option<Duration> {
-        let stored = self.desk.as_ref()?.state().backup_ms?;
-        Some(Duration::from_millis(self.unix_ms(now).saturating_sub(stored)))
+        let age_ms = match &self.desk {
+            Some(desk) => self.leader_unix_ms(now).saturating_sub(desk.state().backup_ms?),
+            None => self.last_backup(now)?.age_ms,
+        };
+        Some(Duration::from_millis(age_ms))
+    }
+
+    /// What to send to peers about the last backup. `None` if the log has it.
+    pub fn last_backup(&self, now: Time) -> Option<LastBackup> {
+        let (heard, last) = self.backed_up?;
+        Some(LastBackup { age_ms: last.age_ms.saturating_add(millis(now.since(heard))), ..last })
+    }
+
+    /// Handles what a peer has sent about the last backup.
+    pub fn hear_of_backup(&mut self, now: Time, last: LastBackup) {
+        if self.desk.is_none() && self.backed_up.is_none_or(|(_, known)| known.clock < last.clock) {
+            self.backed_up = Some((now, last));
+        }
+    }
+
+    /// Answers `backup_done` in a cluster without a log.
+    pub(super) fn note_backup(&mut self, now: Time) -> Reply {
+        self.hear_of_backup(now, LastBackup { clock: self.clock, age_ms: 0 });
+        Reply::BackedUp(BackedUp { unix_ms: self.unix_ms(now) })
+    }
+
+    /// The time by the leader's clock, which dates the changes in history. Its heartbeats are late
+    /// by the delay of the network, so this node's own clock counts if it is only a little ahead.
+    fn leader_unix_ms(&self, now: Time) -> u64 {
+        let own = self.unix_ms(now);
+        let leader = self.raft().and_then(Raft::leader).zip(self.causal.as_ref());
+        let heard = leader.and_then(|(leader, causal)| causal.wall_ms_of(leader, now));
+        heard
+            .filter(|heard| !(*heard..heard.saturating_add(SKEW_MS_MAX)).contains(&own))
+            .unwrap_or(own)
     }
 
     /// The time by this node's wall clock.

@@ -42,6 +42,7 @@ use crate::modes::Mode;
 use crate::node::guard::Guard;
 use crate::node::mixed::Mixed;
 use crate::node::wait::Waits;
+use crate::ops::backup::LastBackup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Header;
 use crate::protocol::{self, Answer, Effects, Protocol};
@@ -138,6 +139,8 @@ pub struct Node {
     causal: Option<Causal>,
     /// The last reading of the wall clock, and its time; a node that has just joined needs it.
     wall: Option<(Time, u64)>,
+    /// The last backup of a cluster without a log, and when this node heard of it.
+    backed_up: Option<(Time, LastBackup)>,
     watches: Watches,
     /// The digest of the mode table when the watches were last compared with it.
     modes_watched: u64,
@@ -253,6 +256,7 @@ impl Node {
             desk,
             causal,
             wall,
+            backed_up: None,
             watches,
             modes_watched,
             waits,

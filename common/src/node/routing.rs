@@ -56,9 +56,8 @@ impl Node {
             {
                 self.check_joined().map(|()| Mode::Raft)
             }
-            Request::Backup(_) if self.desk.is_some() => Ok(Mode::Raft),
+            Request::Backup(_) | Request::BackupDone if self.desk.is_some() => Ok(Mode::Raft),
             Request::MemberRemove(_)
-            | Request::BackupDone
             | Request::MemberSeats(_)
             | Request::UpgradeFinalize
             | Request::MemberPromote(_)
@@ -211,6 +210,7 @@ impl Node {
             Request::Invitations => Ok(self.open_invitations(now)),
             Request::AccessCheck(inquiry) => self.inquire(&inquiry),
             Request::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
+            Request::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
             Request::Live => Ok(self.live()),
             Request::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))

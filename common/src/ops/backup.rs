@@ -48,3 +48,12 @@ pub struct BackedUp {
     /// When, by the leader's clock, in milliseconds since 1970.
     pub unix_ms: u64,
 }
+
+/// The last backup of a cluster in broadcast mode, which has no log for it. Nodes send it along
+/// with their messages. It has an age and no time, so their clocks need not agree.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    /// The Lamport clock of the node to which it was reported: the highest one counts.
+    pub(crate) clock: u64,
+    pub(crate) age_ms: u64,
+}

@@ -4,6 +4,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::ops::backup::LastBackup;
 use crate::sizes::FRAME_BYTES_MAX;
 
 /// The version of the frames' layout.
@@ -25,7 +26,8 @@ pub enum Kind {
     Message = 2,
     /// [`crate::cluster::hello::Received`], in JSON.
     Received = 3,
-    /// The sender's Lamport clock at the time of the next messages, in postcard.
+    /// The sender's Lamport clock at the time of the next messages, in postcard. A
+    /// [`LastBackup`] may follow it, which version 0.2.0 ignores.
     Clock = 4,
     /// [`crate::cluster::joining::Decision`], in JSON.
     Decision = 5,
@@ -74,8 +76,18 @@ pub fn encode<M: Serialize>(message: &M, out: &mut Vec<u8>) {
 
 /// Appends a frame with the sender's Lamport clock.
 pub fn encode_clock(clock: u64, out: &mut Vec<u8>) {
+    encode_stamp(clock, None, out);
+}
+
+/// The same with the last backup, if the sender has one to tell of.
+pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     encode_with(Kind::Clock, out, |out| {
-        *out = postcard::to_extend(&clock, std::mem::take(out)).expect("a number has no parts");
+        let bytes = std::mem::take(out);
+        *out = match backup {
+            Some(backup) => postcard::to_extend(&(clock, backup), bytes),
+            None => postcard::to_extend(&clock, bytes),
+        }
+        .expect("numbers have no unsized part");
     });
 }
 
@@ -144,6 +156,17 @@ impl Frame<'_> {
     /// [`FrameError::Payload`] if it is invalid.
     pub fn message<M: DeserializeOwned>(&self) -> Result<M, FrameError> {
         postcard::from_bytes(self.payload).map_err(|_| FrameError::Payload)
+    }
+
+    /// Decodes the clock, and the last backup if one follows it.
+    ///
+    /// # Errors
+    ///
+    /// [`FrameError::Payload`] if the clock is invalid.
+    pub fn stamp(&self) -> Result<(u64, Option<LastBackup>), FrameError> {
+        let (clock, rest) =
+            postcard::take_from_bytes(self.payload).map_err(|_| FrameError::Payload)?;
+        Ok((clock, postcard::from_bytes(rest).ok()))
     }
 
     /// Decodes the JSON.

@@ -1,8 +1,10 @@
 //! `backup`: fetches a backup from a node.
 
+mod folder;
 mod follow;
 mod format2;
 mod look;
+mod spans;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -35,9 +37,9 @@ pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Resu
         (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
             Err(Problem::usage("show and verify take only a path"))
         }
-        (Some(Look::Show { path }), _) => look::show(path, output),
+        (Some(Look::Show { path, spans }), _) => look::show(path, *spans, output),
         (Some(Look::Verify { path }), _) => look::verify(path, output),
-        (None, Some(directory)) => follow::follow(globals, directory, asked, &args.keep, output),
+        (None, Some(directory)) => follow::follow(globals, directory, &asked, &args.keep, output),
         (None, None) => {
             let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
             let locks =
@@ -65,7 +67,7 @@ fn once(
         bar.set_draw_target(ProgressDrawTarget::hidden());
     }
     bar.set_style(ProgressStyle::with_template("{bytes}, {bytes_per_sec}").expect("well-formed"));
-    let fetched = fetch(client, &Request::Backup(asked.clone()), |bytes| {
+    let fetched = fetch(client, asked, |bytes| {
         bar.inc(bytes.len() as u64);
         match &mut file {
             Some(file) => file.write(bytes),
@@ -124,31 +126,35 @@ fn replacement(path: &Path) -> Result<Replacement, Problem> {
 /// Asks for a section, and passes its bytes on. Returns its revision.
 fn fetch(
     client: &mut Client,
-    first: &Request,
+    asked: &backup::Backup,
     mut take: impl FnMut(&[u8]) -> Result<(), Problem>,
 ) -> Result<u64, Problem> {
-    // Only the beginning can be asked again: the rest belongs to a connection.
-    let more = |client: &mut Client, request: Request| {
-        decode::result(&client.ask_once(&Call::new(request), client.deadline())?)
-    };
-    let mut piece: BackupPiece = if matches!(first, Request::Backup(_)) {
-        client.ask(first)?
-    } else {
-        more(client, first.clone())?
-    };
+    let mut last = piece(client, Request::Backup(asked.clone()))?;
     loop {
-        take(piece.data_b64.as_bytes())?;
-        if !piece.more {
-            return Ok(piece.revision);
+        take(last.data_b64.as_bytes())?;
+        if !last.more {
+            return Ok(last.revision);
         }
-        piece = more(client, Request::BackupMore(BackupMore::new()))?;
+        last = piece(client, Request::BackupMore(BackupMore::new()))?;
     }
 }
 
-/// Tells the cluster that a backup is stored. It is good even if that fails, and `health` then
-/// shows the age of an older one. A stale backup may be of any age, so it does not count.
-fn report(client: &mut Client, asked: &backup::Backup) {
-    if matches!(asked.read, None | Some(keys::Read::Linearizable)) {
-        let _ = client.ask::<BackedUp>(&Request::BackupDone);
+/// Only the beginning of a backup can be asked for again: the rest belongs to a connection.
+fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, Problem> {
+    if matches!(request, Request::Backup(_)) {
+        return client.ask(&request);
     }
+    decode::result(&client.ask_once(&Call::new(request), client.deadline())?)
+}
+
+/// Tells the cluster that a backup is stored, and returns the leader's time. The backup is good even
+/// if that fails, and `health` then shows the age of an older one.
+fn report(client: &mut Client, asked: &backup::Backup) -> Option<u64> {
+    let done = is_fresh(asked).then(|| client.ask::<BackedUp>(&Request::BackupDone))?;
+    done.ok().map(|done| done.unix_ms)
+}
+
+/// Any other backup may be of any age.
+fn is_fresh(asked: &backup::Backup) -> bool {
+    matches!(asked.read, None | Some(keys::Read::Linearizable))
 }

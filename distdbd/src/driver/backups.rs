@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-use common::backup::Contents;
+use common::backup::Source;
 use common::ops::backup::{Backup, BackupMore, BackupPiece};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::Reply;
@@ -29,17 +29,24 @@ pub(crate) struct Backups {
     /// Those that wait until the state is fresh enough.
     pub(super) asked: BTreeMap<RequestId, Backup>,
     threads: BTreeMap<u64, Sender<(RequestId, Order)>>,
+    /// The revision of each connection's last backup.
+    revisions: BTreeMap<u64, u64>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
 }
 
 enum Order {
-    Begin(Box<Contents>, Backup),
+    Begin(Box<Source>, Backup),
     More(BackupMore),
 }
 
 impl Backups {
     pub(crate) fn new(pieces: tokio::sync::mpsc::Sender<ClientInput>) -> Self {
-        Self { asked: BTreeMap::new(), threads: BTreeMap::new(), pieces }
+        Self {
+            asked: BTreeMap::new(),
+            threads: BTreeMap::new(),
+            revisions: BTreeMap::new(),
+            pieces,
+        }
     }
 
     /// Begins a backup. Its first piece is the answer to the request.
@@ -47,9 +54,9 @@ impl Backups {
         &mut self,
         request: RequestId,
         asked: Backup,
-        contents: Contents,
+        source: Source,
     ) -> Result<(), Failure> {
-        contents.check(&asked)?;
+        source.check(&asked)?;
         if !self.threads.contains_key(&request.connection) {
             let busy = || Failure::new(ErrorCode::Overloaded, "too many backups are in progress");
             if self.threads.len() >= BACKUPS_MAX {
@@ -62,7 +69,13 @@ impl Backups {
             thread.spawn(|| giver.run()).map_err(|_| busy())?;
             self.threads.insert(request.connection, sender);
         }
-        self.order(request, Order::Begin(Box::new(contents), asked))
+        self.revisions.insert(request.connection, source.contents.state.revision);
+        self.order(request, Order::Begin(Box::new(source), asked))
+    }
+
+    /// The revision after which a connected client may ask for changes.
+    pub(super) fn oldest_revision(&self) -> Option<u64> {
+        self.revisions.values().copied().min()
     }
 
     pub(super) fn go_on(&self, request: RequestId, more: BackupMore) -> Result<(), Failure> {
@@ -76,6 +89,7 @@ impl Backups {
 
     pub(super) fn on_closed(&mut self, connection: u64) {
         self.threads.remove(&connection);
+        self.revisions.remove(&connection);
         self.asked.retain(|request, _| request.connection != connection);
     }
 }
@@ -97,13 +111,13 @@ struct Giver {
 
 impl Giver {
     fn run(mut self) {
-        let mut last: Option<(Box<Contents>, Backup)> = None;
+        let mut last: Option<(Box<Source>, Backup)> = None;
         loop {
             let next = match self.next_order() {
-                Ok(Order::Begin(contents, asked)) => Some((contents, asked)),
+                Ok(Order::Begin(source, asked)) => Some((source, asked)),
                 Ok(Order::More(BackupMore { full })) => {
                     let same = last.take().filter(|_| full);
-                    same.map(|(contents, asked)| (contents, Backup { since: None, ..asked }))
+                    same.map(|(source, asked)| (source, Backup { since: None, ..asked }))
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     last = None;
@@ -111,17 +125,13 @@ impl Giver {
                 }
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let Some((contents, asked)) = next else {
+            let Some((source, asked)) = next else {
                 self.answer(Err(none_open()));
                 continue;
             };
-            (self.revision, self.bytes) = (contents.state.revision, Vec::new());
-            let then = last.as_ref().map(|(then, _)| &**then);
-            let written = match asked.since {
-                Some(since) => contents.write_changes(since, then, &mut self),
-                None => contents.write(!asked.no_history, &mut self),
-            };
-            last = written.ok().map(|()| (contents, asked));
+            (self.revision, self.bytes) = (source.contents.state.revision, Vec::new());
+            let written = source.write(&asked, last.as_ref().map(|(then, _)| &**then), &mut self);
+            last = written.ok().map(|()| (source, asked));
             if last.is_some() {
                 self.give(false);
             }

@@ -57,7 +57,7 @@ impl Driver {
         let is_news = watchdog::at_disk(|| self.witness.observe(self.origin.elapsed(), events))?;
         // A token may be used at once, so the peer port must know its invitation.
         let is_news = is_news || !self.secrets.is_empty();
-        self.peers.send(self.node.clock(), messages);
+        self.peers.send(self.node.clock(), self.node.last_backup(self.now()), messages);
         for peer in disconnects {
             self.peers.disconnect(peer);
         }
@@ -75,9 +75,9 @@ impl Driver {
         if let Some(asked) = self.backups.asked.remove(&request)
             && let Answer::Reply(_, outcome @ Ok(_)) = &mut answer
         {
-            let contents = self.node.contents(self.now());
-            match contents.and_then(|contents| self.backups.begin(request, asked, contents)) {
-                Ok(()) => return,
+            let source = self.node.backup_source(self.now());
+            match source.and_then(|source| self.backups.begin(request, asked, source)) {
+                Ok(()) => return self.node.keep_changes_after(self.backups.oldest_revision()),
                 Err(failure) => *outcome = Err(failure),
             }
         }

@@ -256,7 +256,10 @@ fn take_messages(buffer: &mut BytesMut) -> Result<Stamped, FrameError> {
     while let Some(frame) = frame::decode(&buffer[taken..], FRAME_BYTES_MAX)? {
         match frame.kind {
             Kind::Message => stamped.messages.push(frame.message()?),
-            Kind::Clock => stamped.clock = stamped.clock.max(frame.message()?),
+            Kind::Clock => {
+                let (clock, backup) = frame.stamp()?;
+                (stamped.clock, stamped.backup) = (stamped.clock.max(clock), backup);
+            }
             Kind::Hello
             | Kind::Refused
             | Kind::Received

@@ -32,6 +32,7 @@ use common::desk::snapshot::Snapshot;
 use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
 use common::node::{Message, Node};
+use common::ops::backup::LastBackup;
 use common::ops::cluster::Report;
 use common::peer::frame;
 use common::protocol::Envelope;
@@ -94,6 +95,7 @@ pub(crate) enum PeerInput {
 pub(crate) struct Stamped {
     pub(crate) messages: Vec<Message>,
     pub(crate) clock: u64,
+    pub(crate) backup: Option<LastBackup>,
     /// Only a limited number of long messages may wait for the driver.
     pub(crate) place: Option<OwnedSemaphorePermit>,
 }
@@ -343,7 +345,12 @@ impl Peers {
 
     /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer gets
     /// all of its own in one piece, unless they are long.
-    pub(crate) fn send(&mut self, clock: u64, messages: Vec<Envelope<Message>>) {
+    pub(crate) fn send(
+        &mut self,
+        clock: u64,
+        backup: Option<LastBackup>,
+        messages: Vec<Envelope<Message>>,
+    ) {
         let Self { links, shared: Shared { faults, .. }, frame } = self;
         self.shared.clock.store(clock, Ordering::Relaxed);
         let bytes_max = if faults.are_active() { 0 } else { PIECE_BYTES_MAX };
@@ -352,7 +359,7 @@ impl Peers {
             for peer in to.as_slice() {
                 let Some(link) = links.get_mut(peer) else { continue };
                 if link.piece.is_empty() {
-                    frame::encode_clock(clock, &mut link.piece);
+                    frame::encode_stamp(clock, backup, &mut link.piece);
                 }
                 link.piece.extend_from_slice(frame);
                 link.flush(bytes_max, faults);

@@ -34,7 +34,7 @@ fn stream(mut bytes: &[u8], bytes_max: usize) {
             Kind::Received => json::<Received>(&frame, budget),
             Kind::Decision => json::<Decision>(&frame, budget),
             Kind::Application => json::<Application>(&frame, budget),
-            Kind::Clock => drop(allocation::within(budget, || frame.message::<u64>())),
+            Kind::Clock => drop(allocation::within(budget, || frame.stamp())),
             Kind::Report => drop(frame.json::<common::ops::cluster::Report>()),
         }
         bytes = rest;

@@ -17,7 +17,7 @@ pub(crate) struct Backup {
     /// Keep running, and add all changes to this directory
     #[arg(long, value_name = "DIR", conflicts_with = "file")]
     pub(crate) follow: Option<PathBuf>,
-    /// With --follow: up to each AGE, keep a full backup for each STEP
+    /// With --follow: up to each AGE, keep the state as of each STEP
     #[arg(long, value_name = "AGE:STEP,...", default_value = "24h:1h,30d:1d", requires = "follow")]
     pub(crate) keep: Keep,
     /// Leave out old values
@@ -30,13 +30,16 @@ pub(crate) struct Backup {
     pub(crate) freshness: Freshness,
 }
 
-/// What is done with a backup that exists.
+// What is done with a backup that exists. A doc comment would replace the help of `backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Look {
-    /// Print what is in a backup; exit 7 if it is damaged
+    /// Print what is in a backup, or which times a directory restores; exit 7 if it is damaged
     Show {
         /// A file, a directory of --follow, or '-' for stdin
         path: PathBuf,
+        /// List the spans of time and their gaps, as on a terminal, instead of the full backups
+        #[arg(long)]
+        spans: bool,
     },
     /// Restore a backup in memory, and compare its hash; exit 7 if it is damaged
     Verify {

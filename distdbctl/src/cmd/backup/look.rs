@@ -1,18 +1,21 @@
 //! `backup show` and `backup verify`. They ask no node.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use common::backup::directory::{Chain, restore_from};
+use common::backup::directory::Chain;
 use common::backup::format::{BackupError, Counts, Head, Reader};
-use common::backup::restore;
+use common::backup::timeline::{Damage, Scan, Span, survey};
+use common::backup::{restore, verify_chain};
 use common::identity::{ClusterId, NodeName};
 use common::modes::Mode;
 use common::time::show_unix_ms;
 use serde::Serialize;
 
 use crate::answer::{Said, Text};
+use crate::cmd::backup::folder::names;
+use crate::cmd::backup::spans::{note_replaced, show_chains, show_spans};
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::{OwnCode, Problem};
@@ -30,68 +33,85 @@ struct Summary {
     counts: Counts,
 }
 
-/// The moments of a chain that can be restored.
-#[derive(Debug, Serialize)]
-struct Span {
-    from: String,
-    to: String,
-    first_revision: u64,
-    last_revision: u64,
-    hash: String,
-}
-
-pub(super) fn show(path: &Path, output: &mut Output) -> Result<Exit, Problem> {
+pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<Exit, Problem> {
     if !path.is_dir() {
-        return summarize(head_of(path).map_err(|error| unreadable(path, &error))?, output);
+        let only = open(path).map_err(Into::into).and_then(|file| Reader::new(file).only());
+        return summarize(only.map_err(|error| unreadable(path, &error))?.head, output);
     }
-    let mut spans = Vec::new();
-    for chain in chains(path).map_err(|error| unreadable(path, &error.into()))? {
-        let (last, _) =
-            end_of(path, chain).map_err(|it| unreadable(&path.join(chain.full()), &it))?;
-        spans.push(Span {
-            from: show_unix_ms(chain.unix_ms),
-            to: show_unix_ms(last.unix_ms),
-            first_revision: chain.revision,
-            last_revision: last.revision,
-            hash: format!("{:016x}", last.hash),
-        });
-    }
-    if spans.is_empty() {
-        return Err(unreadable(path, &BackupError::Missing("it has no backup".to_owned())));
-    }
-    let row = |it: &Span| {
-        let [first, last] = [it.first_revision, it.last_revision].map(|it| it.to_string());
-        vec![it.from.clone(), it.to.clone(), first, last, it.hash.clone()]
+    let Survey { names, scans, spans } = Survey::of(path)?;
+    let exit = match as_spans || output.is_for_people() {
+        true => show_spans(&spans, output)?,
+        false => show_chains(&scans, &spans, output)?,
     };
-    let header = &["from", "to", "first_revision", "last_revision", "hash"];
-    output.answer(&Said::each(Text::Table(header, spans.iter().map(row).collect()), spans))
+    note_replaced(path, &names, output);
+    report(path, scans.into_iter().filter_map(|scan| scan.damage).collect(), output).map(|()| exit)
 }
 
-/// Of a directory, the newest moment is restored, and the checksums of all others are compared.
+/// Each chain of a directory is restored.
 pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, Problem> {
-    let restored = if path.is_dir() {
-        let chains = chains(path).map_err(|error| unreadable(path, &error.into()))?;
-        for chain in &chains {
-            end_of(path, *chain).map_err(|error| unreadable(&path.join(chain.full()), &error))?;
+    if !path.is_dir() {
+        let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), None));
+        let contents = restored.map_err(|error| unreadable(path, &error))?.contents;
+        return summarize(contents.head(None, true), output);
+    }
+    let Survey { names, scans, .. } = Survey::of(path)?;
+    if let Some(newest) = scans.last().filter(|it| it.is_short() && it.damage.is_none()) {
+        let file = path.join(newest.chain.changes());
+        output.note(&format!("{} lacks changes; is it an unfinished copy?", file.display()));
+    }
+    let (mut damages, mut newest) = (orphans(path, &names), None);
+    for Scan { chain, damage, .. } in scans {
+        match damage.map_or_else(|| verify_chain(chain, |file| open(&path.join(file))), Err) {
+            Ok(contents) => newest = Some(contents.head(None, true)),
+            // A follower has just deleted it.
+            Err(_) if !path.join(chain.full()).exists() => {}
+            Err(damage) => damages.push(damage),
         }
-        if let Some(changes) = orphan(path) {
-            return Err(unreadable(&changes, &BackupError::Damaged("its full backup is missing")));
-        }
-        restore_from(&chains, None, |file| open(&path.join(file)))
-    } else {
-        open(path).map_err(Into::into).and_then(|file| restore(file, io::empty(), None))
-    };
-    let restored = restored.map_err(|error| unreadable(path, &error))?;
-    summarize(restored.contents.head(None, true), output)
+    }
+    report(path, damages, output)?;
+    summarize(newest.ok_or_else(|| no_backup(path))?, output)
 }
 
-/// A file of changes without the backup that they follow.
-fn orphan(directory: &Path) -> Option<PathBuf> {
-    fs::read_dir(directory).ok()?.flatten().map(|entry| entry.path()).find(|file| {
-        let has_changes = file.extension().is_some_and(|ending| ending == "changes");
+/// What a directory has.
+struct Survey {
+    names: Vec<String>,
+    scans: Vec<Scan>,
+    spans: Vec<Span>,
+}
+
+impl Survey {
+    fn of(path: &Path) -> Result<Self, Problem> {
+        let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
+        let (scans, spans) =
+            survey(&Chain::among(names.iter().cloned()), |file| open(&path.join(file)));
+        if scans.is_empty() { Err(no_backup(path)) } else { Ok(Self { names, scans, spans }) }
+    }
+}
+
+fn no_backup(path: &Path) -> Problem {
+    unreadable(path, &BackupError::Missing("it has no backup".to_owned()))
+}
+
+/// Names each damaged file; the last one as the error.
+fn report(directory: &Path, mut damages: Vec<Damage>, output: &Output) -> Result<(), Problem> {
+    let problem = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
+    let last = damages.pop();
+    damages.iter().for_each(|damage| output.note(&problem(damage).to_string()));
+    last.map_or(Ok(()), |damage| Err(problem(&damage)))
+}
+
+/// The files of changes without the backup that they follow.
+fn orphans(directory: &Path, names: &[String]) -> Vec<Damage> {
+    let is_orphan = |name: &&String| {
+        let file = directory.join(name);
         // Both may have been thinned meanwhile.
-        has_changes && !file.with_extension("backup").exists() && file.exists()
-    })
+        name.ends_with(".changes") && !file.with_extension("backup").exists() && file.exists()
+    };
+    let damage = |file: &String| Damage {
+        file: file.clone(),
+        error: BackupError::Damaged("its full backup is missing"),
+    };
+    names.iter().filter(is_orphan).map(damage).collect()
 }
 
 fn summarize(head: Head, output: &mut Output) -> Result<Exit, Problem> {
@@ -114,34 +134,6 @@ fn summarize(head: Head, output: &mut Output) -> Result<Exit, Problem> {
     ];
     let text = Text::Cells(lines.map(|(name, is)| vec![name.into(), is.into_bytes()]).into());
     output.answer(&Said::new(text, Summary { cluster, node, mode, time, revision, hash, counts }))
-}
-
-pub(super) fn chains(directory: &Path) -> io::Result<Vec<Chain>> {
-    let entries = fs::read_dir(directory)?;
-    Ok(Chain::among(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok())))
-}
-
-/// The head of a full backup whose checksums are right.
-pub(super) fn head_of(path: &Path) -> Result<Head, BackupError> {
-    let mut reader = Reader::new(open(path)?);
-    let head = reader.skim()?.ok_or(BackupError::Truncated)?;
-    reader.end().map(|()| head)
-}
-
-/// The last whole section of a chain, and the length of the changes up to its end.
-pub(super) fn end_of(directory: &Path, chain: Chain) -> Result<(Head, u64), BackupError> {
-    let mut last = (head_of(&directory.join(chain.full()))?, 0);
-    let mut changes = match open(&directory.join(chain.changes())) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(last),
-        opened => Reader::new(opened?),
-    };
-    loop {
-        match changes.skim() {
-            Ok(Some(head)) => last = (head, changes.offset()),
-            Ok(None) | Err(BackupError::Truncated) => return Ok(last),
-            Err(error) => return Err(BackupError::After(last.0.revision, Box::new(error))),
-        }
-    }
 }
 
 fn open(path: &Path) -> io::Result<Box<dyn Read>> {

@@ -1,0 +1,144 @@
+//! Writes a section of changes.
+//!
+//! ```text
+//! the tables before the first step │ changes of keys and steps of tables, as they happened │ rest
+//! ```
+//!
+//! The marks in the head say which rows of tables belong to which entry. A reader that ignores them
+//! gets the same contents at the end of the section.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::backup::format::{Change, Detail, Fingerprint, Item, Writer};
+use crate::backup::{Contents, id_of};
+use crate::kv::journal::{Journal, Mark, Step};
+use crate::kv::state::part::Part;
+use crate::ops::backup::Backup;
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::time::{Time, millis};
+
+/// The contents of a node with its journal of the same moment.
+#[derive(Debug)]
+pub struct Source {
+    pub contents: Contents,
+    pub journal: Journal,
+    /// That moment, by the node's monotonic clock.
+    pub now: Time,
+}
+
+impl Source {
+    /// Checks that the changes which are asked for are in history or in the journal.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Contents::check`].
+    pub fn check(&self, asked: &Backup) -> Result<(), Failure> {
+        let is_kept = asked.cluster.is_none_or(|it| it == self.contents.cluster)
+            && asked.since.is_some_and(|since| self.journal.changes_after(since).is_some());
+        match self.contents.check(asked) {
+            Err(failure) if failure.code == ErrorCode::Compacted && is_kept => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Writes the section that was asked for, which [`Self::check`] has accepted. `then` is what the
+    /// same client got last.
+    ///
+    /// # Errors
+    ///
+    /// Those of `out`.
+    pub fn write(&self, asked: &Backup, then: Option<&Self>, out: impl Write) -> io::Result<()> {
+        let Some(since) = asked.since else { return self.contents.write(!asked.no_history, out) };
+        let (then, interval_ms) =
+            then.map(|it| (&it.contents, millis(self.now.since(it.now)))).unzip();
+        write(&self.contents, Some(&self.journal), since, then, interval_ms, out)
+    }
+}
+
+/// Writes nothing if nothing has happened since `then`.
+pub(super) fn write(
+    now: &Contents,
+    journal: Option<&Journal>,
+    since: u64,
+    then: Option<&Contents>,
+    interval_ms: Option<u64>,
+    out: impl Write,
+) -> io::Result<()> {
+    let looked = then.filter(|then| then.state.revision == since);
+    let then = looked.filter(|then| now.broadcast.has_all_of(&then.broadcast));
+    let is_new = |it: &Mark| then.map_or(it.revision >= since, |then| it.index > then.index);
+    let (origin, steps) = journal.map(|journal| journal.newest(is_new)).unzip();
+    let steps = steps.unwrap_or_default();
+    let head = now.head(Some(since), then.is_none());
+    if head.revision == since && steps.is_empty() && then.is_some_and(|it| it.hash() == head.hash) {
+        return Ok(());
+    }
+    let first = first_rows(now, &steps, then);
+    let origin = origin.map(|origin| Mark { items: first.len() as u64, ..origin });
+    let detail = Detail {
+        start: looked.map(|then| then.detail().end).or_else(|| fingerprint_at(now, since)),
+        interval_ms: interval_ms.filter(|_| looked.is_some()),
+        marks: origin.into_iter().chain(steps.iter().map(|step| step.mark)).collect(),
+        ..now.detail()
+    };
+    let mut writer = Writer::begin(&head, &detail, out)?;
+    writer.add(first.into_iter())?;
+    let mut changes = changes_after(now, journal, since).peekable();
+    for Step { mark, removed, added } in steps {
+        let earlier = std::iter::from_fn(|| changes.next_if(|it| it.revision <= mark.revision));
+        writer.add(earlier.map(Item::Change))?;
+        writer.add(removed.iter().map(|row| Item::Gone(xxh3_64(row))))?;
+        writer.add(added.iter().map(|row| Item::Part(decode(row))))?;
+    }
+    writer.add(changes.map(Item::Change))?;
+    now.write_other_modes(then, &mut writer)?;
+    writer.end()
+}
+
+fn changes_after<'a>(
+    now: &'a Contents,
+    journal: Option<&'a Journal>,
+    since: u64,
+) -> Box<dyn Iterator<Item = Change> + 'a> {
+    match journal.and_then(|journal| journal.changes_after(since)) {
+        Some(changes) => Box::new(changes.map(Change::of)),
+        None => Box::new(now.state.history.since(since + 1).map(Change::of)),
+    }
+}
+
+/// The items that lead from the tables of `then`, or from none, to those before the first step.
+fn first_rows(now: &Contents, steps: &[&Step], then: Option<&Contents>) -> Vec<Item> {
+    // For each row that a step touches: its bytes if it existed before the first step.
+    let mut touched: BTreeMap<u64, Option<&[u8]>> = BTreeMap::new();
+    for step in steps.iter().rev() {
+        touched.extend(step.added.iter().map(|row| (xxh3_64(row), None)));
+        touched.extend(step.removed.iter().map(|row| (xxh3_64(row), Some(&**row))));
+    }
+    let rows = now.state.tables().map(|row| (id_of(&row), row));
+    let rows = rows.filter(|(id, _)| !touched.contains_key(id));
+    let rows = rows.chain(touched.iter().filter_map(|(id, row)| Some((*id, decode((*row)?)))));
+    let old = then.into_iter().flat_map(|then| then.state.tables());
+    let mut old: BTreeSet<u64> = old.map(|row| id_of(&row)).collect();
+    let added = rows.filter(|(id, _)| !old.remove(id)).map(|(_, row)| Item::Part(row));
+    let mut items: Vec<_> = added.collect();
+    items.extend(old.into_iter().map(Item::Gone));
+    items
+}
+
+/// The keys in raft mode as they were at a revision, if history has their old values.
+fn fingerprint_at(now: &Contents, revision: u64) -> Option<Fingerprint> {
+    let history = Some(&now.state.history).filter(|history| revision >= history.floor())?;
+    let (mut store, mut undone) = (now.state.store.clone(), BTreeSet::new());
+    for event in history.since(revision + 1).filter(|event| undone.insert(&event.key)) {
+        store.remove(&event.key);
+        event.before.iter().for_each(|item| store.load(event.key.clone(), item.clone()));
+    }
+    Some(Fingerprint { keys: store.hash(), changed_ms: history.time_at(revision) })
+}
+
+fn decode(row: &[u8]) -> Part {
+    postcard::from_bytes(row).expect("the journal has encoded it")
+}

@@ -1,0 +1,386 @@
+//! The logic of `backup --follow`: it keeps a directory up to date, whatever crashes meanwhile.
+//!
+//! A full backup appears by a rename. Changes are appended and synced; a torn tail is removed
+//! before the next are. So the directory can be copied or restored at any time.
+//!
+//! Changes are appended only if they begin with the state at which the chain ends. The revision
+//! alone does not prove that: a node that was put back to an older copy uses revisions again.
+
+use std::io::{self, Read};
+
+use crate::backup::directory::{Chain, Keep, Note};
+use crate::backup::format::{BackupError, Reader, Summary};
+use crate::backup::restore::{may_succeed, restore};
+use crate::backup::timeline::{Damage, Scan, survey};
+use crate::ops::backup::{Backup, BackupMore, BackupPiece};
+use crate::ops::keys;
+use crate::ops::request::Request;
+use crate::time::{Time, millis};
+
+/// The names of a full backup and of a note until they are complete.
+const UNFINISHED: &str = "full.next.unfinished";
+const UNFINISHED_NOTE: &str = "full.note.unfinished";
+
+/// The most chains that are deleted for each new one. If the clock jumps ahead, all look old.
+const THINNED_MAX: usize = 3;
+
+/// The files of a directory. All errors are those of the disk.
+pub trait Folder {
+    /// The names of all files.
+    fn names(&self) -> io::Result<Vec<String>>;
+
+    /// Opens a file to read it.
+    fn open(&self, name: &str) -> io::Result<Box<dyn Read>>;
+
+    /// Cuts a file to a length that it has at least, and appends to it. At 0, it may be new.
+    fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Makes the file that was written last durable, with its name.
+    fn sync(&mut self) -> io::Result<()>;
+
+    /// Renames a file durably. The new name may be in a new subdirectory.
+    fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
+
+    /// Removes a file.
+    fn remove(&mut self, name: &str) -> io::Result<()>;
+}
+
+/// A node's answer to a request for a backup.
+#[derive(Debug)]
+pub enum Answer {
+    Piece(BackupPiece),
+    /// The failure `compacted`.
+    Compacted,
+    /// The failure `behind`, if the request was linearizable.
+    Behind,
+}
+
+/// What the operator should know.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Notice {
+    #[error("{0}; beginning with a full backup")]
+    Damaged(Damage),
+    #[error(
+        "the cluster does not have the changes after revision {0}; beginning with a full backup"
+    )]
+    Compacted(u64),
+    #[error(
+        "the cluster does not continue the backup at revision {0}, so it may have been put back to \
+         an older copy; beginning with a full backup"
+    )]
+    Replaced(u64),
+    #[error("the backups of revisions that the cluster has lost were moved to {0}")]
+    Moved(String),
+}
+
+/// Why a step has failed. It may be repeated, on a new connection.
+#[derive(Debug)]
+pub enum FollowError<E> {
+    /// That of a request.
+    Node(E),
+    Disk(io::Error),
+    /// The node has sent something that is not a backup.
+    Unreadable(BackupError),
+    /// The directory has backups of another cluster, up to this revision.
+    Foreign(u64),
+}
+
+impl<E> From<io::Error> for FollowError<E> {
+    fn from(error: io::Error) -> Self {
+        Self::Disk(error)
+    }
+}
+
+/// Sends a request on the follower's connection.
+pub type Ask<'a, E> = &'a mut dyn FnMut(Request) -> Result<Answer, E>;
+
+/// Writes the directory of a continuous backup.
+#[derive(Debug)]
+pub struct Follower<F> {
+    folder: F,
+    asked: Backup,
+    keep: Keep,
+    /// The newest chain, if it can be continued.
+    end: Option<End>,
+    /// Whether the cluster has left the history of the newest chain.
+    is_replaced: bool,
+    /// The cluster's time in the last section, and when that was asked for.
+    clock: Option<(Time, u64)>,
+    notices: Vec<Notice>,
+}
+
+#[derive(Debug)]
+struct End {
+    chain: Chain,
+    began_ms: u64,
+    last: Summary,
+    /// The length of its changes.
+    bytes: u64,
+}
+
+impl<F: Folder> Follower<F> {
+    /// Continues a directory. It first deletes old backups, since a full disk may have ended the
+    /// last run.
+    ///
+    /// # Errors
+    ///
+    /// Those of the disk.
+    pub fn open(folder: F, asked: Backup, keep: Keep, unix_ms: u64) -> io::Result<Self> {
+        let (end, is_replaced, clock, notices) = Default::default();
+        let mut follower = Self { folder, asked, keep, end, is_replaced, clock, notices };
+        match follower.scan_newest()? {
+            Some(Scan { damage: Some(damage), .. }) => {
+                follower.notices.push(Notice::Damaged(damage));
+            }
+            Some(Scan { chain, ends: Some((first, last)), bytes, .. }) => {
+                follower.end = Some(End { chain, began_ms: first.head.unix_ms, last, bytes });
+            }
+            Some(_) | None => {}
+        }
+        follower.thin(unix_ms).map(|()| follower)
+    }
+
+    /// Takes what has to be reported.
+    pub fn notices(&mut self) -> impl Iterator<Item = Notice> {
+        self.notices.drain(..)
+    }
+
+    /// Brings the directory up to date.
+    ///
+    /// # Errors
+    ///
+    /// [`FollowError`]
+    pub fn step<E>(&mut self, now: Time, ask: Ask<'_, E>) -> Result<(), FollowError<E>> {
+        let is_gone = |end: &mut End| self.folder.open(&end.chain.full()).is_err();
+        self.end.take_if(is_gone);
+        if let Some(notice) = self.add_changes(now, ask)? {
+            self.is_replaced = matches!(notice, Notice::Replaced(_));
+            self.notices.push(notice);
+            self.end = None;
+        }
+        let Some(end) = &self.end else {
+            return self.add_full(Request::Backup(self.asked.clone()), now, ask);
+        };
+        let now_ms = self.clock.map_or(end.began_ms, |(at, ms)| ms + millis(now.since(at)));
+        if end.bytes > 0 && now_ms.abs_diff(end.began_ms) >= millis(self.keep.step()) {
+            // Of the same moment as the last changes, so that no revision is missing.
+            self.add_full(Request::BackupMore(BackupMore { full: true }), now, ask)?;
+        }
+        Ok(())
+    }
+
+    /// Records that the last step was at this time of the leader's clock. So a restore knows that
+    /// the time since the last change was idle, and not missed.
+    ///
+    /// # Errors
+    ///
+    /// Those of the disk.
+    pub fn confirm(&mut self, until_ms: u64) -> io::Result<()> {
+        let Some(End { chain, bytes, .. }) = self.end else { return Ok(()) };
+        self.write_note(chain, Note { bytes, until_ms, is_replaced: false })
+    }
+
+    /// Returns why the chain can't be continued, if so.
+    fn add_changes<E>(
+        &mut self,
+        now: Time,
+        ask: Ask<'_, E>,
+    ) -> Result<Option<Notice>, FollowError<E>> {
+        let Self { folder, end: Some(end), .. } = self else { return Ok(None) };
+        let (revision, cluster) = (end.last.head.revision, Some(end.last.head.cluster));
+        let asked = Backup { since: Some(revision), cluster, ..self.asked.clone() };
+        let mut pieces = match ask(Request::Backup(asked)).map_err(FollowError::Node)? {
+            Answer::Piece(piece) if piece.data_b64.as_bytes().is_empty() => return Ok(None),
+            Answer::Piece(piece) => Pieces::new(piece, ask),
+            Answer::Compacted => return Ok(Some(Notice::Compacted(revision))),
+            Answer::Behind => return Ok(Some(Notice::Replaced(revision))),
+        };
+        let summary = pieces.summary()?;
+        let is_continued = match summary.continues(&end.last) {
+            Some(is_continued) => is_continued,
+            None => pieces.read_all().and_then(|()| Ok(restores(folder, end, &pieces.bytes)?))?,
+        };
+        if !is_continued {
+            return pieces.drain(|_| Ok(())).map(|()| Some(Notice::Replaced(revision)));
+        }
+        let bytes = pieces.store(folder, &end.chain.changes(), end.bytes)?;
+        self.clock = Some((now, summary.head.unix_ms));
+        (end.last, end.bytes) = (summary, bytes);
+        Ok(None)
+    }
+
+    fn add_full<E>(
+        &mut self,
+        request: Request,
+        now: Time,
+        ask: Ask<'_, E>,
+    ) -> Result<(), FollowError<E>> {
+        let mut pieces = Pieces::new(piece(ask, request)?, ask);
+        let stored = pieces.store(&mut self.folder, UNFINISHED, 0);
+        // It must not keep a full disk full.
+        stored.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
+        let last = Reader::new(self.folder.open(UNFINISHED)?).only();
+        let last = last.map_err(FollowError::Unreadable)?;
+        let (revision, began_ms) = (last.head.revision, last.head.unix_ms);
+        // Among chains of one revision the time decides, and a clock may have been set back.
+        let equal = self.chains()?.into_iter().rfind(|chain| chain.revision == revision);
+        let chain = Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |it| it.unix_ms + 1)) };
+        let made_way = self.make_way(chain, &last);
+        made_way.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
+        self.folder.rename(UNFINISHED, &chain.full())?;
+        (self.end, self.clock) =
+            (Some(End { chain, began_ms, last, bytes: 0 }), Some((now, began_ms)));
+        self.is_replaced = false;
+        Ok(self.thin(began_ms)?)
+    }
+
+    /// Checks that the directory belongs to this cluster, and moves chains out of the way that
+    /// would count as newer than a new one. A torn tail must not outlast the newest chain.
+    fn make_way<E>(&mut self, new: Chain, full: &Summary) -> Result<(), FollowError<E>> {
+        let Some(newest) = self.scan_newest()? else { return Ok(()) };
+        let head = newest.ends.as_ref().map(|(_, last)| &last.head);
+        let revision = head.map_or(newest.chain.revision, |head| head.revision);
+        let other = head.map(|head| head.cluster).filter(|it| *it != full.head.cluster);
+        let is_back = revision > new.revision;
+        let is_certain = matches!(self.asked.read, None | Some(keys::Read::Linearizable));
+        let is_foreign = match other {
+            Some(other) => is_back || !may_succeed(full.head.cluster, new.revision, other),
+            None => is_back && !(is_certain && head.is_some()),
+        };
+        if is_foreign {
+            return Err(FollowError::Foreign(revision));
+        }
+        if newest.is_torn && newest.damage.is_none() {
+            self.folder.write(&newest.chain.changes(), newest.bytes, &[])?;
+            self.folder.sync()?;
+        }
+        self.is_replaced |= is_back;
+        let (names, aside) = (self.folder.names()?, new.replaced());
+        let later = self.chains()?.into_iter().filter(|chain| *chain > new).rev();
+        let files: Vec<_> = later.flat_map(Chain::files).filter(|it| names.contains(it)).collect();
+        files.iter().try_for_each(|file| self.folder.rename(file, &format!("{aside}/{file}")))?;
+        self.notices.extend(files.first().map(|_| Notice::Moved(aside)));
+        let newest = if files.is_empty() { Some(newest) } else { self.scan_newest()? };
+        Ok(newest.map_or(Ok(()), |newest| self.close(&newest, full))?)
+    }
+
+    /// Records the length of a chain that has ended, so that a later cut is noticed.
+    fn close(&mut self, scan: &Scan, next: &Summary) -> io::Result<()> {
+        let is_replaced = self.is_replaced || scan.note.is_replaced;
+        let until_ms = if scan.note.bytes == scan.bytes { scan.note.until_ms } else { 0 };
+        let until_ms = if scan.leads_to(next) { next.head.unix_ms } else { until_ms };
+        self.write_note(scan.chain, Note { bytes: scan.bytes, until_ms, is_replaced })
+    }
+
+    fn write_note(&mut self, chain: Chain, note: Note) -> io::Result<()> {
+        self.folder.write(UNFINISHED_NOTE, 0, &note.to_bytes())?;
+        self.folder.sync()?;
+        self.folder.rename(UNFINISHED_NOTE, &chain.note())
+    }
+
+    fn thin(&mut self, unix_ms: u64) -> io::Result<()> {
+        let names = self.folder.names()?;
+        let surplus = self.keep.surplus(&self.chains()?, unix_ms).into_iter().take(THINNED_MAX);
+        let mut files =
+            surplus.flat_map(|(chain, _)| chain.files()).filter(|it| names.contains(it));
+        files.try_for_each(|file| self.folder.remove(&file))
+    }
+
+    fn chains(&self) -> io::Result<Vec<Chain>> {
+        Ok(Chain::among(self.folder.names()?.into_iter()))
+    }
+
+    fn scan_newest(&self) -> io::Result<Option<Scan>> {
+        let newest = self.chains()?.pop();
+        Ok(survey(newest.as_slice(), |name| self.folder.open(name)).0.pop())
+    }
+}
+
+/// Whether a chain can be restored with one more section. That takes as much memory as a node, and
+/// is needed only if version 0.2.0 wrote one of them, or history has just been compacted.
+fn restores(folder: &impl Folder, end: &End, section: &[u8]) -> io::Result<bool> {
+    let changes = match end.bytes {
+        0 => Box::new(io::empty()),
+        _ => folder.open(&end.chain.changes())?,
+    };
+    match restore(folder.open(&end.chain.full())?, changes.take(end.bytes).chain(section), None) {
+        Err(BackupError::Io(error)) => Err(error),
+        outcome => Ok(outcome.is_ok()),
+    }
+}
+
+fn piece<E>(ask: Ask<'_, E>, request: Request) -> Result<BackupPiece, FollowError<E>> {
+    match ask(request).map_err(FollowError::Node)? {
+        Answer::Piece(piece) => Ok(piece),
+        Answer::Compacted | Answer::Behind => Err(FollowError::Unreadable(BackupError::Truncated)),
+    }
+}
+
+/// A section that is being fetched.
+struct Pieces<'a, E> {
+    /// What has arrived, and was not passed on.
+    bytes: Vec<u8>,
+    has_more: bool,
+    ask: Ask<'a, E>,
+}
+
+impl<'a, E> Pieces<'a, E> {
+    fn new(first: BackupPiece, ask: Ask<'a, E>) -> Self {
+        Self { bytes: first.data_b64.as_bytes().to_vec(), has_more: first.more, ask }
+    }
+
+    fn fetch(&mut self) -> Result<(), FollowError<E>> {
+        let piece = piece(self.ask, Request::BackupMore(BackupMore::new()))?;
+        self.bytes.extend(piece.data_b64.as_bytes());
+        self.has_more = piece.more;
+        Ok(())
+    }
+
+    fn summary(&mut self) -> Result<Summary, FollowError<E>> {
+        loop {
+            match Reader::new(&*self.bytes).summary().transpose() {
+                Some(Err(BackupError::Truncated)) | None if self.has_more => self.fetch()?,
+                read => {
+                    let read = read.unwrap_or(Err(BackupError::Truncated));
+                    return read.map_err(FollowError::Unreadable);
+                }
+            }
+        }
+    }
+
+    fn read_all(&mut self) -> Result<(), FollowError<E>> {
+        while self.has_more {
+            self.fetch()?;
+        }
+        Ok(())
+    }
+
+    fn drain(
+        &mut self,
+        mut take: impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> Result<(), FollowError<E>> {
+        take(&self.bytes)?;
+        while self.has_more {
+            self.bytes.clear();
+            self.fetch()?;
+            take(&self.bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Writes it to a file durably, from an offset on. Returns the file's new length.
+    fn store(
+        &mut self,
+        folder: &mut impl Folder,
+        name: &str,
+        mut offset: u64,
+    ) -> Result<u64, FollowError<E>> {
+        self.drain(|bytes| {
+            folder.write(name, offset, bytes)?;
+            offset += bytes.len() as u64;
+            Ok(())
+        })?;
+        Ok(folder.sync().map(|()| offset)?)
+    }
+}

@@ -1,0 +1,254 @@
+//! The contents of a backup while its sections are added.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+
+use crate::backup::format::{BackupError, Change, Head, Item, Reader, Summary};
+use crate::backup::section::{Section, Step};
+use crate::backup::seek::Doubt;
+use crate::backup::{Contents, hash_of, id_of};
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::kv::history::{History, Kept};
+use crate::kv::state::part::{Assembly, Part};
+use crate::kv::store::Store;
+use crate::kv::{lease, lock};
+use crate::modes::{Mode, ModeTable};
+use crate::raft::message::NUMBER_MAX;
+use crate::{broadcast, causal};
+
+/// The time for a lease that the backup lacks: enough to act on [`Doubt::Leases`], which names it.
+const UNKNOWN_LEASE_MS: u64 = 3_600_000;
+
+const MISFIT: BackupError = BackupError::Damaged("its parts do not fit together");
+
+/// The contents so far.
+///
+/// Invariant: unless `is_partial`, their hash is that of `summary`.
+pub(super) struct Parts {
+    summary: Summary,
+    store: Store,
+    history: History,
+    kept: Vec<Kept>,
+    tables: BTreeMap<u64, Part>,
+    /// The sum of their ids.
+    tables_hash: u64,
+    /// Whether the last section was added only in part.
+    is_partial: bool,
+    /// Its leases, if it does not say when they were granted.
+    later_leases: Vec<lease::Row>,
+    causal: causal::store::Store,
+    broadcast: broadcast::store::Store,
+    is_sound: bool,
+}
+
+impl Parts {
+    pub(super) fn read(mut full: Reader<impl Read>) -> Result<Self, BackupError> {
+        let summary = full.summary()?.ok_or(BackupError::Truncated)?;
+        if summary.head.since.is_some() {
+            return Err(BackupError::Damaged("it has only changes; use their whole directory"));
+        }
+        let (store, history, kept, tables, later_leases, causal, broadcast) = Default::default();
+        let mut parts = Self {
+            summary,
+            store,
+            history,
+            kept,
+            tables,
+            tables_hash: 0,
+            is_partial: false,
+            later_leases,
+            causal,
+            broadcast,
+            is_sound: true,
+        };
+        full.items(|item| parts.add(item))?;
+        full.end()?;
+        let kept = std::mem::take(&mut parts.kept);
+        parts.history = History::restore(parts.summary.head.history, kept, &parts.store);
+        parts.check().map(|()| parts)
+    }
+
+    pub(super) fn summary(&self) -> &Summary {
+        &self.summary
+    }
+
+    /// Adds the first `count` steps of a section; if that is more than it has, all of it.
+    pub(super) fn add_section(
+        &mut self,
+        section: Section,
+        count: usize,
+    ) -> Result<(), BackupError> {
+        let Section { summary, first, steps, rest, .. } = section;
+        let (is_marked, before) = (first.is_some(), self.summary.head.revision);
+        self.is_partial = count <= steps.len();
+        if let Some(first) = first {
+            self.clear_tables_for(&summary.head);
+            first.into_iter().for_each(|item| self.add(item));
+        }
+        let changed = self.add_steps(steps.into_iter().take(count));
+        if self.is_partial && self.are_in_raft_mode(&changed) {
+            let lease = |item| if let Item::Part(Part::Lease(it)) = item { Some(it) } else { None };
+            self.later_leases = rest.into_iter().filter_map(lease).collect();
+            return Ok(());
+        }
+        // Keys of a partial section get here if they need the modes of its end.
+        if !is_marked {
+            self.clear_tables_for(&summary.head);
+        }
+        if summary.head.is_whole {
+            (self.causal, self.broadcast) = Default::default();
+        }
+        rest.into_iter().for_each(|item| self.add(item));
+        self.summary.head.causal = summary.head.causal.clone();
+        if !self.is_partial {
+            self.summary = summary;
+            return self.check();
+        }
+        let why = || format!("modes were changed twice at that time; try revision {before}");
+        self.are_in_raft_mode(&changed).then_some(()).ok_or_else(|| BackupError::Missing(why()))
+    }
+
+    fn clear_tables_for(&mut self, head: &Head) {
+        if head.is_whole {
+            (self.tables, self.tables_hash) = Default::default();
+        }
+    }
+
+    /// Returns the keys that a partial section has changed.
+    fn add_steps(&mut self, steps: impl Iterator<Item = Step>) -> Vec<Key> {
+        let mut changed = Vec::new();
+        for Step { revision, unix_ms, log_ms, items } in steps {
+            let head = &mut self.summary.head;
+            (head.revision, head.unix_ms, head.log_ms) = (revision, unix_ms, log_ms);
+            for item in items {
+                if let (Item::Change(change), true) = (&item, self.is_partial) {
+                    changed.push(change.key.clone());
+                }
+                self.add(item);
+            }
+        }
+        changed
+    }
+
+    fn check(&self) -> Result<(), BackupError> {
+        let others = [self.causal.hash(), self.broadcast.hash()];
+        if hash_of(self.tables_hash, self.store.hash(), others) != self.summary.head.hash {
+            return Err(BackupError::Damaged("the hash of its contents is wrong"));
+        }
+        self.is_sound.then_some(()).ok_or(MISFIT)
+    }
+
+    fn are_in_raft_mode(&self, keys: &[Key]) -> bool {
+        let rule = |row: &Part| {
+            if let Part::Rule(prefix, rule) = row { Some((prefix.clone(), *rule)) } else { None }
+        };
+        let modes = ModeTable::from_rows(self.tables.values().filter_map(rule).collect());
+        let mut keys = keys.iter().filter(|key| self.store.get(key).is_some());
+        modes.is_none_or(|modes| keys.all(|key| modes.mode_of(key.as_str()) == Mode::Raft))
+    }
+
+    fn add(&mut self, item: Item) {
+        match item {
+            Item::Part(Part::Key(key, item)) if self.store.get(&key).is_none() => {
+                self.store.load(key, item);
+            }
+            Item::Part(Part::Change(kept)) => self.kept.push(kept),
+            Item::Part(row) => {
+                let id = id_of(&row);
+                self.tables_hash = self.tables_hash.wrapping_add(id);
+                self.is_sound &= self.tables.insert(id, row).is_none();
+            }
+            Item::Gone(id) => {
+                self.tables_hash = self.tables_hash.wrapping_sub(id);
+                self.is_sound &= self.tables.remove(&id).is_some();
+            }
+            Item::Change(change) => self.change(change),
+            Item::Unset(key) => drop(self.causal.load(key, Vec::new())),
+            Item::Version(key, version) => {
+                self.is_sound &= version.is_plausible();
+                let versions = self.causal.get(&key).iter().cloned().chain([version]).collect();
+                self.causal.load(key, versions);
+            }
+            Item::Broadcast(write) => drop(self.broadcast.merge(write)),
+        }
+    }
+
+    fn change(&mut self, Change { key, kind, revision, author, log_ms, after }: Change) {
+        let before = self.store.remove(&key);
+        after.iter().for_each(|item| self.store.load(key.clone(), item.clone()));
+        self.history.push(key, kind, revision, (author, log_ms), (before, after));
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others may come in any order")]
+    pub(super) fn assemble(mut self) -> Result<(Contents, Option<Doubt>), BackupError> {
+        let (mut leases, mut rows) = (BTreeMap::<LeaseId, lease::Row>::new(), Vec::new());
+        for row in std::mem::take(&mut self.tables).into_values() {
+            match row {
+                Part::Lease(lease) => drop(leases.insert(lease.id, lease)),
+                row => rows.push(row),
+            }
+        }
+        let doubt = self.is_partial.then(|| self.complete(&mut leases)).flatten();
+        rows.sort_by_key(|row| match row {
+            Part::Lock(lock::Row::Valid(_, token)) => Some(*token),
+            _ => None,
+        });
+        let mut assembly = Assembly::default();
+        leases.into_values().map(Part::Lease).chain(rows).for_each(|row| assembly.add(row));
+        let Self { summary: Summary { head, .. }, store, history, causal, broadcast, .. } = self;
+        let mut state = assembly.around(store, history).filter(|_| self.is_sound).ok_or(MISFIT)?;
+        (state.revision, state.log_ms) = (head.revision, head.log_ms);
+        let Head { cluster, node, mode, unix_ms, index, causal: (clock, lamport, time), .. } = head;
+        if state.revision.max(index) >= NUMBER_MAX / 2 {
+            return Err(MISFIT);
+        }
+        let causal = causal::snapshot::Snapshot {
+            position: 1,
+            clock,
+            lamport,
+            time,
+            ready: true,
+            store: causal,
+            ..Default::default()
+        };
+        let mut contents =
+            Contents { cluster, node, mode, unix_ms, index, state, causal, broadcast };
+        if self.is_partial {
+            drop_displaced(&mut contents);
+        } else if contents.hash() != head.hash {
+            return Err(MISFIT);
+        }
+        Ok((contents, doubt))
+    }
+
+    /// Adds the leases that keys need, and those that were renewed, from later in the section.
+    fn complete(&mut self, leases: &mut BTreeMap<LeaseId, lease::Row>) -> Option<Doubt> {
+        let later = std::mem::take(&mut self.later_leases).into_iter();
+        let mut later: BTreeMap<_, _> = later.map(|lease| (lease.id, lease)).collect();
+        leases
+            .iter_mut()
+            .for_each(|(id, row)| later.remove(id).into_iter().for_each(|it| *row = it));
+        let leased = || self.store.iter().filter_map(|(key, item)| Some((key, item.lease?)));
+        leases.extend(leased().filter_map(|(_, id)| later.remove_entry(&id)));
+        let unknown: Vec<_> = leased().filter(|(_, id)| !leases.contains_key(id)).collect();
+        let bare = |id| lease::Row::bare(id, UNKNOWN_LEASE_MS, self.summary.head.log_ms);
+        leases.extend(unknown.iter().map(|(_, id)| (*id, bare(*id))));
+        unknown.first().map(|(key, _)| Doubt::Leases(unknown.len(), (*key).clone()))
+    }
+}
+
+/// Removes keys of an earlier copy whose prefix has another mode by now. They were deleted before
+/// the mode could be changed.
+fn drop_displaced(Contents { state, causal, broadcast, .. }: &mut Contents) {
+    let is_in = |key: &Key, mode| state.modes.mode_of(key.as_str()) == mode;
+    let displaced = causal.store.iter().filter(|(key, _)| !is_in(key, Mode::Causal));
+    for key in displaced.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        causal.store.load(key, Vec::new());
+    }
+    for (key, entry) in std::mem::take(broadcast).entries_after(None) {
+        if entry.value.is_none() || is_in(key, Mode::Broadcast) {
+            broadcast.merge(broadcast::store::Write { key: key.clone(), entry: entry.clone() });
+        }
+    }
+}

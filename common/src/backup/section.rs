@@ -1,0 +1,111 @@
+//! Reads a section of changes, as the steps after which a restore can stop.
+
+use std::io::Read;
+
+use crate::backup::format::{BackupError, Item, Reader, Summary};
+use crate::kv::journal::Mark;
+
+/// The longest time between two copies of the keys in causal and broadcast mode that still counts as
+/// continuous. A follower copies them twice a second.
+const COPY_INTERVAL_MS_MAX: u64 = 2_000;
+
+/// What can be restored of a span of time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cover {
+    /// Every moment. Keys in causal and broadcast mode are as of the last copy, at most two seconds
+    /// before it.
+    Exact,
+    /// The same, but keys in causal and broadcast mode are as of an earlier time.
+    Raft,
+    /// Only keys in raft mode are exact; leases, locks and all else are as of an earlier time.
+    RaftKeys,
+    /// A single moment.
+    Point,
+    /// Nothing: no backup ran, or it was deleted because of its age.
+    Gap,
+    /// Nothing: a file is damaged.
+    Damaged,
+    /// A clock was set back, so these times came twice. Revisions can be restored.
+    Ambiguous,
+}
+
+/// A section of changes.
+#[derive(Debug)]
+pub(super) struct Section {
+    pub(super) summary: Summary,
+    pub(super) cover: Cover,
+    /// The rows of tables as they were at the start. `None` if the section does not say when its
+    /// tables changed; their rows are then in `rest`.
+    pub(super) first: Option<Vec<Item>>,
+    pub(super) steps: Vec<Step>,
+    pub(super) rest: Vec<Item>,
+}
+
+/// The change of a key, or the rows that an entry has changed.
+#[derive(Debug)]
+pub(super) struct Step {
+    pub(super) revision: u64,
+    pub(super) unix_ms: u64,
+    pub(super) log_ms: u64,
+    pub(super) items: Vec<Item>,
+}
+
+impl Section {
+    /// Reads the section after `before`. `None` at the end of the file, and at a torn tail.
+    pub(super) fn read(
+        changes: &mut Reader<impl Read>,
+        before: &Summary,
+    ) -> Result<Option<Self>, BackupError> {
+        let mut items = Vec::new();
+        let Some(summary) = changes.appended(|item| items.push(item))? else { return Ok(None) };
+        if summary.continues(before) == Some(false) {
+            return Err(BackupError::Damaged("its changes do not continue one another"));
+        }
+        let marks = summary.detail.as_ref().map_or(&[][..], |detail| &detail.marks);
+        let is_past =
+            |it: &Mark| it.index <= before.head.index && it.revision <= before.head.revision;
+        let is_marked = marks.first().is_some_and(is_past);
+        let mut marks = marks.iter().filter(|mark| is_marked && mark.items > 0).copied();
+        let (mut first, mut steps, mut rest) = (Vec::new(), Vec::new(), Vec::new());
+        let mut items = items.into_iter();
+        while let Some(item) = items.next() {
+            if let Item::Change(change) = &item {
+                let (revision, unix_ms) = (change.revision, change.author.unix_ms);
+                steps.push(Step { revision, unix_ms, log_ms: change.log_ms, items: vec![item] });
+            } else if let Some(mark) = marks.next() {
+                let more = items.by_ref().take(usize::try_from(mark.items - 1).unwrap_or(0));
+                let items: Vec<_> = std::iter::once(item).chain(more).collect();
+                let Mark { revision, unix_ms, log_ms, .. } = mark;
+                match is_past(&mark) {
+                    true => first.extend(items),
+                    false => steps.push(Step { revision, unix_ms, log_ms, items }),
+                }
+            } else {
+                rest.push(item);
+            }
+        }
+        let cover = cover(before, &summary, is_marked);
+        Ok(Some(Self { summary, cover, first: is_marked.then_some(first), steps, rest }))
+    }
+}
+
+fn cover(before: &Summary, after: &Summary, is_marked: bool) -> Cover {
+    let is_idle =
+        (before.head.revision, before.head.hash) == (after.head.revision, after.head.hash);
+    let details = before.detail.as_ref().zip(after.detail.as_ref());
+    // A lock can't be taken and released without a new revision.
+    let has_same_tables = before.head.revision == after.head.revision
+        && details.map_or(is_idle, |(before, after)| before.tables == after.tables);
+    let has_same_others = details.map_or(is_idle, |(before, after)| before.others == after.others);
+    let interval_ms = match &after.detail {
+        Some(detail) => detail.interval_ms.unwrap_or(u64::MAX),
+        None => after.head.unix_ms.abs_diff(before.head.unix_ms),
+    };
+    if !is_marked && !has_same_tables {
+        Cover::RaftKeys
+    } else if !has_same_others && interval_ms > COPY_INTERVAL_MS_MAX {
+        Cover::Raft
+    } else {
+        Cover::Exact
+    }
+}

@@ -1,0 +1,143 @@
+//! Finds a revision or a time among the stops of a backup, and says how far the result can be
+//! trusted.
+//!
+//! A revision means the last moment before the next revision. A time means the state after the last
+//! entry that is not later, as it does for `get --at`.
+
+use crate::backup::format::BackupError;
+use crate::backup::timeline::{Cover, Point, Stop};
+use crate::key::Key;
+use crate::ops::keys::Moment;
+use crate::time::show_unix_ms;
+
+/// Why restored contents may differ from those at the moment that was asked for. Times are in
+/// milliseconds since 1970.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Doubt {
+    #[error("the backup has a gap at that time; what was written after {} is missing", show_unix_ms(*.0))]
+    Gap(u64),
+    #[error("the backup ends before that time; what was written after {} is missing", show_unix_ms(*.0))]
+    End(u64),
+    #[error(
+        "the backup was interrupted at that moment: keys in causal and broadcast mode are as of {}",
+        show_unix_ms(*.0)
+    )]
+    OtherModes(u64),
+    #[error(
+        "only keys in raft mode are exact at that moment: leases, locks, rules and keys in other \
+         modes are as of {}",
+        show_unix_ms(*.0)
+    )]
+    Tables(u64),
+    /// The number of such keys, and the first of them.
+    #[error(
+        "the backup lacks the TTL of {0} of the keys, such as {key:?}; they expire in an hour \
+         unless you put them again",
+        key = .1.as_str()
+    )]
+    Leases(usize, Key),
+    /// The revision of the earlier reading.
+    #[error("a clock was set back, so that time may also mean revision {0}; the later one is used")]
+    Twice(u64),
+    #[error(
+        "the cluster was later put back to an older copy, and may have used that revision again; \
+         this is the earlier use"
+    )]
+    Replaced,
+}
+
+/// The search for a moment.
+#[derive(Debug)]
+pub(super) struct Seek {
+    until: Moment,
+    first: Option<Point>,
+    /// The last stop that is not after the moment, and the one after it.
+    found: Option<Stop>,
+    next: Option<Stop>,
+    /// An earlier stop that fits the moment, too: by the times of entries, and by the estimated
+    /// times since the last entry.
+    rival: Option<Stop>,
+    recent_rival: Option<Stop>,
+    has_passed_entry: bool,
+    /// The time of the last complete section up to `found`.
+    copied_ms: u64,
+}
+
+impl Seek {
+    pub(super) fn new(until: Moment) -> Self {
+        let (first, found, next, rival, recent_rival, has_passed_entry, copied_ms) =
+            Default::default();
+        Self { until, first, found, next, rival, recent_rival, has_passed_entry, copied_ms }
+    }
+
+    pub(super) fn add(&mut self, stop: Stop) {
+        self.first.get_or_insert(stop.point);
+        let is_reached = match self.until {
+            Moment::Revision(last) => stop.point.revision <= last,
+            Moment::UnixMs(last) => stop.point.unix_ms <= last,
+        };
+        if !is_reached {
+            self.next.get_or_insert(stop);
+            self.has_passed_entry |= stop.is_entry;
+            return;
+        }
+        let rival = self.found.or(self.next).filter(|_| matches!(self.until, Moment::UnixMs(_)));
+        if stop.is_entry {
+            self.rival = rival.filter(|_| self.has_passed_entry).or(self.rival);
+            self.recent_rival = None;
+        } else if self.next.is_some() {
+            self.recent_rival = rival;
+        }
+        if !stop.is_entry || stop.count == 0 {
+            self.copied_ms = stop.point.unix_ms;
+        }
+        (self.found, self.next, self.has_passed_entry) = (Some(stop), None, false);
+    }
+
+    /// The last stop before the moment, if the moment may lie beyond the end of its chain.
+    pub(super) fn open_end(&self) -> Option<Stop> {
+        let is_covered = |next: Stop| !matches!(next.cover, Cover::Gap | Cover::Damaged);
+        self.found.filter(|found| !self.next.is_some_and(is_covered) && !self.is_at(found.point))
+    }
+
+    fn is_at(&self, point: Point) -> bool {
+        [Moment::Revision(point.revision), Moment::UnixMs(point.unix_ms)].contains(&self.until)
+    }
+
+    /// The stop to restore.
+    pub(super) fn finish(&self) -> Result<(Stop, Vec<Doubt>), BackupError> {
+        let missing = |why| Err(BackupError::Missing(why));
+        let Some(found) = self.found else {
+            let Some(first) = self.first else { return missing("it has no backup".to_owned()) };
+            let (revision, time) = (first.revision, show_unix_ms(first.unix_ms));
+            return missing(format!("it begins at revision {revision}, {time}"));
+        };
+        let Point { revision: last, unix_ms } = found.point;
+        let mut doubts = Vec::new();
+        let rival = self.recent_rival.or(self.rival);
+        if let Some(Stop { chain, point: Point { revision: first, .. }, .. }) = rival {
+            // Refusing more would make all later backups useless after one entry from the future.
+            if chain == found.chain {
+                return missing(format!(
+                    "a clock was set back, so that time may mean revision {first} or {last}; name \
+                     a revision"
+                ));
+            }
+            doubts.push(Doubt::Twice(first));
+        }
+        doubts.extend(match (self.open_end(), self.until, self.next.map(|next| next.cover)) {
+            (Some(_), Moment::Revision(revision), _) => {
+                return missing(format!(
+                    "it has no revision {revision}; the last one before it is {last}"
+                ));
+            }
+            (Some(_), Moment::UnixMs(_), Some(_)) => Some(Doubt::Gap(unix_ms)),
+            (Some(_), Moment::UnixMs(_), None) => Some(Doubt::End(unix_ms)),
+            (None, _, Some(Cover::Raft)) => Some(Doubt::OtherModes(self.copied_ms)),
+            (None, _, Some(Cover::RaftKeys)) => Some(Doubt::Tables(self.copied_ms)),
+            (None, _, _) => None,
+        });
+        Ok((found, doubts))
+    }
+}

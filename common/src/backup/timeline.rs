@@ -1,0 +1,275 @@
+//! What the directory of a continuous backup can restore.
+//!
+//! A directory is read as one sequence of *stops*: the states to which it can be restored. `show`
+//! joins them into [`Span`]s, and a restore looks for one of them, so the two always agree.
+//!
+//! Times are those of the leader's clock, as in history. The time of an entry is certain. The time
+//! at the end of a section is the node's estimate, and counts only between two entries.
+
+use std::io::{self, Read};
+
+pub use crate::backup::section::Cover;
+
+use crate::backup::directory::{Chain, Note};
+use crate::backup::format::{BackupError, Detail, Head, Reader, Summary};
+use crate::backup::section::Section;
+use crate::causal::hybrid::SKEW_MS_MAX;
+
+/// A file that can't be used, or not completely.
+#[derive(Debug, thiserror::Error)]
+#[error("{file}: {error}")]
+pub struct Damage {
+    pub file: String,
+    pub error: BackupError,
+}
+
+/// What was found of a chain.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Scan {
+    pub chain: Chain,
+    /// Its first and its last sound section; `None` if the full backup is damaged.
+    pub ends: Option<(Summary, Summary)>,
+    /// The length of its sound changes.
+    pub bytes: u64,
+    pub damage: Option<Damage>,
+    /// Whether a part of a section follows them.
+    pub(super) is_torn: bool,
+    pub(super) note: Note,
+}
+
+/// A revision and its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Point {
+    pub revision: u64,
+    pub unix_ms: u64,
+}
+
+/// The time from one point to just before another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Span {
+    pub cover: Cover,
+    pub from: Point,
+    pub to: Point,
+}
+
+/// A state that can be restored.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stop {
+    pub(super) point: Point,
+    /// The position of its chain.
+    pub(super) chain: usize,
+    /// The number of steps and ends of sections after the full backup.
+    pub(super) count: usize,
+    /// Whether its time is certain.
+    pub(super) is_entry: bool,
+    /// What is known of the time since the stop before.
+    pub(super) cover: Cover,
+}
+
+/// Reads all files of a directory and compares their checksums.
+pub fn survey<R: Read>(
+    chains: &[Chain],
+    open: impl Fn(&str) -> io::Result<R>,
+) -> (Vec<Scan>, Vec<Span>) {
+    let mut spans = Spans::default();
+    let scans = Walk::new(|stop| spans.add(stop)).all(chains, true, &open);
+    (scans, spans.all)
+}
+
+/// A pass over the stops of a directory.
+pub(super) struct Walk<F> {
+    each: F,
+    /// The position of the current chain, and the number of its stops so far.
+    chain: usize,
+    count: usize,
+    entry_ms: u64,
+}
+
+impl<F: FnMut(Stop)> Walk<F> {
+    pub(super) fn new(each: F) -> Self {
+        Self { each, chain: 0, count: 0, entry_ms: 0 }
+    }
+
+    /// Unless it `is_thorough`, it reads only the head of each full backup.
+    pub(super) fn all<R: Read>(
+        mut self,
+        chains: &[Chain],
+        is_thorough: bool,
+        open: &impl Fn(&str) -> io::Result<R>,
+    ) -> Vec<Scan> {
+        let mut scans: Vec<Scan> = Vec::new();
+        for &chain in chains {
+            let mut scan = Scan::new(chain);
+            let first = match read_full(open(&chain.full()), is_thorough) {
+                // A follower has just deleted it.
+                Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => continue,
+                first => first,
+            };
+            let cover = scans.last_mut().map_or(Cover::Gap, |it| it.close(first.as_ref().ok()));
+            match first {
+                Ok(first) => {
+                    self.chain = scans.len();
+                    self.start(&first, cover);
+                    self.rest(&mut scan, first, open);
+                }
+                Err(error) => scan.damage = Some(Damage { file: chain.full(), error }),
+            }
+            scans.push(scan);
+        }
+        scans
+    }
+
+    /// Reports the stop of a full backup.
+    pub(super) fn start(&mut self, full: &Summary, cover: Cover) {
+        let changed_ms = full.detail.as_ref().and_then(|detail| detail.end.changed_ms);
+        let Head { revision, unix_ms, .. } = full.head;
+        self.count = 0;
+        if cover != Cover::Exact {
+            self.stop(revision, unix_ms.max(changed_ms.unwrap_or(0)), true, cover);
+        }
+        self.end(full, Cover::Exact);
+    }
+
+    /// Reports the end of a section. If it is far before the last entry, the leader's clock was set
+    /// back; but version 0.2.0 dated it by another clock.
+    fn end(&mut self, Summary { head, detail }: &Summary, cover: Cover) {
+        let is_leaders = |it: &Detail| head.since.is_none() || !it.marks.is_empty();
+        let went_back = detail.as_ref().is_some_and(is_leaders)
+            && head.unix_ms < self.entry_ms.saturating_sub(SKEW_MS_MAX);
+        self.stop(head.revision, head.unix_ms, went_back, cover);
+    }
+
+    fn rest<R: Read>(
+        &mut self,
+        scan: &mut Scan,
+        first: Summary,
+        open: &impl Fn(&str) -> io::Result<R>,
+    ) {
+        let (chain, mut last) = (scan.chain, first.clone());
+        let outcome = match open(&chain.changes()) {
+            Ok(changes) => self.changes(changes, &mut last, scan),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error.into()),
+        };
+        scan.damage = outcome.err().map(|error| Damage { file: chain.changes(), error });
+        scan.note = open(&chain.note()).ok().and_then(Note::read).unwrap_or_default();
+        let Note { bytes, until_ms, .. } = scan.note;
+        if bytes == scan.bytes && until_ms > last.head.unix_ms {
+            self.stop(last.head.revision, until_ms, false, Cover::Exact);
+        }
+        scan.ends = Some((first, last));
+    }
+
+    /// Reports the stops of the sections after `last`, and moves it to the last sound one.
+    pub(super) fn changes(
+        &mut self,
+        changes: impl Read,
+        last: &mut Summary,
+        scan: &mut Scan,
+    ) -> Result<(), BackupError> {
+        let mut changes = Reader::new(changes);
+        while let Some(Section { summary, cover, steps, .. }) = Section::read(&mut changes, last)? {
+            for step in steps {
+                self.count += 1;
+                self.stop(step.revision, step.unix_ms, true, cover);
+            }
+            self.count += 1;
+            self.end(&summary, cover);
+            (*last, scan.bytes) = (summary, changes.offset());
+        }
+        scan.is_torn = changes.has_data_after(scan.bytes);
+        Ok(())
+    }
+
+    fn stop(&mut self, revision: u64, unix_ms: u64, is_entry: bool, cover: Cover) {
+        if is_entry {
+            self.entry_ms = unix_ms;
+        }
+        let point = Point { revision, unix_ms: unix_ms.max(self.entry_ms) };
+        (self.each)(Stop { point, chain: self.chain, count: self.count, is_entry, cover });
+    }
+}
+
+fn read_full(file: io::Result<impl Read>, is_thorough: bool) -> Result<Summary, BackupError> {
+    let mut reader = Reader::new(file?);
+    if is_thorough { reader.only() } else { reader.summary()?.ok_or(BackupError::Truncated) }
+}
+
+impl Scan {
+    pub(super) fn new(chain: Chain) -> Self {
+        Self { chain, ends: None, bytes: 0, damage: None, is_torn: false, note: Note::default() }
+    }
+
+    /// Whether it has fewer changes than the follower has written to it. For the newest chain that
+    /// is no damage: the directory may have been copied meanwhile.
+    pub fn is_short(&self) -> bool {
+        self.bytes < self.note.bytes
+    }
+
+    /// Whether it ends with the contents of a full backup.
+    pub(super) fn leads_to(&self, next: &Summary) -> bool {
+        let state = |it: &Summary| (it.head.cluster, it.head.revision, it.head.hash);
+        self.ends.as_ref().is_some_and(|(_, last)| state(last) == state(next))
+    }
+
+    /// Takes note that another chain follows, so this one is no longer being written. Returns what
+    /// is known of the time between them.
+    fn close(&mut self, next: Option<&Summary>) -> Cover {
+        let is_linked = next.is_some_and(|next| self.leads_to(next));
+        if self.damage.is_none() && (self.is_short() || self.is_torn && !is_linked) {
+            let error = BackupError::Truncated;
+            self.damage = Some(Damage { file: self.chain.changes(), error });
+        }
+        match (is_linked, &self.damage) {
+            (true, _) => Cover::Exact,
+            (false, Some(_)) => Cover::Damaged,
+            (false, None) => Cover::Gap,
+        }
+    }
+}
+
+/// Joins stops into spans.
+#[derive(Default)]
+struct Spans {
+    all: Vec<Span>,
+    /// The time of the last entry, and the position of the span that has it.
+    entry: (u64, usize),
+}
+
+impl Spans {
+    fn add(&mut self, Stop { point, is_entry, cover, .. }: Stop) {
+        if is_entry {
+            // The estimated times since the last entry may be later than this one.
+            let estimated = self.all[self.entry.1..].iter_mut();
+            for time in estimated.flat_map(|it| [&mut it.from.unix_ms, &mut it.to.unix_ms]) {
+                *time = point.unix_ms.max(self.entry.0).min(*time);
+            }
+        }
+        self.extend(point, cover);
+        if is_entry {
+            self.entry = (point.unix_ms, self.all.len() - 1);
+        }
+    }
+
+    fn extend(&mut self, point: Point, cover: Cover) {
+        let alone = Span { cover: Cover::Point, from: point, to: point };
+        let Some(open) = self.all.last_mut() else { return self.all.push(alone) };
+        let (last, is_missing) = (open.to, matches!(cover, Cover::Gap | Cover::Damaged));
+        if point == last && open.cover == Cover::Point {
+            return;
+        }
+        if point.unix_ms < last.unix_ms {
+            let from = Point { unix_ms: point.unix_ms, ..last };
+            let to = Point { unix_ms: last.unix_ms, ..point };
+            self.all.extend(is_missing.then_some(Span { cover, from, to: point }));
+            self.all.extend([Span { cover: Cover::Ambiguous, from, to }, alone]);
+        } else if is_missing {
+            self.all.extend([Span { cover, from: last, to: point }, alone]);
+        } else if open.cover == cover || open.cover == Cover::Point {
+            (open.cover, open.to) = (cover, point);
+        } else {
+            self.all.push(Span { cover, from: last, to: point });
+        }
+    }
+}

@@ -1,0 +1,17 @@
+//! The difference between two versions of a map.
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+
+/// Each key whose value differs, with its old and its new value. What the two maps share is
+/// skipped, so the time depends on the number of changes.
+pub(super) fn difference<'a, K: Ord, V: PartialEq>(
+    old: &'a OrdMap<K, V>,
+    new: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
+    old.diff(new).map(|item| match item {
+        DiffItem::Add(key, new) => (key, None, Some(new)),
+        DiffItem::Update { old: (key, old), new: (_, new) } => (key, Some(old), Some(new)),
+        DiffItem::Remove(key, old) => (key, Some(old), None),
+    })
+}

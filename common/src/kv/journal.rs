@@ -1,0 +1,241 @@
+//! What a continuous backup needs, and history does not keep.
+//!
+//! History has the changes of keys until they are compacted, and nothing about the other tables:
+//! leases, locks, `once` ids, modes and access rules. The journal has the rows that each recent
+//! entry has changed in these tables. While a backup is connected, it also has the changes of keys
+//! that the backup has yet to fetch. It is neither replicated nor saved: a node that restarts builds
+//! it again from the log after its last snapshot.
+
+use std::sync::Arc;
+
+use imbl::Vector;
+use serde::{Deserialize, Serialize};
+
+use crate::access::Rules;
+use crate::kv::history::Event;
+use crate::kv::lease::Leases;
+use crate::kv::lock::Locks;
+use crate::kv::once::Once;
+use crate::kv::state::State;
+use crate::kv::state::part::Part;
+use crate::modes::ModeTable;
+
+/// The most memory for changes of tables: some 50,000 grants or renewals of leases.
+const STEPS_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The most memory for changes of keys: several seconds of writes at the speed of a network.
+const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// The approximate size of a step or a change beyond its rows, or its key and value.
+const BASE_BYTES: usize = 256;
+
+/// The most steps that fit.
+pub(crate) const STEPS_MAX: usize = STEPS_BYTES_MAX / BASE_BYTES;
+
+/// The recent changes of a node's state. A clone takes no time.
+///
+/// Invariants: `steps` has every change of the tables after `origin`, and leads to `tables`;
+/// `bytes` is their size.
+#[derive(Debug, Clone)]
+pub struct Journal {
+    origin: Mark,
+    steps: Vector<Arc<Step>>,
+    bytes: usize,
+    tables: Tables,
+    /// The revision after the last entry.
+    revision: u64,
+    backlog: Option<Backlog>,
+}
+
+/// An entry of the log, with the revision after it, and its number of items.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Mark {
+    pub(crate) index: u64,
+    pub(crate) revision: u64,
+    pub(crate) unix_ms: u64,
+    pub(crate) log_ms: u64,
+    pub(crate) items: u64,
+}
+
+/// The rows that an entry has removed and added, in postcard.
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) mark: Mark,
+    pub(crate) removed: Vec<Box<[u8]>>,
+    pub(crate) added: Vec<Box<[u8]>>,
+}
+
+#[derive(Debug, Clone)]
+struct Tables {
+    leases: Leases,
+    locks: Locks,
+    once: Once,
+    modes: ModeTable,
+    rules: Arc<Rules>,
+}
+
+/// All changes of keys after a revision, without the values before them.
+#[derive(Debug, Clone)]
+struct Backlog {
+    after: u64,
+    changes: Vector<Event>,
+    bytes: usize,
+}
+
+impl Journal {
+    /// An empty journal of the state after the entry at `index`.
+    pub fn new(index: u64, state: &State) -> Self {
+        let State { leases, locks, once, modes, rules, revision, log_ms, .. } = state.clone();
+        Self {
+            origin: Mark { index, revision, unix_ms: 0, log_ms, items: 0 },
+            steps: Vector::new(),
+            bytes: 0,
+            tables: Tables { leases, locks, once, modes, rules },
+            revision,
+            backlog: None,
+        }
+    }
+
+    /// Begins again with the state of a snapshot.
+    pub fn skip_to(&mut self, index: u64, state: &State) {
+        let backlog = self.backlog.as_ref().map(|_| Backlog::after(state.revision));
+        *self = Self { backlog, ..Self::new(index, state) };
+    }
+
+    /// Records the effect of an entry that has just been applied.
+    pub fn record(&mut self, index: u64, unix_ms: u64, state: &State) {
+        if let Some(backlog) = &mut self.backlog {
+            state.history.unswept_after(self.revision).for_each(|it| backlog.add(it.clone()));
+        }
+        self.revision = state.revision;
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        self.tables.catch_up(state, |before, after| {
+            let [before, after] = [before, after].map(|row| row.as_ref().map(encode));
+            if before != after {
+                removed.extend(before);
+                added.extend(after);
+            }
+        });
+        let items = (removed.len() + added.len()) as u64;
+        if items > 0 {
+            let mark =
+                Mark { index, revision: self.revision, unix_ms, log_ms: state.log_ms, items };
+            self.add(Step { mark, removed, added });
+        }
+    }
+
+    /// Keeps the changes of keys after a revision, from now on; `None` keeps none.
+    pub fn keep_after(&mut self, revision: Option<u64>) {
+        let Some(revision) = revision else { return self.backlog = None };
+        let backlog = self.backlog.get_or_insert_with(|| Backlog::after(self.revision));
+        while backlog.changes.front().is_some_and(|first| first.revision <= revision) {
+            backlog.forget_first();
+        }
+    }
+
+    /// The changes of keys after a revision, if all are here.
+    pub(crate) fn changes_after(&self, revision: u64) -> Option<impl Iterator<Item = &Event>> {
+        let backlog = self.backlog.as_ref().filter(|backlog| backlog.after <= revision)?;
+        Some(backlog.changes.iter().skip_while(move |change| change.revision <= revision))
+    }
+
+    /// The newest steps for which `is_wanted` is true, and the last entry before them that the
+    /// journal knows.
+    pub(crate) fn newest(&self, is_wanted: impl Fn(&Mark) -> bool) -> (Mark, Vec<&Step>) {
+        let newest = self.steps.iter().rev().map(|step| &**step);
+        let mut steps: Vec<_> = newest.take_while(|step| is_wanted(&step.mark)).collect();
+        steps.reverse();
+        let before = self.steps.len().checked_sub(steps.len() + 1);
+        (before.map_or(self.origin, |at| self.steps[at].mark), steps)
+    }
+
+    fn add(&mut self, step: Step) {
+        self.bytes += step.bytes();
+        self.steps.push_back(Arc::new(step));
+        while self.bytes > STEPS_BYTES_MAX
+            && let Some(oldest) = self.steps.pop_front()
+        {
+            self.bytes -= oldest.bytes();
+            self.origin = oldest.mark;
+        }
+    }
+}
+
+impl Step {
+    fn bytes(&self) -> usize {
+        let rows = self.removed.iter().chain(&self.added);
+        BASE_BYTES + rows.map(|row| size_of_val(row) + row.len()).sum::<usize>()
+    }
+}
+
+impl Tables {
+    /// Becomes equal to the tables of `state`, and reports each row that differs, before and after.
+    fn catch_up(&mut self, state: &State, mut each: impl FnMut(Option<Part>, Option<Part>)) {
+        self.leases.catch_up(&state.leases, |old, new| {
+            each(old.map(Part::Lease), new.map(Part::Lease));
+        });
+        self.locks
+            .catch_up(&state.locks, |old, new| each(old.map(Part::Lock), new.map(Part::Lock)));
+        self.once.catch_up(&state.once, |id, old, new| {
+            let [old, new] = [old, new].map(|it| Some(Part::Once(id.clone(), it?.clone())));
+            each(old, new);
+        });
+        if self.modes.digest() != state.modes.digest() {
+            let rows = |modes: &ModeTable| modes.rows().clone().into_iter().collect();
+            let part = |(prefix, rule)| Part::Rule(prefix, rule);
+            compare(rows(&self.modes), rows(&state.modes), part, &mut each);
+            self.modes = state.modes.clone();
+        }
+        if !Arc::ptr_eq(&self.rules, &state.rules) {
+            let [old, new] = [&self.rules, &state.rules].map(|rules| rules.rows().collect());
+            compare(old, new, Part::Access, &mut each);
+            self.rules = Arc::clone(&state.rules);
+        }
+    }
+}
+
+/// Reports the rows that only one of two small tables has.
+fn compare<R: PartialEq>(
+    mut old: Vec<R>,
+    new: Vec<R>,
+    part: impl Fn(R) -> Part,
+    each: &mut impl FnMut(Option<Part>, Option<Part>),
+) {
+    for row in new {
+        match old.iter().position(|it| *it == row) {
+            Some(at) => drop(old.remove(at)),
+            None => each(None, Some(part(row))),
+        }
+    }
+    old.into_iter().for_each(|row| each(Some(part(row)), None));
+}
+
+impl Backlog {
+    fn after(revision: u64) -> Self {
+        Self { after: revision, changes: Vector::new(), bytes: 0 }
+    }
+
+    fn add(&mut self, mut change: Event) {
+        change.before = None;
+        self.bytes += weight(&change);
+        self.changes.push_back(change);
+        while self.bytes > BACKLOG_BYTES_MAX {
+            self.forget_first();
+        }
+    }
+
+    fn forget_first(&mut self) {
+        let first = self.changes.pop_front().expect("the caller has seen one");
+        self.bytes -= weight(&first);
+        self.after = first.revision;
+    }
+}
+
+fn weight(change: &Event) -> usize {
+    BASE_BYTES + change.key.as_str().len() + change.after.as_ref().map_or(0, |it| it.bytes().len())
+}
+
+/// The bytes of a row.
+pub(crate) fn encode(row: &Part) -> Box<[u8]> {
+    postcard::to_stdvec(row).expect("a row has no unsized part").into()
+}
