@@ -69,7 +69,7 @@ use crate::fault::Faults;
 use crate::meter::Meter;
 use crate::peers::dial::Dialler;
 use crate::peers::join::Seeds;
-use crate::peers::{Peers, Shared, View, accept};
+use crate::peers::{Peers, Shared, View, accept, address};
 use crate::place::SocketDir;
 use crate::process::{EndSignals, Failure, Supervisor};
 use crate::recover::Recover;
@@ -182,7 +182,7 @@ impl PeerPort {
     ) -> anyhow::Result<Self> {
         let listener = match bind_again(args, identity).await {
             Some(listener) => Ok(listener),
-            None => TcpListener::bind(&args.listen).await,
+            None => address::bind(&args.listen).await,
         };
         let listener =
             listener.with_context(|| format!("can't listen for peers on {}", args.listen))?;
@@ -201,11 +201,21 @@ async fn bind_again(args: &Args, identity: Option<&Identity>) -> Option<TcpListe
     let host = args.listen.strip_suffix(":0")?;
     let known = identity?.broadcast.members.named(&args.node)?;
     let (_, port) = known.address.rsplit_once(':')?;
-    TcpListener::bind(format!("{host}:{port}")).await.ok()
+    address::bind(&format!("{host}:{port}")).await.ok()
 }
 
 fn advertised(args: &Args, bound: SocketAddr) -> String {
-    args.advertise.clone().unwrap_or_else(|| bound.to_string())
+    let listened = address::advertised(&args.listen, bound);
+    let is_name = listened != bound.to_string() && !listened.starts_with("localhost:");
+    // Debian gives a machine's own name the address 127.0.1.1.
+    if is_name && bound.ip().is_loopback() {
+        tracing::warn!(
+            "--listen {} means {bound} here, which other machines can't reach; check /etc/hosts, or \
+             use --listen 0.0.0.0:PORT --advertise HOST:PORT",
+            args.listen
+        );
+    }
+    args.advertise.clone().unwrap_or(listened)
 }
 
 async fn listen_for_scrapes(args: &Args) -> anyhow::Result<Option<TcpListener>> {

@@ -191,6 +191,18 @@ files_of() {
     done
 }
 
+@test "SIGHUP is logged, and the node goes on" {
+    start_single
+    kill -HUP "${pids[node1]}"
+    eventually grep -q 'ignoring SIGHUP' node1.log
+    ctl --node node1 put k v
+}
+
+@test "a name in --listen is what peers are told" {
+    listen=localhost:0 start_cluster 2
+    [ "$(ctl --node node2 members | grep -c 'localhost:[1-9]')" = 2 ]
+}
+
 @test "O4: a daemon with a client that never reads ends all the same" {
     start_single
     head -c 900000 /dev/zero | ctl put big

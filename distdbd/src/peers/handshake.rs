@@ -13,11 +13,11 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::peers::View;
 use crate::peers::vouchers::{self, Vouchers};
+use crate::peers::{View, address};
 use crate::tls::{NodeKey, Tls};
 
-/// How long a handshake may take.
+/// How long each step of a handshake may take.
 pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Why there is no link.
@@ -101,9 +101,7 @@ pub(super) struct Channel {
 
 impl Channel {
     pub(super) async fn connect(address: &str, key: &NodeKey) -> Result<Self, HandshakeError> {
-        let connecting = tokio::time::timeout(HANDSHAKE_TIME_MAX, TcpStream::connect(address));
-        let stream = connecting.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-        Self::open(stream, key.dial()?).await
+        Self::open(address::connect(address).await?, key.dial()?).await
     }
 
     /// Does the TLS handshake.

@@ -9,6 +9,7 @@
 //! [`join`], [`verify`], [`report`], [`survey`] and [`snapshot`] use separate connections.
 
 pub(crate) mod accept;
+pub(crate) mod address;
 pub(crate) mod dial;
 mod handshake;
 pub(crate) mod join;

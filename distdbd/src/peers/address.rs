@@ -1,0 +1,111 @@
+//! From `HOST:PORT` to a connection.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+/// The resolver waits 5 s for each silent name server, of up to three, and tries twice.
+const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(35);
+
+/// How long one address may take: enough for a lost packet. A member is dialled again and again.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The head start of each address over the next (RFC 8305 §5).
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+
+/// The most addresses of a name that are tried.
+const ADDRESSES_MAX: usize = 16;
+
+/// Connects to the first address of a host that answers.
+pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
+    race(look_up(address).await?).await
+}
+
+/// Listens on the first address of a host that this machine has.
+pub(crate) async fn bind(address: &str) -> io::Result<TcpListener> {
+    TcpListener::bind(&*look_up(address).await?).await
+}
+
+/// The address to give to peers. A name stays one, so that its addresses may change; so does the
+/// name of a link-local address's interface.
+pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
+    match listen.rsplit_once(':').filter(|_| listen.parse::<SocketAddr>().is_err()) {
+        Some((host, _)) => format!("{host}:{}", bound.port()),
+        None => bound.to_string(),
+    }
+}
+
+async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+    // The standard library reads only numbers after the `%` of a link-local address. The system's
+    // resolver also reads the name of an interface, but no brackets.
+    let zoned = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
+    let looking = async {
+        Ok(match zoned.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?))) {
+            Some(host_and_port) => lookup_host(host_and_port).await?.collect(),
+            None => lookup_host(address).await?.take(ADDRESSES_MAX).collect(),
+        })
+    };
+    let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "no name server answers");
+    timeout(LOOK_UP_TIME_MAX, looking).await.map_err(silent)?
+}
+
+async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+    let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let (mut waiting, mut attempts) = (addresses.into_iter(), JoinSet::new());
+    loop {
+        if let Some(address) = waiting.next() {
+            attempts.spawn(timeout(CONNECT_TIME_MAX, TcpStream::connect(address)));
+        }
+        let ended = tokio::select! {
+            ended = attempts.join_next() => ended,
+            () = tokio::time::sleep(ATTEMPT_DELAY), if waiting.len() > 0 => continue,
+        };
+        match ended.transpose()? {
+            Some(Ok(Ok(stream))) => return Ok(stream),
+            Some(Ok(Err(error))) => failure = error,
+            Some(Err(_)) => failure = io::ErrorKind::TimedOut.into(),
+            None => return Err(failure),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_or_refusing_address_does_not_hide_the_next() -> io::Result<()> {
+        let bound = || {
+            let socket = TcpSocket::new_v4()?;
+            socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).map(|()| socket)
+        };
+        let (refusing, silent, open) = (bound()?, bound()?.listen(0)?, bound()?.listen(8)?);
+        // With its queue full, it drops further requests.
+        let _queued = TcpStream::connect(silent.local_addr()?).await?;
+        let addresses = vec![silent.local_addr()?, refusing.local_addr()?, open.local_addr()?];
+        assert_eq!(race(addresses).await?.peer_addr()?, open.local_addr()?);
+        let refused = race(vec![refusing.local_addr()?]).await.map_err(|error| error.kind());
+        assert_eq!(refused.err(), Some(io::ErrorKind::ConnectionRefused));
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_link_local_address_may_name_its_interface() -> io::Result<()> {
+        let found = look_up("[fe80::1%lo]:7101").await?;
+        assert!(matches!(*found, [SocketAddr::V6(it)] if it.scope_id() > 0 && it.port() == 7101));
+        Ok(())
+    }
+
+    #[test]
+    fn names_are_advertised_as_they_were_given() {
+        let bound = SocketAddr::from(([10, 0, 0, 1], 4711));
+        let given = ["web1:0", "10.0.0.1:0", "[fe80::1%eth0]:0"].map(|it| advertised(it, bound));
+        assert_eq!(given, ["web1:4711", "10.0.0.1:4711", "[fe80::1%eth0]:4711"]);
+    }
+}
