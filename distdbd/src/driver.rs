@@ -250,6 +250,11 @@ impl Driver {
                     }
                 }
             }
+            PeerInput::Receiving { from, serial } => {
+                if self.peers.is_current(from, serial) {
+                    self.node.step(now, Input::Receiving(from), effects);
+                }
+            }
             PeerInput::Down { from, serial } => {
                 if self.peers.is_current(from, serial) {
                     self.peers.disconnect(from);

@@ -63,6 +63,7 @@ impl Names {
             Input::Start => "start".to_owned(),
             Input::Tick => "tick".to_owned(),
             Input::PeerUp(hello) => format!("{} is connected", self.of(hello.node)),
+            Input::Receiving(peer) => format!("{} is still sending", self.of(*peer)),
             Input::PeerDown(peer) => format!("{} is not connected", self.of(*peer)),
             Input::Message { from, message } => {
                 format!("from {}: {}", self.of(*from), self.message(message))

@@ -6,6 +6,7 @@ mod cluster_causal_away;
 mod cluster_causal_crashes;
 mod cluster_data;
 mod cluster_disk;
+mod cluster_links;
 mod cluster_members;
 mod cluster_memory;
 mod cluster_partitions;

@@ -177,6 +177,7 @@ impl Protocol for Broadcast {
             Input::PeerUp(hello) => self.on_peer_up(now, *hello, effects),
             Input::PeerDown(peer) => self.on_peer_down(now, peer, "connection lost", effects),
             Input::Message { from, message } => self.on_message(now, from, message, effects),
+            Input::Receiving(from) => self.on_receiving(now, from),
             Input::Request { id, call } => self.on_request(now, id, call.request, effects),
             // The node itself handles clients' connections.
             Input::Abandoned(_) => {}
@@ -286,6 +287,11 @@ impl Broadcast {
     /// Records a sign of life of a peer, in whatever mode its message was.
     pub fn touch(&mut self, now: Time, peer: NodeId) {
         self.links.touch(now, peer);
+    }
+
+    fn on_receiving(&mut self, now: Time, from: NodeId) {
+        self.links.touch(now, from);
+        self.await_chunk_from(now, from);
     }
 
     fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {

@@ -201,6 +201,13 @@ impl Broadcast {
         self.timers.set(Timer::Retry, now + self.config.election_timeout / 2);
     }
 
+    /// A chunk that is arriving, or waits behind a long message, is not asked for again.
+    pub(super) fn await_chunk_from(&mut self, now: Time, peer: NodeId) {
+        if self.sync.session.as_ref().is_some_and(|session| session.donor == peer) {
+            self.timers.set(Timer::Retry, now + self.config.election_timeout / 2);
+        }
+    }
+
     /// Merges a chunk and asks for the next. Spec: MergeChunk.
     pub(super) fn on_sync_chunk(
         &mut self,

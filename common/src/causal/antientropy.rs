@@ -327,6 +327,13 @@ impl Causal {
         }
     }
 
+    /// An answer that is arriving, or waits behind a long message, is not asked for again.
+    pub(super) fn await_transfer_from(&mut self, now: Time, peer: NodeId) {
+        if let Some(pull) = self.pull.as_mut().filter(|pull| pull.donor == peer) {
+            pull.again = pull.again.max(now + self.config.election_timeout / 2);
+        }
+    }
+
     /// Repeats a question whose answer may be lost, and gives up a donor that is silent or gone.
     pub(super) fn look_at_donor(&mut self, now: Time, effects: &mut Effects) {
         let Some(pull) = &mut self.pull else { return };

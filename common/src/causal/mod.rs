@@ -232,6 +232,7 @@ impl Protocol for Causal {
                 self.acks.forget(request);
                 self.parked.forget(request);
             }
+            Input::Receiving(from) => self.on_receiving(now, from, effects),
             Input::Wall(unix_ms) => self.hybrid.set_wall(now, unix_ms),
             Input::Disk(room) => self.on_disk(now, room, effects),
             Input::CausalWritten(position) => self.on_snapshot_written(position, effects),
@@ -323,6 +324,19 @@ impl Causal {
         self.release_log(effects);
     }
 
+    /// The peer's heartbeats, and its answers in a state transfer, wait behind a long message.
+    fn on_receiving(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
+        self.hear_from(now, from, effects);
+        self.await_transfer_from(now, from);
+    }
+
+    fn hear_from(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
+        let detector = self.detectors.get_mut(&peer);
+        if detector.and_then(|detector| detector.hear(now)) == Some(Transition::Trust) {
+            effects.observe(CausalEvent::Trust { peer });
+        }
+    }
+
     fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {
         if !self.peers.contains_key(&from) {
             return; // It was sent before we disconnected.
@@ -333,10 +347,7 @@ impl Causal {
             }
             Message::Ack(ack) => self.on_ack(from, ack, effects),
             Message::Beat(beat) => {
-                let detector = self.detectors.get_mut(&from);
-                if detector.and_then(|detector| detector.hear(now)) == Some(Transition::Trust) {
-                    effects.observe(CausalEvent::Trust { peer: from });
-                }
+                self.hear_from(now, from, effects);
                 self.on_beat(now, from, beat, effects);
             }
             Message::Want(ack) => self.on_want(from, ack, effects),

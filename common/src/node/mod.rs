@@ -192,7 +192,9 @@ impl Protocol for Node {
                 self.wall = Some((now, unix_ms));
                 self.step_all(now, &input, effects);
             }
+            Input::Receiving(peer) if !self.is_connected(peer) => {}
             Input::Start
+            | Input::Receiving(_)
             | Input::PeerDown(_)
             | Input::KeyMade(_)
             | Input::Disk(_)

@@ -23,6 +23,9 @@ pub enum Input<M, S> {
     PeerDown(NodeId),
     /// A connected peer has sent a message.
     Message { from: NodeId, message: M },
+    /// More bytes of a long message have arrived from a connected peer. Its other messages wait
+    /// behind that one.
+    Receiving(NodeId),
     /// A client has sent a request.
     Request { id: RequestId, call: Call },
     /// Nobody reads the answers to this request any more: its client has given up, or is gone.
@@ -73,6 +76,7 @@ impl<M, S> Input<M, S> {
             Self::Tick => Input::Tick,
             Self::PeerUp(hello) => Input::PeerUp(hello),
             Self::PeerDown(peer) => Input::PeerDown(peer),
+            Self::Receiving(peer) => Input::Receiving(peer),
             Self::Request { id, call } => Input::Request { id, call },
             Self::Abandoned(request) => Input::Abandoned(request),
             Self::Disk(room) => Input::Disk(room),

@@ -22,7 +22,7 @@
 //!    and asks for votes. A node has one vote in each term, and gives it only to a log that is at
 //!    least as up to date as its own (§5.4.1). While it hears from a leader, it ignores candidates
 //!    (thesis §4.2.3). A leader that does not hear from a majority for an election timeout steps
-//!    down.
+//!    down. Bytes of a long message count as contact (`contact`).
 //! 3. **Replication** (`replication`, `append`). A leader begins its term with an entry of its own
 //!    (§8). It appends proposals, and sends them while it syncs its own disk (thesis §10.2.1),
 //!    several messages ahead. A follower accepts entries only after one that both have (§5.3), and
@@ -69,6 +69,7 @@ mod agreement;
 mod append;
 mod compaction;
 pub mod configuration;
+mod contact;
 mod election;
 mod feeding;
 pub mod log;
@@ -229,6 +230,7 @@ impl Protocol for Raft {
             Input::PeerUp(hello) => self.on_peer_up(&hello, effects),
             Input::PeerDown(peer) => self.on_peer_down(now, peer),
             Input::Message { from, message } => self.on_message(now, from, message, effects),
+            Input::Receiving(from) => self.on_receiving(now, from, effects),
             Input::Disk(room) => self.on_disk(room, effects),
             Input::SnapshotWritten(index) => self.on_snapshot_written(Index(index), effects),
             Input::CausalWritten(_) => self.on_causal_written(),

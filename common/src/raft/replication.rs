@@ -44,13 +44,10 @@ impl Raft {
             self.become_follower(now, self.term, None, effects);
             return;
         }
+        // A probe is not sent again, since it may be long and still under way. If it was lost, the
+        // answer to this heartbeat says whether the logs match.
         leader.rounds.is_due = true;
-        for progress in leader.progress.values_mut() {
-            progress.messages = 0;
-            if progress.pace == (Pace::Probe { is_sent: true }) {
-                progress.pace = Pace::Probe { is_sent: false };
-            }
-        }
+        leader.progress.values_mut().for_each(|progress| progress.messages = 0);
         self.end_late_transfer(now);
         self.make_way(now, effects);
     }

@@ -32,6 +32,9 @@ const QUEUED_BYTES_LOW: usize = 1024 * 1024;
 /// The size of the longest read.
 const READ_BYTES: usize = 64 * 1024;
 
+/// While a frame arrives, the driver is told so this often: well within any useful election timeout.
+const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
+
 /// The driver's end of a connection. If it is dropped, the connection ends.
 #[derive(Debug)]
 pub(crate) struct Link {
@@ -198,6 +201,8 @@ impl Reader {
     /// Runs until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
+        // When the driver last heard of this link, if only a part of a frame has arrived since.
+        let mut told = None;
         loop {
             let before = buffer.len();
             let mut stamped = match take_messages(&mut buffer) {
@@ -218,6 +223,9 @@ impl Reader {
                 if inputs.send(input).await.is_err() {
                     return;
                 }
+                told = None;
+            } else if !sealed.is_empty() {
+                self.tell_receiving(told.get_or_insert_with(Instant::now), inputs);
             }
             sealed.clear();
             let read = self.stream.read_buf(&mut sealed).await;
@@ -229,6 +237,14 @@ impl Reader {
                     return;
                 }
             }
+        }
+    }
+
+    fn tell_receiving(&self, told: &mut Instant, inputs: &mpsc::Sender<PeerInput>) {
+        if told.elapsed() >= RECEIVING_INTERVAL && !self.faults.is_cut_off(&self.name) {
+            *told = Instant::now();
+            // If the driver is that busy, the next report will do.
+            let _ = inputs.try_send(PeerInput::Receiving { from: self.from, serial: self.serial });
         }
     }
 

@@ -66,6 +66,8 @@ pub(crate) enum PeerInput {
     Up { hello: Box<Hello>, link: Link },
     /// It has sent messages, with this total size.
     Messages { from: NodeId, serial: u64, messages: Stamped, bytes: usize },
+    /// A long message is still arriving.
+    Receiving { from: NodeId, serial: u64 },
     /// Its connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
@@ -107,6 +109,7 @@ impl PeerInput {
         match self {
             Self::Messages { bytes, .. } => *bytes,
             Self::Up { .. }
+            | Self::Receiving { .. }
             | Self::Down { .. }
             | Self::Newcomer { .. }
             | Self::Reception(_)

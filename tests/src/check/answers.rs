@@ -72,6 +72,7 @@ impl AnsweredOnce {
             Input::SnapshotWritten(_)
             | Input::CausalWritten(_)
             | Input::SnapshotLacking(_)
+            | Input::Receiving(_)
             | Input::SnapshotReceived(_) => {}
             Input::Newcomer(..) | Input::KeyMade(_) | Input::Reception(_) | Input::Removed => {}
             Input::SnapshotSent { .. } | Input::Verified { .. } | Input::Room { .. } => {}

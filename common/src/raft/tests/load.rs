@@ -27,6 +27,38 @@ fn busy() -> Cluster {
     cluster
 }
 
+/// On a thin link, a probe may be under way for many heartbeats.
+#[test]
+fn a_probe_is_sent_once_and_a_lost_one_is_made_up_for() {
+    let mut cluster = Cluster::of(3);
+    cluster.elect_silently(1);
+    cluster.settle_between(&[1, 2]);
+    (0..3).for_each(|_| {
+        cluster.now = cluster.now + HEARTBEAT;
+        cluster.tick(1);
+    });
+    let has_entries = |it: &&Message| matches!(it, Message::Append(it) if !it.entries.is_empty());
+    assert_eq!(cluster.take(1, 3).iter().filter(has_entries).count(), 1);
+    cluster.beat(1);
+    assert_eq!(cluster.log(3), cluster.log(1));
+}
+
+#[test]
+fn a_follower_that_is_receiving_keeps_its_leader_and_confirms_nothing() {
+    let mut cluster = Cluster::led(2);
+    let committed = cluster.raft(1).commit_index;
+    cluster.propose(1);
+    for _ in 0..3 * ELECTION.as_millis() / HEARTBEAT.as_millis() {
+        cluster.now = cluster.now + HEARTBEAT;
+        cluster.step(2, Input::Receiving(NodeId(1)));
+        [1, 2].into_iter().for_each(|node| cluster.live(node));
+        cluster.take(1, 2);
+        cluster.settle();
+    }
+    assert_eq!([1, 2].map(|node| cluster.raft(node).leader()), [Some(NodeId(1)); 2]);
+    assert_eq!(cluster.raft(1).commit_index, committed);
+}
+
 #[test]
 fn another_member_soon_takes_the_place_of_the_fastest_if_that_stalls() {
     let mut cluster = busy();
