@@ -68,9 +68,12 @@ fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Dou
     if !path.is_dir() {
         return Ok((restore(BufReader::new(File::open(path)?), io::empty(), until)?, Vec::new()));
     }
-    let files = fs::read_dir(path)?.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let names = Chain::list(|subdirectory| {
+        let entries = fs::read_dir(path.join(subdirectory))?;
+        Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+    })?;
     let open = |file: &str| File::open(path.join(file)).map(BufReader::new);
-    Ok(restore_moment(&Chain::among(files), until, open)?)
+    Ok(restore_moment(&Chain::traces_among(&names), until, open)?)
 }
 
 /// Writes the files of a founder. Its record comes last: until then the directory counts as empty.

@@ -51,10 +51,16 @@ impl Source {
     ///
     /// Those of `out`.
     pub fn write(&self, asked: &Backup, then: Option<&Self>, out: impl Write) -> io::Result<()> {
-        let Some(since) = asked.since else { return self.contents.write(!asked.no_history, out) };
-        let (then, interval_ms) =
-            then.map(|it| (&it.contents, millis(self.now.since(it.now)))).unzip();
-        write(&self.contents, Some(&self.journal), since, then, interval_ms, out)
+        let Self { contents, journal, now } = self;
+        let is_stale = contents.mode.has_log() && !asked.is_linearizable();
+        let interval_ms = then.map(|then| millis(now.since(then.now)));
+        let detail = Detail { is_stale, interval_ms, ..contents.detail() };
+        match asked.since {
+            Some(since) => {
+                write(contents, Some(journal), since, then.map(|it| &it.contents), detail, out)
+            }
+            None => contents.write_full(!asked.no_history, &detail, out),
+        }
     }
 }
 
@@ -64,7 +70,7 @@ pub(super) fn write(
     journal: Option<&Journal>,
     since: u64,
     then: Option<&Contents>,
-    interval_ms: Option<u64>,
+    detail: Detail,
     out: impl Write,
 ) -> io::Result<()> {
     let looked = then.filter(|then| then.state.revision == since);
@@ -80,9 +86,9 @@ pub(super) fn write(
     let origin = origin.map(|origin| Mark { items: first.len() as u64, ..origin });
     let detail = Detail {
         start: looked.map(|then| then.detail().end).or_else(|| fingerprint_at(now, since)),
-        interval_ms: interval_ms.filter(|_| looked.is_some()),
+        interval_ms: detail.interval_ms.filter(|_| looked.is_some()),
         marks: origin.into_iter().chain(steps.iter().map(|step| step.mark)).collect(),
-        ..now.detail()
+        ..detail
     };
     let mut writer = Writer::begin(&head, &detail, out)?;
     writer.add(first.into_iter())?;

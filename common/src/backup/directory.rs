@@ -1,5 +1,6 @@
 //! The directory of a continuous backup: chains of a full section and the changes after it.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 use std::str::FromStr;
 use std::time::{Duration, UNIX_EPOCH};
@@ -20,19 +21,48 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// The chains among the names of a directory's files, the oldest first.
+    /// The chains among the names of a directory's files, the oldest first. A copy of the directory
+    /// may still have chains that were moved to a subdirectory; they don't count if its files are
+    /// among the names, as `SUBDIRECTORY/FILE`.
     pub fn among(files: impl Iterator<Item = String>) -> Vec<Self> {
-        let mut chains: Vec<_> = files.filter_map(|file| Self::called(&file)).collect();
-        chains.sort_unstable();
-        chains
+        Self::with_any(&["backup"], &files.collect::<Vec<_>>())
     }
 
-    fn called(file: &str) -> Option<Self> {
-        let (time, revision) = file.strip_suffix(".backup")?.split_once('_')?;
+    /// The same, also with those that have lost their full backup, so that the loss is noticed.
+    pub fn traces_among(files: &[String]) -> Vec<Self> {
+        Self::with_any(&["backup", "changes"], files)
+    }
+
+    /// The chains that have a file with one of these endings.
+    pub(super) fn with_any(endings: &[&str], files: &[String]) -> Vec<Self> {
+        let called = |file: &str| endings.iter().find_map(|ending| Self::called(file, ending));
+        let moved = files.iter().filter_map(|file| Self::called(file.split_once('/')?.1, "backup"));
+        let moved: BTreeSet<_> = moved.collect();
+        let all: BTreeSet<_> = files.iter().filter_map(|file| called(file)).collect();
+        all.difference(&moved).copied().collect()
+    }
+
+    /// The names of a directory's files, and of those that were moved out of the way. `read` lists
+    /// a subdirectory, or with an empty name the directory itself.
+    ///
+    /// # Errors
+    ///
+    /// Those of `read`.
+    pub fn list(read: impl Fn(&str) -> io::Result<Vec<String>>) -> io::Result<Vec<String>> {
+        let mut names = read("")?;
+        for aside in names.clone().iter().filter(|name| Self::called(name, "replaced").is_some()) {
+            names.extend(read(aside)?.iter().map(|file| format!("{aside}/{file}")));
+        }
+        Ok(names)
+    }
+
+    fn called(file: &str, ending: &str) -> Option<Self> {
+        let (time, revision) = file.rsplit_once('.')?.0.split_once('_')?;
         let (day, hour) = time.split_once('T')?;
         let time = humantime::parse_rfc3339(&format!("{day}T{}", hour.replace('-', ":"))).ok()?;
         let unix_ms = millis(time.duration_since(UNIX_EPOCH).ok()?);
-        Some(Self { revision: revision.parse().ok()?, unix_ms }).filter(|it| it.full() == file)
+        Some(Self { revision: revision.parse().ok()?, unix_ms })
+            .filter(|it| it.file(ending) == file)
     }
 
     /// The name of the full backup.
@@ -81,10 +111,12 @@ pub(super) struct Note {
 const NOTE_BYTES_MAX: u64 = 4_096;
 
 impl Note {
-    pub(super) fn read(file: impl Read) -> Option<Self> {
+    /// The note of a chain; an empty one if it has none that can be read.
+    pub(super) fn of<R: Read>(chain: Chain, open: &impl Fn(&str) -> io::Result<R>) -> Self {
         let mut bytes = Vec::new();
-        file.take(NOTE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
-        serde_json::from_slice(&bytes).ok()
+        let read =
+            open(&chain.note()).and_then(|it| it.take(NOTE_BYTES_MAX).read_to_end(&mut bytes));
+        read.ok().and_then(|_| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
 
     pub(super) fn to_bytes(self) -> Vec<u8> {

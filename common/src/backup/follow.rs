@@ -13,7 +13,6 @@ use crate::backup::format::{BackupError, Reader, Summary};
 use crate::backup::restore::{may_succeed, restore};
 use crate::backup::timeline::{Damage, Scan, survey};
 use crate::ops::backup::{Backup, BackupMore, BackupPiece};
-use crate::ops::keys;
 use crate::ops::request::Request;
 use crate::time::{Time, millis};
 
@@ -26,7 +25,7 @@ const THINNED_MAX: usize = 3;
 
 /// The files of a directory. All errors are those of the disk.
 pub trait Folder {
-    /// The names of all files.
+    /// The names of all files, with those in subdirectories as [`Chain::among`] takes them.
     fn names(&self) -> io::Result<Vec<String>>;
 
     /// Opens a file to read it.
@@ -107,6 +106,8 @@ pub struct Follower<F> {
     is_replaced: bool,
     /// The cluster's time in the last section, and when that was asked for.
     clock: Option<(Time, u64)>,
+    /// This machine's time at the start, and when the first step was.
+    started: (u64, Option<Time>),
     notices: Vec<Notice>,
 }
 
@@ -128,7 +129,16 @@ impl<F: Folder> Follower<F> {
     /// Those of the disk.
     pub fn open(folder: F, asked: Backup, keep: Keep, unix_ms: u64) -> io::Result<Self> {
         let (end, is_replaced, clock, notices) = Default::default();
-        let mut follower = Self { folder, asked, keep, end, is_replaced, clock, notices };
+        let mut follower = Self {
+            folder,
+            asked,
+            keep,
+            end,
+            is_replaced,
+            clock,
+            started: (unix_ms, None),
+            notices,
+        };
         match follower.scan_newest()? {
             Some(Scan { damage: Some(damage), .. }) => {
                 follower.notices.push(Notice::Damaged(damage));
@@ -152,6 +162,7 @@ impl<F: Folder> Follower<F> {
     ///
     /// [`FollowError`]
     pub fn step<E>(&mut self, now: Time, ask: Ask<'_, E>) -> Result<(), FollowError<E>> {
+        self.started.1.get_or_insert(now);
         let is_gone = |end: &mut End| self.folder.open(&end.chain.full()).is_err();
         self.end.take_if(is_gone);
         if let Some(notice) = self.add_changes(now, ask)? {
@@ -232,7 +243,9 @@ impl<F: Folder> Follower<F> {
         (self.end, self.clock) =
             (Some(End { chain, began_ms, last, bytes: 0 }), Some((now, began_ms)));
         self.is_replaced = false;
-        Ok(self.thin(began_ms)?)
+        // One clock that jumps ahead must not make backups look old.
+        let own_ms = self.started.0 + millis(now.since(self.started.1.unwrap_or(now)));
+        Ok(self.thin(began_ms.min(own_ms))?)
     }
 
     /// Checks that the directory belongs to this cluster, and moves chains out of the way that
@@ -243,7 +256,7 @@ impl<F: Folder> Follower<F> {
         let revision = head.map_or(newest.chain.revision, |head| head.revision);
         let other = head.map(|head| head.cluster).filter(|it| *it != full.head.cluster);
         let is_back = revision > new.revision;
-        let is_certain = matches!(self.asked.read, None | Some(keys::Read::Linearizable));
+        let is_certain = self.asked.is_linearizable();
         let is_foreign = match other {
             Some(other) => is_back || !may_succeed(full.head.cluster, new.revision, other),
             None => is_back && !(is_certain && head.is_some()),
@@ -281,7 +294,12 @@ impl<F: Folder> Follower<F> {
 
     fn thin(&mut self, unix_ms: u64) -> io::Result<()> {
         let names = self.folder.names()?;
-        let surplus = self.keep.surplus(&self.chains()?, unix_ms).into_iter().take(THINNED_MAX);
+        let chains = Chain::traces_among(&names);
+        // Version 0.2.0 deletes chains without their notes.
+        let mut noted =
+            Chain::with_any(&["followed"], &names).into_iter().filter(|it| !chains.contains(it));
+        noted.try_for_each(|chain| self.folder.remove(&chain.note()))?;
+        let surplus = self.keep.surplus(&chains, unix_ms).into_iter().take(THINNED_MAX);
         let mut files =
             surplus.flat_map(|(chain, _)| chain.files()).filter(|it| names.contains(it));
         files.try_for_each(|file| self.folder.remove(&file))

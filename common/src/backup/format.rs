@@ -112,6 +112,8 @@ pub(super) struct Detail {
     pub(super) others: u64,
     /// How long before, by a monotonic clock, the contents were last those of the section before.
     pub(super) interval_ms: Option<u64>,
+    /// Whether the node may have lacked committed entries.
+    pub(super) is_stale: bool,
     /// The entries that the rows of tables belong to, in order. The first has the rows that were
     /// changed at an unknown time before it.
     pub(super) marks: Vec<Mark>,
@@ -126,6 +128,10 @@ pub(super) struct Fingerprint {
 }
 
 impl Summary {
+    pub(super) fn is_stale(&self) -> bool {
+        self.detail.as_ref().is_some_and(|detail| detail.is_stale)
+    }
+
     /// Whether these changes begin where a section ends. `None` if only a restore can tell.
     pub(super) fn continues(&self, before: &Self) -> Option<bool> {
         let Head { cluster, since, is_whole, .. } = self.head;

@@ -28,6 +28,7 @@ mod parts;
 mod restore;
 mod section;
 mod seek;
+mod spans;
 #[cfg(test)]
 mod tests;
 pub mod timeline;
@@ -109,11 +110,15 @@ impl Contents {
     ///
     /// Those of `out`.
     pub fn write(&self, has_history: bool, out: impl Write) -> io::Result<()> {
+        self.write_full(has_history, &self.detail(), out)
+    }
+
+    fn write_full(&self, has_history: bool, detail: &Detail, out: impl Write) -> io::Result<()> {
         let mut head = self.head(None, true);
         if !has_history {
             (head.history.0, head.counts.changes) = (head.revision + 1, 0);
         }
-        let mut writer = Writer::begin(&head, &self.detail(), out)?;
+        let mut writer = Writer::begin(&head, detail, out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
         let history = has_history.then(|| self.state.history.kept().map(Part::Change));
         writer.add(keys.chain(history.into_iter().flatten()).map(Item::Part))?;
@@ -135,7 +140,7 @@ impl Contents {
         then: Option<&Self>,
         out: impl Write,
     ) -> io::Result<()> {
-        changes::write(self, None, since, then, None, out)
+        changes::write(self, None, since, then, self.detail(), out)
     }
 
     /// Writes the keys in causal and broadcast mode: all, or those that differ from `then`.
@@ -165,6 +170,7 @@ impl Contents {
             tables: self.tables_hash(),
             others: xxh3_64(&others.expect("a clock has no unsized part")),
             interval_ms: None,
+            is_stale: false,
             marks: Vec::new(),
         }
     }

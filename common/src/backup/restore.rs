@@ -3,12 +3,12 @@
 use std::io::{self, Read};
 
 use crate::backup::Contents;
-use crate::backup::directory::Chain;
+use crate::backup::directory::{Chain, Note};
 use crate::backup::format::{BackupError, Reader};
 use crate::backup::parts::Parts;
 use crate::backup::section::Section;
 use crate::backup::seek::{Doubt, Seek};
-use crate::backup::timeline::{Cover, Damage, Scan, Walk};
+use crate::backup::timeline::{ABSENT, Cover, Damage, Scan, Walk, is_absent};
 use crate::identity::ClusterId;
 use crate::ops::keys::Moment;
 
@@ -102,6 +102,7 @@ fn seek_and_replay<R: Read>(
 ) -> Result<(Restored, Vec<Doubt>), RestoreError> {
     let mut seek = Seek::new(until);
     let mut scans = Walk::new(|stop| seek.add(stop)).all(chains, is_thorough, open);
+    let reused = seek.choose_history();
     let found = seek.finish();
     if let Some(end) = seek.open_end()
         && let Some(Damage { file, error }) = take_damage(&mut scans, end.chain)
@@ -124,7 +125,7 @@ fn seek_and_replay<R: Read>(
         return Err(damage.into());
     }
     let (mut restored, more) = replay_chain(chain, Some((stop.count, until)), open)?;
-    doubts.extend(more);
+    doubts.extend(more.into_iter().chain(reused));
     if matches!(until, Moment::Revision(_)) && scans[stop.chain..].iter().any(is_replaced) {
         doubts.push(Doubt::Replaced);
     }
@@ -161,15 +162,22 @@ fn replay_chain<R: Read>(
     stop: Option<(usize, Moment)>,
     open: &impl Fn(&str) -> io::Result<R>,
 ) -> Result<(Restored, Vec<Doubt>), Damage> {
-    let full = open(&chain.full()).map_err(BackupError::from);
+    let full = open(&chain.full()).map_err(|it| if is_absent(&it) { ABSENT } else { it.into() });
     let parts = full.and_then(|full| Parts::read(Reader::new(full)));
     let parts = parts.map_err(|error| Damage { file: chain.full(), error })?;
-    match open(&chain.changes()) {
-        Ok(changes) => replay(parts, changes, stop),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => replay(parts, io::empty(), stop),
+    let (written, mut length) = (Note::of(chain, open).bytes, 0);
+    let replayed = match open(&chain.changes()) {
+        Ok(changes) => {
+            let mut counted = changes.take(u64::MAX);
+            replay(parts, &mut counted, stop).inspect(|_| length = u64::MAX - counted.limit())
+        }
+        Err(error) if is_absent(&error) => replay(parts, io::empty(), stop),
         Err(error) => Err(error.into()),
-    }
-    .map_err(|error| Damage { file: chain.changes(), error })
+    };
+    let (restored, mut doubts) =
+        replayed.map_err(|error| Damage { file: chain.changes(), error })?;
+    doubts.extend((stop.is_none() && length < written).then(|| Doubt::Short(chain.changes())));
+    Ok((restored, doubts))
 }
 
 /// Adds all changes; or the steps and ends of sections up to the stop of a moment.

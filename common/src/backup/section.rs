@@ -19,6 +19,8 @@ pub enum Cover {
     Raft,
     /// Only keys in raft mode are exact; leases, locks and all else are as of an earlier time.
     RaftKeys,
+    /// As `Exact`, but the node may have been behind: times after its last change are not certain.
+    Stale,
     /// A single moment.
     Point,
     /// Nothing: no backup ran, or it was deleted because of its age.
@@ -27,6 +29,13 @@ pub enum Cover {
     Damaged,
     /// A clock was set back, so these times came twice. Revisions can be restored.
     Ambiguous,
+}
+
+impl Cover {
+    /// Whether changes of keys may be missing.
+    pub(super) fn is_missing(self) -> bool {
+        matches!(self, Self::Gap | Self::Damaged)
+    }
 }
 
 /// A section of changes.
@@ -105,6 +114,8 @@ fn cover(before: &Summary, after: &Summary, is_marked: bool) -> Cover {
         Cover::RaftKeys
     } else if !has_same_others && interval_ms > COPY_INTERVAL_MS_MAX {
         Cover::Raft
+    } else if after.is_stale() {
+        Cover::Stale
     } else {
         Cover::Exact
     }

@@ -5,6 +5,7 @@
 //! entry that is not later, as it does for `get --at`.
 
 use crate::backup::format::BackupError;
+use crate::backup::spans::is_leap;
 use crate::backup::timeline::{Cover, Point, Stop};
 use crate::key::Key;
 use crate::ops::keys::Moment;
@@ -17,7 +18,7 @@ use crate::time::show_unix_ms;
 pub enum Doubt {
     #[error("the backup has a gap at that time; what was written after {} is missing", show_unix_ms(*.0))]
     Gap(u64),
-    #[error("the backup ends before that time; what was written after {} is missing", show_unix_ms(*.0))]
+    #[error("the backup ends before that time; what was written after {} may be missing", show_unix_ms(*.0))]
     End(u64),
     #[error(
         "the backup was interrupted at that moment: keys in causal and broadcast mode are as of {}",
@@ -38,17 +39,30 @@ pub enum Doubt {
     )]
     Leases(usize, Key),
     /// The revision of the earlier reading.
-    #[error("a clock was set back, so that time may also mean revision {0}; the later one is used")]
+    #[error(
+        "a clock was set back, so that time came twice; this is the later one, and the earlier one \
+         was at revision {0}"
+    )]
     Twice(u64),
     #[error(
         "the cluster was later put back to an older copy, and may have used that revision again; \
          this is the earlier use"
     )]
     Replaced,
+    #[error(
+        "the cluster was put back to an older copy, and used that revision twice; this is the later \
+         use, and a time selects the earlier one"
+    )]
+    Reused,
+    #[error("the backup was made with --read stale; what was written after {} may be missing", show_unix_ms(*.0))]
+    Stale(u64),
+    /// The name of the file.
+    #[error("{0} is shorter than the follower has left it; the newest changes are missing")]
+    Short(String),
 }
 
 /// The search for a moment.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Seek {
     until: Moment,
     first: Option<Point>,
@@ -62,13 +76,27 @@ pub(super) struct Seek {
     has_passed_entry: bool,
     /// The time of the last complete section up to `found`.
     copied_ms: u64,
+    entry_ms: u64,
+    /// The result in a history that the cluster has left, if that has the revision.
+    abandoned: Option<Box<Self>>,
 }
 
 impl Seek {
     pub(super) fn new(until: Moment) -> Self {
-        let (first, found, next, rival, recent_rival, has_passed_entry, copied_ms) =
-            Default::default();
-        Self { until, first, found, next, rival, recent_rival, has_passed_entry, copied_ms }
+        let (first, found, next, rival, recent_rival, abandoned) = Default::default();
+        let (has_passed_entry, copied_ms, entry_ms) = Default::default();
+        Self {
+            until,
+            first,
+            found,
+            next,
+            rival,
+            recent_rival,
+            has_passed_entry,
+            copied_ms,
+            entry_ms,
+            abandoned,
+        }
     }
 
     pub(super) fn add(&mut self, stop: Stop) {
@@ -78,9 +106,15 @@ impl Seek {
             Moment::UnixMs(last) => stop.point.unix_ms <= last,
         };
         if !is_reached {
-            self.next.get_or_insert(stop);
-            self.has_passed_entry |= stop.is_entry;
-            return;
+            return self.pass(stop);
+        }
+        let is_earlier = |it: Stop| stop.point.revision < it.point.revision;
+        if matches!(self.until, Moment::Revision(_))
+            && self.next.or(self.found).is_some_and(is_earlier)
+            && self.found.is_some()
+            && self.open_end().is_none()
+        {
+            self.abandoned = Some(Box::new(Self { abandoned: None, ..self.clone() }));
         }
         let rival = self.found.or(self.next).filter(|_| matches!(self.until, Moment::UnixMs(_)));
         if stop.is_entry {
@@ -92,12 +126,37 @@ impl Seek {
         if !stop.is_entry || stop.count == 0 {
             self.copied_ms = stop.point.unix_ms;
         }
+        if stop.is_entry || stop.cover.is_missing() {
+            self.entry_ms = stop.point.unix_ms;
+        }
         (self.found, self.next, self.has_passed_entry) = (Some(stop), None, false);
+    }
+
+    /// Handles a stop after the moment.
+    fn pass(&mut self, stop: Stop) {
+        let next = self.next.get_or_insert(stop);
+        let has_jumped = matches!(self.until, Moment::UnixMs(_))
+            && self.found.is_some_and(|found| is_leap(found.point, next.point))
+            && stop.point.unix_ms < next.point.unix_ms;
+        if has_jumped && stop.cover.is_missing() {
+            *next = stop;
+        }
+        self.has_passed_entry |= stop.is_entry;
+    }
+
+    /// Ends the search. Returns the doubt if there are two histories with the revision.
+    pub(super) fn choose_history(&mut self) -> Option<Doubt> {
+        let abandoned = self.abandoned.take()?;
+        if self.open_end().is_none() {
+            return Some(Doubt::Reused);
+        }
+        *self = *abandoned;
+        None
     }
 
     /// The last stop before the moment, if the moment may lie beyond the end of its chain.
     pub(super) fn open_end(&self) -> Option<Stop> {
-        let is_covered = |next: Stop| !matches!(next.cover, Cover::Gap | Cover::Damaged);
+        let is_covered = |next: Stop| !next.cover.is_missing();
         self.found.filter(|found| !self.next.is_some_and(is_covered) && !self.is_at(found.point))
     }
 
@@ -118,7 +177,7 @@ impl Seek {
         let rival = self.recent_rival.or(self.rival);
         if let Some(Stop { chain, point: Point { revision: first, .. }, .. }) = rival {
             // Refusing more would make all later backups useless after one entry from the future.
-            if chain == found.chain {
+            if chain == found.chain && first != last {
                 return missing(format!(
                     "a clock was set back, so that time may mean revision {first} or {last}; name \
                      a revision"
@@ -138,6 +197,11 @@ impl Seek {
             (None, _, Some(Cover::RaftKeys)) => Some(Doubt::Tables(self.copied_ms)),
             (None, _, _) => None,
         });
+        // A later entry proves that the node had all before it.
+        let is_stale = self.next.unwrap_or(found).is_stale && !self.has_passed_entry;
+        if is_stale && matches!(self.until, Moment::UnixMs(_)) {
+            doubts.push(Doubt::Stale(self.entry_ms));
+        }
         Ok((found, doubts))
     }
 }

@@ -13,6 +13,7 @@ pub use crate::backup::section::Cover;
 use crate::backup::directory::{Chain, Note};
 use crate::backup::format::{BackupError, Detail, Head, Reader, Summary};
 use crate::backup::section::Section;
+use crate::backup::spans::Spans;
 use crate::causal::hybrid::SKEW_MS_MAX;
 
 /// A file that can't be used, or not completely.
@@ -45,7 +46,8 @@ pub struct Point {
     pub unix_ms: u64,
 }
 
-/// The time from one point to just before another.
+/// The time from one point to just before another. Spans overlap only if a clock was set back; then
+/// the one that promises less counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub cover: Cover,
@@ -63,6 +65,8 @@ pub(super) struct Stop {
     pub(super) count: usize,
     /// Whether its time is certain.
     pub(super) is_entry: bool,
+    /// Whether the node may have lacked later entries.
+    pub(super) is_stale: bool,
     /// What is known of the time since the stop before.
     pub(super) cover: Cover,
 }
@@ -74,7 +78,7 @@ pub fn survey<R: Read>(
 ) -> (Vec<Scan>, Vec<Span>) {
     let mut spans = Spans::default();
     let scans = Walk::new(|stop| spans.add(stop)).all(chains, true, &open);
-    (scans, spans.all)
+    (scans, spans.into_all())
 }
 
 /// A pass over the stops of a directory.
@@ -84,11 +88,12 @@ pub(super) struct Walk<F> {
     chain: usize,
     count: usize,
     entry_ms: u64,
+    is_stale: bool,
 }
 
 impl<F: FnMut(Stop)> Walk<F> {
     pub(super) fn new(each: F) -> Self {
-        Self { each, chain: 0, count: 0, entry_ms: 0 }
+        Self { each, chain: 0, count: 0, entry_ms: 0, is_stale: false }
     }
 
     /// Unless it `is_thorough`, it reads only the head of each full backup.
@@ -103,7 +108,10 @@ impl<F: FnMut(Stop)> Walk<F> {
             let mut scan = Scan::new(chain);
             let first = match read_full(open(&chain.full()), is_thorough) {
                 // A follower has just deleted it.
-                Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => continue,
+                Err(BackupError::Io(it)) if is_absent(&it) && open(&chain.changes()).is_err() => {
+                    continue;
+                }
+                Err(BackupError::Io(error)) if is_absent(&error) => Err(ABSENT),
                 first => first,
             };
             let cover = scans.last_mut().map_or(Cover::Gap, |it| it.close(first.as_ref().ok()));
@@ -124,11 +132,14 @@ impl<F: FnMut(Stop)> Walk<F> {
     pub(super) fn start(&mut self, full: &Summary, cover: Cover) {
         let changed_ms = full.detail.as_ref().and_then(|detail| detail.end.changed_ms);
         let Head { revision, unix_ms, .. } = full.head;
-        self.count = 0;
+        (self.count, self.is_stale) = (0, full.is_stale());
         if cover != Cover::Exact {
-            self.stop(revision, unix_ms.max(changed_ms.unwrap_or(0)), true, cover);
+            // Changes that a stale node lacked may be older than its backup.
+            let (unix_ms, is_entry) = (unix_ms.max(changed_ms.unwrap_or(0)), !self.is_stale);
+            self.entry_ms = if is_entry { self.entry_ms } else { 0 };
+            self.stop(revision, unix_ms, is_entry, cover);
         }
-        self.end(full, Cover::Exact);
+        self.end(full, if self.is_stale { Cover::Stale } else { Cover::Exact });
     }
 
     /// Reports the end of a section. If it is far before the last entry, the leader's clock was set
@@ -147,13 +158,16 @@ impl<F: FnMut(Stop)> Walk<F> {
         open: &impl Fn(&str) -> io::Result<R>,
     ) {
         let (chain, mut last) = (scan.chain, first.clone());
-        let outcome = match open(&chain.changes()) {
-            Ok(changes) => self.changes(changes, &mut last, scan),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error.into()),
+        let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
+        // The note comes last, as a follower deletes it first.
+        scan.note = Note::of(chain, open);
+        let outcome = match changes {
+            Ok(outcome) => outcome,
+            Err(error) if !is_absent(&error) => Err(error.into()),
+            Err(_) if scan.is_short() => Err(ABSENT),
+            Err(_) => Ok(()),
         };
         scan.damage = outcome.err().map(|error| Damage { file: chain.changes(), error });
-        scan.note = open(&chain.note()).ok().and_then(Note::read).unwrap_or_default();
         let Note { bytes, until_ms, .. } = scan.note;
         if bytes == scan.bytes && until_ms > last.head.unix_ms {
             self.stop(last.head.revision, until_ms, false, Cover::Exact);
@@ -170,6 +184,7 @@ impl<F: FnMut(Stop)> Walk<F> {
     ) -> Result<(), BackupError> {
         let mut changes = Reader::new(changes);
         while let Some(Section { summary, cover, steps, .. }) = Section::read(&mut changes, last)? {
+            self.is_stale = summary.is_stale();
             for step in steps {
                 self.count += 1;
                 self.stop(step.revision, step.unix_ms, true, cover);
@@ -187,8 +202,15 @@ impl<F: FnMut(Stop)> Walk<F> {
             self.entry_ms = unix_ms;
         }
         let point = Point { revision, unix_ms: unix_ms.max(self.entry_ms) };
-        (self.each)(Stop { point, chain: self.chain, count: self.count, is_entry, cover });
+        let Self { chain, count, is_stale, .. } = *self;
+        (self.each)(Stop { point, chain, count, is_entry, is_stale, cover });
     }
+}
+
+pub(super) const ABSENT: BackupError = BackupError::Damaged("the file is missing");
+
+pub(super) fn is_absent(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
 }
 
 fn read_full(file: io::Result<impl Read>, is_thorough: bool) -> Result<Summary, BackupError> {
@@ -225,51 +247,6 @@ impl Scan {
             (true, _) => Cover::Exact,
             (false, Some(_)) => Cover::Damaged,
             (false, None) => Cover::Gap,
-        }
-    }
-}
-
-/// Joins stops into spans.
-#[derive(Default)]
-struct Spans {
-    all: Vec<Span>,
-    /// The time of the last entry, and the position of the span that has it.
-    entry: (u64, usize),
-}
-
-impl Spans {
-    fn add(&mut self, Stop { point, is_entry, cover, .. }: Stop) {
-        if is_entry {
-            // The estimated times since the last entry may be later than this one.
-            let estimated = self.all[self.entry.1..].iter_mut();
-            for time in estimated.flat_map(|it| [&mut it.from.unix_ms, &mut it.to.unix_ms]) {
-                *time = point.unix_ms.max(self.entry.0).min(*time);
-            }
-        }
-        self.extend(point, cover);
-        if is_entry {
-            self.entry = (point.unix_ms, self.all.len() - 1);
-        }
-    }
-
-    fn extend(&mut self, point: Point, cover: Cover) {
-        let alone = Span { cover: Cover::Point, from: point, to: point };
-        let Some(open) = self.all.last_mut() else { return self.all.push(alone) };
-        let (last, is_missing) = (open.to, matches!(cover, Cover::Gap | Cover::Damaged));
-        if point == last && open.cover == Cover::Point {
-            return;
-        }
-        if point.unix_ms < last.unix_ms {
-            let from = Point { unix_ms: point.unix_ms, ..last };
-            let to = Point { unix_ms: last.unix_ms, ..point };
-            self.all.extend(is_missing.then_some(Span { cover, from, to: point }));
-            self.all.extend([Span { cover: Cover::Ambiguous, from, to }, alone]);
-        } else if is_missing {
-            self.all.extend([Span { cover, from: last, to: point }, alone]);
-        } else if open.cover == cover || open.cover == Cover::Point {
-            (open.cover, open.to) = (cover, point);
-        } else {
-            self.all.push(Span { cover, from: last, to: point });
         }
     }
 }

@@ -22,6 +22,13 @@ members! {
     }
 }
 
+impl Backup {
+    /// Whether the node has all committed entries when it answers.
+    pub fn is_linearizable(&self) -> bool {
+        matches!(self.read, None | Some(Read::Linearizable))
+    }
+}
+
 members! {
     /// Continues the backup of this connection.
     #[derive(Default)]

@@ -14,7 +14,6 @@ use common::backup::format::MAGIC;
 use common::key::Key;
 use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
 use common::ops::failure::ErrorCode;
-use common::ops::keys;
 use common::ops::request::{Call, Request};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
@@ -148,13 +147,9 @@ fn piece(client: &mut Client, request: Request) -> Result<BackupPiece, Problem> 
 }
 
 /// Tells the cluster that a backup is stored, and returns the leader's time. The backup is good even
-/// if that fails, and `health` then shows the age of an older one.
+/// if that fails, and `health` then shows the age of an older one. A stale backup may be of any
+/// age, so it does not count.
 fn report(client: &mut Client, asked: &backup::Backup) -> Option<u64> {
-    let done = is_fresh(asked).then(|| client.ask::<BackedUp>(&Request::BackupDone))?;
+    let done = asked.is_linearizable().then(|| client.ask::<BackedUp>(&Request::BackupDone))?;
     done.ok().map(|done| done.unix_ms)
-}
-
-/// Any other backup may be of any age.
-fn is_fresh(asked: &backup::Backup) -> bool {
-    matches!(asked.read, None | Some(keys::Read::Linearizable))
 }

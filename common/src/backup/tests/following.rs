@@ -2,10 +2,10 @@
 
 use super::world::World;
 use crate::backup::follow::Folder;
-use crate::backup::timeline::Cover;
+use crate::backup::timeline::{Cover, Span};
 use crate::backup::{Contents, Doubt};
 use crate::key::Key;
-use crate::ops::keys::Moment;
+use crate::ops::keys::{Moment, Read};
 
 const KEEP: &str = "1h:1h";
 
@@ -54,6 +54,7 @@ fn a_node_that_was_put_back_is_followed_before_it_has_passed_the_backup() {
         world.put("k", value);
         world.idle(1);
     }
+    let before = world.directory.files.borrow().clone();
     world.node = copy;
     world.restart_node();
     world.put("k", "newest");
@@ -61,6 +62,83 @@ fn a_node_that_was_put_back_is_followed_before_it_has_passed_the_backup() {
     assert_eq!(value(&world.directory.restore(None).unwrap().0), "newest");
     assert!(world.directory.names().unwrap().iter().any(|name| name.contains(".replaced/")));
     assert!(world.directory.removed.borrow().is_empty());
+    // A copy that never deletes still has the chains that were moved.
+    world
+        .directory
+        .files
+        .borrow_mut()
+        .extend(before.into_iter().filter(|(it, _)| it.ends_with(".backup")));
+    assert_eq!(value(&world.directory.restore(None).unwrap().0), "newest");
+}
+
+#[test]
+fn a_revision_of_an_abandoned_history_is_restored_with_a_doubt() {
+    let mut world = started(KEEP);
+    let copy = world.node.clone();
+    let revisions = ["a", "b", "c"].map(|value| world.put("k", value));
+    world.idle(1);
+    world.node = copy;
+    world.restart_node();
+    world.idle(1);
+    world.put("k", "new");
+    world.idle(1);
+    let restored = revisions.map(|it| world.directory.restore(Some(Moment::Revision(it))).unwrap());
+    let [first, _, last] = restored.map(|(contents, doubts)| (value(&contents), doubts));
+    assert_eq!(first, ("new".to_owned(), vec![Doubt::Reused]));
+    assert_eq!(last, ("c".to_owned(), vec![Doubt::Replaced]));
+}
+
+#[test]
+fn a_clock_that_was_ahead_hides_no_gap_and_ages_no_backup() {
+    let mut world = started("1h:1s");
+    world.put("k", "old");
+    world.idle(2);
+    world.offset_ms = 40 * 86_400_000;
+    world.put("k", "future");
+    world.idle(2);
+    world.kill_follower();
+    world.offset_ms = 0;
+    world.put("k", "missed");
+    let missed = world.unix_ms();
+    world.put("k", "later");
+    world.put("k", "newest");
+    world.compact();
+    world.idle(1);
+    let (_, doubts) = world.directory.restore(Some(Moment::UnixMs(missed))).unwrap();
+    assert!(matches!(*doubts, [Doubt::Gap(_)]), "{doubts:?}");
+    let has_it = |it: &Span| (it.from.unix_ms..it.to.unix_ms).contains(&missed);
+    assert!(world.directory.survey().1.iter().any(|it| it.cover == Cover::Gap && has_it(it)));
+    assert!(world.directory.removed.borrow().is_empty());
+}
+
+#[test]
+fn a_stale_backup_is_certain_only_up_to_its_last_change() {
+    let mut world = World::new(KEEP);
+    world.asked.read = Some(Read::Stale);
+    world.idle(1);
+    let before = Moment::UnixMs(world.unix_ms());
+    world.put("k", "last");
+    world.idle(1);
+    exact(&world, before);
+    let (_, doubts) = world.directory.restore(Some(Moment::UnixMs(world.unix_ms() - 600))).unwrap();
+    assert!(doubts.iter().any(|doubt| matches!(doubt, Doubt::Stale(_))), "{doubts:?}");
+    assert!(covers(&world).contains(&Cover::Stale));
+}
+
+#[test]
+fn a_lost_file_of_the_newest_chain_is_reported() {
+    let mut world = started("1h:2s");
+    for value in ["a", "b", "c"] {
+        world.put("k", value);
+        world.idle(1);
+    }
+    let newest = world.directory.chains().pop().unwrap();
+    let changes = world.directory.files.borrow_mut().remove_entry(&newest.changes());
+    assert_eq!(world.directory.restore(None).unwrap().1, [Doubt::Short(newest.changes())]);
+    world.directory.files.borrow_mut().extend(changes);
+    world.directory.files.borrow_mut().remove(&newest.full());
+    let error = world.directory.restore(None).unwrap_err().to_string();
+    assert!(error.starts_with(&newest.full()) && error.contains("--at"), "{error}");
 }
 
 #[test]

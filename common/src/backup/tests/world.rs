@@ -39,7 +39,7 @@ pub(super) struct Memory {
 
 impl Memory {
     pub(super) fn chains(&self) -> Vec<Chain> {
-        Chain::among(self.files.borrow().keys().cloned())
+        Chain::traces_among(&self.names().unwrap())
     }
 
     pub(super) fn survey(&self) -> (Vec<Scan>, Vec<Span>) {
@@ -157,7 +157,8 @@ pub(super) struct World {
     pub(super) offset_ms: i64,
     pub(super) node: Node,
     pub(super) directory: Memory,
-    pub(super) notices: Vec<String>,
+    /// What the follower asks for.
+    pub(super) asked: Backup,
     keep: Keep,
     follower: Option<Follower<Memory>>,
     connection: Connection,
@@ -173,7 +174,7 @@ impl World {
             offset_ms: 0,
             node: Node { state, causal, broadcast, journal, log, snapshot },
             directory: Memory::default(),
-            notices: Vec::new(),
+            asked: Backup::new(),
             keep: keep.parse().unwrap(),
             follower: None,
             connection: Connection::default(),
@@ -219,13 +220,17 @@ impl World {
     pub(super) fn follow(&mut self, confirms: bool) -> bool {
         self.now_ms += 1;
         let open = || {
-            Follower::open(self.directory.clone(), Backup::new(), self.keep.clone(), self.now_ms)
+            Follower::open(
+                self.directory.clone(),
+                self.asked.clone(),
+                self.keep.clone(),
+                self.now_ms,
+            )
         };
         let follower = self.follower.take().or_else(|| open().ok());
         self.follower = follower.and_then(|mut follower| {
             let now = Time(Duration::from_millis(self.now_ms));
             let stepped = follower.step(now, &mut |request| Ok::<_, ()>(self.answer(request)));
-            self.notices.extend(follower.notices().map(|notice| notice.to_string()));
             assert!(matches!(stepped, Ok(()) | Err(FollowError::Disk(_))), "{stepped:?}");
             let is_alive =
                 stepped.is_ok() && (!confirms || follower.confirm(self.unix_ms()).is_ok());
@@ -252,7 +257,8 @@ impl World {
             Request::Backup(asked) => (self.source(), asked),
             Request::BackupMore(more) if more.full => {
                 let (source, asked) = last.unwrap();
-                source.contents.write(true, &mut self.connection.unsent).unwrap();
+                let full = Backup { since: None, ..asked.clone() };
+                source.write(&full, None, &mut self.connection.unsent).unwrap();
                 return self.piece((source, asked));
             }
             _ => return self.piece(last.unwrap()),

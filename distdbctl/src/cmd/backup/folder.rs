@@ -5,6 +5,7 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use common::backup::directory::Chain;
 use common::backup::follow::Folder;
 use common::ops::failure::{ErrorCode, Failure};
 
@@ -108,8 +109,10 @@ impl Written {
 }
 
 pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
-    let entries = fs::read_dir(directory)?;
-    Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+    Chain::list(|subdirectory| {
+        let entries = fs::read_dir(directory.join(subdirectory))?;
+        Ok(entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect())
+    })
 }
 
 fn create(directory: &Path) -> io::Result<()> {

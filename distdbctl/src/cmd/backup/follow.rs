@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::client::retry::{Patience, may_pass};
 use crate::cmd::backup::folder::Directory;
 use crate::cmd::backup::look::unreadable;
-use crate::cmd::backup::{is_fresh, piece, report};
+use crate::cmd::backup::{piece, report};
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::{Code, OwnCode, Problem};
@@ -76,8 +76,11 @@ pub(super) fn follow(
 fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, Problem> {
     match piece(client, request) {
         Err(it) if it.code == Code::Node(ErrorCode::Compacted) => Ok(Answer::Compacted),
-        Err(it) if it.code == Code::Node(ErrorCode::Behind) && is_fresh(asked) => {
+        Err(it) if it.code == Code::Node(ErrorCode::Behind) && asked.is_linearizable() => {
             Ok(Answer::Behind)
+        }
+        Err(it) if it.code == Code::Node(ErrorCode::Behind) => {
+            Err(it.with_hint("if the node was put back to an older copy, run this without --read"))
         }
         outcome => outcome.map(Answer::Piece),
     }

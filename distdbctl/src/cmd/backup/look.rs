@@ -44,6 +44,7 @@ pub(super) fn show(path: &Path, as_spans: bool, output: &mut Output) -> Result<E
         false => show_chains(&scans, &spans, output)?,
     };
     note_replaced(path, &names, output);
+    note_short(path, &scans, output);
     report(path, scans.into_iter().filter_map(|scan| scan.damage).collect(), output).map(|()| exit)
 }
 
@@ -55,21 +56,25 @@ pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, Problem> 
         return summarize(contents.head(None, true), output);
     }
     let Survey { names, scans, .. } = Survey::of(path)?;
-    if let Some(newest) = scans.last().filter(|it| it.is_short() && it.damage.is_none()) {
-        let file = path.join(newest.chain.changes());
-        output.note(&format!("{} lacks changes; is it an unfinished copy?", file.display()));
-    }
-    let (mut damages, mut newest) = (orphans(path, &names), None);
+    note_short(path, &scans, output);
+    let (mut damages, mut newest) = (orphans(&names), None);
     for Scan { chain, damage, .. } in scans {
         match damage.map_or_else(|| verify_chain(chain, |file| open(&path.join(file))), Err) {
             Ok(contents) => newest = Some(contents.head(None, true)),
             // A follower has just deleted it.
-            Err(_) if !path.join(chain.full()).exists() => {}
+            Err(_) if [chain.full(), chain.changes()].iter().all(|it| !path.join(it).exists()) => {}
             Err(damage) => damages.push(damage),
         }
     }
     report(path, damages, output)?;
     summarize(newest.ok_or_else(|| no_backup(path))?, output)
+}
+
+fn note_short(directory: &Path, scans: &[Scan], output: &Output) {
+    if let Some(newest) = scans.last().filter(|it| it.is_short() && it.damage.is_none()) {
+        let file = directory.join(newest.chain.changes());
+        output.note(&format!("{} lacks changes; is it an unfinished copy?", file.display()));
+    }
 }
 
 /// What a directory has.
@@ -82,8 +87,7 @@ struct Survey {
 impl Survey {
     fn of(path: &Path) -> Result<Self, Problem> {
         let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
-        let (scans, spans) =
-            survey(&Chain::among(names.iter().cloned()), |file| open(&path.join(file)));
+        let (scans, spans) = survey(&Chain::traces_among(&names), |file| open(&path.join(file)));
         if scans.is_empty() { Err(no_backup(path)) } else { Ok(Self { names, scans, spans }) }
     }
 }
@@ -100,12 +104,11 @@ fn report(directory: &Path, mut damages: Vec<Damage>, output: &Output) -> Result
     last.map_or(Ok(()), |damage| Err(problem(&damage)))
 }
 
-/// The files of changes without the backup that they follow.
-fn orphans(directory: &Path, names: &[String]) -> Vec<Damage> {
+/// The files of changes that are not named after any backup.
+fn orphans(names: &[String]) -> Vec<Damage> {
     let is_orphan = |name: &&String| {
-        let file = directory.join(name);
-        // Both may have been thinned meanwhile.
-        name.ends_with(".changes") && !file.with_extension("backup").exists() && file.exists()
+        let has_chain = !Chain::traces_among(std::slice::from_ref(*name)).is_empty();
+        name.ends_with(".changes") && !name.contains('/') && !has_chain
     };
     let damage = |file: &String| Damage {
         file: file.clone(),

@@ -107,11 +107,12 @@ fn print(
 fn describe(cover: Cover) -> (&'static str, &'static str) {
     match cover {
         Cover::Exact => ("exact", "every time and revision can be restored"),
-        Cover::Raft => ("raft", "keys in causal and broadcast mode are as of an earlier time"),
-        Cover::RaftKeys => ("raft-keys", "only keys in raft mode are exact, not leases and locks"),
+        Cover::Raft => ("raft-mode", "keys in causal and broadcast mode are as of an earlier time"),
+        Cover::RaftKeys => ("keys-only", "only keys in raft mode are exact, not leases and locks"),
+        Cover::Stale => ("stale", "times after the last change in raft mode may lack changes"),
         Cover::Point => ("point", "only this moment can be restored"),
-        Cover::Gap => ("gap", "no backup ran, or --keep has deleted it"),
-        Cover::Damaged => ("damaged", "a damaged file has these changes"),
-        Cover::Ambiguous => ("ambiguous", "a clock was set back; restore by revision"),
+        Cover::Gap => ("gap", "the backup has no changes of this time, whatever other rows say"),
+        Cover::Damaged => ("damaged", "the changes of this time are in a damaged file"),
+        Cover::Ambiguous => ("ambiguous", "these times came twice, whatever other rows say"),
     }
 }

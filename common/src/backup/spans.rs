@@ -1,0 +1,73 @@
+//! Joins the stops of a backup into spans of time.
+
+use crate::backup::timeline::{Cover, Point, Span, Stop};
+
+/// A longer time between two stops may have been idle, or the clock may have jumped ahead. If a
+/// later gap ends within it, the clock had jumped, and the gap begins with it.
+const LEAP_MS: u64 = 2_000;
+
+/// Whether the time leaps from one stop to the next.
+pub(super) fn is_leap(from: Point, to: Point) -> bool {
+    to.unix_ms.saturating_sub(from.unix_ms) > LEAP_MS
+}
+
+/// The spans so far.
+#[derive(Default)]
+pub(super) struct Spans {
+    all: Vec<Span>,
+    /// The time of the last entry, and the position of the span that has it.
+    entry: (u64, usize),
+    /// Each stop after which the time leaps, with the time of the next one.
+    leaps: Vec<(Point, u64)>,
+    last: Option<Point>,
+}
+
+impl Spans {
+    pub(super) fn into_all(self) -> Vec<Span> {
+        self.all
+    }
+
+    pub(super) fn add(&mut self, Stop { point, is_entry, cover, .. }: Stop) {
+        let leapt = |(from, to_ms): &&(Point, u64)| (from.unix_ms..*to_ms).contains(&point.unix_ms);
+        let before =
+            cover.is_missing().then(|| self.leaps.iter().rfind(leapt)).flatten().map(|it| it.0);
+        if let Some(last) = self.last.replace(point).filter(|last| is_leap(*last, point)) {
+            self.leaps.push((last, point.unix_ms));
+        }
+        if is_entry {
+            // The estimated times since the last entry may be later than this one.
+            let estimated = self.all[self.entry.1..].iter_mut();
+            for time in estimated.flat_map(|it| [&mut it.from.unix_ms, &mut it.to.unix_ms]) {
+                *time = point.unix_ms.max(self.entry.0).min(*time);
+            }
+        }
+        self.extend(point, cover);
+        if let Some(from) = before {
+            self.all.insert(self.all.len() - 1, Span { cover, from, to: point });
+        }
+        if is_entry {
+            self.entry = (point.unix_ms, self.all.len() - 1);
+        }
+    }
+
+    fn extend(&mut self, point: Point, cover: Cover) {
+        let alone = Span { cover: Cover::Point, from: point, to: point };
+        let Some(open) = self.all.last_mut() else { return self.all.push(alone) };
+        let (last, is_missing) = (open.to, cover.is_missing());
+        if point == last && open.cover == Cover::Point {
+            return;
+        }
+        if point.unix_ms < last.unix_ms {
+            let from = Point { unix_ms: point.unix_ms, ..last };
+            let to = Point { unix_ms: last.unix_ms, ..point };
+            self.all.extend(is_missing.then_some(Span { cover, from, to: point }));
+            self.all.extend([Span { cover: Cover::Ambiguous, from, to }, alone]);
+        } else if is_missing {
+            self.all.extend([Span { cover, from: last, to: point }, alone]);
+        } else if open.cover == cover || open.cover == Cover::Point {
+            (open.cover, open.to) = (cover, point);
+        } else {
+            self.all.push(Span { cover, from: last, to: point });
+        }
+    }
+}
