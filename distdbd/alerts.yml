@@ -58,6 +58,12 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full. Free space, or delete keys."
 
+      - alert: DistdbFilesLost
+        expr: distdb_files_lost == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The files of {{ $labels.instance }} were deleted. Run distdbctl explain before you stop it."
+
       - alert: DistdbDiskFilling
         expr: distdb_disk_free_ratio < 0.1 unless distdb_disk_full == 1
         for: 10m

@@ -11,6 +11,7 @@ mod delivery;
 mod ending;
 pub(crate) mod explaining;
 mod inviting;
+mod loss;
 mod metrics;
 pub(crate) mod report;
 mod waiting;
@@ -77,6 +78,7 @@ pub(crate) struct Driver {
     pub(crate) keyring: Keyring,
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
+    pub(crate) loss: loss::Loss,
     pub(crate) upkeep: Upkeep,
     pub(crate) written: mpsc::Receiver<Written>,
     /// The origin of the core's time.
@@ -136,6 +138,7 @@ impl Driver {
             let wake = self.wait(&mut signals, &mut waiting).await;
             let bytes = wake.bytes();
             let mut effects = Effects::default();
+            self.look_for_files(&mut effects);
             self.look_for_room(bytes, &mut effects)?;
             match wake {
                 Wake::Signal(name) if self.ending.is_some() => {
@@ -233,7 +236,7 @@ impl Driver {
             PeerInput::Up { hello, link } => {
                 // Keys can be copied, so a link that is still heard is kept. If it has ended, that
                 // is noticed within an election timeout, and its node tries again until then.
-                if self.node.is_connected(hello.node) {
+                if self.node.is_connected(hello.node) || self.loss.has_happened() {
                     return Ok(());
                 }
                 // Messages for the previous link must not be sent on this one.
@@ -319,6 +322,9 @@ impl Driver {
     /// Faults, metrics, recent events, reports and the pieces of backups are the daemon's.
     /// Everything else goes to the core.
     fn on_request(&mut self, id: RequestId, mut call: Call, effects: &mut Effects<Node>) {
+        if let Some(outcome) = self.loss.answer(&call.request) {
+            return effects.answer(id, Answer::Reply(self.node.header(), outcome));
+        }
         audit::log(&self.node, &mut call);
         if matches!(call.request, Request::Explain(_))
             && self.explains_later()
@@ -358,7 +364,7 @@ impl Driver {
 
     /// Tells the tasks of links, and systemd, the new state of the node.
     fn report(&mut self) -> io::Result<()> {
-        if self.node.cluster().is_some() {
+        if self.node.cluster().is_some() && !self.loss.has_happened() {
             watchdog::at_disk(|| self.keyring.settle(self.node.hello().keys.current))?;
         }
         if let Some(leader) = self.node.raft().and_then(Raft::leader) {

@@ -279,8 +279,7 @@ async fn serve(
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
     let Start { storage, found, keyring } = start;
-    let signals =
-        EndSignals::listen().context("can't install signal handlers").map_err(Failure::Broken)?;
+    let signals = EndSignals::listen().context("can't handle signals").map_err(Failure::Broken)?;
     let mut node = core(args, found, &keyring, storage.disk().total_bytes(), peer_port.address)?;
     let witness = Witness::new(args.node.clone(), node.hello().node, args.trace.as_deref())
         .context("can't open the trace file")
@@ -312,6 +311,7 @@ async fn serve(
         storage,
         keyring,
         full_since: None,
+        loss: Default::default(),
         upkeep,
         written,
         origin: Instant::now(),

@@ -44,7 +44,7 @@ pub(crate) fn data_dir(args: &Args) -> anyhow::Result<PathBuf> {
     Ok(base.join(args.node.as_str()))
 }
 
-const LOCK: &str = "LOCK";
+pub(crate) const LOCK: &str = "LOCK";
 
 /// The directory with this node's socket. This process holds its lock as long as this exists.
 #[derive(Debug)]

@@ -131,6 +131,13 @@ only() {
     only DistdbDiskFull
 }
 
+@test "the files are deleted" {
+    begin 1
+    rm disk/node1/wal-*
+    eventually shows 'distdb_files_lost 1'
+    only DistdbFilesLost
+}
+
 @test "the disk is slow" {
     begin 1
     ctl fault disk 1100ms

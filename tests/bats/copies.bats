@@ -78,3 +78,27 @@ copy_node1() {
     [ "$status" = 65 ]
     grep -q 'older copy' err
 }
+
+@test "a node whose files are deleted refuses writes, and a backup saves its memory" {
+    mode=raft start_single
+    ctl --node node1 put k kept
+    rm -r data-node1
+    eventually refute ctl --node node1 health
+    expect 69 ctl --node node1 put k lost --timeout 300ms
+    [[ $stderr == *'deleted or replaced'* ]]
+    ctl --node node1 backup saved
+    mode=raft start_node new --restore saved
+    eventually holds new k kept
+}
+
+@test "a voter without its log no longer counts for a majority" {
+    mode=raft
+    start_cluster 2
+    ctl --node node1 put k kept
+    eventually holds node2 k kept
+    rm data-node2/wal-*
+    eventually grep -q 'deleted or replaced' node2.log
+    refute ctl --node node1 put k lost --timeout 1s
+    ctl --node node2 backup --read stale saved
+    [ "$(ctl --node node2 get k --read stale)" = kept ]
+}

@@ -149,6 +149,20 @@ impl Wal {
         recovery.finish(disk)
     }
 
+    /// A segment or a snapshot that the log needs, and that is not among these files.
+    pub(crate) fn missing_among(&self, files: &[String]) -> Option<String> {
+        let lacks = |(kind, mark): &(snapshot::Kind, u64)| {
+            *mark > 0 && !files.iter().any(|file| kind.mark_of(file).is_some_and(|it| it >= *mark))
+        };
+        let marks = [
+            (snapshot::Kind::Raft, self.released.raft),
+            (snapshot::Kind::Causal, self.released.causal),
+        ];
+        let snapshot = marks.into_iter().find(lacks).map(|(kind, _)| format!("{}*", kind.prefix()));
+        let mut segments = self.segments.iter().map(|segment| name(segment.number));
+        segments.find(|segment| !files.contains(segment)).or(snapshot)
+    }
+
     /// Appends a frame and syncs it. `extent` decides when it can be deleted; see
     /// [`Self::release`]. After an error it is unknown what was written.
     pub(crate) fn append(

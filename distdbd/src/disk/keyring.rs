@@ -11,7 +11,7 @@ use crate::disk::temporary::Temporary;
 use crate::process::Failure;
 use crate::tls::NodeKey;
 
-const CURRENT: &str = "key";
+pub(super) const CURRENT: &str = "key";
 const NEXT: &str = "key.next";
 
 /// The keys in a data directory.

@@ -39,7 +39,7 @@ pub(crate) struct DataDir {
     open: Option<(String, File)>,
     preparing: Option<Preparing>,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
-    _lock: File,
+    lock: File,
 }
 
 /// A file that is being allocated in the background.
@@ -63,12 +63,24 @@ impl DataDir {
             let synced = synced.with_context(|| format!("can't sync {}", path.display()));
             synced.map_err(Failure::Broken)?;
         }
-        Ok(Self { path, sync, open: None, preparing: None, _lock: lock })
+        Ok(Self { path, sync, open: None, preparing: None, lock })
     }
 
     /// The path of the directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// The lock file if the directory is no longer the one that was opened, or else the key if it is
+    /// gone.
+    pub(crate) fn lost_file(&self, needs_key: bool) -> Option<&'static str> {
+        let inode = |file: &str| fs::metadata(self.path.join(file)).map(|it| it.ino());
+        let is_gone = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+        let held = self.lock.metadata().ok()?.ino();
+        if inode(place::LOCK).map_or_else(is_gone, |found| found != held) {
+            return Some(place::LOCK);
+        }
+        (needs_key && inode(keyring::CURRENT).is_err_and(is_gone)).then_some(keyring::CURRENT)
     }
 
     /// The total size of the disk; other users may take part of it. A file system in memory without

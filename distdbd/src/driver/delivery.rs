@@ -31,7 +31,10 @@ impl Driver {
         self.node.flush(self.now(), &mut effects);
         let early = self.deliver(effects.take_early())?;
         let (delay, syncs) = (self.faults.disk_delay(), &mut self.clients.meter.syncs);
-        let outbox = effects.commit(&mut Timed { storage: &mut self.storage, delay, syncs })?;
+        let outbox = match self.loss.has_happened() {
+            true => effects.commit(&mut self.loss)?,
+            false => effects.commit(&mut Timed { storage: &mut self.storage, delay, syncs })?,
+        };
         Ok(self.deliver(outbox)? || early)
     }
 
@@ -41,13 +44,18 @@ impl Driver {
         bytes: usize,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
-        if self.full_since.is_some_and(|since| since.elapsed() < ROOM_INTERVAL) {
+        let is_known = self.full_since.is_some_and(|since| since.elapsed() < ROOM_INTERVAL);
+        if is_known || self.loss.has_happened() {
             return Ok(());
         }
         let now = self.now();
-        let room =
-            watchdog::at_disk(|| self.node.look_for_room(now, &mut self.storage, bytes, effects))?;
-        self.full_since = room.is_full().then(Instant::now);
+        match watchdog::at_disk(|| self.node.look_for_room(now, &mut self.storage, bytes, effects))
+        {
+            Ok(room) => self.full_since = room.is_full().then(Instant::now),
+            // The directory is gone, and the next look for the files will find that.
+            Err(_) if self.storage.disk().lost_file(false).is_some() => {}
+            Err(error) => return Err(error),
+        }
         Ok(())
     }
 
@@ -111,6 +119,8 @@ impl Driver {
     /// Begins a task in the background, or does it at once if that takes no time.
     fn begin(&mut self, task: Task) -> io::Result<()> {
         match task {
+            Task::WriteSnapshot(_) | Task::Release(..) | Task::MakeKey
+                if self.loss.has_happened() => {}
             Task::WriteSnapshot(snapshot) => self.write(snapshot),
             Task::SendSnapshot(peer) => {
                 let address = self.address_of(peer).unwrap_or_default();

@@ -125,6 +125,8 @@ impl Driver {
         page.gauge("distdb_disk_free_ratio", help, self.disk_free());
         let help = "Whether writes are refused for lack of space. If 1, free space or delete keys.";
         page.gauge("distdb_disk_full", help, u8::from(status.disk_full));
+        let help = "Whether the node's files were deleted. If 1, run distdbctl explain at once.";
+        page.gauge("distdb_files_lost", help, u8::from(self.loss.has_happened()));
         let clock = Duration::from_millis(self.node.unix_ms(self.now()));
         let help = "The node's wall clock. If it is wrong, check the machine's time service.";
         page.gauge("distdb_clock_seconds", help, clock.as_secs_f64());

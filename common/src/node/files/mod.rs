@@ -112,6 +112,19 @@ impl<D: Disk> Storage<D> {
         Ok(Capacity { bytes, newest })
     }
 
+    /// A file that a restart would need, and that somebody has deleted.
+    ///
+    /// # Errors
+    ///
+    /// The disk has failed.
+    pub fn missing_file(&self) -> io::Result<Option<String>> {
+        let files = self.disk.files()?;
+        if self.has_record && !files.iter().any(|file| file == RECORD) {
+            return Ok(Some(RECORD.to_owned()));
+        }
+        Ok(self.log.as_ref().and_then(|log| log.missing_among(&files)))
+    }
+
     /// How many bytes a commit may add to the log even if the disk is full.
     pub fn room(&self) -> u64 {
         self.log.as_ref().map_or(u64::MAX, Wal::room)

@@ -1,0 +1,96 @@
+//! A node whose files were deleted or replaced while it runs.
+//!
+//! Writes to an open file still succeed, but a restart would not find them. So the node confirms
+//! nothing more: it refuses writes, and leaves its peers, which would count its votes and
+//! acknowledgements. It keeps running, because its memory may be the only copy of the data.
+
+use std::io;
+use std::time::Duration;
+
+use common::node::{Node, Record};
+use common::ops::cluster::{Explain, Fact};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::reply::Reply;
+use common::ops::request::{Kind, Request};
+use common::ops::status::{Check, Health};
+use common::protocol::{Effects, Input, Protocol};
+use common::storage::Save;
+use tokio::time::Instant;
+
+use crate::driver::Driver;
+use crate::watchdog;
+
+/// How often the files are looked for.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+const ADVICE: &str = "if no other node has the data, run distdbctl backup --read stale FILE before \
+                      you stop this one; then restore it, or join again";
+
+/// Whether the node still has its files.
+#[derive(Debug, Default)]
+pub(crate) struct Loss {
+    checked: Option<Instant>,
+    /// What is missing, as a sentence.
+    what: Option<String>,
+}
+
+impl Loss {
+    pub(super) fn has_happened(&self) -> bool {
+        self.what.is_some()
+    }
+
+    /// The outcome of a request that the loss decides.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
+    pub(super) fn answer(&self, request: &Request) -> Option<Result<Reply, Failure>> {
+        let what = self.what.as_ref()?;
+        let reason = format!("{what}; {ADVICE}");
+        Some(Ok(match request {
+            Request::Ready => Reply::Check(Check { ok: false, reason }),
+            Request::Health => Reply::Health(Health { ok: false, reason, backup_age_ms: None }),
+            Request::Explain(_) => Reply::Explain(Box::new(Explain {
+                ok: false,
+                verdict: "this node has lost its files, and refuses writes".to_owned(),
+                facts: vec![Fact { what: "disk".to_owned(), is: what.clone(), ok: false }],
+                next: Some(ADVICE.to_owned()),
+            })),
+            _ if matches!(request.kind(), Kind::Write | Kind::Lead) => {
+                return Some(Err(Failure::new(ErrorCode::NotReady, what).with_hint(ADVICE)));
+            }
+            _ => return None,
+        }))
+    }
+}
+
+/// Nothing that the node does after the loss is confirmed to anybody.
+impl Save<Record> for Loss {
+    fn save(&mut self, _: &[Record]) -> io::Result<()> {
+        assert!(self.has_happened(), "until then, the disk is used");
+        Ok(())
+    }
+}
+
+impl Driver {
+    /// Looks for the files if that is due. It must not run between an input and its commit.
+    pub(super) fn look_for_files(&mut self, effects: &mut Effects<Node>) {
+        let is_due = self.loss.checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
+        if !is_due || self.loss.has_happened() {
+            return;
+        }
+        self.loss.checked = Some(Instant::now());
+        let Some(file) = watchdog::at_disk(|| self.missing_file()) else { return };
+        let what =
+            format!("{} was deleted or replaced", self.storage.disk().path().join(file).display());
+        tracing::error!("{what}, so this node refuses writes and leaves its peers; {ADVICE}");
+        (self.loss.what, self.full_since) = (Some(what), None);
+        for peer in self.node.other_members().map(|member| member.id).collect::<Vec<_>>() {
+            self.peers.disconnect(peer);
+            self.node.step(self.now(), Input::PeerDown(peer), effects);
+        }
+    }
+
+    /// Other errors of the disk are left to the next write.
+    fn missing_file(&self) -> Option<String> {
+        let lost = self.storage.disk().lost_file(self.storage.owner().is_some());
+        lost.map(str::to_owned).or_else(|| self.storage.missing_file().ok().flatten())
+    }
+}
