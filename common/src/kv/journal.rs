@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Rules;
 use crate::kv::history::Event;
-use crate::kv::lease::Leases;
 use crate::kv::lock::Locks;
 use crate::kv::once::Once;
 use crate::kv::state::State;
@@ -65,9 +64,9 @@ pub(crate) struct Step {
     pub(crate) added: Vec<Box<[u8]>>,
 }
 
+/// Copies of the tables, except the leases, which report their changes themselves.
 #[derive(Debug, Clone)]
 struct Tables {
-    leases: Leases,
     locks: Locks,
     once: Once,
     modes: ModeTable,
@@ -85,12 +84,12 @@ struct Backlog {
 impl Journal {
     /// An empty journal of the state after the entry at `index`.
     pub fn new(index: u64, state: &State) -> Self {
-        let State { leases, locks, once, modes, rules, revision, log_ms, .. } = state.clone();
+        let State { locks, once, modes, rules, revision, log_ms, .. } = state.clone();
         Self {
             origin: Mark { index, revision, unix_ms: 0, log_ms, items: 0 },
             steps: Vector::new(),
             bytes: 0,
-            tables: Tables { leases, locks, once, modes, rules },
+            tables: Tables { locks, once, modes, rules },
             revision,
             backlog: None,
         }
@@ -102,7 +101,7 @@ impl Journal {
         *self = Self { backlog, ..Self::new(index, state) };
     }
 
-    /// Records the effect of an entry that has just been applied.
+    /// Records the effect of an entry. It must be called after each that is applied.
     pub fn record(&mut self, index: u64, unix_ms: u64, state: &State) {
         if let Some(backlog) = &mut self.backlog {
             state.history.unswept_after(self.revision).for_each(|it| backlog.add(it.clone()));
@@ -171,9 +170,9 @@ impl Step {
 impl Tables {
     /// Becomes equal to the tables of `state`, and reports each row that differs, before and after.
     fn catch_up(&mut self, state: &State, mut each: impl FnMut(Option<Part>, Option<Part>)) {
-        self.leases.catch_up(&state.leases, |old, new| {
-            each(old.map(Part::Lease), new.map(Part::Lease));
-        });
+        for (old, new) in state.leases.changes() {
+            each(old.cloned().map(Part::Lease), new.map(Part::Lease));
+        }
         self.locks
             .catch_up(&state.locks, |old, new| each(old.map(Part::Lock), new.map(Part::Lock)));
         self.once.catch_up(&state.once, |id, old, new| {

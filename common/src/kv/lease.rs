@@ -3,6 +3,7 @@
 //! They use the log's clock, which the leader writes into its entries. So all nodes end a lease at
 //! the same entry, and wall clocks do not matter.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use imbl::{OrdMap, OrdSet};
@@ -11,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::difference::difference;
 
 /// The most leases at the same time.
 pub const LEASES_MAX: usize = 1_000_000;
@@ -46,10 +46,23 @@ pub struct Leases {
     all: OrdMap<LeaseId, Lease>,
     by_end: OrdSet<(u64, LeaseId)>,
     members: u64,
+    replaced: Replaced,
 }
 
+/// The rows that the last entry has replaced. They are not part of the state.
+#[derive(Debug, Clone, Default)]
+struct Replaced(BTreeMap<LeaseId, Option<Row>>);
+
+impl PartialEq for Replaced {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Replaced {}
+
 /// A lease in a snapshot. Its keys and claims name it themselves.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Row {
     pub(crate) id: LeaseId,
     ttl_ms: u64,
@@ -122,11 +135,13 @@ impl Leases {
         owner: Option<Actor>,
     ) {
         let ends_ms = now_ms.saturating_add(ttl_ms);
+        self.note_change(id);
         assert!(self.load(Row { id, ttl_ms, ends_ms, is_own, owner }), "it has a name of its own");
     }
 
     /// Renews a lease for its whole duration, which is returned.
     pub fn keep_alive(&mut self, id: LeaseId, now_ms: u64) -> Option<u64> {
+        self.note_change(id);
         let lease = self.all.get_mut(&id)?;
         self.by_end.remove(&(lease.ends_ms, id));
         lease.ends_ms = now_ms.saturating_add(lease.ttl_ms);
@@ -136,6 +151,7 @@ impl Leases {
 
     /// Ends a lease, and returns it with its keys and claims.
     pub fn remove(&mut self, id: LeaseId) -> Option<Lease> {
+        self.note_change(id);
         let lease = self.all.remove(&id)?;
         self.by_end.remove(&(lease.ends_ms, id));
         self.members -= (lease.keys.len() + lease.locks.len()) as u64;
@@ -195,18 +211,21 @@ impl Leases {
         self.iter().map(|(id, lease)| Row::of(id, lease))
     }
 
-    /// Becomes a copy of a later version, and reports each lease that may differ, before and after.
-    pub(crate) fn catch_up(
-        &mut self,
-        later: &Self,
-        mut each: impl FnMut(Option<Row>, Option<Row>),
-    ) {
-        if !self.all.ptr_eq(&later.all) {
-            for (id, old, new) in difference(&self.all, &later.all) {
-                each(old.map(|it| Row::of(*id, it)), new.map(|it| Row::of(*id, it)));
-            }
-            *self = later.clone();
-        }
+    /// Begins the next entry of the log, for [`Self::changes`].
+    pub(crate) fn forget_changes(&mut self) {
+        self.replaced.0.clear();
+    }
+
+    /// Each lease that the last entry has changed, before and after. Leases change too often to
+    /// compare copies of them, as the journal does with other tables.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (Option<&Row>, Option<Row>)> {
+        let now = |id: LeaseId| self.get(id).map(|lease| Row::of(id, lease));
+        self.replaced.0.iter().map(move |(id, before)| (before.as_ref(), now(*id)))
+    }
+
+    /// Must be called before a lease is changed.
+    fn note_change(&mut self, id: LeaseId) {
+        self.replaced.0.entry(id).or_insert_with(|| self.all.get(&id).map(|it| Row::of(id, it)));
     }
 
     /// Adds a lease without keys or claims. Returns whether its id is new.

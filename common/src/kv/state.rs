@@ -110,6 +110,7 @@ impl State {
     /// ends everything that is due by the entry's time.
     pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.log_ms = self.log_ms.max(stamp.log_ms);
+        self.leases.forget_changes();
         let author = Author { actor: None, unix_ms: stamp.unix_ms };
         let mut turns = Vec::new();
         self.expire(&author, &mut turns);
