@@ -22,7 +22,6 @@ use crate::disk::{self, DataDir};
 use crate::fault::Faults;
 use crate::peers::View;
 use crate::peers::survey::{Caller, Surveyor};
-use crate::peers::vouchers::Vouchers;
 use crate::place;
 use crate::process::Failure;
 
@@ -72,7 +71,6 @@ impl Recover {
         let summary = self.own_summary(&node).map_err(Failure::Configuration)?;
         let surveyor = Surveyor {
             ours: View::of(&node, &keyring.used),
-            vouchers: Vouchers::read(&path),
             faults: Faults::new(false),
             patience: PATIENCE,
         };

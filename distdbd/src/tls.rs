@@ -16,7 +16,7 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::sign::{CertifiedKey, SigningKey};
+use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, ClientConnection, Connection, DigitallySignedStruct,
     DistinguishedName, Error, ServerConfig, ServerConnection, SignatureScheme,
@@ -39,7 +39,6 @@ fn public_key(raw: &[u8]) -> Result<PublicKey, Error> {
 #[derive(Debug, Clone)]
 pub(crate) struct NodeKey {
     pub(crate) public: PublicKey,
-    signer: Arc<dyn SigningKey>,
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
 }
@@ -64,7 +63,7 @@ impl NodeKey {
         let signer = sign::any_eddsa_type(&pkcs8.into())?;
         let raw = signer.public_key().ok_or(CertificateError::BadEncoding)?.to_vec();
         let public = public_key(&raw)?;
-        let key = Arc::new(CertifiedKey::new(vec![raw.into()], Arc::clone(&signer)));
+        let key = Arc::new(CertifiedKey::new(vec![raw.into()], signer));
         #[expect(deprecated, reason = "for lack of post-quantum key exchange; peers use X25519")]
         let provider = Arc::new(CryptoProvider {
             cipher_suites: vec![cipher_suite::TLS13_AES_128_GCM_SHA256],
@@ -86,12 +85,7 @@ impl NodeKey {
         // Every connection proves its key anew.
         (client.resumption, server.send_tls13_tickets) = (Resumption::disabled(), 0);
         client.enable_sni = false;
-        Ok(Self { public, signer, client: Arc::new(client), server: Arc::new(server) })
-    }
-
-    /// The Ed25519 signature of a message that can't be mistaken for part of a handshake.
-    pub(crate) fn sign(&self, message: &[u8]) -> Option<Vec<u8>> {
-        self.signer.choose_scheme(&[SignatureScheme::ED25519])?.sign(message).ok()
+        Ok(Self { public, client: Arc::new(client), server: Arc::new(server) })
     }
 
     pub(crate) fn dial(&self) -> io::Result<Tls> {

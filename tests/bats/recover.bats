@@ -34,10 +34,7 @@ miss_two_joins() {
     ctl --node node1 member seats 5
     kill_node node3
     add_nodes node4 node5
-    for node in node4 node5; do
-        eventually has_voters $node 5
-        eventually grep -qs "$(of node1 status id)" data-$node/vouchers
-    done
+    for node in node4 node5; do eventually has_voters $node 5; done
     kill_node node1
     kill_node node2
 }
@@ -89,21 +86,22 @@ miss_two_joins() {
     [[ $stderr == *'survivor: node4'*'causal writes lost: 1 on node3;'* ]]
 }
 
-@test "a voter that has missed joins finds the new members by their vouchers" {
-    miss_two_joins
-    expect 7 recover node3 --apply
-    [[ $stderr == *'a majority is left (node3, node4, node5)'* ]]
+@test "a node that has missed a member's join and removal does not let it in" {
+    mode=broadcast
+    start_cluster 2
+    kill_node node2
+    add_nodes node3
+    kill_node node3
+    ctl --node node1 member remove node3
+    kill_node node1
+    start_node node2
     start_node node3
-    ctl --node node3 put k v
+    eventually advises node2 'node3 dials this node'
+    [ "$(of node2 members 'members | length')" = 2 ]
 }
 
-@test "without vouchers, recover refuses, and explain prints the command that introduces them" {
+@test "on a voter that has missed joins, recover refuses, and explain prints the introduction" {
     miss_two_joins
-    for node in node4 node5; do
-        kill_node $node
-        rm data-$node/vouchers
-    done
-    for node in node4 node5; do start_node $node; done
     expect 7 recover node3 --apply
     [[ $stderr == *'has not heard of: node4, node5'* ]]
     start_node node3

@@ -81,16 +81,16 @@ impl<'a> Advice<'a> {
             let command = command.clone().unwrap_or_else(|| command_of(own));
             return Some(format!(
                 "{name} dials this node, and says that it has joined while this node was away. If \
-                 distdbctl members -o json on a member shows its key, {key}, stop this node and \
-                 run: {command} --join {}",
+                 distdbctl members -o json on another member shows its key, {key}, stop this node \
+                 and run: {command} --join {}",
                 join_argument(stranger)
             ));
         }
         let unaware = survey.responding(Response::Unacquainted).find(is_apart)?;
+        let name = &unaware.name;
         Some(format!(
-            "{} is running, but has missed that this node joined. Stop it, and run there, with its \
-             other usual flags: {} --join {}",
-            unaware.name,
+            "{name} is running, but has missed that this node joined. Unless this node was removed \
+             since, stop {name}, and run there, with its other usual flags: {} --join {}",
             command_of(unaware),
             join_argument(own)
         ))

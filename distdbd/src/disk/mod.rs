@@ -11,7 +11,6 @@ pub(crate) mod temporary;
 #[cfg(test)]
 mod tests;
 pub(crate) mod untouched;
-pub(crate) mod vouchers;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};

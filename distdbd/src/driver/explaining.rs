@@ -50,7 +50,6 @@ impl Driver {
         let shared = self.peers.shared();
         let surveyor = Surveyor {
             ours: shared.view(),
-            vouchers: shared.vouchers.clone(),
             faults: shared.faults.clone(),
             patience: timeout.map_or(PATIENCE_MAX, |timeout| PATIENCE_MAX.min(timeout / 4)),
         };

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose};
-use common::cluster::joining::{Application, Reception, Welcome};
+use common::cluster::joining::Application;
 use common::peer::frame::{Frame, Kind};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::peers::dial::DialEvent;
-use crate::peers::handshake::{Channel, HANDSHAKE_TIME_MAX, HandshakeError};
-use crate::peers::{PeerInput, Shared, View, join, link, member_of, report, snapshot, vouchers};
+use crate::peers::handshake::{Channel, HandshakeError};
+use crate::peers::{Shared, join, link, member_of, report, snapshot};
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -80,7 +80,7 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         Err(HandshakeError::Ended) => return Ok(()), // It only wanted to see this node's key.
         heard => heard?,
     };
-    let (mut ours, theirs) = (shared.view(), greeting.hello.clone());
+    let (ours, theirs) = (shared.view(), greeting.hello.clone());
     if theirs.keys.current != channel.peer {
         return channel.refuse(HelloError::Stranger).await;
     }
@@ -91,18 +91,14 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         return join::receive(channel, Application { hello: theirs, claim }, &ours, shared).await;
     }
     if ours.is_unheard_of(&theirs) {
-        meet(&greeting, &ours, shared).await;
-        ours = shared.view();
+        shared.strangers.note(member_of(&theirs));
     }
     if let Err(error) = ours.check(&theirs) {
         // A new member is dialled by others before it has heard of them.
         let is_early = error == HelloError::Stranger && ours.is_new;
         return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
     }
-    shared.vouchers.keep(&greeting, &ours);
-    let mut answer = Greeting::of(ours.hello.clone());
-    answer.given = vouchers::sign(&ours, theirs.node, channel.peer);
-    channel.say(Kind::Hello, &answer).await?;
+    channel.say(Kind::Hello, &ours.hello).await?;
     if theirs.purpose == Purpose::Snapshot {
         snapshot::receive(channel, &theirs, &ours, shared)?;
     } else if matches!(theirs.purpose, Purpose::Report | Purpose::Activity) {
@@ -115,21 +111,6 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         link::start(channel, theirs, shared).await;
     }
     Ok(())
-}
-
-/// A node that this one has not heard of says that it is a member. If a member vouches for that,
-/// the core learns of it as if the operator had introduced it.
-async fn meet(theirs: &Greeting, ours: &View, shared: &Shared) {
-    let host = member_of(&theirs.hello);
-    let Some(cluster) = ours.hello.cluster.filter(|_| vouchers::is_vouched_for(theirs, ours))
-    else {
-        return shared.strangers.note(host);
-    };
-    let (node, welcome) = (host.id, Box::new(Welcome { cluster, mode: ours.hello.mode, host }));
-    let _ = shared.inputs.send(PeerInput::Reception(Reception::Welcome(welcome))).await;
-    let (mut views, is_known) = (shared.views(), |it: &View| it.relations.contains_key(&node));
-    // The dialler must get its answer in time, even if it is a refusal.
-    let _ = tokio::time::timeout(HANDSHAKE_TIME_MAX / 2, views.wait_for(is_known)).await;
 }
 
 #[derive(Default)]

@@ -336,7 +336,7 @@ impl State {
 /// asks to be dialled back.
 async fn attempt(node: NodeId, address: &str, shared: &Shared) -> Result<(), HandshakeError> {
     let ours = shared.view();
-    let (channel, theirs) = handshake::dial(node, address, &ours, &shared.vouchers).await?;
+    let (channel, theirs) = handshake::dial(node, address, &ours).await?;
     if shared.faults.is_cut_off(&theirs.name) {
         return Err(HandshakeError::Fault);
     }

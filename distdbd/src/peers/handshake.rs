@@ -5,7 +5,6 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use common::cluster::greeting::Greeting;
 use common::cluster::hello::{HELLO_BYTES_MAX, Hello, HelloError, Refused};
 use common::identity::{NodeId, PublicKey};
 use common::peer::frame::{self, Frame, FrameError, Kind};
@@ -13,7 +12,6 @@ use serde::Serialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::peers::vouchers::{self, Vouchers};
 use crate::peers::{View, address};
 use crate::tls::{NodeKey, Tls};
 
@@ -68,25 +66,21 @@ pub(super) async fn dial(
     node: NodeId,
     address: &str,
     ours: &View,
-    held: &Vouchers,
 ) -> Result<(Channel, Hello), HandshakeError> {
     let mut channel = Channel::connect(address, &ours.key).await?;
     if !ours.knows(node, channel.peer) {
         return Err(HandshakeError::Another);
     }
-    let mut greeting = held.greeting(ours);
-    greeting.given = vouchers::sign(ours, node, channel.peer);
-    channel.say(Kind::Hello, &greeting).await?;
-    let theirs: Greeting = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
+    channel.say(Kind::Hello, &ours.hello).await?;
+    let theirs: Hello = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
         Err(HandshakeError::RefusedBy(it)) if it.is_removed => return Err(HandshakeError::Removed),
         heard => heard?,
     };
-    if (theirs.hello.node, theirs.hello.keys.current) != (node, channel.peer) {
+    if (theirs.node, theirs.keys.current) != (node, channel.peer) {
         return Err(HandshakeError::Another);
     }
-    ours.check(&theirs.hello)?;
-    held.keep(&theirs, ours);
-    Ok((channel, theirs.hello))
+    ours.check(&theirs)?;
+    Ok((channel, theirs))
 }
 
 /// An encrypted connection.

@@ -19,7 +19,6 @@ pub(crate) mod snapshot;
 mod strangers;
 pub(crate) mod survey;
 pub(crate) mod verify;
-pub(crate) mod vouchers;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -46,7 +45,6 @@ use crate::fault::Faults;
 use crate::peers::dial::DialEvent;
 use crate::peers::link::Link;
 use crate::peers::strangers::Strangers;
-use crate::peers::vouchers::Vouchers;
 use crate::tls::NodeKey;
 use crate::upkeep::Files;
 
@@ -240,7 +238,6 @@ pub(crate) struct Shared {
     pub(crate) dial: mpsc::UnboundedSender<DialEvent>,
     pub(crate) faults: Faults,
     pub(crate) troubles: Troubles,
-    pub(crate) vouchers: Vouchers,
     pub(crate) strangers: Strangers,
     pub(crate) files: Files,
     /// Held while a member is asked to let this node join.
@@ -274,7 +271,6 @@ impl Shared {
             dial,
             faults,
             troubles: Troubles::default(),
-            vouchers: Vouchers::start(files.clone()),
             strangers: Strangers::default(),
             files,
             joining: Arc::default(),

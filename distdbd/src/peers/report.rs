@@ -18,7 +18,7 @@ pub(crate) async fn fetch(
     shared: Shared,
 ) -> Result<Report, HandshakeError> {
     let ours = shared.view().with_purpose(purpose);
-    let (mut channel, _) = handshake::dial(node, &address, &ours, &shared.vouchers).await?;
+    let (mut channel, _) = handshake::dial(node, &address, &ours).await?;
     channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await
 }
 

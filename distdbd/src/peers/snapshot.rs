@@ -79,7 +79,7 @@ pub(crate) fn send(to: NodeId, address: String, shared: Shared) {
 
 async fn dial_and_send(to: NodeId, address: &str, shared: &Shared) -> Result<u64, TransferError> {
     let ours = shared.view().with_purpose(Purpose::Snapshot);
-    let (channel, theirs) = handshake::dial(to, address, &ours, &shared.vouchers).await?;
+    let (channel, theirs) = handshake::dial(to, address, &ours).await?;
     let link = Transfer::new(channel, &theirs, shared)?;
     let (files, cluster) = (shared.files.clone(), ours.hello.cluster);
     let owner = Owner { cluster: cluster.ok_or(TransferError::None)?, node: ours.hello.node };

@@ -1,5 +1,6 @@
-//! Nodes that dial this one as members of its cluster, although it does not know them and nobody
-//! vouches for them. They are never dialled or believed; `explain` and `recover` only name them.
+//! Nodes that dial this one as members of its cluster, although it does not know them. They may
+//! have been removed since, so they are never dialled or believed; `explain` and `recover` only
+//! name them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};

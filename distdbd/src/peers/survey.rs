@@ -16,7 +16,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::fault::Faults;
 use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::vouchers::{self, Vouchers};
 use crate::peers::{View, member_of};
 
 /// The most connections that are accepted while listening: each member dials once or twice.
@@ -26,7 +25,6 @@ const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
 #[derive(Debug, Clone)]
 pub(crate) struct Surveyor {
     pub(crate) ours: View,
-    pub(crate) vouchers: Vouchers,
     pub(crate) faults: Faults,
     /// How long a member has to prove its key, and again to answer.
     pub(crate) patience: Duration,
@@ -35,7 +33,7 @@ pub(crate) struct Surveyor {
 /// A node that has dialled this one as a member.
 #[derive(Debug)]
 pub(crate) enum Caller {
-    /// Its key is known, or a member vouches for it.
+    /// Its key is known.
     Trusted(Member),
     Stranger(Member),
 }
@@ -84,7 +82,7 @@ impl Surveyor {
     }
 
     async fn fetch(&self, mut channel: Channel) -> Result<Report, HandshakeError> {
-        let mut greeting = self.vouchers.greeting(&self.ours);
+        let mut greeting = Greeting::of(self.ours.hello.clone());
         (greeting.hello.purpose, greeting.asks_knowledge) = (Purpose::Report, true);
         channel.say(Kind::Hello, &greeting).await?;
         channel.hear(|frame| frame.json_of::<Hello>(Kind::Hello)).await?;
@@ -112,10 +110,7 @@ impl Surveyor {
         if theirs.keys.current != channel.peer {
             None
         } else if self.ours.is_unheard_of(theirs) {
-            Some(match vouchers::is_vouched_for(&greeting, &self.ours) {
-                true => Caller::Trusted(member_of(theirs)),
-                false => Caller::Stranger(member_of(theirs)),
-            })
+            Some(Caller::Stranger(member_of(theirs)))
         } else {
             self.ours.check(theirs).ok().map(|()| Caller::Trusted(member_of(theirs)))
         }

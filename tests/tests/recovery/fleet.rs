@@ -1,5 +1,5 @@
 //! Real nodes in memory, on a network without delays, and the daemon's part around them: dialling,
-//! joining, snapshots and surveys. Nobody vouches, so every introduction is up to the operator.
+//! joining, snapshots and surveys.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
