@@ -4,6 +4,7 @@
 //! snapshot in which it is the only member. That is one file, so a crash leaves all or nothing.
 
 use std::fmt;
+use std::io::ErrorKind::{AddrInUse, PermissionDenied};
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::{ArgGroup, Parser};
 use common::cluster::recovery::{LogSummary, Objection, Plan};
 use common::cluster::survey::{Knowledge, Survey};
+use common::modes::Mode;
 use common::node::Node;
 use common::node::files::{RECORD, Storage};
 use tokio::net::TcpListener;
@@ -42,7 +44,7 @@ pub(crate) struct Recover {
     /// Make this node the only member
     #[arg(long)]
     apply: bool,
-    /// Apply even if waiting is better, a member still runs, or another node has a newer log
+    /// Apply even if waiting is better, a member may still run, or another node has a newer log
     #[arg(long, conflicts_with = "plan")]
     force: bool,
     /// The log summaries that --plan has printed on the other remaining machines
@@ -74,20 +76,19 @@ impl Recover {
             faults: Faults::new(false),
             patience: PATIENCE,
         };
-        let own = node.knowledge();
+        let mut own = node.knowledge();
         let survey = self.survey(&surveyor, &own)?;
+        let snapshot = node.into_survivor_of(&survey).expect("it is a member");
+        // Only the snapshot has the end of the log applied.
+        own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
         let plan = Plan::new(&own, &survey, &self.summaries);
-        if self.plan && self.summaries.is_empty() {
-            say(&summary);
-            note(&format!("If no other node is left:\n{plan}"));
-        } else if self.plan {
-            say(&plan);
+        if self.plan {
+            self.print(&summary, &plan);
         }
         if let Some(objection) = plan.objection().filter(|it| self.is_stopped_by(it)) {
             return Err(Failure::Unwise(objection.clone().into()));
         }
         if self.apply {
-            let snapshot = node.into_survivor_of(&survey).expect("it is a member");
             let owner = storage.owner().expect("it has a record");
             disk::snapshot::write(&path, owner, &snapshot, true).map_err(Failure::of_write)?;
             say(&format!(
@@ -98,8 +99,19 @@ impl Recover {
                 snapshot.state.revision,
                 plan.left_behind(&args.node)
             ));
+            note(&format!("causal writes lost: {}", plan.causal_losses(&args.node)));
         }
         Ok(())
+    }
+
+    fn print(&self, summary: &LogSummary, plan: &Plan) {
+        if !self.summaries.is_empty() {
+            return say(plan);
+        }
+        say(summary);
+        if !plan.objection().is_some_and(Objection::is_majority_left) {
+            note(&format!("If no other node is left:\n{plan}"));
+        }
     }
 
     /// This node's log summary, if it can be a survivor and the others are of its cluster.
@@ -117,14 +129,19 @@ impl Recover {
     }
 
     /// `--plan` only fails for what its own step can't get past: without summaries it is the first
-    /// step, and with them it may run on any node.
+    /// step, and with them it may run on any node, and shows what `--force` would do about a doubt.
     fn is_stopped_by(&self, objection: &Objection) -> bool {
         if self.apply {
             !self.force
         } else if self.summaries.is_empty() {
-            matches!(objection, Objection::Led { .. } | Objection::MajorityLeft { .. })
+            objection.is_majority_left()
         } else {
-            !matches!(objection, Objection::OtherSurvivor(_))
+            !matches!(
+                objection,
+                Objection::OtherSurvivor { .. }
+                    | Objection::Unresponsive(_)
+                    | Objection::NotListening(_)
+            )
         }
     }
 
@@ -137,11 +154,12 @@ impl Recover {
             let first = tokio::spawn(async move { asking.complete(first).await });
             let callers = self.callers(surveyor).await;
             let first = first.await.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()));
-            if callers.is_empty() && !first.has_hearsay(own) {
+            if callers.as_ref().is_ok_and(Vec::is_empty) && !first.has_hearsay(own) {
                 return first;
             }
             let (mut second, mut strangers) = (Survey::new(own), Vec::new());
-            for caller in callers {
+            let callers = callers.map_err(|error| second.set_listen_error(format!("{error:#}")));
+            for caller in callers.unwrap_or_default() {
                 match caller {
                     Caller::Trusted(member) => second.add_caller(member),
                     Caller::Stranger(stranger) => strangers.push(stranger),
@@ -155,19 +173,25 @@ impl Recover {
         Ok(survey)
     }
 
-    /// Listens in place of the daemon. Members that have joined or moved since it stopped can be
+    /// Listens instead of the daemon. Members that have joined or moved since it stopped can be
     /// found in no other way.
-    async fn callers(&self, surveyor: &Surveyor) -> Vec<Caller> {
+    ///
+    /// It fails if the address is this machine's, but can't be used. A disk that was moved to
+    /// another machine only gets a warning: nothing could be heard at its old address.
+    async fn callers(&self, surveyor: &Surveyor) -> anyhow::Result<Vec<Caller>> {
         let (listen, known) = (&self.args.listen, &surveyor.ours.hello.address);
         let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };
         match bind_in_time(address).await {
-            Ok(listener) => surveyor.listen(listener).await,
+            Ok(listener) => Ok(surveyor.listen(listener).await),
+            Err(error) if matches!(error.kind(), AddrInUse | PermissionDenied) => {
+                bail!("can't listen on {address}: {}", error.kind())
+            }
             Err(error) => {
                 note(&format!(
                     "can't listen on {address}: {error}. Members that this node has not heard of \
                      may go unnoticed; give its usual --listen"
                 ));
-                Vec::new()
+                Ok(Vec::new())
             }
         }
     }

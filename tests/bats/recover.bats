@@ -114,6 +114,17 @@ miss_two_joins() {
     ctl --node node3 put k v
 }
 
+@test "recover refuses if the node's port is taken, but not if its address is another machine's" {
+    start_cluster 2
+    taken=$(address node1)
+    kill_node node2
+    kill_node node1
+    listen=$taken start_node other --bootstrap
+    expect 7 recover node1 --apply
+    [[ $stderr == *"can't listen on $taken"*--force* ]]
+    expect 0 recover node1 --apply --listen 192.0.2.1:7101
+}
+
 @test "a voter whose disk is replaced keeps its seat although an observer waits" {
     start_cluster 3
     add_nodes node4

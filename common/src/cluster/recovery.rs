@@ -5,7 +5,7 @@
 //!
 //! 1. If a majority of the newest configuration is left, it can elect a leader without a loss.
 //! 2. A member that runs must give a log summary. A voter's counts only if the operator passes it:
-//!    its log may grow until it is stopped.
+//!    its log may grow until it is stopped. One that accepts connections may run, however slow.
 //! 3. The survivor is the node whose log would win an election (Raft §5.4.1), voter or not. Among
 //!    equal summaries the first name wins, so that all machines come to the same plan.
 
@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::str::FromStr;
 
+use crate::cluster::members::Member;
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::term::{EntryId, Index, Term};
@@ -99,12 +100,34 @@ pub enum Objection {
         listed(.0)
     )]
     Running(Vec<NodeName>),
+    /// These members accept connections, but have not proven their keys in time.
+    #[error(
+        "accepting connections, but not answering: {}. These daemons may be paused, or wait for a \
+         slow disk, and the cluster may still work. Try again, or stop them and add the log \
+         summaries that --plan prints there. Only if they are lost for good, use --apply --force",
+        listed(.0)
+    )]
+    Unresponsive(Vec<NodeName>),
     /// This member has a newer log.
     #[error(
-        "the survivor is {0}; stop its daemon, and run this there. --force would lose what only it \
-         has"
+        "the survivor is {name}; {}run this there. --force would lose what only it has",
+        if *.is_running { "stop its daemon, and " } else { "" }
     )]
-    OtherSurvivor(NodeName),
+    OtherSurvivor { name: NodeName, is_running: bool },
+    /// The node's address is taken, with this error.
+    #[error(
+        "{0}, so members that this node has not heard of would go unnoticed. Stop the program that \
+         has the port, or give the node's usual --listen. Only if no member has joined without \
+         this node, use --apply --force"
+    )]
+    NotListening(String),
+}
+
+impl Objection {
+    /// Whether the cluster can continue without a recovery.
+    pub fn is_majority_left(&self) -> bool {
+        matches!(self, Self::Led { .. } | Self::MajorityLeft { .. })
+    }
 }
 
 /// What a recovery would do.
@@ -117,8 +140,9 @@ pub struct Plan {
     is_majority_gone: bool,
     /// The members of the newest configuration, and all nodes that are left.
     members: BTreeSet<NodeName>,
-    /// For the members that could be compared with the survivor: the causal writes that it lacks.
-    causal_losses: BTreeMap<NodeName, u64>,
+    /// This node's knowledge, and that of the members that have answered.
+    answered: Vec<Knowledge>,
+    has_summaries: bool,
     objection: Option<Objection>,
 }
 
@@ -132,17 +156,14 @@ impl Plan {
         let (_, gone) = evidence.voters_left_and_gone();
         let members = newest.names().map(|(_, name)| name).chain(evidence.running.values());
         let members = members.chain(evidence.given.keys().copied());
-        let answered = || survey.knowledge().chain([own]);
-        let compared = answered().find(|it| it.name == *survivor).into_iter().flat_map(|kept| {
-            answered().map(move |it| (it.name.clone(), it.causal_writes_beyond(kept)))
-        });
         Self {
             survivor: survivor.clone(),
             last,
             is_majority_gone: gone.len() >= newest.majority(),
             gone,
             members: members.cloned().collect(),
-            causal_losses: compared.collect(),
+            answered: survey.knowledge().chain([own]).cloned().collect(),
+            has_summaries: !summaries.is_empty(),
             objection: evidence.objection(),
         }
     }
@@ -157,12 +178,20 @@ impl Plan {
         listed(self.members.iter().filter(|name| *name != survivor))
     }
 
-    /// Where causal writes are that the survivor lacks.
-    fn causal_losses(&self) -> String {
-        let lost = self.causal_losses.iter().filter(|(_, writes)| **writes > 0);
+    /// Where causal writes are that `survivor` lacks, for a message.
+    pub fn causal_losses(&self, survivor: &NodeName) -> String {
+        let is_newest_known = self.answered.iter().any(|it| it.last >= self.last);
+        if is_newest_known && self.answered.iter().all(|it| it.lacks_causal_mode) {
+            return "none; no prefix is in causal mode".to_owned();
+        }
+        let kept = self.answered.iter().find(|it| it.name == *survivor);
+        let compared = kept.into_iter().flat_map(|kept| {
+            self.answered.iter().map(move |it| (&it.name, it.causal_writes_beyond(kept)))
+        });
+        let compared: BTreeMap<_, _> = compared.collect();
+        let lost = compared.iter().filter(|(_, writes)| **writes > 0);
         let mut parts: Vec<_> = lost.map(|(name, writes)| format!("{writes} on {name}")).collect();
-        let is_unknown =
-            |name: &&NodeName| **name != self.survivor && !self.causal_losses.contains_key(*name);
+        let is_unknown = |name: &&NodeName| *name != survivor && !compared.contains_key(name);
         let unknown = listed(self.members.iter().filter(is_unknown));
         if !unknown.is_empty() {
             parts.push(format!("unknown on {unknown} (not compared)"));
@@ -174,6 +203,9 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, EntryId { term: Term(term), index: Index(index) }) = (&self.survivor, self.last);
+        if self.objection.as_ref().is_some_and(Objection::is_majority_left) {
+            writeln!(f, "waiting is better: a majority is left, so the plan below needs --force")?;
+        }
         writeln!(f, "survivor: {name}, with the log up to entry {index} of term {term}")?;
         if self.is_majority_gone {
             let gone = listed(&self.gone);
@@ -185,10 +217,16 @@ impl fmt::Display for Plan {
             )?;
         }
         writeln!(f, "also lost: history; causal writes that {name} has not got; broadcast keys")?;
-        writeln!(f, "causal writes lost: {}", self.causal_losses())?;
+        writeln!(f, "causal writes lost: {}", self.causal_losses(name))?;
         writeln!(f, "left behind: {}", self.left_behind(name))?;
         match &self.objection {
-            None | Some(Objection::OtherSurvivor(_)) => {
+            None if !self.has_summaries => write!(
+                f,
+                "next: run distdbd recover --plan on each other remaining node, then once more with \
+                 all the log summaries. Only if no other node is left, run distdbd recover --apply \
+                 here"
+            ),
+            None | Some(Objection::OtherSurvivor { is_running: false, .. }) => {
                 write!(f, "next: run distdbd recover --apply on the machine of {name}")
             }
             Some(objection) => write!(f, "next: {objection}"),
@@ -241,9 +279,9 @@ impl<'a> Evidence<'a> {
     fn objection(&self) -> Option<Objection> {
         let ((survivor, last), (left, _)) = (self.survivor(), self.voters_left_and_gone());
         let removers = self.survey.responding(Response::Removed).map(|member| member.name.clone());
-        let strangers = self.survey.strangers().map(|stranger| &stranger.name);
-        let strangers = strangers.filter(|name| !self.given.contains_key(name)).cloned();
-        let (removers, strangers) = (Vec::from_iter(removers), Vec::from_iter(strangers));
+        let removers = Vec::from_iter(removers);
+        let strangers = self.without_summary(self.survey.strangers());
+        let unresponsive = self.without_summary(self.survey.responding(Response::Unresponsive));
         let unsettled = self.unsettled();
         if !removers.is_empty() {
             Some(Objection::Removed(removers))
@@ -258,9 +296,20 @@ impl<'a> Evidence<'a> {
             Some(Objection::Strangers(strangers))
         } else if !unsettled.is_empty() {
             Some(Objection::Running(unsettled))
+        } else if !unresponsive.is_empty() {
+            Some(Objection::Unresponsive(unresponsive))
+        } else if *survivor != self.own.name {
+            let is_running = self.survey.knowledge().any(|it| it.name == *survivor);
+            Some(Objection::OtherSurvivor { name: survivor.clone(), is_running })
         } else {
-            (*survivor != self.own.name).then(|| Objection::OtherSurvivor(survivor.clone()))
+            self.survey.listen_error().map(|error| Objection::NotListening(error.to_owned()))
         }
+    }
+
+    /// The names of those for which the operator has passed no log summary.
+    fn without_summary<'b>(&self, members: impl Iterator<Item = &'b Member>) -> Vec<NodeName> {
+        let names = members.map(|member| &member.name);
+        names.filter(|name| !self.given.contains_key(name)).cloned().collect()
     }
 
     /// The running members whose logs are unknown, or may grow.

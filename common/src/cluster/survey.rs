@@ -55,6 +55,9 @@ pub struct Knowledge {
     pub connected: BTreeSet<NodeId>,
     /// The writes in causal mode that it has.
     pub causal: VectorClock,
+    /// Whether it knows that no prefix is in causal mode.
+    #[serde(default)]
+    pub lacks_causal_mode: bool,
 }
 
 impl Knowledge {
@@ -87,6 +90,7 @@ impl Knowledge {
             members: members.iter().filter_map(member_of).collect(),
             connected: members.iter().filter(is_connected).map(|member| member.id).collect(),
             causal: causal.unwrap_or_default().iter().collect(),
+            lacks_causal_mode: false,
         })
     }
 
@@ -115,7 +119,7 @@ fn member_of(status: &MemberStatus) -> Option<Member> {
     Some(Member { id: status.id, name, address, epoch: 0, keys })
 }
 
-/// The answer of a member that has proven its key.
+/// The answer at a member's address. All but `Unresponsive` come with a proof of its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
@@ -126,6 +130,9 @@ pub enum Response {
     Removed,
     /// It says nothing useful, or not in time.
     Silent,
+    /// The connection is accepted, but the handshake does not end in time. The kernel does that for
+    /// a daemon that is paused, or waits for its disk.
+    Unresponsive,
 }
 
 /// One round of questions, and its answers.
@@ -136,13 +143,14 @@ pub struct Survey {
     asked: BTreeSet<(NodeId, String)>,
     responses: BTreeMap<NodeId, (Member, Response)>,
     strangers: Vec<Member>,
+    listen_error: Option<String>,
 }
 
 impl Survey {
     /// Begins with the members that the asking node knows.
     pub fn new(own: &Knowledge) -> Self {
-        let (unasked, asked, responses, strangers) = Default::default();
-        let mut survey = Self { own: own.node, unasked, asked, responses, strangers };
+        let (unasked, asked, responses, strangers, listen_error) = Default::default();
+        let mut survey = Self { own: own.node, unasked, asked, responses, strangers, listen_error };
         own.members.iter().for_each(|member| survey.add(member));
         survey
     }
@@ -174,7 +182,10 @@ impl Survey {
         if let Response::Knows(knowledge) = &response {
             knowledge.members.iter().for_each(|member| self.add(member));
         }
-        if !matches!(self.responses.get(&member.id), Some((_, Response::Knows(_)))) {
+        let keeps_earlier = self.responses.get(&member.id).is_some_and(|(_, earlier)| {
+            matches!(earlier, Response::Knows(_)) || response == Response::Unresponsive
+        });
+        if !keeps_earlier {
             self.responses.insert(member.id, (member, response));
         }
     }
@@ -184,7 +195,17 @@ impl Survey {
         self.strangers = strangers;
     }
 
-    /// Those of them that no member has named either. Nothing that they say is proven.
+    /// Records why the asking node could not listen for strangers.
+    pub fn set_listen_error(&mut self, error: String) {
+        self.listen_error = Some(error);
+    }
+
+    /// Why strangers may have gone unnoticed.
+    pub fn listen_error(&self) -> Option<&str> {
+        self.listen_error.as_deref()
+    }
+
+    /// The strangers that no member has named either. Nothing that they say is proven.
     pub fn strangers(&self) -> impl Iterator<Item = &Member> {
         self.strangers.iter().filter(|stranger| !self.responses.contains_key(&stranger.id))
     }
@@ -198,7 +219,10 @@ impl Survey {
     pub fn knowledge(&self) -> impl Iterator<Item = &Knowledge> {
         self.responses.values().filter_map(|(_, response)| match response {
             Response::Knows(knowledge) => Some(&**knowledge),
-            Response::Unacquainted | Response::Removed | Response::Silent => None,
+            Response::Unacquainted
+            | Response::Removed
+            | Response::Silent
+            | Response::Unresponsive => None,
         })
     }
 
@@ -212,7 +236,8 @@ impl Survey {
         let linked = self.knowledge().chain([own]).flat_map(|knowledge| {
             knowledge.names().filter(|(id, _)| knowledge.connected.contains(id))
         });
-        let answered = self.responses.values().map(|(member, _)| (member.id, &member.name));
+        let answered = self.responses.values().filter(|(_, its)| *its != Response::Unresponsive);
+        let answered = answered.map(|(member, _)| (member.id, &member.name));
         let others = linked.chain(answered).filter(|(id, _)| *id != self.own);
         others.map(|(id, name)| (id, name.clone())).collect()
     }

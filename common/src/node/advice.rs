@@ -1,7 +1,7 @@
 //! What `explain` advises while members are missing. It goes by what the running members know,
 //! because this node may have missed joins and changes of the voters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::members::Member;
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
@@ -102,6 +102,16 @@ impl<'a> Advice<'a> {
         let voters = self.newest().voters.iter().map(|(id, name)| (*id, name));
         let unlinked: BTreeMap<_, _> =
             members.chain(voters).filter(|(id, _)| !self.is_linked(*id)).collect();
+        let unresponsive = self.findings.survey.responding(Response::Unresponsive);
+        let unresponsive: BTreeSet<_> = unresponsive.map(|member| member.id).collect();
+        let (slow, unlinked): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            unlinked.into_iter().partition(|(id, _)| unresponsive.contains(id));
+        let slow = (!slow.is_empty()).then(|| {
+            let names = listed(slow.into_values());
+            format!(
+                "accepting connections, but not answering: {names}; check the disk and the load"
+            )
+        });
         let names = |runs: bool| {
             let those = unlinked.iter().filter(|(id, _)| self.running.contains_key(id) == runs);
             let those: Vec<_> = those.map(|(_, name)| *name).collect();
@@ -113,7 +123,7 @@ impl<'a> Advice<'a> {
         let check = names(true).map(|(apart, it)| {
             format!("running, but not connected: {apart}; check the network connection to {it}")
         });
-        [check, start].into_iter().flatten().reduce(|check, start| format!("{check}; {start}"))
+        [slow, check, start].into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
     }
 
     /// What to do while this node has no links to a majority.

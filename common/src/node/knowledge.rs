@@ -26,6 +26,7 @@ impl Node {
             members: members.cloned().collect(),
             connected: self.broadcast.peers().iter().copied().collect(),
             causal: self.causal().map(|causal| causal.clock().clone()).unwrap_or_default(),
+            lacks_causal_mode: !self.has_causal_keys(),
         }
     }
 

@@ -26,7 +26,7 @@ const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
 pub(crate) struct Surveyor {
     pub(crate) ours: View,
     pub(crate) faults: Faults,
-    /// How long a member has to prove its key, and again to answer.
+    /// How long a member has for each step: to connect, to prove its key, and to answer.
     pub(crate) patience: Duration,
 }
 
@@ -56,13 +56,19 @@ impl Surveyor {
         }
     }
 
-    /// `None` if nobody with the member's key answers at its address.
+    /// `None` if nothing listens at the member's address, or another program or node does.
     async fn ask(&self, member: &Member) -> Option<Response> {
         if self.faults.is_cut_off(&member.name) {
             return None;
         }
-        let connecting = Channel::connect(&member.address, &self.ours.key);
-        let channel = timeout(self.patience, connecting).await.ok()?.ok()?;
+        let stream =
+            timeout(self.patience, TcpStream::connect(&member.address)).await.ok()?.ok()?;
+        let opening = Channel::open(stream, self.ours.key.dial().ok()?);
+        let channel = match timeout(self.patience, opening).await {
+            Ok(Ok(channel)) => channel,
+            Ok(Err(HandshakeError::Silent)) | Err(_) => return Some(Response::Unresponsive),
+            Ok(Err(_)) => return None,
+        };
         if !member.keys.contains(channel.peer) {
             return None;
         }

@@ -101,7 +101,7 @@ impl Operator<'_> {
                 Some(Objection::MajorityLeft { newer: Some(name), .. }) if *has_waited => {
                     machine = number(name.as_str());
                 }
-                Some(Objection::OtherSurvivor(name)) => machine = number(name.as_str()),
+                Some(Objection::OtherSurvivor { name, .. }) => machine = number(name.as_str()),
                 Some(Objection::MajorityLeft { left, .. } | Objection::Led { left, .. }) => {
                     *has_waited = true;
                     self.start(&Vec::from_iter(left.iter().map(|name| number(name.as_str()))));

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::clock::Dot;
-use crate::cluster::members::Member;
 use crate::identity::Keys;
 
 #[test]
@@ -12,14 +11,18 @@ fn a_majority_of_the_newest_configuration_counts_though_this_node_knows_none_of_
     let plan = plan(&own, &[newer(4), newer(5), newer(6)], &[]);
     let left = names(&[5, 6]);
     assert_eq!(plan.objection(), Some(&Objection::MajorityLeft { left, newer: None }));
-    assert!(!plan.to_string().contains("--apply"), "{plan}");
+    let text = plan.to_string();
+    assert!(text.starts_with("waiting is better") && !text.contains("--apply"), "{text}");
 }
 
 #[test]
 fn a_majority_of_an_outdated_configuration_does_not_count() {
     let own = knowledge(3, (1, 5), &[1, 2, 3], &ALL);
     let plan = plan(&own, &[knowledge(2, (2, 9), &[1, 4, 5], &ALL)], &[]);
-    assert_eq!(plan.objection(), Some(&Objection::OtherSurvivor(name(2))));
+    assert_eq!(
+        plan.objection(),
+        Some(&Objection::OtherSurvivor { name: name(2), is_running: true })
+    );
 }
 
 #[test]
@@ -36,7 +39,10 @@ fn a_running_observer_is_the_survivor_only_with_a_newer_log() {
         plan(&own, &[knowledge(1, last, &[2, 3, 4], &ALL)], &[]).objection().cloned()
     };
     assert_eq!([objection((1, 9)), objection((2, 5))], [None, None]);
-    assert_eq!(objection((2, 6)), Some(Objection::OtherSurvivor(name(1))));
+    assert_eq!(
+        objection((2, 6)),
+        Some(Objection::OtherSurvivor { name: name(1), is_running: true })
+    );
 }
 
 #[test]
@@ -82,6 +88,35 @@ fn the_plan_names_the_members_with_causal_writes_that_the_survivor_lacks() {
     assert!(text.contains(line), "{text}");
 }
 
+#[test]
+fn no_causal_write_is_lost_if_the_newest_log_has_no_causal_prefix() {
+    let own = Knowledge { lacks_causal_mode: true, ..knowledge(3, (1, 5), &ALL, &ALL) };
+    let losses = |summary| plan(&own, &[], &[summary]).causal_losses(&name(2));
+    assert_eq!(losses("n2:1:5:7"), "none; no prefix is in causal mode");
+    assert!(losses("n2:1:6:7").starts_with("unknown"));
+}
+
+#[test]
+fn a_member_that_accepts_connections_but_does_not_answer_holds_a_recovery_back() {
+    let own = knowledge(3, (1, 5), &[1, 2, 3], &ALL);
+    let mut survey = Survey::new(&own);
+    survey.record(member(4), Response::Unresponsive);
+    let objection = |summaries: &[_]| Plan::new(&own, &survey, summaries).objection().cloned();
+    assert_eq!(objection(&[]), Some(Objection::Unresponsive(names(&[4]))));
+    assert_eq!(objection(&["n4:1:5:7".parse().expect("a summary")]), None);
+}
+
+#[test]
+fn the_next_step_is_to_collect_summaries_and_then_to_apply_on_one_node() {
+    let own = knowledge(3, (1, 5), &ALL, &ALL);
+    let first = plan(&own, &[], &[]).to_string();
+    assert!(first.contains("next: run distdbd recover --plan on each other"), "{first}");
+    let second = plan(&own, &[], &["n2:1:5:7"]);
+    assert!(second.to_string().ends_with("--apply on the machine of n2"), "{second}");
+    let refusal = second.objection().map(Objection::to_string).unwrap_or_default();
+    assert!(refusal.starts_with("the survivor is n2; run this there"), "{refusal}");
+}
+
 const ALL: [u64; 5] = [1, 2, 3, 4, 5];
 
 /// The plan of `own`, while `running` answer if they are asked.
@@ -110,6 +145,7 @@ fn knowledge(node: u64, (term, index): (u64, u64), voters: &[u64], members: &[u6
         members: members.iter().copied().map(member).collect(),
         connected: BTreeSet::new(),
         causal: Default::default(),
+        lacks_causal_mode: false,
     }
 }
 
