@@ -157,15 +157,18 @@ impl Recover {
             if callers.as_ref().is_ok_and(Vec::is_empty) && !first.has_hearsay(own) {
                 return first;
             }
-            let (mut second, mut strangers) = (Survey::new(own), Vec::new());
+            let (mut second, mut strangers, mut left_behind) =
+                (Survey::new(own), Vec::new(), Vec::new());
             let callers = callers.map_err(|error| second.set_listen_error(format!("{error:#}")));
             for caller in callers.unwrap_or_default() {
                 match caller {
                     Caller::Trusted(member) => second.add_caller(member),
                     Caller::Stranger(stranger) => strangers.push(stranger),
+                    Caller::LeftBehind(stranger) => left_behind.push(stranger),
                 }
             }
             second.set_strangers(strangers);
+            second.set_left_behind(left_behind);
             surveyor.complete(second).await
         });
         // Do not wait for a name server that is silent.

@@ -57,7 +57,7 @@ miss_two_joins() {
     expect 0 recover node3 --apply --force
     start_node node3
     for node in node4 node5; do
-        eventually grep -q 'node3 says.*data is kept.*undo a recovery.*fencing tokens' $node.log
+        eventually grep -q 'data is kept.*undo a recovery.*fencing tokens' $node.log
         reap $node
     done
     kill_node node3
@@ -112,6 +112,30 @@ miss_two_joins() {
     kill_node node3
     background eval "exec ${next#*run: } >>node3.log 2>&1"
     ctl --node node3 put k v
+}
+
+@test "a survivor and the members that it never heard of are not introduced" {
+    start_cluster 3
+    kill_node node3
+    add_nodes node4
+    introduction=$(of node4 members 'members[] | select(.name == "node4")
+        | "\(.id).\(.key)@\(.address)"')
+    kill_node node1
+    kill_node node2
+    expect 0 recover node3 --apply --force
+    start_node node3 --join "$introduction"
+    for node in node3 node4; do
+        eventually advises $node 'a recovery has split the cluster'
+        [[ $next == *'undo the recovery'* && $next != *--join* ]]
+    done
+    start_node node5 --join "$(invite node3)"
+    eventually has_voters node3 2
+    kill_node node5
+    eventually advises node3 'start node5'
+    [[ $next != *--join* ]]
+    # It asks at the addresses of --join while a member is missing.
+    eventually grep -q 'Seed.*a recovery has split the cluster' node3.log
+    [ "$(of node3 members 'members | length')" = 2 ]
 }
 
 @test "recover refuses if the node's port is taken, but not if its address is another machine's" {

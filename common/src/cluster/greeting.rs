@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::generation::Generation;
 use crate::cluster::hello::Hello;
 
 /// A hello with its optional fields.
@@ -10,6 +11,9 @@ use crate::cluster::hello::Hello;
 pub struct Greeting {
     #[serde(flatten)]
     pub hello: Hello,
+    /// That of the sender's log.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<Generation>,
     /// Whether a report should have only the receiver's
     /// [`Knowledge`](crate::cluster::survey::Knowledge).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -19,7 +23,12 @@ pub struct Greeting {
 impl Greeting {
     /// A plain hello.
     pub fn of(hello: Hello) -> Self {
-        Self { hello, asks_knowledge: false }
+        Self { hello, generation: None, asks_knowledge: false }
+    }
+
+    /// Whether its sender is from before a recovery, for a node that has never heard of it.
+    pub fn is_left_behind_by(&self, ours: Option<Generation>) -> bool {
+        ours.zip(self.generation).is_some_and(|(ours, theirs)| ours.has_left_behind(theirs))
     }
 }
 
@@ -32,6 +41,7 @@ mod tests {
     use crate::identity::{ClusterId, Incarnation, Keys, NAME_BYTES_MAX, NodeId, PublicKey};
     use crate::modes::Mode;
     use crate::peer::frame::{self, Kind};
+    use crate::term::Index;
 
     #[test]
     fn the_longest_greeting_fits_and_reads_as_a_plain_hello() {
@@ -67,6 +77,6 @@ mod tests {
             heartbeat: Duration::MAX,
             clock: u64::MAX,
         };
-        Greeting { hello, asks_knowledge: true }
+        Greeting { hello, generation: Generation::of(Index(u64::MAX)), asks_knowledge: true }
     }
 }

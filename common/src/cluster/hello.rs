@@ -134,6 +134,9 @@ pub enum HelloError {
     /// The address is invalid.
     #[error("its address {0:?} is not HOST:PORT")]
     Address(String),
+    /// One node is from before a recovery, and the other from after it.
+    #[error("a recovery has split the cluster between these nodes; see distdbctl help trouble")]
+    Split,
 }
 
 impl Hello {

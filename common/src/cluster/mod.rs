@@ -2,6 +2,7 @@
 //! greet each other, which of them seem to have failed, and what is left if the majority has.
 
 pub mod detector;
+pub mod generation;
 pub mod greeting;
 pub mod hello;
 pub mod joining;

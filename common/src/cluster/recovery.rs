@@ -85,6 +85,13 @@ pub enum Objection {
         listed(.0)
     )]
     Removed(Vec<NodeName>),
+    /// These nodes are on the other side of an earlier recovery.
+    #[error(
+        "an earlier recovery has split the cluster, and the other side still runs: {}. Stop the \
+         side that you don't keep; see distdbctl help trouble",
+        listed(.0)
+    )]
+    Split(Vec<NodeName>),
     /// These nodes say that they are members.
     #[error(
         "dialled by members that this node has not heard of: {}. The cluster may still work: start \
@@ -282,6 +289,8 @@ impl<'a> Evidence<'a> {
         let removers = Vec::from_iter(removers);
         let strangers = self.without_summary(self.survey.strangers());
         let unresponsive = self.without_summary(self.survey.responding(Response::Unresponsive));
+        let split = self.survey.responding(Response::Recovered).chain(self.survey.left_behind());
+        let split = Vec::from_iter(split.map(|member| member.name.clone()));
         let unsettled = self.unsettled();
         if !removers.is_empty() {
             Some(Objection::Removed(removers))
@@ -292,6 +301,8 @@ impl<'a> Evidence<'a> {
                 Some(leader) => Objection::Led { left, leader },
                 None => Objection::MajorityLeft { left, newer },
             })
+        } else if !split.is_empty() {
+            Some(Objection::Split(split))
         } else if !strangers.is_empty() {
             Some(Objection::Strangers(strangers))
         } else if !unsettled.is_empty() {

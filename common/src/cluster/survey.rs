@@ -128,6 +128,8 @@ pub enum Response {
     Unacquainted,
     /// It says that the node that asks was removed.
     Removed,
+    /// It has continued after a recovery, without the node that asks.
+    Recovered,
     /// It says nothing useful, or not in time.
     Silent,
     /// The connection is accepted, but the handshake does not end in time. The kernel does that for
@@ -143,14 +145,16 @@ pub struct Survey {
     asked: BTreeSet<(NodeId, String)>,
     responses: BTreeMap<NodeId, (Member, Response)>,
     strangers: Vec<Member>,
+    left_behind: Vec<Member>,
     listen_error: Option<String>,
 }
 
 impl Survey {
     /// Begins with the members that the asking node knows.
     pub fn new(own: &Knowledge) -> Self {
-        let (unasked, asked, responses, strangers, listen_error) = Default::default();
-        let mut survey = Self { own: own.node, unasked, asked, responses, strangers, listen_error };
+        let (unasked, asked, responses, strangers, left_behind, listen_error) = Default::default();
+        let mut survey =
+            Self { own: own.node, unasked, asked, responses, strangers, left_behind, listen_error };
         own.members.iter().for_each(|member| survey.add(member));
         survey
     }
@@ -195,6 +199,17 @@ impl Survey {
         self.strangers = strangers;
     }
 
+    /// Sets the callers that say that they are from before a recovery which the asking node
+    /// continues. They are not among the strangers.
+    pub fn set_left_behind(&mut self, left_behind: Vec<Member>) {
+        self.left_behind = left_behind;
+    }
+
+    /// Those callers. Nothing that they say is proven.
+    pub fn left_behind(&self) -> impl Iterator<Item = &Member> {
+        self.left_behind.iter()
+    }
+
     /// Records why the asking node could not listen for strangers.
     pub fn set_listen_error(&mut self, error: String) {
         self.listen_error = Some(error);
@@ -221,6 +236,7 @@ impl Survey {
             Response::Knows(knowledge) => Some(&**knowledge),
             Response::Unacquainted
             | Response::Removed
+            | Response::Recovered
             | Response::Silent
             | Response::Unresponsive => None,
         })
@@ -236,7 +252,10 @@ impl Survey {
         let linked = self.knowledge().chain([own]).flat_map(|knowledge| {
             knowledge.names().filter(|(id, _)| knowledge.connected.contains(id))
         });
-        let answered = self.responses.values().filter(|(_, its)| *its != Response::Unresponsive);
+        let answered = self
+            .responses
+            .values()
+            .filter(|(_, its)| !matches!(its, Response::Unresponsive | Response::Recovered));
         let answered = answered.map(|(member, _)| (member.id, &member.name));
         let others = linked.chain(answered).filter(|(id, _)| *id != self.own);
         others.map(|(id, name)| (id, name.clone())).collect()

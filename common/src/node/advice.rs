@@ -70,9 +70,32 @@ impl<'a> Advice<'a> {
         Fact { what: "quorum".to_owned(), is, ok: reachable >= needed }
     }
 
+    /// The `usual` advice, unless members refuse each other: they stay apart, whatever else is done.
+    pub(super) fn about_refusals(&self, usual: Option<String>, has_leader: bool) -> Option<String> {
+        const UNDO: &str = "see \"A recovery was a mistake\" in distdbctl help trouble";
+        let survey = &self.findings.survey;
+        let survivors = listed(survey.responding(Response::Recovered).map(|it| &it.name));
+        if !survivors.is_empty() {
+            return Some(format!(
+                "a recovery has split the cluster: {survivors} continued without this node, and \
+                 the data has diverged. Keep only one side. To undo the recovery, {UNDO}"
+            ));
+        }
+        let next = self.introduction(has_leader).or(usual);
+        let left_behind = listed(survey.left_behind().map(|it| &it.name));
+        if left_behind.is_empty() {
+            return next;
+        }
+        Some(format!(
+            "{}a recovery has split the cluster, and members from before it still dial this node: \
+             {left_behind}. Stop them, or to undo the recovery, {UNDO}",
+            next.map_or(String::new(), |next| format!("{next}. Also, "))
+        ))
+    }
+
     /// The command that makes this node and a running member know each other, if they don't. A
     /// node that `has_leader` hears of all members, so it ignores strangers.
-    pub(super) fn introduction(&self, has_leader: bool) -> Option<String> {
+    fn introduction(&self, has_leader: bool) -> Option<String> {
         let Findings { survey, command, .. } = self.findings;
         let own = self.own.members.iter().find(|member| member.id == self.own.node)?;
         let is_apart = |it: &&Member| !self.is_linked(it.id) && is_plain(&it.address);

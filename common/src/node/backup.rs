@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::backup::{Contents, REVISION_GAP, Source};
+use crate::backup::{Contents, Source};
 use crate::causal::Causal;
 use crate::causal::hybrid::SKEW_MS_MAX;
+use crate::cluster::generation::RECOVERY_GAP;
 use crate::desk::snapshot::Snapshot;
 use crate::invitation::Invitations;
 use crate::kv::journal::Journal;
@@ -16,9 +17,6 @@ use crate::ops::reply::Reply;
 use crate::raft::Raft;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
-
-/// Less than that of a restore, which may follow from a backup that was made before the recovery.
-const RECOVERY_GAP: u64 = REVISION_GAP / 2;
 
 impl Node {
     /// All that this node holds now. It takes no time.

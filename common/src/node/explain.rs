@@ -71,10 +71,9 @@ impl Node {
                 next: failure.hint.map(String::from),
             },
         };
-        // Members that refuse each other stay apart, whatever else is done.
         let has_leader = status.leader.is_some();
         if explained.ok || !has_leader && self.desk.as_ref().is_none_or(Desk::is_in_good_standing) {
-            explained.next = advice.introduction(has_leader).or(explained.next);
+            explained.next = advice.about_refusals(explained.next, has_leader);
         }
         explained
     }

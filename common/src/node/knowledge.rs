@@ -1,5 +1,6 @@
 //! A node's part in a survey ([`crate::cluster::survey`]).
 
+use crate::cluster::generation::Generation;
 use crate::cluster::survey::{Knowledge, Survey};
 use crate::desk::snapshot::Snapshot;
 use crate::node::Node;
@@ -28,6 +29,11 @@ impl Node {
             causal: self.causal().map(|causal| causal.clock().clone()).unwrap_or_default(),
             lacks_causal_mode: !self.has_causal_keys(),
         }
+    }
+
+    /// That of this node's log, if it has one.
+    pub fn generation(&self) -> Option<Generation> {
+        Generation::of(self.raft()?.log().last().index)
     }
 
     /// [`Self::into_survivor`], which also shuts out the members that only others have heard of.

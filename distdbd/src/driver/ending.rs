@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use common::node::Node;
 use common::protocol::{Effects, Input, Protocol};
-use common::raft::Standing;
+use common::raft::{Raft, Standing};
 use tokio::time::Instant;
 
 use crate::control::ClientInput;
@@ -46,20 +46,24 @@ impl Driver {
         if is_news {
             let member = self.node.other_members().find(|member| member.address == address);
             let by = member.map_or(address, |member| member.name.as_str());
-            tracing::warn!(
-                "{by} says that this node was removed, by distdbctl member remove or by distdbd \
-                 recover. Its data is kept in {}. To undo a recovery, stop {by} and the nodes that \
-                 have joined it since, move their data directories aside, and start the old \
-                 members again. That discards all later writes, and revisions and fencing tokens \
-                 fall back. See distdbctl help trouble",
-                self.storage.disk().path().display()
-            );
+            tracing::warn!("{by} says that this node was removed");
         }
         self.node.step(self.now(), Input::Removed, effects);
     }
 
     /// Stops because the node was removed from its cluster.
     pub(super) fn leave(&mut self) {
+        // A recovery reaches this node only as another node's claim, never through its own log.
+        if self.node.raft().is_some_and(Raft::is_member) {
+            tracing::warn!(
+                "this node's log does not have its removal, so the cause may be distdbd recover on \
+                 another node. Its data is kept in {}. To undo a recovery, stop the survivor and \
+                 the nodes that have joined it since, move their data directories aside, and start \
+                 the old members again. That discards all later writes, and revisions and fencing \
+                 tokens fall back. See distdbctl help trouble",
+                self.storage.disk().path().display()
+            );
+        }
         tracing::warn!("this node was removed from its cluster; shutting down");
         self.supervisor.removed();
         self.supervisor.stopping();

@@ -31,7 +31,7 @@ pub(crate) struct Explaining {
 impl Driver {
     /// Whether an `explain` should wait for the other members.
     pub(super) fn explains_later(&self) -> bool {
-        self.node.wants_survey()
+        (self.node.wants_survey() || !self.peers.shared().left_behind.current().is_empty())
             && self.ending.is_none()
             && self.explaining.waiting.len() < WAITING_MAX
     }
@@ -63,6 +63,7 @@ impl Driver {
 
     pub(super) fn on_surveyed(&mut self, mut survey: Survey, effects: &mut Effects<Node>) {
         survey.set_strangers(self.peers.shared().strangers.current());
+        survey.set_left_behind(self.peers.shared().left_behind.current());
         let mut findings = Findings::of(survey);
         let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
         findings.command = Some(without_join(words));

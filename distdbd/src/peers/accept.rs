@@ -91,6 +91,10 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         return join::receive(channel, Application { hello: theirs, claim }, &ours, shared).await;
     }
     if ours.is_unheard_of(&theirs) {
+        if greeting.is_left_behind_by(ours.generation) {
+            shared.left_behind.note(member_of(&theirs));
+            return channel.refuse(HelloError::Split).await;
+        }
         shared.strangers.note(member_of(&theirs));
     }
     if let Err(error) = ours.check(&theirs) {

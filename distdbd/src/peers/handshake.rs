@@ -71,7 +71,7 @@ pub(super) async fn dial(
     if !ours.knows(node, channel.peer) {
         return Err(HandshakeError::Another);
     }
-    channel.say(Kind::Hello, &ours.hello).await?;
+    channel.say(Kind::Hello, &ours.greeting()).await?;
     let theirs: Hello = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
         Err(HandshakeError::RefusedBy(it)) if it.is_removed => return Err(HandshakeError::Removed),
         heard => heard?,

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use common::cluster::generation::Generation;
 use common::cluster::hello::{HelloError, Purpose};
 use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal};
 use common::identity::{NodeId, PublicKey};
@@ -13,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::peers::handshake::{Channel, HANDSHAKE_TIME_MAX, HandshakeError};
-use crate::peers::{PeerInput, Shared, View};
+use crate::peers::{PeerInput, Shared, View, survey};
 use crate::proof;
 
 /// The pause before asking again.
@@ -49,6 +50,7 @@ pub(super) async fn ask(
     shared: &Shared,
 ) -> Result<(), HandshakeError> {
     let _turn = shared.joining.lock().await;
+    check_introduction(address, seeds, &shared.view()).await?;
     let begun = Instant::now();
     while begun.elapsed() < PATIENCE {
         let ours = shared.view().with_purpose(Purpose::Join);
@@ -75,6 +77,34 @@ pub(super) async fn ask(
         return Ok(());
     }
     Err(HandshakeError::Undecided)
+}
+
+/// Fails if the operator has introduced a member from before a recovery that this node continues.
+/// That member would welcome it, and both sides would mix their logs.
+async fn check_introduction(
+    address: &str,
+    seeds: &Seeds,
+    ours: &View,
+) -> Result<(), HandshakeError> {
+    // A first generation has left nobody behind.
+    let generation = ours.generation.filter(|it| it.has_left_behind(Generation::default()));
+    let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {
+        return Ok(());
+    };
+    let channel = Channel::connect(address, &ours.key).await?;
+    let is_member = ours.relations.values().any(|relation| relation.has_key(channel.peer));
+    if is_member || !seeds.trust(channel.peer, ours) {
+        return Ok(());
+    }
+    let knowledge = match survey::fetch(channel, ours).await {
+        Err(HandshakeError::RefusedBy(it)) if it.is_removed => return Err(HandshakeError::Removed),
+        fetched => fetched?,
+    };
+    let theirs = knowledge.and_then(|it| Generation::of(it.last.index));
+    match generation.has_left_behind(theirs.ok_or(HandshakeError::Undecided)?) {
+        true => Err(HelloError::Split.into()),
+        false => Ok(()),
+    }
 }
 
 /// Asks once. Only a refusal is believed without a proof, or a key that this node knows.

@@ -24,6 +24,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use common::cluster::generation::Generation;
+use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
@@ -133,6 +135,7 @@ pub(crate) struct View {
     /// What other nodes are to this one. Strangers are not in it.
     pub(crate) relations: BTreeMap<NodeId, Relation>,
     pub(crate) leader: Option<NodeId>,
+    generation: Option<Generation>,
     key: NodeKey,
     invitations: Invitations,
     /// Whether it is still joining.
@@ -162,6 +165,7 @@ impl View {
         Self {
             is_new: hello.incarnation.0 == 1 && !node.is_ready(),
             hello,
+            generation: node.generation(),
             key: key.clone(),
             invitations: node.invitations().clone(),
             members: members.collect(),
@@ -174,6 +178,13 @@ impl View {
     pub(crate) fn with_purpose(&self, purpose: Purpose) -> Self {
         let hello = Hello { purpose, ..self.hello.clone() };
         Self { hello, ..self.clone() }
+    }
+
+    /// What this node says first when it dials.
+    fn greeting(&self) -> Greeting {
+        let mut greeting = Greeting::of(self.hello.clone());
+        greeting.generation = self.generation;
+        greeting
     }
 
     /// Whether `node` is a member, and this is its key.
@@ -239,6 +250,8 @@ pub(crate) struct Shared {
     pub(crate) faults: Faults,
     pub(crate) troubles: Troubles,
     pub(crate) strangers: Strangers,
+    /// The strangers from before a recovery.
+    pub(crate) left_behind: Strangers,
     pub(crate) files: Files,
     /// Held while a member is asked to let this node join.
     joining: Arc<tokio::sync::Mutex<()>>,
@@ -272,6 +285,7 @@ impl Shared {
             faults,
             troubles: Troubles::default(),
             strangers: Strangers::default(),
+            left_behind: Strangers::default(),
             files,
             joining: Arc::default(),
             receiving: snapshot::receiving(),

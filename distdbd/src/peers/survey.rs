@@ -4,10 +4,9 @@
 use std::time::Duration;
 
 use common::cluster::greeting::Greeting;
-use common::cluster::hello::{Hello, HelloError, Purpose};
+use common::cluster::hello::{Hello, HelloError, Purpose, Refused};
 use common::cluster::members::{MEMBERS_MAX, Member};
 use common::cluster::survey::{Knowledge, Response, Survey};
-use common::ops::cluster::Report;
 use common::peer::frame::Kind;
 use common::sizes::LINE_BYTES_MAX;
 use tokio::net::{TcpListener, TcpStream};
@@ -36,6 +35,8 @@ pub(crate) enum Caller {
     /// Its key is known.
     Trusted(Member),
     Stranger(Member),
+    /// A stranger from before a recovery.
+    LeftBehind(Member),
 }
 
 impl Surveyor {
@@ -72,27 +73,13 @@ impl Surveyor {
         if !member.keys.contains(channel.peer) {
             return None;
         }
-        let knowledge = match timeout(self.patience, self.fetch(channel)).await {
-            Ok(Ok(report)) => Knowledge::of_report(&report).filter(|it| it.node == member.id),
-            Ok(Err(HandshakeError::RefusedBy(refused))) if refused.is_removed => {
-                return Some(Response::Removed);
+        Some(match timeout(self.patience, fetch(channel, &self.ours)).await {
+            Ok(Ok(Some(knowledge))) if knowledge.node == member.id => {
+                Response::Knows(Box::new(knowledge))
             }
-            Ok(Err(HandshakeError::RefusedBy(refused)))
-                if refused.reason == HelloError::Stranger.to_string() =>
-            {
-                return Some(Response::Unacquainted);
-            }
-            Ok(Err(_)) | Err(_) => None,
-        };
-        Some(knowledge.map_or(Response::Silent, |it| Response::Knows(Box::new(it))))
-    }
-
-    async fn fetch(&self, mut channel: Channel) -> Result<Report, HandshakeError> {
-        let mut greeting = Greeting::of(self.ours.hello.clone());
-        (greeting.hello.purpose, greeting.asks_knowledge) = (Purpose::Report, true);
-        channel.say(Kind::Hello, &greeting).await?;
-        channel.hear(|frame| frame.json_of::<Hello>(Kind::Hello)).await?;
-        channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await
+            Ok(Err(HandshakeError::RefusedBy(refused))) => response_of(&refused),
+            Ok(_) | Err(_) => Response::Silent,
+        })
     }
 
     /// Reads the greetings of those that dial within `patience`, and answers none.
@@ -116,9 +103,37 @@ impl Surveyor {
         if theirs.keys.current != channel.peer {
             None
         } else if self.ours.is_unheard_of(theirs) {
-            Some(Caller::Stranger(member_of(theirs)))
+            Some(match greeting.is_left_behind_by(self.ours.generation) {
+                true => Caller::LeftBehind(member_of(theirs)),
+                false => Caller::Stranger(member_of(theirs)),
+            })
         } else {
             self.ours.check(theirs).ok().map(|()| Caller::Trusted(member_of(theirs)))
         }
+    }
+}
+
+/// Asks for a member's knowledge. `None` if its report has none.
+pub(super) async fn fetch(
+    mut channel: Channel,
+    ours: &View,
+) -> Result<Option<Knowledge>, HandshakeError> {
+    let mut greeting = ours.greeting();
+    (greeting.hello.purpose, greeting.asks_knowledge) = (Purpose::Report, true);
+    channel.say(Kind::Hello, &greeting).await?;
+    channel.hear(|frame| frame.json_of::<Hello>(Kind::Hello)).await?;
+    let report = channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await?;
+    Ok(Knowledge::of_report(&report))
+}
+
+fn response_of(Refused { reason, is_removed }: &Refused) -> Response {
+    if *is_removed {
+        Response::Removed
+    } else if *reason == HelloError::Stranger.to_string() {
+        Response::Unacquainted
+    } else if *reason == HelloError::Split.to_string() {
+        Response::Recovered
+    } else {
+        Response::Silent
     }
 }

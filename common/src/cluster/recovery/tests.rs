@@ -117,6 +117,14 @@ fn the_next_step_is_to_collect_summaries_and_then_to_apply_on_one_node() {
     assert!(refusal.starts_with("the survivor is n2; run this there"), "{refusal}");
 }
 
+#[test]
+fn the_survivor_of_an_earlier_recovery_is_no_part_of_a_majority() {
+    let own = knowledge(4, (2, 9), &[1, 3, 4], &ALL);
+    let mut survey = Survey::new(&own);
+    survey.record(member(3), Response::Recovered);
+    assert_eq!(Plan::new(&own, &survey, &[]).objection(), Some(&Objection::Split(names(&[3]))));
+}
+
 const ALL: [u64; 5] = [1, 2, 3, 4, 5];
 
 /// The plan of `own`, while `running` answer if they are asked.
