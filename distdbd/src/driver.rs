@@ -273,7 +273,7 @@ impl Driver {
             }
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
             PeerInput::Asked(answer) => drop(answer.send(self.node.knowledge().into_report())),
-            PeerInput::Surveyed(survey) => self.on_surveyed(*survey, effects),
+            PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {

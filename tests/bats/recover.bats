@@ -138,6 +138,17 @@ miss_two_joins() {
     [ "$(of node3 members 'members | length')" = 2 ]
 }
 
+@test "explain keeps its timeout while an earlier one waits for a paused member" {
+    start_cluster 2
+    kill -STOP "${pids[node2]}"
+    eventually advises node1 'not answering: node2'
+    # Only the first request has the time to find out that node2 accepts connections.
+    requests=('{"id":1,"op":"explain"}' '{"id":2,"op":"explain","timeout_ms":2}')
+    printf '%s\n' "${requests[@]}" | say node1 >answers
+    grep -q '"id":1,.*not answering: node2' answers
+    grep -q '"id":2,.*start node2' answers
+}
+
 @test "recover refuses if the node's port is taken, but not if its address is another machine's" {
     start_cluster 2
     taken=$(address node1)

@@ -21,12 +21,14 @@ pub struct Findings {
     pub command: Option<String>,
     /// Whether members that it does not know had no time yet to dial it.
     pub has_just_started: bool,
+    /// Whether the request had no time to wait for all answers.
+    pub is_cut_short: bool,
 }
 
 impl Findings {
     /// A survey, and nothing else.
     pub fn of(survey: Survey) -> Self {
-        Self { survey, command: None, has_just_started: false }
+        Self { survey, command: None, has_just_started: false, is_cut_short: false }
     }
 }
 
@@ -164,6 +166,8 @@ impl<'a> Advice<'a> {
         } else if status.peers.iter().any(is_recent) {
             "contact was lost only minutes ago, so waiting is better than distdbd recover"
                 .to_owned()
+        } else if self.findings.is_cut_short {
+            "not all members could be asked in time, so use a longer --timeout".to_owned()
         } else if self.findings.has_just_started {
             "this node has just started, so ask again in a few seconds".to_owned()
         } else {

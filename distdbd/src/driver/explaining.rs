@@ -7,13 +7,14 @@ use common::node::{Findings, Node};
 use common::ops::admin::Explain;
 use common::ops::reply::Reply;
 use common::protocol::{Answer, Effects, RequestId};
+use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::peers::PeerInput;
 use crate::peers::survey::Surveyor;
 
-/// How long a member has to prove its key, and again to answer. An operator waits meanwhile.
-const PATIENCE_MAX: Duration = Duration::from_millis(500);
+/// How long a member has for each step of its answer. An operator waits meanwhile.
+const PATIENCE: Duration = Duration::from_millis(500);
 
 /// Within this time after a start, every member that runs has dialled this node.
 const START_TIME: Duration = Duration::from_secs(2);
@@ -25,7 +26,18 @@ const WAITING_MAX: usize = 256;
 /// connections.
 #[derive(Debug, Default)]
 pub(crate) struct Explaining {
-    waiting: Vec<(RequestId, Explain)>,
+    waiting: usize,
+    /// The answers so far. The channel closes when the survey is complete.
+    survey: Option<watch::Receiver<Survey>>,
+}
+
+/// A request that has waited for the survey, until that was complete or the time was up.
+#[derive(Debug)]
+pub(crate) struct Surveyed {
+    id: RequestId,
+    asked: Explain,
+    survey: Survey,
+    is_cut_short: bool,
 }
 
 impl Driver {
@@ -33,46 +45,55 @@ impl Driver {
     pub(super) fn explains_later(&self) -> bool {
         (self.node.wants_survey() || !self.peers.shared().left_behind.current().is_empty())
             && self.ending.is_none()
-            && self.explaining.waiting.len() < WAITING_MAX
+            && self.explaining.waiting < WAITING_MAX
     }
 
-    /// Begins a survey, unless one is under way. It leaves time to answer within `timeout`.
+    /// Waits for a survey, but for at most half of `timeout`, which leaves time to answer.
     pub(super) fn explain_later(
         &mut self,
         id: RequestId,
         asked: Explain,
         timeout: Option<Duration>,
     ) {
-        self.explaining.waiting.push((id, asked));
-        if self.explaining.waiting.len() > 1 {
-            return;
-        }
-        let shared = self.peers.shared();
-        let surveyor = Surveyor {
-            ours: shared.view(),
-            faults: shared.faults.clone(),
-            patience: timeout.map_or(PATIENCE_MAX, |timeout| PATIENCE_MAX.min(timeout / 4)),
-        };
-        let (survey, inputs) = (Survey::new(&self.node.knowledge()), shared.inputs.clone());
+        self.explaining.waiting += 1;
+        let (mut progress, inputs) = (self.join_survey(), self.peers.shared().inputs.clone());
+        let time_max = timeout.map_or(Duration::MAX, |timeout| timeout / 2);
         tokio::spawn(async move {
-            let survey = surveyor.complete(survey).await;
+            let complete = async { while progress.changed().await.is_ok() {} };
+            let is_cut_short = tokio::time::timeout(time_max, complete).await.is_err();
+            let survey = progress.borrow().clone();
+            let surveyed = Box::new(Surveyed { id, asked, survey, is_cut_short });
             // The receiver ends only when the process does.
-            let _ = inputs.send(PeerInput::Surveyed(Box::new(survey))).await;
+            let _ = inputs.send(PeerInput::Surveyed(surveyed)).await;
         });
     }
 
-    pub(super) fn on_surveyed(&mut self, mut survey: Survey, effects: &mut Effects<Node>) {
+    /// The survey that is under way, or else a new one.
+    fn join_survey(&mut self) -> watch::Receiver<Survey> {
+        if let Some(open) = self.explaining.survey.as_ref().filter(|it| it.has_changed().is_ok()) {
+            return open.clone();
+        }
+        let shared = self.peers.shared();
+        let surveyor =
+            Surveyor { ours: shared.view(), faults: shared.faults.clone(), patience: PATIENCE };
+        let (sender, progress) = watch::channel(Survey::new(&self.node.knowledge()));
+        tokio::spawn(async move { surveyor.fill(&sender).await });
+        self.explaining.survey.insert(progress).clone()
+    }
+
+    pub(super) fn on_surveyed(&mut self, surveyed: Surveyed, effects: &mut Effects<Node>) {
+        let Surveyed { id, asked, mut survey, is_cut_short } = surveyed;
+        self.explaining.waiting -= 1;
         survey.set_strangers(self.peers.shared().strangers.current());
         survey.set_left_behind(self.peers.shared().left_behind.current());
         let mut findings = Findings::of(survey);
         let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
         findings.command = Some(without_join(words));
         findings.has_just_started = self.origin.elapsed() < START_TIME;
-        for (id, asked) in std::mem::take(&mut self.explaining.waiting) {
-            let explained = self.node.explain_with(self.now(), &asked, &findings);
-            let outcome = Ok(Reply::Explain(Box::new(explained)));
-            effects.answer(id, Answer::Reply(self.node.header(), outcome));
-        }
+        findings.is_cut_short = is_cut_short;
+        let explained = self.node.explain_with(self.now(), &asked, &findings);
+        let outcome = Ok(Reply::Explain(Box::new(explained)));
+        effects.answer(id, Answer::Reply(self.node.header(), outcome));
     }
 }
 

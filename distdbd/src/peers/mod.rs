@@ -29,7 +29,6 @@ use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
-use common::cluster::survey::Survey;
 use common::desk::snapshot::Snapshot;
 use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
@@ -43,6 +42,7 @@ use common::sizes::LONG_FRAMES_MAX;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 
+use crate::driver::explaining::Surveyed;
 use crate::fault::Faults;
 use crate::peers::dial::DialEvent;
 use crate::peers::link::Link;
@@ -81,7 +81,7 @@ pub(crate) enum PeerInput {
     /// A member asks only for this node's knowledge.
     Asked(oneshot::Sender<Report>),
     /// The members were asked for an `explain`.
-    Surveyed(Box<Survey>),
+    Surveyed(Box<Surveyed>),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.

@@ -10,6 +10,7 @@ use common::cluster::survey::{Knowledge, Response, Survey};
 use common::peer::frame::Kind;
 use common::sizes::LINE_BYTES_MAX;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -41,18 +42,28 @@ pub(crate) enum Caller {
 
 impl Surveyor {
     /// Asks all members at the same time, and those that they name as soon as they do.
-    pub(crate) async fn complete(&self, mut survey: Survey) -> Survey {
-        let mut asking = JoinSet::new();
+    pub(crate) async fn complete(&self, survey: Survey) -> Survey {
+        let progress = watch::Sender::new(survey);
+        self.fill(&progress).await;
+        progress.borrow().clone()
+    }
+
+    /// The same for a survey that others read meanwhile.
+    pub(crate) async fn fill(&self, survey: &watch::Sender<Survey>) {
+        let (mut asking, mut unasked) = (JoinSet::new(), Vec::new());
         loop {
-            for member in survey.take_unasked() {
+            survey.send_modify(|survey| unasked = survey.take_unasked());
+            for member in unasked.drain(..) {
                 let surveyor = self.clone();
                 asking.spawn(async move { (surveyor.ask(&member).await, member) });
             }
             match asking.join_next().await {
-                Some(Ok((Some(response), member))) => survey.record(member, response),
+                Some(Ok((Some(response), member))) => {
+                    survey.send_modify(|survey| survey.record(member, response));
+                }
                 Some(Ok((None, _))) => {}
                 Some(Err(error)) => std::panic::resume_unwind(error.into_panic()),
-                None => return survey,
+                None => return,
             }
         }
     }
