@@ -39,7 +39,7 @@ miss_two_joins() {
     kill_node node2
 }
 
-@test "a stale voter does not shut out the observers that have taken the seats" {
+@test "a stale voter does not shut out the observers that have become voters" {
     export DISTDB_SEAT_AFTER=1s
     start_cluster 3
     add_nodes node4 node5
@@ -149,6 +149,15 @@ miss_two_joins() {
     grep -q '"id":2,.*start node2' answers
 }
 
+@test "explain names recover in a causal cluster without a majority" {
+    mode=causal
+    start_cluster 2
+    eventually has_voters node1 2
+    kill_node node2
+    eventually advises node1 'need a majority: start node2'
+    [[ $next == *'distdbd recover'* ]]
+}
+
 @test "recover refuses if the node's port is taken, but not if its address is another machine's" {
     start_cluster 2
     taken=$(address node1)
@@ -160,7 +169,7 @@ miss_two_joins() {
     expect 0 recover node1 --apply --listen 192.0.2.1:7101
 }
 
-@test "a voter whose disk is replaced keeps its seat although an observer waits" {
+@test "a voter whose disk is replaced stays a voter although an observer waits" {
     start_cluster 3
     add_nodes node4
     kill_node node3

@@ -1,4 +1,4 @@
-//! `distdbd recover` and `explain` after random histories of joins, seat changes and failures, on
+//! `distdbd recover` and `explain` after random histories of joins, changes of the voters and failures, on
 //! nodes in memory. `tests/bats/recover.bats` has real daemons.
 
 #![expect(clippy::print_stdout, reason = "a test that fails shows its seed and the advice")]

@@ -63,7 +63,7 @@ impl Node {
                 let next = (!check.ok).then(|| "distdbctl wait synced".to_owned());
                 Explain { ok: check.ok, verdict: format!("{subject} {verb}"), facts, next }
             }
-            (Ok(Mode::Causal), _) => self.explain_causal(&status, &subject, purpose),
+            (Ok(Mode::Causal), _) => self.explain_causal(&status, &advice, &subject, purpose),
             (Err(failure), _) => Explain {
                 ok: false,
                 verdict: format!("{subject} don't work"),
@@ -78,7 +78,13 @@ impl Node {
         explained
     }
 
-    fn explain_causal(&self, status: &Status, subject: &str, purpose: Option<Purpose>) -> Explain {
+    fn explain_causal(
+        &self,
+        status: &Status,
+        advice: &Advice<'_>,
+        subject: &str,
+        purpose: Option<Purpose>,
+    ) -> Explain {
         let ready = self.require_causal().and_then(Causal::check_ready);
         let has_room = !status.disk_full || purpose == Some(Purpose::Read);
         let ok = ready.is_ok() && has_room;
@@ -94,7 +100,10 @@ impl Node {
         facts.push(fact("disk", disk, !status.disk_full));
         let verb = if ok { "work" } else { "don't work" };
         let next = match (ok, has_room) {
-            (true, _) => None,
+            (true, _) if status.leader.is_some() || advice.quorum().ok => None,
+            (true, _) => advice.without_quorum(status).map(|next| {
+                format!("raft mode and changes of the members need a majority: {next}")
+            }),
             (false, false) => {
                 Some("delete keys or free disk space; writes resume automatically".to_owned())
             }
