@@ -22,8 +22,8 @@ use crate::disk::keyring::Keyring;
 use crate::disk::untouched::Untouched;
 use crate::disk::{self, DataDir};
 use crate::fault::Faults;
-use crate::peers::View;
 use crate::peers::survey::{Caller, Surveyor};
+use crate::peers::{self, View};
 use crate::place;
 use crate::process::Failure;
 
@@ -202,7 +202,7 @@ impl Recover {
 
 /// The address may be a name, and the name server silent.
 async fn bind_in_time(address: &str) -> io::Result<TcpListener> {
-    tokio::time::timeout(PATIENCE, TcpListener::bind(address)).await?
+    tokio::time::timeout(PATIENCE, peers::address::bind(address)).await?
 }
 
 fn say(text: &impl fmt::Display) {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::fault::Faults;
 use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{View, member_of};
+use crate::peers::{View, address, member_of};
 
 /// The most connections that are accepted while listening: each member dials once or twice.
 const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
@@ -73,8 +73,7 @@ impl Surveyor {
         if self.faults.is_cut_off(&member.name) {
             return None;
         }
-        let stream =
-            timeout(self.patience, TcpStream::connect(&member.address)).await.ok()?.ok()?;
+        let stream = timeout(self.patience, address::connect(&member.address)).await.ok()?.ok()?;
         let opening = Channel::open(stream, self.ours.key.dial().ok()?);
         let channel = match timeout(self.patience, opening).await {
             Ok(Ok(channel)) => channel,
