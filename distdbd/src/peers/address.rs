@@ -98,7 +98,7 @@ mod tests {
     #[tokio::test]
     async fn a_link_local_address_may_name_its_interface() -> io::Result<()> {
         let found = look_up("[fe80::1%lo]:7101").await?;
-        assert!(matches!(*found, [SocketAddr::V6(it)] if it.scope_id() > 0 && it.port() == 7101));
+        assert_eq!(found.iter().map(ToString::to_string).collect::<Vec<_>>(), ["[fe80::1%1]:7101"]);
         Ok(())
     }
 
