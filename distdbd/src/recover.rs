@@ -11,24 +11,30 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{ArgGroup, Parser};
 use common::cluster::recovery::{LogSummary, Objection, Plan};
-use common::cluster::survey::{Knowledge, Survey};
+use common::cluster::survey::{Knowledge, Response, Survey};
 use common::modes::Mode;
 use common::node::Node;
 use common::node::files::{RECORD, Storage};
 use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
 use crate::args::Args;
 use crate::disk::keyring::Keyring;
 use crate::disk::untouched::Untouched;
 use crate::disk::{self, DataDir};
 use crate::fault::Faults;
-use crate::peers::survey::{Caller, Surveyor};
+use crate::peers::survey::{Caller, Surveyor, reacts};
 use crate::peers::{self, View};
 use crate::place;
 use crate::process::Failure;
 
 /// How long a member has to show that it runs. Members dial a missing one each second.
 const PATIENCE: Duration = Duration::from_millis(1_500);
+
+/// How long a member that accepts connections has to show that it is slow, and not frozen: a few
+/// syncs of a very slow disk.
+const FROZEN_AFTER: Duration = Duration::from_secs(15);
 
 /// Continue from one node when the majority is gone for good. Stop the daemons first, and give this
 /// command the node's usual flags
@@ -77,11 +83,16 @@ impl Recover {
             patience: PATIENCE,
         };
         let mut own = node.knowledge();
-        let survey = self.survey(&surveyor, &own)?;
+        let mut survey = self.survey(&surveyor, &own)?;
         let snapshot = node.into_survivor_of(&survey).expect("it is a member");
         // Only the snapshot has the end of the log applied.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
-        let plan = Plan::new(&own, &survey, &self.summaries);
+        let mut plan = Plan::new(&own, &survey, &self.summaries);
+        if matches!(plan.objection(), Some(it @ Objection::Unresponsive(_)) if self.is_stopped_by(it))
+        {
+            give_up_frozen(&mut survey)?;
+            plan = Plan::new(&own, &survey, &self.summaries);
+        }
         if self.plan {
             self.print(&summary, &plan);
         }
@@ -146,8 +157,7 @@ impl Recover {
     }
 
     fn survey(&self, surveyor: &Surveyor, own: &Knowledge) -> Result<Survey, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.context("can't start the runtime").map_err(Failure::Broken)?;
+        let runtime = runtime()?;
         let survey = runtime.block_on(async {
             let asking = surveyor.clone();
             let first = Survey::new(own);
@@ -198,6 +208,42 @@ impl Recover {
             }
         }
     }
+}
+
+/// Waits for the members that accept connections, but have not answered. Unless one of them reacts,
+/// they count as gone.
+fn give_up_frozen(survey: &mut Survey) -> Result<(), Failure> {
+    let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
+    let (names, seconds) = (silent.iter().map(|it| it.name.as_str()), FROZEN_AFTER.as_secs());
+    let names = names.collect::<Vec<_>>().join(", ");
+    note(&format!(
+        "waiting up to {seconds} s for daemons that accept connections, but don't answer: {names}"
+    ));
+    let runtime = runtime()?;
+    let is_any_alive = runtime.block_on(async {
+        let addresses = silent.iter().map(|member| member.address.clone());
+        let mut probes: JoinSet<_> =
+            addresses.map(|it| async move { reacts(&it, FROZEN_AFTER).await }).collect();
+        while let Some(reacted) = probes.join_next().await {
+            if reacted.unwrap_or(true) {
+                return true;
+            }
+        }
+        false
+    });
+    runtime.shutdown_background();
+    if !is_any_alive {
+        note(&format!(
+            "these are frozen, and count as lost; kill them before they resume: {names}"
+        ));
+        silent.iter().for_each(|member| survey.give_up(member.id));
+    }
+    Ok(())
+}
+
+fn runtime() -> Result<Runtime, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("can't start the runtime").map_err(Failure::Broken)
 }
 
 /// The address may be a name, and the name server silent.

@@ -138,6 +138,17 @@ miss_two_joins() {
     [ "$(of node3 members 'members | length')" = 2 ]
 }
 
+@test "recover refuses if a daemon is only slow to answer" {
+    start_cluster 2
+    kill_node node2
+    kill -STOP "${pids[node1]}"
+    background eval 'recover node2 --apply 2>recover.log || echo $? >recover.status'
+    eventually grep -qs 'waiting up to' recover.log
+    kill -CONT "${pids[node1]}"
+    eventually grep -qsx 7 recover.status
+    grep -q 'not answering: node1' recover.log
+}
+
 @test "explain keeps its timeout while an earlier one waits for a paused member" {
     start_cluster 2
     kill -STOP "${pids[node2]}"

@@ -99,11 +99,8 @@ has_role() {
     [[ $output == 'survivor: node5'*'may be lost: later writes'*'left behind: node1, node2, node3, node4'* ]]
     expect 7 recover node4 --apply "$word5"
     [ "$(cksum data-node5/*)" = "$before" ]
-    # A paused daemon looks like one that waits for its disk.
-    expect 7 recover node5 --apply "$word4"
-    [[ $stderr == *'not answering: node1, node2, node3'*--force* ]]
-    expect 0 recover node5 --apply --force "$word4"
-    [[ $stderr == *'causal writes lost: none'* ]]
+    expect 0 recover node5 --apply "$word4"
+    [[ $stderr == *'frozen'*'node'?', node'?', node'?*'causal writes lost: none'* ]]
     start_node node5
     holds node5 late v
     ctl --node node5 put new v

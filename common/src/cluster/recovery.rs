@@ -109,8 +109,8 @@ pub enum Objection {
     Running(Vec<NodeName>),
     /// These members accept connections, but have not proven their keys in time.
     #[error(
-        "accepting connections, but not answering: {}. These daemons may be paused, or wait for a \
-         slow disk, and the cluster may still work. Try again, or stop them and add the log \
+        "accepting connections, but not answering: {}. These daemons may wait for a slow disk, \
+         and the cluster may still work. Try again, or stop them and add the log \
          summaries that --plan prints there. Only if they are lost for good, use --apply --force",
         listed(.0)
     )]
@@ -307,11 +307,11 @@ impl<'a> Evidence<'a> {
             Some(Objection::Strangers(strangers))
         } else if !unsettled.is_empty() {
             Some(Objection::Running(unsettled))
-        } else if !unresponsive.is_empty() {
-            Some(Objection::Unresponsive(unresponsive))
         } else if *survivor != self.own.name {
             let is_running = self.survey.knowledge().any(|it| it.name == *survivor);
             Some(Objection::OtherSurvivor { name: survivor.clone(), is_running })
+        } else if !unresponsive.is_empty() {
+            Some(Objection::Unresponsive(unresponsive))
         } else {
             self.survey.listen_error().map(|error| Objection::NotListening(error.to_owned()))
         }

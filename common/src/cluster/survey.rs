@@ -230,6 +230,11 @@ impl Survey {
         self.responses.values().filter(move |(_, its)| *its == response).map(|(member, _)| member)
     }
 
+    /// Takes a member for gone, whatever it has answered.
+    pub fn give_up(&mut self, member: NodeId) {
+        self.responses.remove(&member);
+    }
+
     /// What the members that have answered know.
     pub fn knowledge(&self) -> impl Iterator<Item = &Knowledge> {
         self.responses.values().filter_map(|(_, response)| match response {

@@ -9,6 +9,7 @@ use common::cluster::members::{MEMBERS_MAX, Member};
 use common::cluster::survey::{Knowledge, Response, Survey};
 use common::peer::frame::Kind;
 use common::sizes::LINE_BYTES_MAX;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -121,6 +122,17 @@ impl Surveyor {
             self.ours.check(theirs).ok().map(|()| Caller::Trusted(member_of(theirs)))
         }
     }
+}
+
+/// Whether the process at an address reacts at all within a time. The kernel accepts connections for
+/// a process that is frozen, but only one that runs closes them, however slow it is.
+pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
+    let closed = async {
+        let mut stream = address::connect(address).await.ok()?;
+        stream.shutdown().await.ok()?;
+        Some(stream.read(&mut [0]).await)
+    };
+    matches!(timeout(within, closed).await, Ok(Some(_)))
 }
 
 /// Asks for a member's knowledge. `None` if its report has none.
