@@ -9,7 +9,7 @@ mod audit;
 pub(crate) mod backups;
 mod delivery;
 mod ending;
-pub(crate) mod explaining;
+mod explaining;
 mod inviting;
 mod loss;
 mod metrics;

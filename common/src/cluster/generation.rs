@@ -6,12 +6,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::backup::REVISION_GAP;
 use crate::term::Index;
 
-/// How far a recovery raises the index and the revision. It is less than the gap of a restore,
-/// which may follow from a backup that was made before the recovery.
-pub(crate) const RECOVERY_GAP: u64 = REVISION_GAP / 2;
+/// How far a recovery raises the index and the revision.
+pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
 /// The length of a log, in units of the gap that a recovery leaves. Each recovery adds one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::backup::{Contents, Source};
+use crate::backup::{Contents, REVISION_GAP, Source};
 use crate::causal::Causal;
 use crate::causal::hybrid::SKEW_MS_MAX;
 use crate::cluster::generation::RECOVERY_GAP;
@@ -17,6 +17,9 @@ use crate::ops::reply::Reply;
 use crate::raft::Raft;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
+
+// A restore may follow from a backup that was made before a recovery.
+const _: () = assert!(RECOVERY_GAP < REVISION_GAP);
 
 impl Node {
     /// All that this node holds now. It takes no time.

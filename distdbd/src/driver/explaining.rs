@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::driver::Driver;
 use crate::peers::PeerInput;
-use crate::peers::survey::Surveyor;
+use crate::peers::survey::{Surveyed, Surveyor};
 
 /// How long a member has for each step of its answer. An operator waits meanwhile.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -29,15 +29,6 @@ pub(crate) struct Explaining {
     waiting: usize,
     /// The answers so far. The channel closes when the survey is complete.
     survey: Option<watch::Receiver<Survey>>,
-}
-
-/// A request that has waited for the survey, until that was complete or the time was up.
-#[derive(Debug)]
-pub(crate) struct Surveyed {
-    id: RequestId,
-    asked: Explain,
-    survey: Survey,
-    is_cut_short: bool,
 }
 
 impl Driver {

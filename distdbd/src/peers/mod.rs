@@ -42,11 +42,11 @@ use common::sizes::LONG_FRAMES_MAX;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
 
-use crate::driver::explaining::Surveyed;
 use crate::fault::Faults;
 use crate::peers::dial::DialEvent;
 use crate::peers::link::Link;
 use crate::peers::strangers::Strangers;
+use crate::peers::survey::Surveyed;
 use crate::tls::NodeKey;
 use crate::upkeep::Files;
 

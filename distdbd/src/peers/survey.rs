@@ -7,7 +7,9 @@ use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose, Refused};
 use common::cluster::members::{MEMBERS_MAX, Member};
 use common::cluster::survey::{Knowledge, Response, Survey};
+use common::ops::admin::Explain;
 use common::peer::frame::Kind;
+use common::protocol::RequestId;
 use common::sizes::LINE_BYTES_MAX;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -21,6 +23,15 @@ use crate::peers::{View, address, member_of};
 
 /// The most connections that are accepted while listening: each member dials once or twice.
 const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
+
+/// An `explain` that has waited for the survey, until that was complete or the time was up.
+#[derive(Debug)]
+pub(crate) struct Surveyed {
+    pub(crate) id: RequestId,
+    pub(crate) asked: Explain,
+    pub(crate) survey: Survey,
+    pub(crate) is_cut_short: bool,
+}
 
 /// A node that asks its members.
 #[derive(Debug, Clone)]
