@@ -240,7 +240,6 @@ EOF
 }
 
 @test "a batch of writes whose results nobody reads to the end says that it may be unfinished" {
-    start_single
     # shellcheck disable=SC2016 # The shell inside is to know its own pipe.
     run bash -c 'seq 20000 | sed "s/.*/put b\/& v/" | "$0" batch | head -n 1; exit "${PIPESTATUS[2]}"' \
         "$bin/distdbctl"
@@ -248,7 +247,6 @@ EOF
 }
 
 @test "Ctrl-C ends an import that waits for input" {
-    start_single
     mkfifo input
     background eval 'exec "$bin/distdbctl" import <input'
     exec 7>input
