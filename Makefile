@@ -49,7 +49,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade compare-etcd mutants bench measure install deb deb-check static manual clean help
+    check-all compat soak upgrade compare-etcd mutants bench bench-slow measure install deb deb-check static manual clean help
 
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
@@ -187,6 +187,11 @@ bench: build ## measure a cluster of three on this machine, beside etcd if it is
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
 	@DISTDB_BIN=$(RELEASE) tests/bench.sh
+
+bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin links, beside etcd if it is installed; 3 minutes; ONLY=link
+	@.ci/tools jq strace
+	@mkdir -p $(RELEASE) && rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
+	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-slow.sh $(if $(ONLY),"$(ONLY)")
 
 measure: build ## measure failover, a million keys, restarts and requests in raft mode; 10 minutes
 	@.ci/tools jq

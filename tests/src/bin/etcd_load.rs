@@ -1,5 +1,6 @@
 //! The loads of `distdbctl bench` for etcd: `etcd_load OP COUNT SECONDS HOST:PORT...` prints the
-//! answers, or the events, per second. COUNT is of clients, or for `watch` of watchers.
+//! answers, or the events, per second. COUNT is of clients, or for `watch` of watchers. After
+//! `--times`, it prints the failures and latencies instead, as `distdbctl bench -o json` does.
 //!
 //! It speaks just enough gRPC for that, on one connection to each member. A full client would take
 //! much of the processors that it shares with etcd, and make etcd look slower than it is.
@@ -27,16 +28,17 @@ const END_HEADERS: u8 = 4;
 const WINDOW: u32 = 1 << 30;
 
 fn main() -> io::Result<()> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let usage = || io::Error::other("usage: etcd_load OP COUNT SECONDS HOST:PORT...");
+    let mut words: Vec<String> = std::env::args().skip(1).collect();
+    let shows_times = words.extract_if(.., |word| word == "--times").count() > 0;
+    let usage = || io::Error::other("usage: etcd_load [--times] OP COUNT SECONDS HOST:PORT...");
     let [op, count, seconds, members @ ..] = words.as_slice() else { return Err(usage()) };
     let (count, seconds): (usize, u32) =
         count.parse().ok().zip(seconds.parse().ok()).ok_or_else(usage)?;
     let (first, time) = (members.first().ok_or_else(usage)?, Duration::from_secs(seconds.into()));
     if op == "fill" {
-        return Grpc::open(first)?.ask("put", count, time, 0..KEYS).map(drop);
+        return Grpc::open(first)?.ask("put", count, time, 0..KEYS)?.rate().map(drop);
     }
-    let rates = thread::scope(|scope| {
+    let tally = thread::scope(|scope| {
         if op == "watch" {
             scope.spawn(|| Grpc::open(first)?.ask(op, 64, time + time / 8, 0..));
         }
@@ -48,10 +50,44 @@ fn main() -> io::Result<()> {
             })
         };
         let threads: Vec<_> = members.iter().enumerate().take(count).map(start).collect();
-        threads.into_iter().map(|it| it.join().expect("no panic")).sum::<io::Result<f64>>()
-    });
-    println!("{:.0}", rates?);
+        let mut tallies = threads.into_iter().map(|it| it.join().expect("no panic"));
+        tallies.try_fold(Tally::default(), |all, one| one.map(|one| all.with(one)))
+    })?;
+    match shows_times {
+        true => println!("{}", tally.times()),
+        false => println!("{:.0}", tally.rate()?),
+    }
     Ok(())
+}
+
+#[derive(Default)]
+struct Tally {
+    per_second: f64,
+    /// Of the requests that succeeded.
+    latencies: Vec<Duration>,
+    failures: usize,
+}
+
+impl Tally {
+    fn with(mut self, other: Self) -> Self {
+        self.per_second += other.per_second;
+        self.latencies.extend(other.latencies);
+        self.failures += other.failures;
+        self
+    }
+
+    fn rate(&self) -> io::Result<f64> {
+        let refused = || io::Error::other("etcd refused a request");
+        (self.failures == 0).then_some(self.per_second).ok_or_else(refused)
+    }
+
+    fn times(mut self) -> String {
+        self.latencies.sort_unstable();
+        let [p50, max] = [self.latencies.get(self.latencies.len() / 2), self.latencies.last()]
+            .map(|latency| latency.map_or(0, Duration::as_micros));
+        let (failures, requests) = (self.failures, self.failures + self.latencies.len());
+        format!(r#"{{"requests":{requests},"failures":{failures},"p50_us":{p50},"max_us":{max}}}"#)
+    }
 }
 
 /// The method and the message of a request, as in etcd's `rpc.proto`.
@@ -62,13 +98,14 @@ fn request(op: &str, number: usize) -> (&'static str, Vec<u8>) {
         "put" => ("KV/Put", put(&key(0))),
         "watch" => ("KV/Put", put(WATCHED)),
         "get" => ("KV/Range", field(1, &key(0))),
+        "stale" => ("KV/Range", [field(1, &key(0)), vec![7 << 3, 1]].concat()),
         "range" => ("KV/Range", [field(1, &key(0)), field(2, &key(1_000))].concat()),
         "cas" => {
             let of_value = vec![2 << 3, 3];
             let compare = [of_value, field(3, &key(0)), field(7, &VALUE)].concat();
             ("KV/Txn", [field(1, &compare), field(2, &field(2, &put(&key(0))))].concat())
         }
-        _ => panic!("OP is fill, put, get, range, cas or watch"),
+        _ => panic!("OP is fill, put, get, stale, range, cas or watch"),
     }
 }
 
@@ -105,28 +142,32 @@ impl Grpc {
         clients: usize,
         time: Duration,
         mut keys: impl Iterator<Item = usize>,
-    ) -> io::Result<f64> {
-        let (begun, mut has_data, mut answers) = (Instant::now(), BTreeMap::new(), 0);
+    ) -> io::Result<Tally> {
+        // For each call: when it began, and whether data has come.
+        let (begun, mut calls, mut tally) = (Instant::now(), BTreeMap::new(), Tally::default());
         loop {
-            while has_data.len() < clients
+            while calls.len() < clients
                 && begun.elapsed() < time
                 && let Some(key) = keys.next()
             {
                 let (method, message) = request(op, key);
-                has_data.insert(self.call(method, &message, 1, END_OR_ACK), false);
+                calls.insert(self.call(method, &message, 1, END_OR_ACK), (Instant::now(), false));
             }
-            if has_data.is_empty() {
-                return Ok(f64::from(answers) / begun.elapsed().as_secs_f64());
+            if calls.is_empty() {
+                tally.per_second = tally.latencies.len() as f64 / begun.elapsed().as_secs_f64();
+                return Ok(tally);
             }
             match self.receive()? {
-                (id, Some(_)) => drop(has_data.insert(id, true)),
-                (id, None) if has_data.remove(&id) == Some(true) => answers += 1,
-                (_, None) => return Err(io::Error::other("etcd refused a request")),
+                (id, Some(_)) => drop(calls.entry(id).and_modify(|call| call.1 = true)),
+                (id, None) => match calls.remove(&id) {
+                    Some((asked, true)) => tally.latencies.push(asked.elapsed()),
+                    Some((_, false)) | None => tally.failures += 1,
+                },
             }
         }
     }
 
-    fn watch(mut self, watchers: usize, time: Duration) -> io::Result<f64> {
+    fn watch(mut self, watchers: usize, time: Duration) -> io::Result<Tally> {
         self.call("Watch/Watch", &field(1, &field(1, WATCHED)), watchers, 0);
         let (begun, mut bytes) = (Instant::now(), 0);
         while begun.elapsed() < time {
@@ -134,7 +175,8 @@ impl Grpc {
             // Now and then a number has such a byte, too: that errs by under 1 %, in etcd's favour.
             bytes += data.iter().filter(|byte| **byte == VALUE[0]).count();
         }
-        Ok((bytes / VALUE.len()) as f64 / begun.elapsed().as_secs_f64())
+        let per_second = (bytes / VALUE.len()) as f64 / begun.elapsed().as_secs_f64();
+        Ok(Tally { per_second, ..Tally::default() })
     }
 
     /// Begins a call, with so many copies of a message.
