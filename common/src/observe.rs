@@ -215,6 +215,10 @@ pub enum Event {
         /// The entry at which it was noticed.
         index: u64,
     },
+    /// Raft: the leader hands over, because its disk takes so long to store an entry.
+    SlowDisk { ms: u64, majority_ms: u64 },
+    /// Raft: a member lacks entries that it has acknowledged in this term.
+    FellBack { member: NodeId, acknowledged: u64 },
     /// The disk is full, or has room again.
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.

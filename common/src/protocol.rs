@@ -3,13 +3,16 @@
 //! A protocol has no clock, socket, file or thread. Its driver (the daemon, the simulator, a
 //! script) calls it with inputs and the time, and carries out the [`Effects`]. These can't be read
 //! until [`Effects::commit`] has made durable what they promise; then they become an [`Outbox`]
-//! that can be delivered.
+//! that can be delivered. A driver that must not wait for its disk calls
+//! [`crate::node::Node::submit`] instead: then the node keeps them until [`Input::Durable`].
 
 pub mod allowance;
+pub(crate) mod held;
 mod input;
 mod nested;
 pub(crate) mod waiting;
 
+pub use held::Group;
 pub use input::Input;
 
 use std::io;
@@ -25,6 +28,7 @@ use crate::ops::reply::{Header, Reply};
 use crate::ops::watching::EventKind;
 use crate::ops::watching::WatchLine;
 use crate::protocol::allowance::Allowance;
+use crate::protocol::held::{Needs, Saving};
 use crate::storage::Save;
 use crate::storage::snapshot::Kind;
 use crate::time::Time;
@@ -150,21 +154,24 @@ pub struct Change {
 pub struct Effects<P: Protocol> {
     records: Vec<P::Record>,
     early: Outbox<P>,
-    tasks: Vec<Task<P::Snapshot>>,
-    messages: Vec<Envelope<P::Message>>,
-    disconnects: Vec<NodeId>,
-    answers: Vec<(RequestId, Answer)>,
+    tasks: Vec<(Needs, Task<P::Snapshot>)>,
+    messages: Vec<(Needs, Envelope<P::Message>)>,
+    disconnects: Vec<(Needs, NodeId)>,
+    answers: Vec<(Needs, (RequestId, Answer))>,
     changes: Vec<Change>,
     events: Vec<Observed>,
     /// The Lamport clock of the current step.
     clock: u64,
     pub(crate) allowance: Allowance,
+    /// Of the effects that are added next.
+    needs: Needs,
+    pub(crate) saving: Saving,
 }
 
 impl<P: Protocol> Default for Effects<P> {
     fn default() -> Self {
         let (records, early, tasks, messages, disconnects) = Default::default();
-        let (answers, changes, events, clock, allowance) = Default::default();
+        let (answers, changes, events, clock, allowance, needs, saving) = Default::default();
         Self {
             records,
             early,
@@ -176,6 +183,8 @@ impl<P: Protocol> Default for Effects<P> {
             events,
             clock,
             allowance,
+            needs,
+            saving,
         }
     }
 }
@@ -199,6 +208,19 @@ impl<P: Protocol> Effects<P> {
         self.early.messages.push(Envelope { to, message });
     }
 
+    /// The effects that `add` adds wait only until this part of the state is durable.
+    pub(crate) fn needing<T>(&mut self, needs: Needs, add: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.needs, needs);
+        let result = add(self);
+        self.needs = before;
+        result
+    }
+
+    /// A sync has ended, so the events that say what the disk has may leave in their order.
+    pub(crate) fn tell_durable(&mut self) {
+        self.early.events.append(&mut self.events);
+    }
+
     /// Releases the events so far, except those that say what the disk has.
     fn tell_early(&mut self) {
         let told = self.events.extract_if(.., |observed| !observed.event.tells_of_disk());
@@ -213,15 +235,23 @@ impl<P: Protocol> Effects<P> {
 
     /// Calls `amend` with all answers so far, which it may change.
     pub fn amend_answers(&mut self, mut amend: impl FnMut(RequestId, &mut Answer)) {
-        let answers = self.early.answers.iter_mut().chain(&mut self.answers);
+        let late = self.answers.iter_mut().map(|(_, late)| late);
+        let answers = self.early.answers.iter_mut().chain(late);
         answers.for_each(|(request, answer)| amend(*request, answer));
     }
 
     /// The same, but drops the answers for which `keep` returns false.
     pub fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
-        for answers in [&mut self.early.answers, &mut self.answers] {
-            answers.retain_mut(|(request, answer)| keep(*request, answer));
-        }
+        self.early.answers.retain_mut(|(request, answer)| keep(*request, answer));
+        self.answers.retain_mut(|(_, (request, answer))| keep(*request, answer));
+    }
+
+    /// The answer to `request` has been amended, and may show anything that clients can see.
+    pub(crate) fn hold_answer(&mut self, request: RequestId) {
+        let early = self.early.answers.extract_if(.., |(to, _)| *to == request);
+        self.answers.extend(early.map(|answer| (Needs::Visible, answer)));
+        let its = self.answers.iter_mut().filter(|(_, (to, _))| *to == request);
+        its.for_each(|(needs, _)| *needs = Needs::Visible);
     }
 
     /// Takes what may leave before the commit.
@@ -231,29 +261,31 @@ impl<P: Protocol> Effects<P> {
 
     /// Adds work for the driver.
     pub fn task(&mut self, task: Task<P::Snapshot>) {
-        self.tasks.push(task);
+        let only_reads = matches!(task, Task::SendSnapshot(_) | Task::Verify(..));
+        self.tasks.push((if only_reads { Needs::Nothing } else { self.needs }, task));
     }
 
     /// Sends `message` to a connected peer.
     pub fn send(&mut self, to: NodeId, message: P::Message) {
-        self.messages.push(Envelope { to: Recipients::One(to), message });
+        self.messages.push((self.needs, Envelope { to: Recipients::One(to), message }));
     }
 
     /// Sends `message` to several peers; it is encoded only once.
     pub fn send_each(&mut self, to: &Arc<[NodeId]>, message: P::Message) {
         if !to.is_empty() {
-            self.messages.push(Envelope { to: Recipients::Each(Arc::clone(to)), message });
+            let to = Recipients::Each(Arc::clone(to));
+            self.messages.push((self.needs, Envelope { to, message }));
         }
     }
 
     /// Closes the connection to a peer.
     pub fn disconnect(&mut self, peer: NodeId) {
-        self.disconnects.push(peer);
+        self.disconnects.push((self.needs, peer));
     }
 
     /// Answers a request.
     pub fn answer(&mut self, to: RequestId, answer: Answer) {
-        self.answers.push((to, answer));
+        self.answers.push((self.needs, (to, answer)));
     }
 
     /// Reports a change of a key's value, for watches.
@@ -286,13 +318,17 @@ impl<P: Protocol> Effects<P> {
             storage.save(&self.records)?;
         }
         Ok(Outbox {
-            messages: self.messages,
-            disconnects: self.disconnects,
-            answers: self.answers,
-            tasks: self.tasks,
+            messages: all(self.messages),
+            disconnects: all(self.disconnects),
+            answers: all(self.answers),
+            tasks: all(self.tasks),
             events: self.events,
         })
     }
+}
+
+fn all<T>(effects: Vec<(Needs, T)>) -> Vec<T> {
+    effects.into_iter().map(|(_, effect)| effect).collect()
 }
 
 /// What may leave the node.

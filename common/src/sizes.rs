@@ -97,6 +97,10 @@ pub const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// The uncommitted entries of the Raft log (R15).
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
+/// The entries that wait for a leader's disk. At this size, further writes wait, too. The leader
+/// sends less than this ahead of a follower's disk.
+pub const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// The table of recent clients, which detects repeated writes. It counts for the quota, and is in
 /// each snapshot.
 pub const CLIENTS_BYTES_MAX: usize = 96 * 1024 * 1024;
@@ -118,6 +122,7 @@ const _: () = assert!(
         + 2 * LOG_KEPT_BYTES
         + 2 * NOTED_BYTES_MAX
         + UNCOMMITTED_BYTES_MAX
+        + UNSYNCED_BYTES_MAX
         < NODE_BYTES_MAX
 );
 

@@ -1,8 +1,7 @@
 //! The loop around the core, in a single task. It collects all waiting inputs, and lets the core
-//! process them. Then it sends what promises nothing about the disk, saves the records, and sends
-//! the rest.
-//!
-//! The sync blocks the loop on purpose: all inputs that arrive meanwhile share the next one.
+//! process them. Then it sends what does not wait for the disk, and gives the records to the log
+//! writer. The end of their sync is an input, and the records of all inputs until then share the
+//! next one.
 
 mod additions;
 mod audit;
@@ -39,8 +38,9 @@ use tokio_util::task::TaskTracker;
 use crate::control::ClientInput;
 use crate::control::clients::Clients;
 use crate::control::socket::Socket;
-use crate::disk::DataDir;
 use crate::disk::keyring::Keyring;
+use crate::disk::queued::QueuedDisk;
+use crate::disk::writer::Synced;
 use crate::driver::backups::Backups;
 use crate::driver::explaining::Explaining;
 use crate::driver::waiting::{Waiting, Wake};
@@ -74,7 +74,8 @@ const FED_MAX: usize = 4;
 /// Everything that the loop owns.
 pub(crate) struct Driver {
     pub(crate) node: Node,
-    pub(crate) storage: Storage<DataDir>,
+    pub(crate) storage: Storage<QueuedDisk>,
+    pub(crate) synced: mpsc::Receiver<Synced>,
     pub(crate) keyring: Keyring,
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
@@ -101,6 +102,8 @@ pub(crate) struct Driver {
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
     pub(crate) drained: Arc<Notify>,
     pub(crate) view: watch::Sender<View>,
+    /// Whether the view has an older hello than the node, whose own is not durable yet.
+    pub(crate) is_view_behind: bool,
     pub(crate) faults: Faults,
     /// Dropped when the node no longer accepts clients.
     pub(crate) socket: Option<Socket>,
@@ -125,9 +128,11 @@ impl Driver {
         let mut effects = Effects::default();
         self.tell_wall(&mut effects);
         self.node.step(self.now(), Input::Start, &mut effects);
-        self.commit(effects)?;
+        // No peer may hear of this process before it is on the disk.
+        self.commit_and_wait(effects)?;
+        self.report();
+        self.storage.disk_mut().wait();
         self.supervisor.ready();
-        self.report()?;
         let mut waiting = Waiting::new(watchdog::start());
         loop {
             watchdog::round();
@@ -148,6 +153,7 @@ impl Driver {
                 Wake::Signal(name) => self.retire(name, &mut effects),
                 Wake::Peer(input) => self.on_peer(input, &mut effects)?,
                 Wake::Client(input) => self.on_client(input, &mut effects),
+                Wake::Synced(synced) => self.on_synced(synced, &mut effects)?,
                 Wake::Written(outcome) => {
                     let (kind, mark) = outcome?;
                     self.node.step(self.now(), Input::written(kind, mark), &mut effects);
@@ -155,6 +161,9 @@ impl Driver {
                 Wake::Deadline | Wake::Drained | Wake::Room => {}
             }
             self.drain(bytes, &mut effects).await?;
+            if let Ok(synced) = self.synced.try_recv() {
+                self.on_synced(synced, &mut effects)?;
+            }
             self.feed(&mut effects);
             // Under load the loop never waits for the alarm, but heartbeats are still due.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
@@ -163,7 +172,7 @@ impl Driver {
                 self.node.step(self.now(), Input::Tick, &mut effects);
             }
             if self.commit(effects)? || is_due {
-                self.report()?;
+                self.report();
             }
             if self.may_end() {
                 return self.end(signals).await;
@@ -363,20 +372,30 @@ impl Driver {
     }
 
     /// Tells the tasks of links, and systemd, the new state of the node.
-    fn report(&mut self) -> io::Result<()> {
-        if self.node.cluster().is_some() && !self.loss.has_happened() {
-            watchdog::at_disk(|| self.keyring.settle(self.node.hello().keys.current))?;
+    fn report(&mut self) {
+        self.is_view_behind = !self.node.is_identity_durable();
+        if self.node.cluster().is_some()
+            && !self.loss.has_happened()
+            && !self.is_view_behind
+            && let Some(rename) = self.keyring.settle(self.node.hello().keys.current)
+        {
+            self.storage.disk_mut().queue(|_| rename());
         }
         if let Some(leader) = self.node.raft().and_then(Raft::leader) {
             self.clients.meter.see_leader(leader);
         }
-        let current = View::of(&self.node, &self.keyring.used);
+        let mut current = View::of(&self.node, &self.keyring.used);
         self.view.send_if_modified(|view| {
+            if self.is_view_behind {
+                if view.hello.cluster.is_none() {
+                    return false;
+                }
+                current.hello = view.hello.clone();
+            }
             let is_other = *view != current;
             *view = current;
             is_other
         });
         self.supervisor.status(self.node.summary());
-        Ok(())
     }
 }

@@ -62,6 +62,7 @@ use crate::control::clients::Clients;
 use crate::control::socket::{self, Access, Socket};
 use crate::descriptors::Descriptors;
 use crate::disk::keyring::Keyring;
+use crate::disk::queued::QueuedDisk;
 use crate::driver::Driver;
 use crate::driver::backups::Backups;
 use crate::driver::report;
@@ -288,6 +289,8 @@ async fn serve(
     let faults = Faults::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
     let files = Files { path: Arc::from(storage.disk().path()), sync: args.fsync == Fsync::Always };
+    let queued = storage.through(QueuedDisk::start).context("can't start the log writer");
+    let (storage, synced) = queued.map_err(Failure::Broken)?;
     let (upkeep, written) = Upkeep::start(files.clone());
     let (shared, peer_inputs, dial_events) =
         Shared::new(view_receiver, faults.clone(), files, descriptors.probes);
@@ -309,6 +312,7 @@ async fn serve(
     let driver = Driver {
         node,
         storage,
+        synced,
         keyring,
         full_since: None,
         loss: Default::default(),
@@ -328,6 +332,7 @@ async fn serve(
         newcomers: VecDeque::new(),
         secrets: BTreeMap::new(),
         view,
+        is_view_behind: false,
         faults,
         socket: Some(socket),
         stop,

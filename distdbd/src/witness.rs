@@ -173,6 +173,15 @@ fn log_raft(names: &Names, event: &Event) {
                  `distdbctl explain`"
             );
         }
+        Event::SlowDisk { ms, majority_ms } => {
+            tracing::warn!(ms, majority_ms, "the disk is much slower than those of other voters");
+        }
+        Event::FellBack { member, acknowledged } => tracing::error!(
+            peer = of(member),
+            acknowledged,
+            "a member has lost entries that it had acknowledged; sending them again. Was its data \
+             directory restored from a copy?"
+        ),
         Event::DiskFull { is_full: true } => {
             tracing::error!("the disk is full; refusing writes until space is freed");
         }

@@ -72,6 +72,7 @@ impl Names {
             Input::Abandoned(id) => format!("nobody waits for {}.{}", id.connection, id.sequence),
             Input::Stop => "stop".to_owned(),
             Input::Retire => "retire".to_owned(),
+            Input::Durable(_) => "the sync has ended".to_owned(),
             Input::Disk(room) => format!("the disk has room: {room:?}"),
             Input::SnapshotWritten(index) => format!("snapshot {index} is written"),
             Input::SnapshotLacking(kind) => format!("no room for a snapshot of {kind:?}"),

@@ -6,7 +6,14 @@ use crate::broadcast::link::Link;
 use crate::broadcast::message::{Heartbeat, Message};
 use crate::broadcast::{Broadcast, Effects, Timer};
 use crate::identity::{Incarnation, NodeId};
+use crate::protocol::Recipients;
 use crate::time::Time;
+
+/// A sign of life and nothing more: no sync has this number, so nodes of every version ignore it.
+const STILL_SAVING: Message = Message::SyncRefused { session: u64::MAX };
+
+/// For so many election timeouts, a node whose messages wait for its disk keeps its links.
+const SAVING_TIMEOUTS_MAX: u32 = 10;
 
 impl Broadcast {
     pub(super) fn on_heartbeat_due(&mut self, now: Time, effects: &mut Effects) {
@@ -24,6 +31,15 @@ impl Broadcast {
         }
         self.consider_rotation(effects);
         self.send_heartbeat(effects);
+        // A heartbeat must not overtake the writes that it counts.
+        let patience = self.config.election_timeout * SAVING_TIMEOUTS_MAX;
+        let waited = now.since(self.sent_at);
+        if (self.is_syncing || self.is_unsaved)
+            && waited >= self.config.heartbeat_interval
+            && waited < patience
+        {
+            effects.send_early(Recipients::Each(self.links.all().clone()), STILL_SAVING);
+        }
         self.consider_doubt(now, effects);
         self.timers.set(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
     }

@@ -9,6 +9,7 @@ use crate::cluster::members::{Member, Members};
 use crate::identity::{ClusterId, Keys, NodeId};
 use crate::invitation::{Invitation, Invitations};
 use crate::observe::Event;
+use crate::protocol::held::{Saving, Wait};
 use crate::time::Time;
 
 impl Broadcast {
@@ -93,9 +94,13 @@ impl Broadcast {
 
     /// Writes changed records, at most once for each commit. Cluster and members must be in one
     /// record: after a crash in between, the node would think it is alone.
-    pub(super) fn save(&mut self, effects: &mut Effects) {
+    pub(super) fn save(&mut self, now: Time, effects: &mut Effects) {
+        if self.wait() == Wait::Over {
+            self.sent_at = now;
+        }
         let Some(cluster) = self.cluster else { return };
-        if std::mem::take(&mut self.is_unsaved) {
+        if effects.saving != Saving::Postponed && std::mem::take(&mut self.is_unsaved) {
+            self.is_syncing = effects.saving == Saving::Begun;
             effects.persist(Record {
                 node: self.config.node,
                 name: self.config.name.clone(),
@@ -104,6 +109,14 @@ impl Broadcast {
                 members: self.members.clone(),
             });
         }
+    }
+
+    /// What an effect waits for that shows this node's identity or its members.
+    pub(crate) fn wait(&self) -> Wait {
+        if self.is_unsaved && self.cluster.is_some() {
+            return Wait::Next;
+        }
+        if self.is_syncing { Wait::Running } else { Wait::Over }
     }
 
     /// A peer is connected. First of all it is sent the members: a node that joins must know whom

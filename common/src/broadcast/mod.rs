@@ -129,6 +129,10 @@ pub struct Broadcast {
     members: Members,
     /// Whether there are changes that a restart would lose.
     is_unsaved: bool,
+    /// Whether its record is on its way to the disk.
+    is_syncing: bool,
+    /// When its messages last left without waiting for the disk.
+    sent_at: Time,
     store: Store,
     /// Lamport's: at least as high as every clock seen.
     clock: u64,
@@ -181,6 +185,7 @@ impl Protocol for Broadcast {
             Input::Request { id, call } => self.on_request(now, id, call.request, effects),
             // The node itself handles clients' connections.
             Input::Abandoned(_) => {}
+            Input::Durable(_) => self.is_syncing = false,
             Input::Disk(room) => self.disk_full = room != Room::Free,
             Input::KeyMade(key) => self.on_key_made(key, effects),
             Input::Removed => self.on_removed(effects),
@@ -203,8 +208,8 @@ impl Protocol for Broadcast {
         }
     }
 
-    fn flush(&mut self, _: Time, effects: &mut Effects) {
-        self.save(effects);
+    fn flush(&mut self, now: Time, effects: &mut Effects) {
+        self.save(now, effects);
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -226,6 +231,8 @@ impl Broadcast {
             incarnation: incarnation.next(),
             members,
             is_unsaved: false,
+            is_syncing: false,
+            sent_at: Time::default(),
             store: Store::default(),
             clock: 0,
             number: 0,

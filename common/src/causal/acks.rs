@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use crate::causal::{Causal, Effects, Timer};
-use crate::clock::Dot;
 use crate::clock::context::Context;
+use crate::clock::{Dot, VectorClock};
 use crate::identity::{NodeId, NodeName};
 use crate::observe::CausalDetail;
 use crate::ops::acks::Acks;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::Reply;
+use crate::ops::reply::{Header, Reply};
+use crate::protocol::held::Needs;
 use crate::protocol::waiting::Waiting;
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
@@ -188,15 +189,21 @@ impl Causal {
             });
         }
         let names = Some(dot.map_or_else(Vec::new, |dot| self.names(dot)));
-        let context = Some(self.context_after(answer.seen));
+        // Later writes may be waiting for the disk; this answer need not.
+        let (clock, lamport) = (&self.durable.clock, self.durable.lamport);
+        let is_durable = dot.is_some_and(|dot| clock.contains(dot))
+            && !answer.reply.written().is_some_and(|written| written.duplicate)
+            && answer.seen.as_ref().is_none_or(|seen| seen.is_covered_by(clock));
+        let clock = if is_durable { clock } else { &self.clock };
+        let context = Some(context_of(answer.seen, clock));
         let mut reply = answer.reply;
         let written = reply.written_mut().expect("it answers a write");
         (written.acks, written.context) = (names, context);
-        effects.answer(request, Answer::Reply(self.header(None), Ok(reply)));
-    }
-
-    fn context_after(&self, seen: Option<Context>) -> String {
-        seen.map_or_else(|| self.context(), |seen| seen.to_string())
+        if !is_durable {
+            return effects.answer(request, Answer::Reply(self.header(None), Ok(reply)));
+        }
+        let header = Header { revision: Some(lamport), ..self.header(None) };
+        effects.needing(Needs::Nothing, |it| it.answer(request, Answer::Reply(header, Ok(reply))));
     }
 
     /// Tells clients at their deadline how many members have their write. It is still being sent to
@@ -214,7 +221,7 @@ impl Causal {
             let failure = Failure {
                 applied: Some(Applied::Yes),
                 acks: Some(names),
-                context: Some(self.context_after(wait.answer.seen)),
+                context: Some(context_of(wait.answer.seen, &self.clock)),
                 ..Failure::new(ErrorCode::Timeout, message)
             };
             self.fail(request, failure, effects);
@@ -227,7 +234,7 @@ impl Causal {
             let failure = Failure {
                 applied: Some(Applied::Yes),
                 acks: Some(self.names(wait.dot)),
-                context: Some(self.context_after(wait.answer.seen)),
+                context: Some(context_of(wait.answer.seen, &self.clock)),
                 ..Failure::new(
                     ErrorCode::ShuttingDown,
                     "the node is shutting down; the write is durable on this node and will still \
@@ -237,4 +244,9 @@ impl Causal {
             self.fail(request, failure, effects);
         }
     }
+}
+
+/// What the client has seen after its write: all of `clock`, unless it keeps a context of its own.
+fn context_of(seen: Option<Context>, clock: &VectorClock) -> String {
+    seen.map_or_else(|| clock.to_string(), |seen| seen.to_string())
 }

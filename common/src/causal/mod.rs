@@ -51,8 +51,8 @@
 //! - Of each writer, a node has applied the writes up to its clock, each once, and everything they
 //!   depend on. Asserted in `delivery`.
 //! - Nodes with equal clocks hold equal versions.
-//! - A message is sent after the commit of everything it tells: if a member is known to have a
-//!   write, it has it on its disk.
+//! - A message or an answer leaves after the sync of everything it tells (`durable`): if a member
+//!   is known to have a write, it has it on its disk.
 //! - There are no tombstones. The clock tells that a version is gone, so there is nothing to
 //!   collect, and a node may be away for any time (Bieniusa et al. 2012).
 //!
@@ -68,6 +68,7 @@ mod antientropy;
 mod deletion;
 mod delivery;
 mod donor;
+mod durable;
 pub mod hybrid;
 pub mod log;
 pub mod message;
@@ -104,6 +105,7 @@ use crate::causal::antientropy::Pull;
 use crate::causal::deletion::Deletions;
 use crate::causal::delivery::Incoming;
 use crate::causal::donor::Gift;
+use crate::causal::durable::{Mark, Syncing};
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::message::Message;
@@ -122,6 +124,7 @@ use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
 use crate::observe::CausalEvent;
 use crate::ops::failure::Refusals;
+use crate::protocol::held::{Saving, Wait};
 use crate::protocol::{Input, Protocol};
 use crate::storage::Room;
 use crate::storage::snapshot::Kind;
@@ -158,6 +161,8 @@ pub struct Causal {
     log_begun: (Time, u64),
     /// The steps for the next record.
     steps: Steps,
+    syncing: Option<Syncing>,
+    durable: Mark,
     /// The clock at this node's last write.
     told: VectorClock,
     incoming: Incoming,
@@ -185,8 +190,10 @@ pub struct Causal {
     /// When the disk last had room.
     had_room: Time,
     refusals: Refusals,
-    /// The number of heartbeats sent.
+    /// The number of heartbeats.
     beats: u64,
+    /// The last one that has left. Like acknowledgements, they wait for the disk.
+    beats_sent: u64,
     /// When writes were last sent.
     pumped: Time,
     /// Whether there may be writes to send.
@@ -234,6 +241,10 @@ impl Protocol for Causal {
             }
             Input::Receiving(from) => self.on_receiving(now, from, effects),
             Input::Wall(unix_ms) => self.hybrid.set_wall(now, unix_ms),
+            Input::Durable(_) => {
+                self.on_durable(effects);
+                effects.tell_durable();
+            }
             Input::Disk(room) => self.on_disk(now, room, effects),
             Input::CausalWritten(position) => self.on_snapshot_written(position, effects),
             Input::SnapshotWritten(_) => self.on_raft_written(),
@@ -260,14 +271,22 @@ impl Protocol for Causal {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trace_members(effects);
-        self.do_the_rest(now, effects);
+        let is_postponed = effects.saving == Saving::Postponed;
+        if !is_postponed || self.steps.have_room() {
+            self.do_the_rest(now, effects);
+        }
         if std::mem::take(&mut self.are_acks_due) {
             self.answer_acknowledged(effects);
         }
         self.pump(now, effects);
         self.acknowledge(effects);
-        self.save(effects);
-        self.take_snapshot(effects);
+        if !is_postponed {
+            self.save(effects);
+            self.take_snapshot(effects);
+        }
+        if self.wait() == Wait::Over {
+            self.beats_sent = self.beats;
+        }
         self.trace_state(effects);
     }
 
@@ -279,6 +298,7 @@ impl Protocol for Causal {
 impl Causal {
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
         self.trace_start(effects);
+        self.durable = self.mark();
         self.log_begun = (now, self.sessions.log_ms());
         self.timers.set(Timer::Beat, now.next_beat(self.config.heartbeat_interval));
         if self.ready && self.position == 0 {
@@ -330,7 +350,13 @@ impl Causal {
         self.await_transfer_from(now, from);
     }
 
-    fn hear_from(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
+    /// Whether another message of `peer` has to count as its heartbeat, which may be waiting for
+    /// its disk.
+    pub(crate) fn is_beat_overdue(&self, now: Time, peer: NodeId) -> bool {
+        self.detectors.get(&peer).is_some_and(|detector| detector.is_overdue(now))
+    }
+
+    pub(crate) fn hear_from(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
         let detector = self.detectors.get_mut(&peer);
         if detector.and_then(|detector| detector.hear(now)) == Some(Transition::Trust) {
             effects.observe(CausalEvent::Trust { peer });

@@ -101,7 +101,7 @@ impl Causal {
         peer.beat = number;
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
-        peer.note_heard(own, self.beats);
+        peer.note_heard(own, self.beats_sent);
         peer.differs = if is_same { peer.differs + 1 } else { 0 };
         let differs = peer.differs % DIFFERS_PERIOD == DIFFERS_BEATS;
         self.on_ack(from, ack, effects);

@@ -20,6 +20,7 @@ use crate::ops::keys::{self, Range, Read, at_most};
 use crate::ops::reply::{Get, Header, Item, List, Reply, Served};
 use crate::ops::request::Request;
 use crate::ops::rules::unknown;
+use crate::protocol::held::Needs;
 use crate::protocol::{Answer, RequestId};
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::time::Time;
@@ -66,12 +67,16 @@ impl Causal {
         let (served, reply) = match request {
             Request::Get(keys::Get { key, read, context, .. }) => {
                 let served = session(read, context.is_some());
-                let reply = Reply::Get(Box::new(self.get(&key)));
+                let get = self.get(&key);
+                let is_durable = self.is_read_durable(id.connection, &key, context.as_ref());
                 self.trace(effects, |causal| {
                     let dots = dots(causal.store.get(&key));
                     CausalDetail::SessionRead { key, context, dots }
                 });
-                (served, reply)
+                if is_durable {
+                    return self.answer_from_disk(id, served, get, effects);
+                }
+                (served, Reply::Get(Box::new(get)))
             }
             Request::List(range) => {
                 let served = session(range.read, range.context.is_some());
@@ -88,6 +93,14 @@ impl Causal {
             other => return self.fail(id, unknown(other.name()), effects),
         };
         effects.answer(id, Answer::Reply(self.header(Some(served)), Ok(reply)));
+    }
+
+    /// Answers at once, with the durable state's revision and context.
+    fn answer_from_disk(&self, id: RequestId, served: Served, get: Get, effects: &mut Effects) {
+        let header = Header { revision: Some(self.durable.lamport), ..self.header(Some(served)) };
+        let get = Get { context: Some(self.durable.clock.to_string()), ..get };
+        let answer = Answer::Reply(header, Ok(Reply::Get(Box::new(get))));
+        effects.needing(Needs::Nothing, |effects| effects.answer(id, answer));
     }
 
     fn get(&self, key: &Key) -> Get {

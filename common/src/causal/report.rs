@@ -38,7 +38,7 @@ impl Causal {
     pub fn status(&self) -> CausalStatus {
         let donor = self.donor().and_then(|donor| self.members.get(&donor));
         CausalStatus {
-            clock: self.context(),
+            clock: self.durable.clock.to_string(),
             lamport: self.lamport,
             keys: self.store.keys(),
             conflicts: self.count_conflicts(),

@@ -120,6 +120,7 @@ impl Causal {
             self.read(now, id, call.request, effects);
             return;
         }
+        self.steps.changes.writers.insert(id.connection);
         let tag = call.tag.as_ref().and_then(Tag::of);
         let tag = tag.map(|tag| (tag, call.request.hash()));
         let acks = call.request.acks();

@@ -1,5 +1,6 @@
 //! What causal mode writes to the disk: a record for each commit, and snapshots.
 
+use crate::causal::durable::Changes;
 use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::staging::JOIN_BYTES;
@@ -7,6 +8,7 @@ use crate::causal::write::{Tagged, WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, Effects, Timer};
 use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;
+use crate::protocol::held::Saving;
 use crate::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::storage::Room;
 use crate::storage::snapshot::{Kind, PASSED_MAX, is_due, is_passed};
@@ -31,6 +33,7 @@ pub(super) struct Steps {
     bytes: usize,
     /// The log's clock, once a step has needed it: all steps of a commit use the same.
     log_ms: Option<u64>,
+    pub(super) changes: Changes,
 }
 
 // Steps that may exceed the limit: one write each of a client, a deletion and a waiting request,
@@ -42,7 +45,12 @@ const _: () = assert!(
 impl Steps {
     pub(super) fn push(&mut self, step: Step) {
         self.bytes += step.weight();
+        self.changes.note(&step);
         self.all.push(step);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -130,7 +138,7 @@ impl Causal {
 
     /// Saves all changes, in one record.
     pub(super) fn save(&mut self, effects: &mut Effects) {
-        let Steps { all: steps, bytes, log_ms } = std::mem::take(&mut self.steps);
+        let Steps { all: steps, bytes, log_ms, changes } = std::mem::take(&mut self.steps);
         if steps.is_empty() {
             return;
         }
@@ -139,7 +147,10 @@ impl Causal {
         self.room.take(bytes as u64);
         let log_ms = log_ms.unwrap_or(self.sessions.log_ms());
         effects.persist(Record { position: self.position, log_ms, steps });
-        self.trace(effects, |causal| CausalDetail::Sync { position: causal.position });
+        self.begin_sync_of(changes);
+        if effects.saving == Saving::Blocking {
+            self.on_durable(effects);
+        }
     }
 
     /// Takes a snapshot if enough has changed since the last one, or if only a few of these records

@@ -145,6 +145,11 @@ impl Detector {
         })
     }
 
+    /// Whether a heartbeat is half an interval late.
+    pub(crate) fn is_overdue(&self, now: Time) -> bool {
+        now.since(self.heard) > self.interval * 3 / 2
+    }
+
     /// Checks whether the peer has been silent for too long. Call it once per interval: between two
     /// calls, at most twice that counts.
     pub fn look(&mut self, now: Time) -> Option<Transition> {

@@ -162,7 +162,7 @@ impl Desk {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             let applied = if pending.may_be_applied() { Applied::Unknown } else { Applied::No };
             let failure = Failure { applied: Some(applied), ..failure };
-            effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
+            effects.answer_early(id, Answer::Reply(self.header(None), Err(failure)));
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::time::Time;
 pub(super) struct Handover {
     /// The requests that asked for it.
     origins: Vec<Origin>,
-    /// Writes forwarded by other nodes meanwhile.
+    /// Writes forwarded by other nodes meanwhile, or while the leader's backlog is full.
     held: Vec<(Bytes, Origin)>,
     pub(super) held_bytes: u64,
     /// Requests that wait for the name of the next leader.
@@ -88,6 +88,9 @@ impl Desk {
             let message = "the other node did not take over within an election timeout";
             let outcome = refused(Failure::new(ErrorCode::Timeout, message));
             self.respond(origin, outcome, Way::Early, effects);
+        }
+        if self.holds_writes() {
+            return;
         }
         for (command, origin) in self.handover.take_held() {
             self.take_write(command, origin, effects);

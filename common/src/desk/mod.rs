@@ -137,6 +137,10 @@ impl Protocol for Desk {
                 self.step_raft(now, Input::Tick, effects);
                 self.on_tick(now, effects);
             }
+            Input::Durable(group) => {
+                self.requests.may_go |= self.raft.is_backlog_full();
+                self.step_raft(now, Input::Durable(group), effects);
+            }
             Input::PeerDown(peer) => {
                 self.versions.remove(&peer);
                 self.step_raft(now, Input::PeerDown(peer), effects);
@@ -170,7 +174,7 @@ impl Protocol for Desk {
         }
         self.sweep(now);
         self.with_raft(effects, |raft, inner| raft.flush(now, inner));
-        self.heed_raft(now, Way::Late, effects);
+        self.heed_raft(now, Way::after_save(effects.saving), effects);
         self.take_snapshot(effects);
         self.trace_state(before, effects);
     }

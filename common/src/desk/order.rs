@@ -51,7 +51,8 @@ impl Desk {
         }
         self.requests.may_go = false;
         for request in std::mem::take(&mut self.requests.waiting) {
-            let is_asked_for = self.raft.leads() && !self.raft.room().is_full();
+            let is_asked_for =
+                self.raft.leads() && !self.raft.room().is_full() && !self.holds_writes();
             if is_asked_for && !effects.may_add(self.requests.log_bytes(request)) {
                 self.requests.waiting.insert(request);
                 self.requests.may_go = true;
@@ -75,11 +76,16 @@ impl Desk {
         }
     }
 
+    /// Whether this leader lets new writes wait: for the next leader (R27), or for its disk.
+    pub(super) fn holds_writes(&self) -> bool {
+        self.raft.is_transferring() || self.raft.is_backlog_full()
+    }
+
     fn do_here(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
+        let holds_writes = self.holds_writes();
         let Some(pending) = self.requests.pending.get_mut(id) else { return };
         match &pending.work {
-            // While a transfer is under way, new requests wait for the next leader (R27).
-            Work::Write { .. } if self.raft.is_transferring() => {
+            Work::Write { .. } if holds_writes => {
                 self.requests.waiting.insert(id);
             }
             Work::Write { command, .. } => {
@@ -109,7 +115,7 @@ impl Desk {
         self.propose(command, Origin::Client(id), effects);
     }
 
-    /// Accepts a write from another node. During a transfer it is held until the outcome is known.
+    /// Accepts a write from another node. It may have to wait, like this node's own.
     pub(super) fn take_write(&mut self, command: Bytes, origin: Origin, effects: &mut Effects) {
         if let Err(failure) = self.check_proposal(&command) {
             let answered = match self.state.recall(&command) {
@@ -121,7 +127,7 @@ impl Desk {
             };
             return self.respond(origin, answered, Way::Early, effects);
         }
-        if self.raft.is_transferring() {
+        if self.holds_writes() {
             return self.handover.hold(command, origin);
         }
         self.propose(command, origin, effects);

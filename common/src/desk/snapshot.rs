@@ -89,9 +89,9 @@ impl Desk {
         self.state = state;
         self.describe_state();
         self.forget_proposed(last, effects);
-        self.serve_reached(Way::Late, effects);
-        self.look_at_all_turns(Way::Late, effects);
-        self.heed_raft(now, Way::Late, effects);
+        self.serve_reached(Way::Early, effects);
+        self.look_at_all_turns(Way::Early, effects);
+        self.heed_raft(now, Way::Early, effects);
     }
 }
 

@@ -38,6 +38,7 @@ impl Node {
             return;
         }
         let mut open = std::mem::take(&mut self.mixed.asked);
+        let mut amended = Vec::new();
         effects.amend_answers(|request, answer| {
             let Some(range) = open.remove(&request) else { return };
             if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) {
@@ -46,9 +47,11 @@ impl Node {
             let Answer::Reply(header, outcome) = answer else { return };
             let Ok(Reply::List(replicated)) = outcome else { return };
             *outcome = self.add_own(&range, replicated.clone()).map(Reply::List);
+            amended.push(request);
             // The answer is only as fresh as its oldest part.
             *header = Header { mode: None, served: Some(Served::Local), ..header.clone() };
         });
+        amended.into_iter().for_each(|request| effects.hold_answer(request));
         self.mixed.asked = open;
     }
 

@@ -22,10 +22,12 @@ mod nested;
 mod report;
 mod room;
 mod routing;
+mod syncing;
 mod wait;
 mod watching;
 
 pub use advice::Findings;
+pub use syncing::Submitted;
 
 use serde::{Deserialize, Serialize};
 
@@ -41,10 +43,12 @@ use crate::kv::watch::Watches;
 use crate::modes::Mode;
 use crate::node::guard::Guard;
 use crate::node::mixed::Mixed;
+use crate::node::syncing::Syncing;
 use crate::node::wait::Waits;
 use crate::ops::backup::LastBackup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Header;
+use crate::protocol::held::Needs;
 use crate::protocol::{self, Answer, Effects, Protocol};
 use crate::raft::{self, Raft};
 use crate::storage::snapshot::Kind;
@@ -155,6 +159,9 @@ pub struct Node {
     lacked: usize,
     /// The most bytes for log and next snapshots, and when the disk was last asked.
     capacity: Option<(Time, Capacity)>,
+    syncing: Syncing,
+    /// A change of modes for which this node has no keys, and causal mode's position at that time.
+    emptied: Option<(u64, u64)>,
 }
 
 impl Protocol for Node {
@@ -164,7 +171,38 @@ impl Protocol for Node {
 
     fn step(&mut self, now: Time, input: Input, effects: &mut Effects<Self>) {
         self.tick_clock(&input, effects);
+        effects.needing(Needs::Visible, |effects| {
+            self.on_input(now, input, effects);
+            self.answer_waits(now, effects);
+        });
+    }
+
+    fn flush(&mut self, now: Time, effects: &mut Effects<Self>) {
+        self.tick_clock(&Input::Tick, effects);
+        effects.needing(Needs::Visible, |effects| {
+            // The node's identity must precede its log.
+            self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
+            self.with_desk(effects, |desk, inner| desk.flush(now, inner));
+            self.tell_members();
+            self.with_causal(effects, |causal, inner| causal.flush(now, inner));
+            self.lacked = effects.allowance.lacked;
+            self.answer_waits(now, effects);
+            self.censor(effects);
+        });
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        let desk = self.desk.as_ref().and_then(Desk::deadline);
+        let causal = self.causal.as_ref().and_then(Causal::deadline);
+        let own = [self.watches.deadline(), self.waits.deadline()];
+        own.into_iter().chain([desk, causal, self.broadcast.deadline()]).flatten().min()
+    }
+}
+
+impl Node {
+    fn on_input(&mut self, now: Time, input: Input, effects: &mut Effects<Self>) {
         match input {
+            Input::Durable(group) => self.on_durable(now, group, effects),
             Input::Request { id, call } => self.on_request(now, id, call, effects),
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Tick => self.on_tick(now, effects),
@@ -205,30 +243,8 @@ impl Protocol for Node {
             | Input::Verified { .. }
             | Input::Retire => self.step_all(now, &input, effects),
         }
-        self.answer_waits(now, effects);
     }
 
-    fn flush(&mut self, now: Time, effects: &mut Effects<Self>) {
-        self.tick_clock(&Input::Tick, effects);
-        // The node's identity must precede its log.
-        self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
-        self.with_desk(effects, |desk, inner| desk.flush(now, inner));
-        self.tell_members();
-        self.with_causal(effects, |causal, inner| causal.flush(now, inner));
-        self.lacked = effects.allowance.lacked;
-        self.answer_waits(now, effects);
-        self.censor(effects);
-    }
-
-    fn deadline(&self) -> Option<Time> {
-        let desk = self.desk.as_ref().and_then(Desk::deadline);
-        let causal = self.causal.as_ref().and_then(Causal::deadline);
-        let own = [self.watches.deadline(), self.waits.deadline()];
-        own.into_iter().chain([desk, causal, self.broadcast.deadline()]).flatten().min()
-    }
-}
-
-impl Node {
     /// Restores the node that was `found`; if nothing was, the node has yet to join a cluster.
     ///
     /// # Errors
@@ -268,6 +284,8 @@ impl Node {
             room: Room::Free,
             lacked: 0,
             capacity: None,
+            syncing: Syncing::default(),
+            emptied: None,
         };
         node.note_position();
         Ok(node)
@@ -366,6 +384,7 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let peer = hello.node;
+        self.syncing.held.forget(peer);
         if self.check(&hello).is_err() {
             effects.disconnect(peer);
             return;

@@ -10,6 +10,7 @@ use crate::kv::watch::newest::Holder;
 use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot};
 use crate::protocol::Change;
+use crate::protocol::held::Needs;
 use crate::protocol::{Effects, Input, Protocol};
 use crate::term::Term;
 use crate::time::Time;
@@ -33,6 +34,11 @@ impl Node {
         self.broadcast.touch(now, from);
         match message {
             Message::Broadcast(message) => {
+                if let Some(causal) = &self.causal
+                    && causal.is_beat_overdue(now, from)
+                {
+                    self.with_causal(effects, |causal, inner| causal.hear_from(now, from, inner));
+                }
                 self.step_broadcast(now, Input::Message { from, message }, effects);
             }
             Message::Raft(message)
@@ -82,9 +88,10 @@ impl Node {
             Message::Broadcast,
             record,
             |none| match none {},
-            |inner| step(&mut self.broadcast, inner),
+            |inner| inner.needing(Needs::Identity, |inner| step(&mut self.broadcast, inner)),
         );
-        self.publish(Mode::Broadcast, &changes, effects);
+        effects
+            .needing(Needs::Identity, |effects| self.publish(Mode::Broadcast, &changes, effects));
         result
     }
 
@@ -104,7 +111,7 @@ impl Node {
         step: impl FnOnce(&mut Desk, &mut Effects<Desk>) -> T,
     ) -> Option<T> {
         let desk = self.desk.as_mut()?;
-        let step = |inner: &mut _| step(desk, inner);
+        let step = |inner: &mut Effects<Desk>| inner.needing(Needs::Raft, |it| step(desk, it));
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
         let removed = desk.take_removed();
         if let Some(causal) = &mut self.causal
@@ -114,7 +121,11 @@ impl Node {
         }
         let (state, told) = (desk.state(), self.watches.position());
         self.waits.on_advance(told, state);
-        self.watches.advance(state.revision, &state.history, |to, told| effects.answer(to, told));
+        // A majority has these changes.
+        effects.needing(Needs::Nothing, |effects| {
+            let tell = |to, told| effects.answer(to, told);
+            self.watches.advance(state.revision, &state.history, tell);
+        });
         self.end_other_modes(told, effects);
         self.complete_lists(effects);
         if let Some(removed) = removed {
@@ -139,7 +150,8 @@ impl Node {
     ) {
         let Some(causal) = &mut self.causal else { return };
         causal.set_watched(!self.watches.is_empty() || self.waits.has_keys());
-        let step = |inner: &mut _| step(causal, inner);
+        let step =
+            |inner: &mut Effects<Causal>| inner.needing(Needs::Causal, |it| step(causal, it));
         let ((), changes) = effects.nested(Message::Causal, Record::Causal, Snapshot::Causal, step);
         let taken_over = causal.take_jump();
         self.publish(Mode::Causal, &changes, effects);

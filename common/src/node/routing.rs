@@ -1,5 +1,6 @@
 //! Decides which protocol gets a request, and answers what the node knows itself.
 
+use crate::causal::Causal;
 use crate::desk::{self, Desk};
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
@@ -12,6 +13,7 @@ use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
 use crate::ops::watching::EventKinds;
+use crate::protocol::held::Needs;
 use crate::protocol::{Answer, Effects, Input, RequestId};
 use crate::time::Time;
 
@@ -67,9 +69,10 @@ impl Node {
             | Request::AccessList
             | Request::Modes => self.check_raft().map(|()| Mode::Raft),
             _ => {
-                let outcome = self.answer_itself(now, id, call, effects);
-                if let Some(outcome) = outcome {
-                    effects.answer(id, Answer::Reply(self.header(), outcome));
+                let needs = needs_of(&call.request);
+                if let Some(outcome) = self.answer_itself(now, id, call, effects) {
+                    let answer = Answer::Reply(self.header(), outcome);
+                    effects.needing(needs, |effects| effects.answer(id, answer));
                 }
                 return;
             }
@@ -191,6 +194,13 @@ impl Node {
             return;
         };
         let has_keys = self.holds_keys(prefix);
+        // A crash would bring back keys whose deletion is not durable.
+        let (position, durable) = self.causal.as_ref().map_or((0, 0), Causal::positions);
+        let emptied = self.emptied.filter(|(change, _)| *change == index);
+        self.emptied = (!has_keys).then(|| emptied.unwrap_or((index, position)));
+        if self.emptied.is_some_and(|(_, position)| position > durable) {
+            return;
+        }
         self.with_desk(effects, |desk, inner| desk.tell_holds(index, has_keys, inner));
     }
 
@@ -228,5 +238,16 @@ impl Node {
             // The driver answers these: it has the links, their faults, and the recent events.
             other => Err(unknown(other.name())),
         })
+    }
+}
+
+/// What the node's own answer waits for. Reports must come when the disk hangs, too.
+fn needs_of(request: &Request) -> Needs {
+    let is_report = matches!(request, Request::Status | Request::Members | Request::Explain(_));
+    let is_check = matches!(request, Request::Ready | Request::Health | Request::Live);
+    if is_report || is_check || *request == Request::Hello {
+        Needs::Nothing
+    } else {
+        Needs::Visible
     }
 }

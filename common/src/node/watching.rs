@@ -9,6 +9,7 @@ use crate::ops::keys::Selection;
 use crate::ops::reply::{Cancelled, Reply};
 use crate::ops::watching::{EventKinds, WatchBegun};
 use crate::ops::{Id, admin};
+use crate::protocol::held::{Needs, Wait};
 use crate::protocol::{Answer, Effects, RequestId};
 use crate::time::Time;
 
@@ -103,14 +104,18 @@ impl Node {
             let revision = self.revision_of(mode);
             let may = mode != Mode::Raft || is_fresh;
             if may && let Some(line) = self.watches.progress(request, revision) {
-                effects.answer(request, line);
+                let needs = if mode == Mode::Raft { Needs::Nothing } else { Needs::Visible };
+                effects.needing(needs, |effects| effects.answer(request, line));
             }
         }
     }
 
-    /// The connections of watches that still have changes to read.
+    /// The connections of watches that still have changes to read, unless their last lines wait for
+    /// the disk.
     pub fn catching_up(&self) -> impl Iterator<Item = u64> + use<> {
-        self.watches.catching_up().into_iter()
+        let all = self.watches.catching_up().into_iter();
+        let free = all.filter(|connection| self.syncing.held.wait_of(*connection) == Wait::Over);
+        free.collect::<Vec<_>>().into_iter()
     }
 
     /// A client has read enough to get more.

@@ -75,6 +75,8 @@ impl Event {
             | Self::TakeSnapshot { .. }
             | Self::SendSnapshot { .. }
             | Self::Transfer { .. }
+            | Self::SlowDisk { .. }
+            | Self::FellBack { .. }
             | Self::Raft(_) => false,
         }
     }

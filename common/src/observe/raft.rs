@@ -53,7 +53,7 @@ pub enum RaftEvent {
         /// The last matching entry; if not `ok`, the entry after which they are missing.
         index: u64,
     },
-    /// Term, vote and log are on the disk.
+    /// Term, vote and log are on the disk as they were when their sync began.
     Sync {
         term: u64,
         voted_for: Option<NodeId>,
@@ -80,7 +80,7 @@ pub enum RaftEvent {
         applied: u64,
         /// The last entry that the newest snapshot on its disk covers.
         base: u64,
-        /// The last entry in frames that were synced, or are about to be.
+        /// The last entry on the disk.
         durable: u64,
     },
 }

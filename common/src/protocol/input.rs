@@ -5,7 +5,7 @@ use crate::cluster::joining::Reception;
 use crate::identity::{NodeId, PublicKey};
 use crate::invitation::Ticket;
 use crate::ops::request::Call;
-use crate::protocol::RequestId;
+use crate::protocol::{Group, RequestId};
 use crate::storage::Room;
 use crate::storage::snapshot::Kind;
 
@@ -30,6 +30,8 @@ pub enum Input<M, S> {
     Request { id: RequestId, call: Call },
     /// Nobody reads the answers to this request any more: its client has given up, or is gone.
     Abandoned(RequestId),
+    /// This group of records is on the disk.
+    Durable(Group),
     /// The room on the disk has changed, or was measured again.
     Disk(Room),
     /// A snapshot up to this log index is on the disk.
@@ -79,6 +81,7 @@ impl<M, S> Input<M, S> {
             Self::Receiving(peer) => Input::Receiving(peer),
             Self::Request { id, call } => Input::Request { id, call },
             Self::Abandoned(request) => Input::Abandoned(request),
+            Self::Durable(group) => Input::Durable(group),
             Self::Disk(room) => Input::Disk(room),
             Self::SnapshotWritten(index) => Input::SnapshotWritten(index),
             Self::CausalWritten(position) => Input::CausalWritten(position),

@@ -15,8 +15,8 @@ impl<P: Protocol> Effects<P> {
         snapshot: fn(Q::Snapshot) -> P::Snapshot,
         step: impl FnOnce(&mut Effects<Q>) -> T,
     ) -> (T, Vec<Change>) {
-        let (clock, allowance) = (self.clock, self.allowance);
-        let mut inner = Effects::<Q> { clock, allowance, ..Effects::default() };
+        let Self { clock, allowance, needs, saving, .. } = *self;
+        let mut inner = Effects::<Q> { clock, allowance, needs, saving, ..Effects::default() };
         self.trade(&mut inner);
         let result = step(&mut inner);
         self.trade(&mut inner);
@@ -24,8 +24,8 @@ impl<P: Protocol> Effects<P> {
         let outward = |Envelope { to, message: m }| Envelope { to, message: message(m) };
         self.records.extend(inner.records.into_iter().map(record));
         self.early.messages.extend(inner.early.messages.into_iter().map(outward));
-        self.tasks.extend(inner.tasks.into_iter().map(|task| task.map(snapshot)));
-        self.messages.extend(inner.messages.into_iter().map(outward));
+        self.tasks.extend(inner.tasks.into_iter().map(|(needs, task)| (needs, task.map(snapshot))));
+        self.messages.extend(inner.messages.into_iter().map(|(needs, it)| (needs, outward(it))));
         self.disconnects.extend(inner.disconnects);
         (result, inner.changes)
     }

@@ -4,16 +4,25 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::log::Payload;
 use crate::raft::message::{Append, Appended, Message};
+use crate::raft::replication::send;
 use crate::raft::room::cost;
 use crate::raft::{Effects, Raft, Way};
 use crate::term::{EntryId, Index, Match, Term};
 use crate::time::Time;
 
-/// The answer to a leader's entries.
+/// What the leader of the current term has yet to be told.
 #[derive(Debug)]
 pub(super) struct Acknowledgement {
     leader: NodeId,
-    outcome: Match,
+    /// The logs match up to here. That is acknowledged as it becomes durable.
+    matched: Index,
+    /// The durable position that was last reported, or needs no report.
+    reported: Index,
+    /// The outcome of the leader's last message, if the logs did not match.
+    conflict: Option<Match>,
+    /// Whether the leader waits for an answer however little is durable: to confirm reads, or to
+    /// hear of this node.
+    is_urgent: bool,
     /// Whether the leader had no entries to send.
     is_idle: bool,
 }
@@ -75,10 +84,10 @@ impl Raft {
             }
             Match::Up(_) | Match::Conflict { .. } => outcome,
         };
-        let is_asked = count > 0 || round > self.round || matches!(outcome, Match::Conflict { .. });
+        let is_urgent = round > self.round || matches!(outcome, Match::Conflict { .. });
         self.round = self.round.max(round);
-        if is_asked {
-            self.prepare_answer(from, outcome, count == 0);
+        if is_urgent || count > 0 {
+            self.prepare_answer(from, outcome, is_urgent, count == 0);
         }
     }
 
@@ -148,7 +157,7 @@ impl Raft {
         self.log.truncate(from);
         self.configurations.truncate(from);
         self.unsaved.log_from(from);
-        self.durable = self.durable.min(from.previous());
+        self.keep_only(from.previous());
         Ok(())
     }
 
@@ -171,32 +180,38 @@ impl Raft {
 
     /// Prepares the answer to the leader. The last of several answers replaces the others, but a
     /// match never moves back.
-    fn prepare_answer(&mut self, leader: NodeId, outcome: Match, is_idle: bool) {
-        let before = match &self.acknowledgement {
-            Some(Acknowledgement { leader: to, outcome: Match::Up(before), .. })
-                if *to == leader =>
-            {
-                *before
-            }
-            Some(_) | None => Index(0),
+    fn prepare_answer(&mut self, leader: NodeId, outcome: Match, is_urgent: bool, is_idle: bool) {
+        let before = self.acknowledgement.take().filter(|before| before.leader == leader);
+        let (matched, reported, was_urgent) = before
+            .map_or((Index(0), self.durable, false), |it| (it.matched, it.reported, it.is_urgent));
+        let (matched, conflict) = match outcome {
+            Match::Up(index) => (matched.max(index), None),
+            Match::Conflict { .. } => (matched, Some(outcome)),
         };
-        let outcome = match outcome {
-            Match::Up(index) => Match::Up(index.max(before)),
-            Match::Conflict { .. } => outcome,
-        };
-        self.acknowledgement = Some(Acknowledgement { leader, outcome, is_idle });
+        let is_urgent = is_urgent || was_urgent;
+        self.acknowledgement =
+            Some(Acknowledgement { leader, matched, reported, conflict, is_urgent, is_idle });
     }
 
-    /// Sends that answer. It leaves after this commit, which makes the entries durable.
-    pub(super) fn acknowledge(&mut self, effects: &mut Effects) {
-        let Some(Acknowledgement { leader, outcome, is_idle }) = self.acknowledgement.take() else {
+    /// Tells the leader how much of its log is durable here, if that is news or it waits for an
+    /// answer.
+    pub(super) fn acknowledge(&mut self, way: Way, effects: &mut Effects) {
+        let is_term_durable = self.is_term_durable();
+        let Some(owed) = self.acknowledgement.as_mut().filter(|_| is_term_durable) else { return };
+        let stored = owed.matched.min(self.durable);
+        let is_complete = stored == owed.matched;
+        if !is_complete && !owed.is_urgent && stored <= owed.reported {
             return;
-        };
+        }
+        let (leader, is_idle) = (owed.leader, owed.is_idle);
+        let outcome = owed.conflict.take().unwrap_or(Match::Up(stored));
+        (owed.reported, owed.is_urgent, owed.is_idle) = (stored, false, false);
+        self.acknowledgement.take_if(|_| is_complete);
         let checkpoint = self.checkpoint(is_idle);
         let (term, round, room) = (self.term, self.round, self.room);
         let appended = Appended { term, round, outcome, checkpoint, room };
         self.trace_appended(leader, &appended, effects);
-        effects.send(leader, Message::Appended(appended));
+        send(leader, Message::Appended(appended), way, effects);
     }
 
     /// Answers at once: the leader of an earlier term only needs to learn the current term.
@@ -204,7 +219,7 @@ impl Raft {
         let outcome = Match::Up(Index(0));
         let (term, room) = (self.term, self.room);
         let appended = Appended { term, round, outcome, checkpoint: None, room };
-        effects.send(leader, Message::Appended(appended));
+        self.send_in_term(leader, Message::Appended(appended), effects);
     }
 
     /// The term of the entry at `index`; 0 if it is not in the log.

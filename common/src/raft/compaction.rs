@@ -169,7 +169,7 @@ impl Raft {
     /// as the state. Entries that a member lacks stay on every node: any may be the next leader,
     /// and then have no room for a snapshot.
     pub(super) fn trim_log(&mut self) {
-        let saved = self.unsaved.from.map_or(self.durable, Index::previous);
+        let saved = self.unsaved.from.map_or(self.durable, Index::previous).min(self.durable);
         let index = self.everywhere.min(saved).min(self.saved_commit()).min(self.last_applied);
         let index = index.min(Index(self.log.base().index.0 + TRIMMED_MAX));
         self.log.release(index, self.config.keeping.log_memory_bytes);
@@ -240,7 +240,8 @@ impl Raft {
         // entries that were saved stay saved: they must never be missing.
         let end = self.log.last().index;
         self.unsaved.from = self.unsaved.from.map(|from| from.clamp(last.index.next(), end.next()));
-        self.durable = self.durable.clamp(last.index, end);
+        self.keep_only(end);
+        self.durable = self.durable.max(last.index);
         self.checkpoints.clear();
         (self.commit_index, self.last_applied) = (last.index, last.index);
         self.snapshots.index = last.index;

@@ -21,7 +21,7 @@ impl Raft {
             self.await_leader(now);
             let (term, round, room) = (self.term, self.round, self.room);
             let answer = Appended { term, round, outcome: STILL_RECEIVING, checkpoint: None, room };
-            effects.send(from, Message::Appended(answer));
+            self.send_in_term(from, Message::Appended(answer), effects);
         }
     }
 }

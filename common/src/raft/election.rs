@@ -9,11 +9,13 @@ use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Recipients;
+use crate::raft::delay::OwnDisk;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::read::Rounds;
-use crate::raft::{Effects, Leader, Raft, Role, Standing, Timer};
+use crate::raft::replication::send;
+use crate::raft::{Effects, Leader, Raft, Role, Standing, Timer, Way};
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
 
@@ -27,7 +29,7 @@ impl Raft {
         if let Role::Follower { leader: Some(_) } = self.role {
             self.role = Role::Follower { leader: None };
         }
-        if self.may_lead() && !self.leaves_it_to_others(now) {
+        if self.may_lead() && self.is_vote_durable() && !self.leaves_it_to_others(now) {
             self.campaign(now, effects);
         } else {
             self.await_leader(now);
@@ -45,7 +47,12 @@ impl Raft {
     /// Asks whether it could win an election, without changing anything (thesis §9.6).
     pub(super) fn campaign(&mut self, now: Time, effects: &mut Effects) {
         let votes = BTreeSet::from([self.config.node]);
-        self.role = Role::PreCandidate { votes };
+        let real = match &mut self.role {
+            Role::Candidate { votes, .. } => Some(std::mem::take(votes)),
+            Role::PreCandidate { real, .. } => real.take(),
+            Role::Follower { .. } | Role::Leader(_) => None,
+        };
+        self.role = Role::PreCandidate { votes, real };
         effects.observe(Event::BecomePreCandidate { term: self.term.0 });
         self.await_leader(now);
         if self.has_won() {
@@ -81,7 +88,7 @@ impl Raft {
     }
 
     fn has_won(&self) -> bool {
-        let (Role::PreCandidate { votes } | Role::Candidate { votes, .. }) = &self.role else {
+        let (Role::PreCandidate { votes, .. } | Role::Candidate { votes, .. }) = &self.role else {
             return false;
         };
         self.configuration().is_majority(|voter| votes.contains(&voter))
@@ -108,6 +115,10 @@ impl Raft {
         if is_led && term >= self.term {
             return;
         }
+        // The election that this node takes part in is not over: its vote has not left yet.
+        if ballot == Ballot::Pre && !self.is_vote_durable() {
+            return;
+        }
         if ballot != Ballot::Pre && term > self.term {
             self.become_follower(now, term, None, effects);
         }
@@ -129,7 +140,8 @@ impl Raft {
             self.await_leader(now);
         }
         let term = if granted { term } else { self.term };
-        effects.send(from, Message::Vote { term, ballot, granted });
+        let way = if ballot == Ballot::Pre { Way::Early } else { Way::Late };
+        send(from, Message::Vote { term, ballot, granted }, way, effects);
     }
 
     /// Whether a leader is alive, as far as this node can tell.
@@ -163,8 +175,17 @@ impl Raft {
             return;
         }
         let next = Term(self.term.0 + 1);
+        if let Role::PreCandidate { real: Some(votes), .. } = &mut self.role
+            && ballot != Ballot::Pre
+            && term == self.term
+            && granted
+        {
+            self.role = Role::Candidate { votes: std::mem::take(votes), refusals: BTreeSet::new() };
+        }
         match &mut self.role {
-            Role::PreCandidate { votes } if ballot == Ballot::Pre && term == next && granted => {
+            Role::PreCandidate { votes, .. }
+                if ballot == Ballot::Pre && term == next && granted =>
+            {
                 votes.insert(from);
                 if self.has_won() {
                     self.become_candidate(now, Ballot::Real, effects);
@@ -220,6 +241,7 @@ impl Raft {
             agreement: BTreeMap::new(),
             since: now,
             had_room: now,
+            disk: OwnDisk::default(),
         }));
         self.timers.cancel(Timer::Election);
         self.timers.set(Timer::Heartbeat, now);

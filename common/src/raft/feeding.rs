@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::raft::message::{Append, Message};
+use crate::raft::replication::send;
 use crate::raft::room::APPEND_BYTES_MAX;
 use crate::raft::{Effects, Raft, Role, Timer, Way};
 use crate::term::{Index, Match};
@@ -45,6 +46,7 @@ impl Raft {
         let feeders: Vec<NodeId> = self.configuration().voters().filter(is_fit).collect();
         let (mut feeders, has_room) =
             (feeders.iter().cycle().peekable(), self.check_disks(now).is_ok());
+        let way = self.way_in_term();
         let Role::Leader(leader) = &mut self.role else { return };
         let (term, commit, round) = (self.term, self.commit_index, leader.rounds.last);
         for (member, progress) in &mut leader.progress {
@@ -56,8 +58,8 @@ impl Raft {
             {
                 let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
                 let beat = Append { term, prev, entries: Vec::new(), commit, round, has_room };
-                effects.send(*member, Message::Append(beat));
-                effects.send(*member, Message::FeedFrom(*feeder));
+                send(*member, Message::Append(beat), way, effects);
+                send(*member, Message::FeedFrom(*feeder), way, effects);
             }
         }
     }
@@ -102,7 +104,7 @@ impl Raft {
             entries.truncate(usize::try_from(commit.0 - after.0).unwrap_or(usize::MAX));
             let fed =
                 Append { term, prev, entries, commit, round: 0, has_room: self.leader_has_room };
-            self.tell(observer, Message::Fed(fed), Way::Early, effects);
+            self.tell(observer, Message::Fed(fed), self.way_in_term(), effects);
         }
     }
 

@@ -130,7 +130,9 @@ impl Raft {
         {
             return;
         }
-        let (last, within) = (self.log.last().index, self.config.election_timeout);
+        // A learner need not be faster than the leader's own disk.
+        let own = self.delay_of(now, self.config.node).unwrap_or_default();
+        let (last, within) = (self.log.last().index, self.config.election_timeout + own);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&node) else { return };
         let matched = progress.match_index();

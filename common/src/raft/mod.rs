@@ -22,14 +22,16 @@
 //!    and asks for votes. A node has one vote in each term, and gives it only to a log that is at
 //!    least as up to date as its own (§5.4.1). While it hears from a leader, it ignores candidates
 //!    (thesis §4.2.3). A leader that does not hear from a majority for an election timeout steps
-//!    down. Bytes of a long message count as contact (`contact`).
+//!    down. Bytes of a long message count as contact (`contact`). The time that a vote takes to
+//!    sync does not count against an election.
 //! 3. **Replication** (`replication`, `append`). A leader begins its term with an entry of its own
 //!    (§8). It appends proposals, and sends them while it syncs its own disk (thesis §10.2.1),
 //!    several messages ahead. A follower accepts entries only after one that both have (§5.3), and
 //!    removes only entries that contradict. A busy leader serves its fastest majority first
 //!    (`thrift`).
 //! 4. **Commit.** An entry of the leader's own term is committed once a majority has it on disk,
-//!    and all earlier ones with it (§5.4.2). Committed entries are applied in order.
+//!    and all earlier ones with it (§5.4.2). The leader need not be part of that majority
+//!    (`delay`). Committed entries are applied in order, even before they are durable here.
 //! 5. **Reads** (`read`). A leader notes its commit index. What is read from a state with that
 //!    index is up to date once a majority has acknowledged a round that began later (thesis §6.4).
 //! 6. **Membership** (`membership`). Voters are added or removed one at a time (thesis §4.1), and
@@ -57,8 +59,9 @@
 //! - Term, commit index and applied index only grow; a node votes once in a term.
 //! - A committed entry is never removed. Asserted in `append`.
 //! - [`Effects::send_early`] releases only what promises nothing about this node's disk: entries of
-//!   a durable term, pre-votes, what a majority has.
-//! - `durable` is the last entry in a synced frame: a leader counts itself only up to there.
+//!   a durable term, pre-votes, what a majority has, the durable position.
+//! - `durable` is the last entry in a synced frame (`saving`): a follower acknowledges, and a leader
+//!   counts itself, only up to there.
 //!
 //! # Not done
 //!
@@ -70,6 +73,7 @@ mod append;
 mod compaction;
 pub mod configuration;
 mod contact;
+mod delay;
 mod election;
 mod feeding;
 pub mod log;
@@ -104,18 +108,20 @@ use rand_chacha::ChaCha8Rng;
 use crate::cluster::hello::Hello;
 use crate::config::Config;
 use crate::identity::NodeId;
+use crate::protocol::held::Saving;
 use crate::protocol::{Input, Protocol};
 use crate::raft::agreement::{Checkpoints, Compared};
 use crate::raft::append::Acknowledgement;
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::Configurations;
+use crate::raft::delay::OwnDisk;
 use crate::raft::feeding::Feeding;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::read::Rounds;
 use crate::raft::record::Record;
-use crate::raft::saving::Unsaved;
+use crate::raft::saving::{Saved, Syncing, Unsaved};
 use crate::raft::transfer::Transfer;
 use crate::storage::Room;
 use crate::storage::snapshot::Kind;
@@ -142,13 +148,18 @@ pub struct Raft {
     configurations: Configurations,
     role: Role,
     unsaved: Unsaved,
+    /// Whether syncs run beside the node's steps.
+    has_writer: bool,
+    syncing: Option<Syncing>,
+    /// What the last synced frame has.
+    saved: Saved,
     /// The last synced entry.
     durable: Index,
     /// The last committed entry that all members are known to have.
     everywhere: Index,
     /// The connected peers, and how long each may be silent when it leads.
     peers: BTreeMap<NodeId, Duration>,
-    /// The answer to the leader that is sent after this commit.
+    /// What the leader has yet to be told.
     acknowledgement: Option<Acknowledgement>,
     /// The highest round that was acknowledged in this term.
     round: u64,
@@ -169,14 +180,25 @@ pub struct Raft {
     feeding: Feeding,
     /// The nodes that replace a voter, and since when its seat is reserved for them.
     successors: BTreeMap<NodeId, Time>,
+    /// The members that were found to lack entries that they had acknowledged, and when.
+    fell_back: BTreeMap<NodeId, Time>,
 }
 
 /// The role of a node in its term (Raft Figure 4, with pre-vote).
 #[derive(Debug)]
 enum Role {
-    Follower { leader: Option<NodeId> },
-    PreCandidate { votes: BTreeSet<NodeId> },
-    Candidate { votes: BTreeSet<NodeId>, refusals: BTreeSet<NodeId> },
+    Follower {
+        leader: Option<NodeId>,
+    },
+    /// A former candidate still counts the `real` votes of its term: a slow disk may delay them.
+    PreCandidate {
+        votes: BTreeSet<NodeId>,
+        real: Option<BTreeSet<NodeId>>,
+    },
+    Candidate {
+        votes: BTreeSet<NodeId>,
+        refusals: BTreeSet<NodeId>,
+    },
     Leader(Box<Leader>),
 }
 
@@ -196,6 +218,7 @@ struct Leader {
     since: Time,
     /// When the disks last had room for more keys.
     had_room: Time,
+    disk: OwnDisk,
 }
 
 /// Whether the node may still serve clients.
@@ -231,6 +254,7 @@ impl Protocol for Raft {
             Input::PeerDown(peer) => self.on_peer_down(now, peer),
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Receiving(from) => self.on_receiving(now, from, effects),
+            Input::Durable(_) => self.on_durable(now, effects),
             Input::Disk(room) => self.on_disk(room, effects),
             Input::SnapshotWritten(index) => self.on_snapshot_written(Index(index), effects),
             Input::CausalWritten(_) => self.on_causal_written(),
@@ -255,14 +279,16 @@ impl Protocol for Raft {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trim_log();
-        self.let_disk_log_go(effects);
+        if effects.saving != Saving::Postponed {
+            self.let_disk_log_go(effects);
+        }
         self.begin_due_round();
         self.replicate(now, effects);
         self.feed(now, effects);
-        self.save(effects);
-        self.acknowledge(effects);
-        // If the leader is its own majority, everything is sent after this commit.
-        self.advance_commit(now, effects, Way::Late);
+        self.save(now, effects);
+        let way = Way::after_save(effects.saving);
+        self.acknowledge(way, effects);
+        self.advance_commit(now, effects, way);
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -275,6 +301,14 @@ impl Protocol for Raft {
 pub(crate) enum Way {
     Early,
     Late,
+}
+
+impl Way {
+    /// For what relies on the durable position after a save. A blocking commit moves that position
+    /// before its sync.
+    pub(crate) fn after_save(saving: Saving) -> Self {
+        if saving == Saving::Blocking { Self::Late } else { Self::Early }
+    }
 }
 
 impl Raft {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use crate::raft::delay::Delay;
 use crate::storage::Room;
 use crate::term::Index;
 use crate::time::Time;
@@ -10,8 +11,8 @@ use crate::time::Time;
 /// arrive, but not so many that a slow member takes much of the leader's memory.
 const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most messages with entries under way to one member.
-const IN_FLIGHT_MAX: usize = 256;
+/// The most messages with entries under way to one member: they count until its disk has them.
+const IN_FLIGHT_MAX: usize = 4_096;
 
 /// After so many heartbeats without progress, the leader feeds an observer itself.
 const STUCK_BEATS: u32 = 10;
@@ -22,7 +23,8 @@ const DIRECT_BEATS: u32 = 100;
 /// The replication state of a member (Raft Figure 2: nextIndex, matchIndex), and how fast it is
 /// sent entries.
 ///
-/// Invariants: `match_index` only grows while the leader leads, and is below `next_index`.
+/// Invariants: `match_index` is below `next_index`, and only grows while the leader leads, unless
+/// the member's disk loses entries.
 #[derive(Debug)]
 pub(super) struct Progress {
     match_index: Index,
@@ -31,6 +33,9 @@ pub(super) struct Progress {
     /// The last index and the size of each unacknowledged message.
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
+    pub(super) delay: Delay,
+    /// The leader's round when `match_index` last grew.
+    pub(super) matched_in: u64,
     /// When it last answered anything.
     pub(super) heard: Option<Time>,
     /// The highest round of reads that it acknowledged.
@@ -85,6 +90,8 @@ impl Progress {
             pace: Pace::Probe { is_sent: false },
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            delay: Delay::default(),
+            matched_in: 0,
             heard: None,
             round: 0,
             round_sent: 0,
@@ -108,9 +115,15 @@ impl Progress {
         self.next_index
     }
 
+    /// The last entry that was sent, also in a probe.
+    pub(super) fn last_sent(&self) -> Index {
+        self.in_flight.back().map_or(self.next_index.previous(), |(last, _)| *last)
+    }
+
     /// The member has connected again: earlier messages don't count.
     pub(super) fn reconnect(&mut self) {
         self.probe(self.next_index);
+        self.delay = Delay::default();
         self.round_sent = self.round;
         self.commit_sent = Index(0);
     }
@@ -166,13 +179,11 @@ impl Progress {
     pub(super) fn on_sent(&mut self, last: Index, bytes: usize) {
         match &mut self.pace {
             Pace::Probe { is_sent } => *is_sent = true,
-            Pace::Stream => {
-                self.next_index = last.next();
-                self.in_flight.push_back((last, bytes));
-                self.in_flight_bytes += bytes;
-            }
-            Pace::Snapshot | Pace::Fed => {}
+            Pace::Stream => self.next_index = last.next(),
+            Pace::Snapshot | Pace::Fed => return,
         }
+        self.in_flight.push_back((last, bytes));
+        self.in_flight_bytes += bytes;
     }
 
     /// The member's log matches up to `index`. Returns whether that is new. Late and duplicate
@@ -188,16 +199,32 @@ impl Progress {
         self.match_index = self.match_index.max(index);
         self.next_index = self.next_index.max(self.match_index.next());
         match self.pace {
-            Pace::Probe { .. } if index.next() >= self.next_index => self.pace = Pace::Stream,
+            Pace::Probe { .. } if index.next() >= self.next_index => {
+                self.pace = Pace::Stream;
+                // The probe's own entries may still wait for the member's disk.
+                self.next_index = self.last_sent().next();
+            }
             Pace::Probe { .. } | Pace::Stream | Pace::Snapshot | Pace::Fed => {}
         }
         is_news
     }
 
+    /// Whether a refusal at `prev` shows that the member lacks entries that it has acknowledged. Its
+    /// `round` tells it from a late copy of an earlier refusal.
+    pub(super) fn has_fallen_back(&self, prev: Index, round: u64) -> bool {
+        prev <= self.match_index && round > self.matched_in
+    }
+
+    /// Nothing is known of the member's log any more; the search begins before `next`.
+    pub(super) fn forget_match(&mut self, next: Index) {
+        self.match_index = Index(0);
+        self.probe(next);
+    }
+
     /// Whether a refusal at `prev` belongs to a current message, and not to an old one.
     pub(super) fn concerns(&self, prev: Index) -> bool {
         match self.pace {
-            Pace::Probe { .. } => prev.next() == self.next_index,
+            Pace::Probe { .. } => prev.next() == self.next_index || prev == self.last_sent(),
             Pace::Stream | Pace::Fed => prev > self.match_index,
             Pace::Snapshot => false,
         }

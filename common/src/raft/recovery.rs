@@ -12,7 +12,7 @@ use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::feeding::Feeding;
 use crate::raft::log::{Entry, Log, Payload};
 use crate::raft::record::Record;
-use crate::raft::saving::Unsaved;
+use crate::raft::saving::{Saved, Unsaved};
 use crate::raft::{Raft, Role, Standing};
 use crate::storage::Room;
 use crate::term::{EntryId, Index, Term};
@@ -70,6 +70,8 @@ impl Raft {
                 raft.configurations.append(Index(index), *c);
             }
         }
+        let Self { term, voted_for, .. } = raft;
+        let term = term.max(raft.log.last().term);
         if is_new && founds {
             raft.found();
         }
@@ -77,6 +79,7 @@ impl Raft {
         raft.commit_index = raft.commit_index.min(raft.log.last().index).max(base.index);
         raft.durable = raft.unsaved.from.map_or(raft.log.last().index, |_| Index(0));
         raft.unsaved.commit_index = raft.commit_index;
+        raft.saved = Saved { term, voted_for, commit_index: raft.commit_index };
         Ok(raft)
     }
 
@@ -95,6 +98,9 @@ impl Raft {
             configurations: Configurations::behind(last.index, configuration),
             role: Role::Follower { leader: None },
             unsaved: Unsaved::default(),
+            has_writer: false,
+            syncing: None,
+            saved: Saved::default(),
             durable: last.index,
             everywhere: Index(0),
             peers: BTreeMap::new(),
@@ -112,6 +118,7 @@ impl Raft {
             removed_told: None,
             feeding: Feeding::default(),
             successors: BTreeMap::new(),
+            fell_back: BTreeMap::new(),
         }
     }
 

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::protocol::Recipients;
+use crate::protocol::held::Saving;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::progress::{Pace, Progress};
@@ -50,10 +51,14 @@ impl Raft {
         leader.progress.values_mut().for_each(|progress| progress.messages = 0);
         self.end_late_transfer(now);
         self.make_way(now, effects);
+        self.leave_slow_disk(now, effects);
     }
 
     /// Sends each member what it lacks: entries, the commit index, the round of reads.
     pub(super) fn replicate(&mut self, now: Time, effects: &mut Effects) {
+        if !self.is_term_durable() && effects.saving != Saving::Blocking {
+            return;
+        }
         let has_room = self.check_disks(now).is_ok();
         for member in self.choose_members(now) {
             if self.replicate_to(now, member, has_room, effects) {
@@ -91,25 +96,19 @@ impl Raft {
         has_room: bool,
         effects: &mut Effects,
     ) -> bool {
-        // Entries of a term must not leave before this node has saved the term.
-        let is_early = !self.unsaved.vote;
+        let way = self.way_in_term();
         let Role::Leader(leader) = &mut self.role else { return false };
         let (round, is_notice_due) = (leader.rounds.last, leader.is_notice_due);
         let Some(progress) = leader.progress.get_mut(&to) else { return false };
         let (last, base, commit) =
             (self.log.last().index, self.log.base().index, self.commit_index);
         let (term, is_traced) = (self.term, self.config.is_traced);
-        let send = |prev, entries, is_early, effects: &mut Effects| {
+        let send = |prev, entries, effects: &mut Effects| {
             let append = Append { term, prev, entries, commit, round, has_room };
             if is_traced {
                 effects.observe(trace::sent(to, &append));
             }
-            let message = Message::Append(append);
-            if is_early {
-                effects.send_early(Recipients::One(to), message);
-            } else {
-                effects.send(to, message);
-            }
+            send(to, Message::Append(append), way, effects);
         };
         if progress.next_index().previous() < base
             && progress.pace != Pace::Snapshot
@@ -128,20 +127,21 @@ impl Raft {
                 break;
             }
             let bytes = entries.iter().map(Entry::bytes).sum();
-            progress.on_sent(Index(prev.index.0 + entries.len() as u64), bytes);
+            let end = Index(prev.index.0 + entries.len() as u64);
+            progress.on_sent(end, bytes);
+            progress.delay.on_sent(now, end);
             progress.on_told(round, commit);
-            send(prev, entries, is_early, effects);
+            send(prev, entries, effects);
         }
-        let prev = progress.next_index().previous().min(last).max(base);
+        let prev = progress.last_sent().min(last).max(base);
         let prev = self.log.id_at(prev).expect("it is between the log's ends");
         let (is_begun, is_news) = (progress.round_sent < round, progress.commit_sent < commit);
         if is_begun {
             progress.on_told(round, commit);
-            send(prev, Vec::new(), is_early, effects);
+            send(prev, Vec::new(), effects);
         } else if is_news && is_notice_due {
             progress.commit_sent = commit;
-            // No client waits for this message.
-            send(prev, Vec::new(), false, effects);
+            send(prev, Vec::new(), effects);
         }
         progress.commit_sent < commit
     }
@@ -170,6 +170,9 @@ impl Raft {
         match appended.outcome {
             Match::Up(index) if index <= last => {
                 let is_news = progress.on_match(index);
+                progress.delay.on_stored(now, index);
+                progress.matched_in =
+                    if is_news { leader.rounds.last } else { progress.matched_in };
                 if appended.room.is_full() {
                     // Other messages that are under way will be refused as well.
                     progress.probe(progress.match_index().next());
@@ -181,9 +184,17 @@ impl Raft {
             }
             Match::Up(_) => {}
             Match::Conflict { prev, hint } => {
+                if progress.has_fallen_back(prev, appended.round) {
+                    // Its disk was put back to an older state. It gets the log again.
+                    let acknowledged = progress.match_index().0;
+                    effects.observe(Event::FellBack { member: from, acknowledged });
+                    self.fell_back.insert(from, now);
+                    progress.forget_match(prev.next());
+                }
                 if progress.concerns(prev) {
                     // The hint skips a whole conflicting term at once (§5.3).
-                    let index = hint.index.min(prev.previous());
+                    let index =
+                        hint.index.min(prev.previous()).min(progress.next_index().previous());
                     let common = self.log.last_up_to_term(index, hint.term);
                     progress.probe(common.next());
                 }
@@ -217,11 +228,25 @@ impl Raft {
 
     /// Sends a message to a node, if it is connected.
     pub(super) fn tell(&self, to: NodeId, message: Message, way: Way, effects: &mut Effects) {
-        match way {
-            _ if !self.peers.contains_key(&to) => {}
-            Way::Early => effects.send_early(Recipients::One(to), message),
-            Way::Late => effects.send(to, message),
+        if self.peers.contains_key(&to) {
+            send(to, message, way, effects);
         }
+    }
+
+    /// Sends a message that promises only the current term.
+    pub(super) fn send_in_term(&self, to: NodeId, message: Message, effects: &mut Effects) {
+        send(to, message, self.way_in_term(), effects);
+    }
+
+    pub(super) fn way_in_term(&self) -> Way {
+        if self.is_term_durable() { Way::Early } else { Way::Late }
+    }
+}
+
+pub(super) fn send(to: NodeId, message: Message, way: Way, effects: &mut Effects) {
+    match way {
+        Way::Early => effects.send_early(Recipients::One(to), message),
+        Way::Late => effects.send(to, message),
     }
 }
 

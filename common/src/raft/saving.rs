@@ -1,15 +1,23 @@
-//! The changes that the next commit makes durable.
+//! Which changes are saved next, which are being synced, and which are durable.
 
+use std::time::Duration;
+
+use crate::identity::NodeId;
 use crate::observe::RaftEvent;
+use crate::protocol::held::{Saving, Wait};
 use crate::raft::record::{Record, Tail};
-use crate::raft::{Effects, Raft};
-use crate::sizes::RAFT_RECORD_BYTES_MAX;
-use crate::term::Index;
+use crate::raft::{Effects, Raft, Role, Standing, Way};
+use crate::sizes::{RAFT_RECORD_BYTES_MAX, UNSYNCED_BYTES_MAX};
+use crate::term::{EntryId, Index, Term};
+use crate::time::Time;
+
+/// An election waits for slow disks for at most so many additional election timeouts.
+const VOTING_TIMEOUTS_MAX: u32 = 5;
 
 /// Changes since the last frame.
 #[derive(Debug, Default)]
 pub(super) struct Unsaved {
-    /// Whether term or vote has changed.
+    /// Whether a frame is needed even without entries: for term, vote or commit index.
     pub(super) vote: bool,
     /// The first changed entry of the log.
     pub(super) from: Option<Index>,
@@ -17,9 +25,32 @@ pub(super) struct Unsaved {
     pub(super) commit_index: Index,
 }
 
+/// What a frame has beside its entries.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Saved {
+    pub(super) term: Term,
+    pub(super) voted_for: Option<NodeId>,
+    pub(super) commit_index: Index,
+}
+
+/// The frames that are being synced.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Syncing {
+    saved: Saved,
+    /// Their last entry.
+    last: EntryId,
+    /// Their last entry that is still in the log.
+    kept: Index,
+    since: Time,
+}
+
 impl Unsaved {
     pub(super) fn log_from(&mut self, index: Index) {
         self.from = Some(self.from.map_or(index, |from| from.min(index)));
+    }
+
+    fn is_empty(&self) -> bool {
+        self.from.is_none() && !self.vote
     }
 }
 
@@ -34,6 +65,11 @@ impl Raft {
         self.log.bytes_behind(self.last_applied)
     }
 
+    /// Whether so much waits for the disk that a leader must not add more.
+    pub(crate) fn is_backlog_full(&self) -> bool {
+        self.has_writer && self.log.bytes_behind(self.durable) >= UNSYNCED_BYTES_MAX as u64
+    }
+
     /// The next commit saves the commit index, even if nothing else has changed.
     pub(crate) fn save_commit(&mut self) {
         self.unsaved.vote = true;
@@ -41,18 +77,47 @@ impl Raft {
 
     /// The commit index that is on the disk.
     pub(crate) fn saved_commit(&self) -> Index {
-        self.unsaved.commit_index
+        self.saved.commit_index
+    }
+
+    /// The last entry that is on the disk.
+    pub fn durable_index(&self) -> u64 {
+        self.durable.0
+    }
+
+    /// Nothing is sent in a term before this holds.
+    pub(super) fn is_term_durable(&self) -> bool {
+        self.saved.term == self.term
+    }
+
+    pub(super) fn is_vote_durable(&self) -> bool {
+        self.is_term_durable() && self.saved.voted_for == self.voted_for
+    }
+
+    /// What an effect waits for that promises the state after a flush. Changes that follow the
+    /// save within a flush promise nothing.
+    pub(crate) fn wait(&self, is_postponed: bool) -> Wait {
+        if is_postponed && !self.unsaved.is_empty() {
+            return Wait::Next;
+        }
+        if self.syncing.is_some() { Wait::Running } else { Wait::Over }
     }
 
     /// Saves term, vote, commit index and new log entries, in one frame, or in several if they are
     /// long. A crash between two frames only loses entries that were not acknowledged yet.
-    pub(super) fn save(&mut self, effects: &mut Effects) {
-        let mut from = self.unsaved.from.take();
-        if from.is_none() && !self.unsaved.vote {
+    pub(super) fn save(&mut self, now: Time, effects: &mut Effects) {
+        self.has_writer = effects.saving != Saving::Blocking;
+        let last = self.log.last();
+        if let Role::Leader(leader) = &mut self.role
+            && self.durable < last.index
+        {
+            leader.disk.delay.on_sent(now, last.index);
+        }
+        if self.unsaved.is_empty() || effects.saving == Saving::Postponed {
             return;
         }
         let (term, voted_for, commit_index) = (self.term, self.voted_for, self.commit_index);
-        let last = self.log.last();
+        let mut from = self.unsaved.from;
         loop {
             let tail = from.map(|from| {
                 let prev = self.log.id_at(from.previous()).expect("what is unsaved is in the log");
@@ -67,7 +132,43 @@ impl Raft {
             }
         }
         self.unsaved = Unsaved { commit_index, ..Unsaved::default() };
-        self.durable = last.index;
+        let saved = Saved { term, voted_for, commit_index };
+        self.syncing = Some(Syncing { saved, last, kept: last.index, since: now });
+        if effects.saving == Saving::Blocking {
+            self.end_sync(now, effects);
+        }
+    }
+
+    /// The entries after `index` were removed from the log, so a sync of them no longer counts.
+    pub(super) fn keep_only(&mut self, index: Index) {
+        self.durable = self.durable.min(index);
+        if let Some(syncing) = &mut self.syncing {
+            syncing.kept = syncing.kept.min(index);
+        }
+    }
+
+    pub(super) fn on_durable(&mut self, now: Time, effects: &mut Effects) {
+        let was_voting = self.voted_for.is_some() && !self.is_vote_durable();
+        let took = self.syncing.map_or(Duration::ZERO, |syncing| now.since(syncing.since));
+        self.end_sync(now, effects);
+        effects.tell_durable();
+        // The vote, or the request for votes, leaves only now: the election has just begun. The
+        // other voters may have to end a sync as long as this one, and then make their own.
+        if was_voting && self.leader().is_none() && self.standing != Standing::Removed {
+            self.await_leader(
+                now + (took * 2).min(self.config.election_timeout * VOTING_TIMEOUTS_MAX),
+            );
+        }
+        self.advance_commit(now, effects, Way::Early);
+    }
+
+    /// Spec: Sync.
+    fn end_sync(&mut self, now: Time, effects: &mut Effects) {
+        let Some(Syncing { saved, last, kept, .. }) = self.syncing.take() else { return };
+        // A snapshot may have got ahead of these frames.
+        (self.saved, self.durable) = (saved, self.durable.max(kept));
+        let Saved { term, voted_for, .. } = saved;
         self.trace(effects, |_| RaftEvent::Sync { term: term.0, voted_for, last });
+        self.time_own_disk(now);
     }
 }

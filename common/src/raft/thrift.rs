@@ -24,7 +24,10 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
         let is_urgent = leader.is_notice_due || leader.transfer.is_some();
         let voters = self.configurations.latest();
-        let needed = voters.majority() - usize::from(voters.is_voter(self.config.node));
+        // A follower may well be faster than a slow disk of the leader.
+        let is_fast =
+            voters.is_voter(self.config.node) && leader.disk.delay.at(now) < HOLD_TIME_MAX;
+        let needed = voters.majority() - usize::from(is_fast);
         let direct = leader.progress.iter().filter(|(_, it)| it.pace != Pace::Fed);
         let is_served = |id: NodeId| self.peers.contains_key(&id) && !self.is_losing_vote(id);
         let mut by_speed: Vec<_> = direct.filter(|(id, _)| is_served(**id)).collect();

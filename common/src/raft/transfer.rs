@@ -10,6 +10,9 @@ use crate::storage::Room;
 use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
 
+/// A transfer also waits for the target's disk: for the last entries, and then for its own vote.
+const DELAYS_MAX: u32 = 3;
+
 /// A transfer that is under way.
 #[derive(Debug)]
 pub(super) struct Transfer {
@@ -33,7 +36,8 @@ impl Raft {
             Some(target) => Some(target).filter(|target| self.is_heard(now, *target)),
             None => self.best_successor(now),
         }?;
-        let deadline = now + self.config.election_timeout;
+        let (timeout, delay) = (self.config.election_timeout, self.delay_of(now, target)?);
+        let deadline = now + timeout + delay.min(timeout * 2) * DELAYS_MAX;
         let Role::Leader(leader) = &mut self.role else { return None };
         if let Some(transfer) = &leader.transfer {
             return Some(transfer.target);

@@ -9,8 +9,11 @@ mod frame;
 pub(crate) mod header;
 #[cfg(test)]
 pub(crate) mod memory;
+mod needed;
 pub mod snapshot;
 pub(crate) mod wal;
+
+pub use needed::Needed;
 
 use std::io::{self, Read};
 
@@ -22,6 +25,9 @@ use crate::sizes::SEGMENT_BYTES_MIN;
 /// The place of a node's files. After a failure it is unknown what the files contain, and the node
 /// must not go on. The exception is an error of [`Disk::create`] or [`Disk::prepare`] that
 /// [`is_full`]: these leave nothing behind.
+///
+/// A disk may queue its changes, if it makes them in their order. They are then durable when its
+/// owner says so, and not when the call returns: see [`crate::node::Node::submit`].
 #[expect(clippy::missing_errors_doc, reason = "all are those of the disk")]
 pub trait Disk {
     /// The names of all files.
@@ -56,6 +62,12 @@ pub trait Disk {
     /// Removes a file. After a crash it may be there again, and then so may files that were removed
     /// after it. So a missing file proves nothing.
     fn remove(&mut self, file: &str) -> io::Result<()>;
+
+    /// Removes the snapshots of a kind that end before this mark.
+    fn remove_snapshots(&mut self, kind: snapshot::Kind, before: u64) -> io::Result<()> {
+        let is_older = |file: &&String| kind.mark_of(file).is_some_and(|mark| mark < before);
+        self.files()?.iter().filter(is_older).try_for_each(|file| self.remove(file))
+    }
 }
 
 /// A place to save one kind of records.

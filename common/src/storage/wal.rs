@@ -27,7 +27,7 @@ use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, Place};
 use crate::storage::header::{self, HEADER_BYTES, Kind};
 use crate::storage::snapshot;
 use crate::storage::wal::recovery::Recovery;
-use crate::storage::{self, Disk, Owner, Room, StorageError, is_full};
+use crate::storage::{self, Disk, Needed, Owner, Room, StorageError, is_full};
 
 const KIND: Kind = Kind { magic: *b"dist-wl", format: 1 };
 
@@ -149,18 +149,11 @@ impl Wal {
         recovery.finish(disk)
     }
 
-    /// A segment or a snapshot that the log needs, and that is not among these files.
-    pub(crate) fn missing_among(&self, files: &[String]) -> Option<String> {
-        let lacks = |(kind, mark): &(snapshot::Kind, u64)| {
-            *mark > 0 && !files.iter().any(|file| kind.mark_of(file).is_some_and(|it| it >= *mark))
-        };
-        let marks = [
-            (snapshot::Kind::Raft, self.released.raft),
-            (snapshot::Kind::Causal, self.released.causal),
-        ];
-        let snapshot = marks.into_iter().find(lacks).map(|(kind, _)| format!("{}*", kind.prefix()));
-        let mut segments = self.segments.iter().map(|segment| name(segment.number));
-        segments.find(|segment| !files.contains(segment)).or(snapshot)
+    /// The segments and the snapshots that the log needs.
+    pub(crate) fn needed(&self) -> Needed {
+        let Marks { raft, causal } = self.released;
+        let snapshots = vec![(snapshot::Kind::Raft, raft), (snapshot::Kind::Causal, causal)];
+        Needed { files: self.segments.iter().map(|it| name(it.number)).collect(), snapshots }
     }
 
     /// Appends a frame and syncs it. `extent` decides when it can be deleted; see

@@ -20,6 +20,8 @@ pub(crate) struct Keyring {
     directory: PathBuf,
     pub(crate) used: NodeKey,
     next: Option<NodeKey>,
+    /// The content of `key.next`, if this process has made it for a rotation.
+    made: Option<Vec<u8>>,
 }
 
 impl Keyring {
@@ -31,7 +33,7 @@ impl Keyring {
             let used = next.map_or_else(|| write_next(&directory), Ok);
             let used = used.context("can't store the node's key").map_err(Failure::at_start)?;
             next = Some(used.clone());
-            return Ok(Self { directory, used, next });
+            return Ok(Self { directory, used, next, made: None });
         };
         let held = [read(&directory, CURRENT)?, next.clone()];
         let find = |key, file| {
@@ -45,7 +47,7 @@ impl Keyring {
         };
         known.next.map(|key| find(key, NEXT)).transpose()?;
         let used = find(known.current, CURRENT)?;
-        Ok(Self { directory, used, next })
+        Ok(Self { directory, used, next, made: None })
     }
 
     /// The id of a new node. It is as random as the key, and stays if a join is cut off.
@@ -53,19 +55,40 @@ impl Keyring {
         NodeId(u64::from_be_bytes(*self.used.public.0.first_chunk().expect("it has more")))
     }
 
-    /// The next key. It is made only once, since the members may already have heard of it.
-    pub(crate) fn make_next(&mut self) -> io::Result<PublicKey> {
-        let next = self.next.take().map_or_else(|| write_next(&self.directory), Ok)?;
-        Ok(self.next.insert(next).public)
+    /// Makes the next key, but only once, since the members may already have heard of it. The
+    /// result stores the key, and so waits for the disk.
+    pub(crate) fn make_next(
+        &mut self,
+    ) -> io::Result<impl FnOnce() -> io::Result<PublicKey> + Send + use<>> {
+        let next = match self.next.take() {
+            Some(next) => next,
+            None => {
+                NodeKey::read(self.made.insert(NodeKey::generate()?)).map_err(io::Error::other)?
+            }
+        };
+        let (key, made) = (self.next.insert(next).public, self.made.clone());
+        let directory = self.directory.clone();
+        Ok(move || made.map_or(Ok(()), |made| store_next(&directory, &made)).map(|()| key))
     }
 
-    /// The node has saved that it is a member with this key. The previous one is deleted.
-    pub(crate) fn settle(&mut self, key: PublicKey) -> io::Result<()> {
-        let Some(next) = self.next.take_if(|next| next.public == key) else { return Ok(()) };
-        self.used = next;
+    /// The node has saved that it is a member with this key. If that is the next one, the result
+    /// deletes the previous one, and so waits for the disk.
+    pub(crate) fn settle(
+        &mut self,
+        key: PublicKey,
+    ) -> Option<impl FnOnce() -> io::Result<()> + Send + use<>> {
+        (self.used, self.made) = (self.next.take_if(|next| next.public == key)?, None);
         tracing::info!(%key, "using a new key");
-        fs::rename(self.directory.join(NEXT), self.directory.join(CURRENT))?;
-        File::open(&self.directory)?.sync_all()
+        let directory = self.directory.clone();
+        Some(move || {
+            fs::rename(directory.join(NEXT), directory.join(CURRENT))?;
+            File::open(&directory)?.sync_all()
+        })
+    }
+
+    /// Whether the key in use is in the file `key`, or about to be.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.next.as_ref().is_none_or(|next| next.public != self.used.public)
     }
 }
 
@@ -81,10 +104,14 @@ fn read(directory: &Path, file: &str) -> Result<Option<NodeKey>, Failure> {
 
 fn write_next(directory: &Path) -> io::Result<NodeKey> {
     let key = NodeKey::generate()?;
-    let mut file = Temporary::create(directory, NEXT, true)?;
-    file.write(&key)?;
-    file.rename(NEXT)?;
+    store_next(directory, &key)?;
     NodeKey::read(&key).map_err(io::Error::other)
+}
+
+fn store_next(directory: &Path, key: &[u8]) -> io::Result<()> {
+    let mut file = Temporary::create(directory, NEXT, true)?;
+    file.write(key)?;
+    file.rename(NEXT)
 }
 
 #[cfg(test)]
@@ -97,7 +124,7 @@ mod tests {
         let open = |known| Keyring::open(dir.path(), known).expect("keys");
         let first = open(None).used.public;
         assert_eq!(open(None).used.public, first);
-        open(Some(Keys::of(first))).settle(first).expect("renamed");
+        open(Some(Keys::of(first))).settle(first).expect("new")().expect("renamed");
         assert_ne!(open(None).used.public, first);
     }
 
@@ -107,12 +134,12 @@ mod tests {
         let used = |known| Keyring::open(dir.path(), Some(known)).ok().map(|it| it.used.public);
         let mut ring = Keyring::open(dir.path(), None).expect("a key");
         let old = ring.used.public;
-        ring.settle(old).expect("renamed");
-        let new = ring.make_next().expect("room");
-        assert_eq!(ring.make_next().ok(), Some(new));
+        ring.settle(old).expect("new")().expect("renamed");
+        let new = ring.make_next().expect("a key")().expect("room");
+        assert_eq!(ring.make_next().expect("a key")().ok(), Some(new));
         assert_eq!(used(Keys { current: old, next: Some(new) }), Some(old));
         assert_eq!(used(Keys::of(new)), Some(new));
-        ring.settle(new).expect("renamed");
+        ring.settle(new).expect("new")().expect("renamed");
         assert_eq!([used(Keys::of(old)), used(Keys::of(new))], [None, Some(new)]);
     }
 }

@@ -6,22 +6,24 @@
 mod copied;
 pub(crate) mod former;
 pub(crate) mod keyring;
+pub(crate) mod queued;
 pub(crate) mod snapshot;
+mod spare;
 pub(crate) mod temporary;
 #[cfg(test)]
 mod tests;
 pub(crate) mod untouched;
+pub(crate) mod writer;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::thread::{self, JoinHandle};
+use std::thread;
 
 use anyhow::{Context, anyhow};
 use common::identity::NodeName;
 use common::storage::{Disk, StorageError, is_full};
-use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 
 use crate::disk::temporary::Temporary;
@@ -36,17 +38,8 @@ pub(crate) struct DataDir {
     sync: bool,
     /// The file that was written last.
     open: Option<(String, File)>,
-    preparing: Option<Preparing>,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
     lock: File,
-}
-
-/// A file that is being allocated in the background.
-#[derive(Debug)]
-struct Preparing {
-    file: String,
-    bytes: u64,
-    thread: JoinHandle<io::Result<()>>,
 }
 
 impl DataDir {
@@ -62,7 +55,7 @@ impl DataDir {
             let synced = synced.with_context(|| format!("can't sync {}", path.display()));
             synced.map_err(Failure::Broken)?;
         }
-        Ok(Self { path, sync, open: None, preparing: None, lock })
+        Ok(Self { path, sync, open: None, lock })
     }
 
     /// The path of the directory.
@@ -98,12 +91,6 @@ impl DataDir {
         Ok(&self.open.as_ref().expect("just opened").1)
     }
 
-    /// If this file is being allocated, waits for the end.
-    fn prepared(&mut self, file: &str) -> Option<io::Result<()>> {
-        let Preparing { thread, .. } = self.preparing.take_if(|it| it.file == file)?;
-        Some(thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked"))))
-    }
-
     fn forget(&mut self, file: &str) {
         self.open.take_if(|(open, _)| open == file);
     }
@@ -132,25 +119,11 @@ impl Disk for DataDir {
 
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()> {
         self.forget(file);
-        let is_it = self.preparing.as_ref().is_some_and(|preparing| preparing.bytes == bytes);
-        match self.prepared(file) {
-            Some(outcome) if is_it => outcome,
-            Some(_) | None => allocate(&self.path, file, bytes, self.sync),
-        }
+        spare::create(&self.path, file, bytes, self.sync)
     }
 
     fn prepare(&mut self, file: &str, bytes: u64) -> io::Result<bool> {
-        if self.preparing.as_ref().is_some_and(|it| it.file == file) {
-            if self.preparing.as_ref().is_some_and(|it| !it.thread.is_finished()) {
-                return Ok(false);
-            }
-            return self.prepared(file).expect("it is this one").map(|()| true);
-        }
-        let (path, name, sync) = (self.path.clone(), file.to_owned(), self.sync);
-        let thread = thread::Builder::new().name("allocate".to_owned());
-        let thread = thread.spawn(move || allocate(&path, &name, bytes, sync))?;
-        self.preparing = Some(Preparing { file: file.to_owned(), bytes, thread });
-        Ok(false)
+        self.create(file, bytes).map(|()| true)
     }
 
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -180,9 +153,6 @@ impl Disk for DataDir {
 
     fn remove(&mut self, file: &str) -> io::Result<()> {
         self.forget(file);
-        if let Some(outcome) = self.prepared(file) {
-            outcome?;
-        }
         let path = self.path.join(file);
         let held = match File::open(&path) {
             // The file was being written, and has its final name now.
@@ -190,28 +160,11 @@ impl Disk for DataDir {
             opened => opened?,
         };
         fs::remove_file(&path)?;
-        // Freeing the page cache of a removed snapshot can take longer than the loop should wait,
-        // so a thread drops the last handle. If there is no thread, the loop has to wait.
+        // Freeing the page cache of a removed snapshot can take longer than the log should wait,
+        // so a thread drops the last handle. If there is no thread, the log has to wait.
         let _ = thread::Builder::new().name("release".to_owned()).spawn(move || drop(held));
         Ok(())
     }
-}
-
-/// Creates a file of zeros. Its room is reserved first, so that a full disk is noticed at once.
-/// Then the zeros are written, because the first sync of reserved blocks would cost an additional
-/// commit of the file system's journal.
-fn allocate(directory: &Path, file: &str, bytes: u64, sync: bool) -> io::Result<()> {
-    static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
-    let mut temporary = Temporary::create(directory, file, sync)?;
-    let length = i64::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge)?;
-    posix_fallocate(temporary.file(), 0, length)?;
-    let mut left = bytes;
-    while left > 0 {
-        let piece = &ZEROS[..usize::try_from(left).unwrap_or(usize::MAX).min(ZEROS.len())];
-        temporary.write(piece)?;
-        left -= piece.len() as u64;
-    }
-    temporary.rename(file)
 }
 
 /// The failure of a process that can't start from the files in `path`.

@@ -97,15 +97,21 @@ fn r23_what_was_saved_is_found_again() {
 fn a_segment_is_allocated_beside_the_running_node() {
     use std::os::unix::fs::MetadataExt;
     let dir = tempfile::tempdir().expect("a directory");
-    let mut disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
-    assert!(!disk.prepare("wal-1", 9 << 20).expect("room"));
-    disk.create("wal-1", 9 << 20).expect("it waits for what it has begun");
+    let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+    let (mut disk, _synced) = queued::QueuedDisk::start(disk).expect("a thread");
+    assert!(!disk.prepare("wal-1", 8 << 20).expect("room"));
+    disk.create("wal-1", 9 << 20).expect("it takes over what it has begun");
+    disk.write("wal-1", 0, b"first").expect("queued");
+    assert!(!dir.path().join("wal-1").exists(), "the writer gives it its name");
+    disk.wait();
+    assert!(fs::read(dir.path().join("wal-1")).expect("a file").starts_with(b"first\0"));
     let metadata = fs::metadata(dir.path().join("wal-1")).expect("a file");
     assert_eq!(metadata.len(), 9 << 20);
     assert!(metadata.blocks() * 512 >= 9 << 20);
     while !disk.prepare("wal-2", 1 << 20).expect("room") {
         thread::yield_now();
     }
+    disk.wait();
     assert!(!names(dir.path()).iter().any(|file| file.ends_with(TEMPORARY)));
 }
 
@@ -189,6 +195,6 @@ fn d4_full_is_full() {
 #[test]
 fn a_disk_without_a_size_has_no_limit() {
     let (path, lock) = (PathBuf::from("/proc"), File::open("/dev/null").expect("there"));
-    let disk = DataDir { path, sync: false, open: None, preparing: None, lock };
+    let disk = DataDir { path, sync: false, open: None, lock };
     assert_eq!(disk.total_bytes(), u64::MAX);
 }

@@ -5,37 +5,67 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use common::identity::NodeId;
-use common::node::files::Storage;
-use common::node::{Node, Record};
-use common::node::{Snapshot, Task};
-use common::ops::metrics::Histogram;
+use common::node::{Node, Snapshot, Submitted, Task};
 use common::ops::reply::Reply;
 use common::protocol::{Answer, Effects, Input, Outbox, Protocol, RequestId};
-use common::storage::Save;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::disk::DataDir;
+use crate::disk::writer::Synced;
 use crate::driver::additions::Additions;
 use crate::driver::{Driver, inviting};
 use crate::peers::{PeerInput, snapshot, verify};
-use crate::watchdog;
+use crate::{place, watchdog};
 
 /// How often to check whether a full disk has room again.
 pub(super) const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Driver {
-    /// Sends what may leave early, saves the records, and sends the rest. Returns whether the
-    /// node's state has to be reported.
+    /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
+    /// busy. Returns whether the node's state has to be reported.
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
         self.look_for_room(0, &mut effects)?;
-        self.node.flush(self.now(), &mut effects);
-        let early = self.deliver(effects.take_early())?;
-        let (delay, syncs) = (self.faults.disk_delay(), &mut self.clients.meter.syncs);
-        let outbox = match self.loss.has_happened() {
-            true => effects.commit(&mut self.loss)?,
-            false => effects.commit(&mut Timed { storage: &mut self.storage, delay, syncs })?,
+        let (now, was_syncing) = (self.now(), self.node.is_syncing());
+        let Submitted { outbox, group, .. } = match self.loss.has_happened() {
+            true => self.node.submit(now, effects, &mut self.loss)?,
+            false => self.node.submit(now, effects, &mut self.storage)?,
         };
-        Ok(self.deliver(outbox)? || early)
+        let is_news = self.deliver(outbox)?;
+        if !was_syncing {
+            self.ask_for_listing();
+            self.storage.disk_mut().submit(group, self.faults.disk_delay());
+        }
+        Ok(is_news || self.is_view_behind && self.node.is_identity_durable())
+    }
+
+    /// Commits, and blocks until all records are durable.
+    pub(super) fn commit_and_wait(&mut self, effects: Effects<Node>) -> io::Result<()> {
+        self.commit(effects)?;
+        while self.node.is_syncing() {
+            self.storage.disk_mut().wait();
+            let mut effects = Effects::default();
+            while let Ok(synced) = self.synced.try_recv() {
+                self.on_synced(synced, &mut effects)?;
+            }
+            self.commit(effects)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn on_synced(
+        &mut self,
+        synced: Synced,
+        effects: &mut Effects<Node>,
+    ) -> io::Result<()> {
+        match synced {
+            Synced::Group(group, took) => {
+                self.clients.meter.syncs.add(took);
+                self.node.step(self.now(), Input::Durable(group), effects);
+            }
+            Synced::Lost(file) => self.on_loss(file, effects),
+            Synced::Failed(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// See [`Node::look_for_room`]. A full disk is not checked again for a while.
@@ -52,8 +82,9 @@ impl Driver {
         match watchdog::at_disk(|| self.node.look_for_room(now, &mut self.storage, bytes, effects))
         {
             Ok(room) => self.full_since = room.is_full().then(Instant::now),
-            // The directory is gone, and the next look for the files will find that.
-            Err(_) if self.storage.disk().lost_file(false).is_some() => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.on_loss(place::LOCK, effects);
+            }
             Err(error) => return Err(error),
         }
         Ok(())
@@ -129,20 +160,14 @@ impl Driver {
             Task::Verify(node, key, address) => {
                 verify::start(node, key, address, self.peers.shared().clone());
             }
-            Task::MakeKey => match watchdog::at_disk(|| self.keyring.make_next()) {
-                Ok(key) => {
-                    let inputs = self.peers.shared().inputs.clone();
-                    tokio::spawn(async move { inputs.send(PeerInput::KeyMade(key)).await });
-                }
-                Err(error) => tracing::error!(%error, "can't store a new key; keeping the old one"),
-            },
+            Task::MakeKey => self.make_key(),
             Task::Receive(_, reception) => {
                 if let Some(answer) = self.newcomers.pop_front() {
                     let _ = answer.send(reception); // Its connection may be gone.
                 }
             }
             Task::Release(kind, mark) => {
-                watchdog::at_disk(|| self.storage.release(kind, mark))?;
+                self.storage.release(kind, mark)?;
                 // The disk may have room again, so it is checked at once.
                 let before = |_| Instant::now().checked_sub(ROOM_INTERVAL);
                 self.full_since = self.full_since.and_then(before);
@@ -150,6 +175,25 @@ impl Driver {
             Task::Retire => self.leave(),
         }
         Ok(())
+    }
+
+    /// The log writer stores the key, after the rename of the previous one.
+    fn make_key(&mut self) {
+        let (store, (tell, stored)) = (self.keyring.make_next(), oneshot::channel());
+        self.storage.disk_mut().queue(move |_| {
+            let _ = tell.send(store.and_then(|store| store())); // The process may be ending.
+            Ok(())
+        });
+        let inputs = self.peers.shared().inputs.clone();
+        tokio::spawn(async move {
+            match stored.await {
+                Ok(Ok(key)) => drop(inputs.send(PeerInput::KeyMade(key)).await),
+                Ok(Err(error)) => {
+                    tracing::error!(%error, "can't store a new key; keeping the old one");
+                }
+                Err(_) => {} // The disk has failed, and the process ends.
+            }
+        });
     }
 
     fn write(&self, snapshot: Snapshot) {
@@ -160,25 +204,5 @@ impl Driver {
     fn address_of(&self, peer: NodeId) -> Option<String> {
         let mut members = self.node.other_members();
         members.find(|member| member.id == peer).map(|member| member.address.clone())
-    }
-}
-
-/// Storage whose syncs are timed, and delayed if a fault requires it. The loop waits for them, as it
-/// would for a slow disk.
-struct Timed<'a> {
-    storage: &'a mut Storage<DataDir>,
-    delay: Duration,
-    syncs: &'a mut Histogram,
-}
-
-impl Save<Record> for Timed<'_> {
-    fn save(&mut self, records: &[Record]) -> io::Result<()> {
-        let begun = Instant::now();
-        let outcome = watchdog::at_disk(|| {
-            std::thread::sleep(self.delay);
-            self.storage.save(records)
-        });
-        self.syncs.add(begun.elapsed());
-        outcome
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use common::node::Node;
 use common::protocol::{Effects, Input, Protocol};
 use common::raft::{Raft, Standing};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::control::ClientInput;
 use crate::driver::Driver;
@@ -26,6 +26,9 @@ const LEAVE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// How long the last lines may take. Clients that have not read them by then lose them.
 const END_TIME_MAX: Duration = Duration::from_millis(2_500);
+
+/// How much of that the last syncs may take. Clients whose answers wait for them get none.
+const SYNC_TIME_MAX: Duration = Duration::from_millis(2_000);
 
 /// How long to wait for requests that were read before the end began.
 const LAST_REQUESTS_TIME_MAX: Duration = Duration::from_millis(100);
@@ -100,6 +103,16 @@ impl Driver {
         }
         self.node.step(self.now(), Input::Stop, &mut effects);
         self.commit(effects)?;
+        let begun = Instant::now();
+        while self.node.is_syncing()
+            && let Ok(Some(synced)) = timeout_at(begun + SYNC_TIME_MAX, self.synced.recv()).await
+        {
+            let mut effects = Effects::default();
+            self.on_synced(synced, &mut effects)?;
+            self.commit(effects)?;
+        }
+        self.storage.disk_mut().submit(None, Duration::ZERO);
+        drop(self.storage);
         while self.clients.has_more() {
             self.clients.flush();
         }
@@ -108,10 +121,12 @@ impl Driver {
             self.client_writers.close();
             self.client_writers.wait().await;
             self.peers.finish().await;
+            // The channel ends with the log writer.
+            let _ = timeout_at(begun + SYNC_TIME_MAX, self.synced.recv()).await;
         };
         tokio::select! {
             () = written => {}
-            () = tokio::time::sleep(END_TIME_MAX) => tracing::warn!("dropping slow clients"),
+            () = tokio::time::sleep_until(begun + END_TIME_MAX) => tracing::warn!("dropping slow clients"),
             name = signals.next() => tracing::warn!(signal = name, "exiting immediately"),
         }
         Ok(())

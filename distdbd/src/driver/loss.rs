@@ -5,7 +5,6 @@
 //! acknowledgements. It keeps running, because its memory may be the only copy of the data.
 
 use std::io;
-use std::time::Duration;
 
 use common::node::{Node, Record};
 use common::ops::cluster::{Explain, Fact};
@@ -15,13 +14,8 @@ use common::ops::request::{Kind, Request};
 use common::ops::status::{Check, Health};
 use common::protocol::{Effects, Input, Protocol};
 use common::storage::Save;
-use tokio::time::Instant;
 
 use crate::driver::Driver;
-use crate::watchdog;
-
-/// How often the files are looked for.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const ADVICE: &str = "if no other node has the data, run distdbctl backup --read stale FILE before \
                       you stop this one; then restore it, or join again";
@@ -29,7 +23,6 @@ const ADVICE: &str = "if no other node has the data, run distdbctl backup --read
 /// Whether the node still has its files.
 #[derive(Debug, Default)]
 pub(crate) struct Loss {
-    checked: Option<Instant>,
     /// What is missing, as a sentence.
     what: Option<String>,
 }
@@ -70,14 +63,25 @@ impl Save<Record> for Loss {
 }
 
 impl Driver {
-    /// Looks for the files if that is due. It must not run between an input and its commit.
+    /// Takes the log writer's listing of the files, if a new one has come.
     pub(super) fn look_for_files(&mut self, effects: &mut Effects<Node>) {
-        let is_due = self.loss.checked.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
-        if !is_due || self.loss.has_happened() {
+        if let Some(file) = self.storage.disk_mut().take_listing() {
+            self.on_loss(&file, effects);
+        }
+    }
+
+    /// Asks for the next one, if that is due. It also has the free space.
+    pub(super) fn ask_for_listing(&mut self) {
+        if self.storage.disk().is_listing_due() && !self.loss.has_happened() {
+            let (needed, needs_key) = (self.storage.needed(), self.keyring.is_settled());
+            self.storage.disk_mut().list(needed, needs_key);
+        }
+    }
+
+    pub(super) fn on_loss(&mut self, file: &str, effects: &mut Effects<Node>) {
+        if self.loss.has_happened() {
             return;
         }
-        self.loss.checked = Some(Instant::now());
-        let Some(file) = watchdog::at_disk(|| self.missing_file()) else { return };
         let what =
             format!("{} was deleted or replaced", self.storage.disk().path().join(file).display());
         tracing::error!("{what}, so this node refuses writes and leaves its peers; {ADVICE}");
@@ -86,11 +90,5 @@ impl Driver {
             self.peers.disconnect(peer);
             self.node.step(self.now(), Input::PeerDown(peer), effects);
         }
-    }
-
-    /// Other errors of the disk are left to the next write.
-    fn missing_file(&self) -> Option<String> {
-        let lost = self.storage.disk().lost_file(self.storage.owner().is_some());
-        lost.map(str::to_owned).or_else(|| self.storage.missing_file().ok().flatten())
     }
 }

@@ -8,6 +8,7 @@ use common::time::Time;
 use tokio::time::{Instant, Sleep};
 
 use crate::control::ClientInput;
+use crate::disk::writer::Synced;
 use crate::driver::Driver;
 use crate::driver::delivery::ROOM_INTERVAL;
 use crate::peers::PeerInput;
@@ -31,6 +32,7 @@ pub(super) enum Wake {
     Peer(PeerInput),
     Client(ClientInput),
     Written(Written),
+    Synced(Synced),
     Deadline,
     Drained,
     /// A client may have room for more lines.
@@ -44,7 +46,12 @@ impl Wake {
         match self {
             Self::Peer(input) => input.bytes(),
             Self::Client(input) => input.bytes(),
-            Self::Written(_) | Self::Deadline | Self::Drained | Self::Room | Self::Signal(_) => 0,
+            Self::Written(_)
+            | Self::Synced(_)
+            | Self::Deadline
+            | Self::Drained
+            | Self::Room
+            | Self::Signal(_) => 0,
         }
     }
 }
@@ -87,6 +94,7 @@ impl Driver {
             biased;
             name = signals.next() => Wake::Signal(name),
             // Before the inputs: under load, polling always finds one.
+            synced = self.synced.recv() => Wake::Synced(synced.unwrap_or_else(Synced::ended)),
             Some(outcome) = self.written.recv() => Wake::Written(outcome),
             Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
             Some(input) = self.client_inputs.recv(), if !congested => Wake::Client(input),
@@ -104,7 +112,10 @@ impl Driver {
     /// Polls the sockets until there is an input. Other processes come first: the one that is
     /// waited for may need this processor.
     async fn stay_awake(&mut self, until: Instant) {
-        while self.peer_inputs.is_empty() && self.client_inputs.is_empty() && Instant::now() < until
+        while self.peer_inputs.is_empty()
+            && self.client_inputs.is_empty()
+            && self.synced.is_empty()
+            && Instant::now() < until
         {
             std::thread::yield_now();
             tokio::task::yield_now().await;

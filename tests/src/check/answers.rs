@@ -67,7 +67,12 @@ impl AnsweredOnce {
                 self.open.remove(&(node, *id));
                 self.abandoned.insert((node, *id));
             }
-            Input::Start | Input::Tick | Input::Stop | Input::Retire | Input::Disk(_) => {}
+            Input::Start
+            | Input::Tick
+            | Input::Stop
+            | Input::Retire
+            | Input::Durable(_)
+            | Input::Disk(_) => {}
             Input::PeerUp(_) | Input::PeerDown(_) | Input::Message { .. } | Input::Wall(_) => {}
             Input::SnapshotWritten(_)
             | Input::CausalWritten(_)

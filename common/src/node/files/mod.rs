@@ -46,7 +46,7 @@ use crate::node::Identity;
 use crate::raft;
 use crate::storage::snapshot::Kind;
 use crate::storage::wal::{self, Wal};
-use crate::storage::{Capacity, Disk, Owner, Room, TEMPORARY};
+use crate::storage::{Capacity, Disk, Needed, Owner, Room, TEMPORARY};
 
 /// The name of the record's file.
 pub const RECORD: &str = "node";
@@ -112,17 +112,11 @@ impl<D: Disk> Storage<D> {
         Ok(Capacity { bytes, newest })
     }
 
-    /// A file that a restart would need, and that somebody has deleted.
-    ///
-    /// # Errors
-    ///
-    /// The disk has failed.
-    pub fn missing_file(&self) -> io::Result<Option<String>> {
-        let files = self.disk.files()?;
-        if self.has_record && !files.iter().any(|file| file == RECORD) {
-            return Ok(Some(RECORD.to_owned()));
-        }
-        Ok(self.log.as_ref().and_then(|log| log.missing_among(&files)))
+    /// The files that a restart would need: somebody may have deleted them.
+    pub fn needed(&self) -> Needed {
+        let mut needed = self.log.as_ref().map(Wal::needed).unwrap_or_default();
+        needed.files.splice(..0, self.has_record.then(|| RECORD.to_owned()));
+        needed
     }
 
     /// How many bytes a commit may add to the log even if the disk is full.
@@ -137,11 +131,7 @@ impl<D: Disk> Storage<D> {
     ///
     /// The disk has failed.
     pub fn release(&mut self, kind: Kind, mark: u64) -> io::Result<()> {
-        for file in self.disk.files()? {
-            if kind.mark_of(&file).is_some_and(|other| other < mark) {
-                self.disk.remove(&file)?;
-            }
-        }
+        self.disk.remove_snapshots(kind, mark)?;
         self.log.as_mut().map_or(Ok(()), |log| log.release(&mut self.disk, kind, mark))
     }
 
@@ -153,6 +143,20 @@ impl<D: Disk> Storage<D> {
     /// The node that the files belong to; `None` before it has been part of a cluster.
     pub fn owner(&self) -> Option<Owner> {
         self.owner
+    }
+
+    /// The same files through another view of their disk, with what else `convert` returns.
+    ///
+    /// # Errors
+    ///
+    /// That of `convert`.
+    pub fn through<E: Disk, T>(
+        self,
+        convert: impl FnOnce(D) -> io::Result<(E, T)>,
+    ) -> io::Result<(Storage<E>, T)> {
+        let Self { disk, segment_bytes, owner, has_record, log, vote } = self;
+        let (disk, rest) = convert(disk)?;
+        Ok((Storage { disk, segment_bytes, owner, has_record, log, vote }, rest))
     }
 
     /// Where the files are.

@@ -3,6 +3,7 @@
 //! Ids such as `R6` and `M1` refer to the cases in `spec/PROPERTIES.md`; tests quote the
 //! requirement. The tests of [`crate::desk`] use the same [`Members`].
 
+mod disks;
 mod elections;
 mod load;
 mod logs;
@@ -74,6 +75,7 @@ pub(crate) struct Members<P: Member> {
     pub(crate) now: Time,
     pub(crate) nodes: BTreeMap<u64, P>,
     pub(crate) disks: BTreeMap<u64, Saved>,
+    slow: BTreeMap<u64, disks::SlowDisk<P>>,
     /// Sender, receiver, message.
     pub(crate) pool: Vec<(u64, u64, P::Message)>,
     pub(crate) events: Vec<(u64, Event)>,
@@ -97,6 +99,7 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
             now: Time::default(),
             nodes,
             disks,
+            slow: BTreeMap::new(),
             pool: Vec::new(),
             events: Vec::new(),
             answers: Vec::new(),
@@ -230,6 +233,9 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
         let mut effects = crate::protocol::Effects::default();
         effects.allowance = Allowance::of(self.room);
         inputs.into_iter().for_each(|input| raft.step(self.now, input, &mut effects));
+        if let Some(disk) = self.slow.get_mut(&node) {
+            return [disk.submit(self.now, raft, effects), Outbox::default()];
+        }
         raft.flush(self.now, &mut effects);
         let early = effects.take_early();
         let disk = self.disks.get_mut(&node).expect("each has one");

@@ -1,0 +1,146 @@
+//! Commits that do not wait for the disk.
+//!
+//! ```text
+//!  driver                    node                        log writer
+//!    │── inputs, submit ──────▶│── group 1 ─────────────────▶│
+//!    │◀─ what promises nothing │                             │ write, sync
+//!    │── inputs, submit ──────▶│ keeps its changes           │
+//!    │── Durable(1), submit ──▶│── group 2: these changes ──▶│
+//!    │◀─ what waited for 1 ────│
+//! ```
+//!
+//! An effect waits only for the mode that it speaks of. So a slow sync of Raft's log does not delay
+//! broadcast mode, and neither delays a read of what a majority has.
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::time::Duration;
+
+use crate::causal::Causal;
+use crate::node::{Node, Record};
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::protocol::held::{Held, Needs, Saving, Wait};
+use crate::protocol::{Effects, Group, Input, Outbox, Protocol};
+use crate::raft::Raft;
+use crate::storage::Save;
+use crate::time::Time;
+
+/// The result of [`Node::submit`].
+#[derive(Debug)]
+#[non_exhaustive]
+#[must_use]
+pub struct Submitted {
+    /// What may leave now.
+    pub outbox: Outbox<Node>,
+    /// The records that were given to the storage, if any. The driver passes this to
+    /// [`Input::Durable`] when they are synced, and then calls [`Node::submit`] again.
+    pub group: Option<Group>,
+}
+
+/// The group that is being synced, and what waits for it.
+#[derive(Debug, Default)]
+pub(super) struct Syncing {
+    pub(super) held: Held<Node>,
+    running: Option<Running>,
+    /// The number of groups so far.
+    groups: u64,
+    /// How long the last one took.
+    took: Duration,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Running {
+    group: Group,
+    since: Time,
+}
+
+impl Node {
+    /// Ends a batch of steps, like [`Protocol::flush`] with [`Effects::commit`], but `storage` only
+    /// has to begin saving. The node can take further steps meanwhile. A driver uses either this
+    /// or the other two, never both.
+    ///
+    /// # Errors
+    ///
+    /// The disk has failed: nothing may leave, and the node must not go on.
+    pub fn submit(
+        &mut self,
+        now: Time,
+        mut effects: Effects<Self>,
+        storage: &mut impl Save<Record>,
+    ) -> io::Result<Submitted> {
+        let is_busy = self.syncing.running.is_some();
+        effects.saving = if is_busy { Saving::Postponed } else { Saving::Begun };
+        self.end_held_watches(&mut effects);
+        self.flush(now, &mut effects);
+        let mut group = None;
+        if is_busy {
+            assert!(effects.records().is_empty(), "one group at a time");
+        } else if effects.records().is_empty() {
+            self.syncing.held.begin();
+            self.syncing.held.release();
+        } else {
+            storage.save(effects.records())?;
+            self.syncing.held.begin();
+            self.syncing.groups += 1;
+            group = Some(Group(self.syncing.groups));
+            self.syncing.running = group.map(|group| Running { group, since: now });
+        }
+        let identity = self.broadcast.wait();
+        let raft = self.raft().map_or(Wait::Over, |raft| raft.wait(is_busy));
+        let causal = self.causal.as_ref().map_or(Wait::Over, Causal::wait);
+        let outbox = self.syncing.held.pass(effects, |needs| match needs {
+            Needs::Nothing => Wait::Over,
+            Needs::Identity => identity,
+            Needs::Raft => raft,
+            Needs::Causal => causal,
+            Needs::Visible => identity.max(causal),
+        });
+        Ok(Submitted { outbox, group })
+    }
+
+    pub(super) fn on_durable(&mut self, now: Time, group: Group, effects: &mut Effects<Self>) {
+        let Some(running) = self.syncing.running.take_if(|running| running.group == group) else {
+            return;
+        };
+        self.syncing.took = now.since(running.since);
+        self.syncing.held.release();
+        self.step_all(now, &Input::Durable(group), effects);
+    }
+
+    /// Ends the watches whose lines pile up behind a disk that hangs.
+    fn end_held_watches(&mut self, effects: &mut Effects<Self>) {
+        if !self.syncing.held.is_full() {
+            return;
+        }
+        for watch in self.watches.requests() {
+            if self.syncing.held.wait_of(watch.connection) != Wait::Over {
+                let message = "the node's disk is too slow: too many changes wait for it";
+                let failure = Failure::new(ErrorCode::Overloaded, message);
+                self.end_watch(watch, Some(failure), effects);
+            }
+        }
+    }
+
+    /// Whether a group of records is being synced.
+    pub fn is_syncing(&self) -> bool {
+        self.syncing.running.is_some()
+    }
+
+    /// How long the last sync took, or the running one so far if that is longer.
+    pub fn sync_time(&self, now: Time) -> Duration {
+        let running = self.syncing.running.map(|running| now.since(running.since));
+        self.syncing.took.max(running.unwrap_or_default())
+    }
+
+    /// Whether [`Self::hello`] has only what is on the disk. If not, peers must not hear it yet.
+    pub fn is_identity_durable(&self) -> bool {
+        self.broadcast.wait() == Wait::Over
+    }
+
+    /// The last entry of Raft's log that is on this node's disk.
+    pub fn durable_index(&self) -> u64 {
+        self.raft().map_or(0, Raft::durable_index)
+    }
+}

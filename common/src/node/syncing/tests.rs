@@ -1,0 +1,148 @@
+use super::*;
+use crate::modes::Mode;
+use crate::node::mismatch::tests::{Void, founder};
+use crate::ops::reply::Reply;
+use crate::ops::request::Call;
+use crate::protocol::{Answer, RequestId};
+use crate::sizes::{UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
+
+/// The only node of a cluster, whose syncs end when a test says so.
+struct Driven {
+    node: Node,
+    group: Option<Group>,
+    requests: u64,
+    /// By connection.
+    answers: Vec<(u64, Answer)>,
+}
+
+impl Driven {
+    fn start(mode: Mode) -> Self {
+        let mut it = Self { node: founder(mode), group: None, requests: 0, answers: Vec::new() };
+        it.step(Input::Start);
+        it.sync_all();
+        it
+    }
+
+    fn step(&mut self, input: crate::node::Input) {
+        let (now, mut effects) = (Time::default(), Effects::default());
+        self.node.step(now, input, &mut effects);
+        let submitted = self.node.submit(now, effects, &mut Void).expect("nothing can fail");
+        self.group = submitted.group.or(self.group);
+        let answers = submitted.outbox.answers.into_iter();
+        self.answers.extend(answers.map(|(id, answer)| (id.connection, answer)));
+    }
+
+    fn ask(&mut self, connection: u64, line: &str) {
+        self.requests += 1;
+        let call = Call::parse(line.as_bytes()).expect("a request");
+        self.step(Input::Request { id: RequestId { connection, sequence: self.requests }, call });
+    }
+
+    fn put(&mut self, connection: u64, key: &str, value: &str) {
+        self.ask(connection, &format!(r#"{{"op":"put","key":"{key}","value":"{value}"}}"#));
+    }
+
+    fn sync(&mut self) {
+        let group = self.group.take().expect("a sync is running");
+        self.step(Input::Durable(group));
+    }
+
+    fn sync_all(&mut self) {
+        while self.group.is_some() {
+            self.sync();
+        }
+    }
+
+    /// The connections that were answered since the last call.
+    fn answered(&mut self) -> Vec<u64> {
+        self.answers.drain(..).map(|(connection, _)| connection).collect()
+    }
+}
+
+#[test]
+fn writes_during_a_sync_share_the_next_one() {
+    for mode in [Mode::Raft, Mode::Causal] {
+        let mut it = Driven::start(mode);
+        (1..=3).for_each(|connection| it.put(connection, "k", "v"));
+        assert_eq!(it.answered(), [0; 0], "{mode:?}");
+        it.sync();
+        assert_eq!(it.answered(), [1], "{mode:?}");
+        it.sync();
+        assert_eq!(it.answered(), [2, 3], "{mode:?}");
+    }
+}
+
+#[test]
+fn reads_and_reports_do_not_wait_for_a_sync_of_other_keys() {
+    for mode in [Mode::Raft, Mode::Causal] {
+        let mut it = Driven::start(mode);
+        it.put(1, "k", "v");
+        it.ask(2, r#"{"op":"get","key":"other"}"#);
+        it.ask(3, r#"{"op":"status"}"#);
+        it.ask(4, r#"{"op":"explain"}"#);
+        assert_eq!(it.answered(), [2, 3, 4], "{mode:?}");
+    }
+}
+
+#[test]
+fn nobody_sees_a_causal_write_before_it_is_durable() {
+    let mut it = Driven::start(Mode::Causal);
+    it.ask(2, r#"{"op":"watch","prefix":""}"#);
+    it.ask(3, r#"{"op":"wait","for":"key k"}"#);
+    assert_eq!(it.answered(), [2]);
+    it.put(1, "k", "v");
+    it.ask(4, r#"{"op":"get","key":"k"}"#);
+    it.ask(5, r#"{"op":"list","prefix":""}"#);
+    it.ask(6, r#"{"op":"get","key":"other"}"#);
+    let [(6, Answer::Reply(_, Ok(Reply::Get(other))))] = it.answers.as_slice() else {
+        panic!("{:?}", it.answers)
+    };
+    assert_eq!(other.context.as_deref(), Some(""), "it has no dot of the write");
+    it.sync();
+    let mut answered = it.answered();
+    answered.sort_unstable();
+    assert_eq!(answered, [1, 2, 3, 4, 5, 6]);
+}
+
+#[test]
+fn a_causal_key_is_not_missing_before_its_deletion_is_durable() {
+    let mut it = Driven::start(Mode::Causal);
+    it.put(1, "k", "v");
+    it.sync_all();
+    it.ask(1, r#"{"op":"delete","key":"k"}"#);
+    it.ask(2, r#"{"op":"get","key":"k"}"#);
+    assert_eq!(it.answered(), [1]);
+}
+
+#[test]
+fn a_report_does_not_overtake_a_causal_write_of_its_connection() {
+    let mut it = Driven::start(Mode::Causal);
+    it.put(1, "k", "v");
+    it.ask(1, r#"{"op":"status"}"#);
+    assert_eq!(it.answered(), [0; 0]);
+    it.sync();
+    assert!(matches!(it.answers[..], [_, (1, Answer::Reply(_, Ok(Reply::Status(_))))]));
+}
+
+#[test]
+fn a_completion_counts_only_for_its_own_group() {
+    let mut it = Driven::start(Mode::Raft);
+    it.put(1, "k", "v");
+    let first = it.group.expect("it is running");
+    it.put(2, "k", "w");
+    it.sync();
+    it.step(Input::Durable(first));
+    assert_eq!(it.answered(), [1]);
+}
+
+#[test]
+fn writes_wait_outside_the_log_while_the_backlog_is_full() {
+    let mut it = Driven::start(Mode::Raft);
+    let (value, writes) = ("v".repeat(VALUE_BYTES_MAX), UNSYNCED_BYTES_MAX / VALUE_BYTES_MAX + 2);
+    (0..writes).for_each(|_| it.put(1, "k", &value));
+    let backlog = it.node.raft().expect("it has a log").log().bytes();
+    assert!(backlog < (UNSYNCED_BYTES_MAX + VALUE_BYTES_MAX) as u64, "{backlog}");
+    it.sync_all();
+    assert!(it.answers.iter().all(|(_, answer)| matches!(answer, Answer::Reply(_, Ok(_)))));
+    assert_eq!(it.answered().len(), writes);
+}

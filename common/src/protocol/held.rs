@@ -1,0 +1,167 @@
+//! Effects that wait for the disk while the node goes on.
+//!
+//! Records are saved in groups, and one group is being synced at a time. So an effect waits for
+//! nothing, for that group, or for the next one. Effects with the same [`Needs`] keep their order,
+//! and so do the answers to one connection.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::identity::NodeId;
+use crate::protocol::{Effects, Outbox, Protocol, Recipients};
+
+/// The most messages or answers that wait for one group. Only a disk that hangs gets this far.
+/// Further messages are dropped, as a broken link would drop them.
+const HELD_MAX: usize = 65_536;
+
+/// A group of records that is on its way to the disk. Only the node makes one. Its driver returns
+/// it with [`crate::protocol::Input::Durable`] after the sync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Group(pub(crate) u64);
+
+/// The part of a node's state that must be durable before an effect leaves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Needs {
+    #[default]
+    Nothing,
+    /// The node's identity and its members.
+    Identity,
+    Raft,
+    Causal,
+    /// Both `Identity` and `Causal`: all that clients may see. Raft shows them only what a majority
+    /// has.
+    Visible,
+}
+
+/// What a flush does with unsaved changes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Saving {
+    /// It saves them, and they are durable before the next step: [`Effects::commit`].
+    #[default]
+    Blocking,
+    /// It saves them as a new group.
+    Begun,
+    /// It leaves them for later, because a group is being synced.
+    Postponed,
+}
+
+/// The group that an effect waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Wait {
+    Over,
+    Running,
+    Next,
+}
+
+/// The effects that have not left yet.
+pub(crate) struct Held<P: Protocol> {
+    /// By [`Wait`].
+    stages: [Stage<P>; 3],
+}
+
+struct Stage<P: Protocol> {
+    outbox: Outbox<P>,
+    /// The connections that have answers in it.
+    connections: BTreeSet<u64>,
+}
+
+impl<P: Protocol> fmt::Debug for Held<P> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let counts = |it: &Stage<P>| (it.outbox.messages.len(), it.outbox.answers.len());
+        formatter.debug_list().entries(self.stages.iter().map(counts)).finish()
+    }
+}
+
+impl<P: Protocol> Default for Held<P> {
+    fn default() -> Self {
+        let stage = |_| Stage { outbox: Outbox::default(), connections: BTreeSet::new() };
+        Self { stages: std::array::from_fn(stage) }
+    }
+}
+
+impl<P: Protocol> Held<P> {
+    /// Keeps the effects that have to wait, and returns all that may leave.
+    pub(crate) fn pass(&mut self, effects: Effects<P>, wait: impl Fn(Needs) -> Wait) -> Outbox<P> {
+        let Effects { early, messages, disconnects, answers, tasks, events, .. } = effects;
+        self.outbox(Wait::Over).append(early);
+        self.outbox(Wait::Over).events.extend(events);
+        for (needs, envelope) in messages {
+            let (wait, held) = (wait(needs), &mut self.outbox(wait(needs)).messages);
+            if wait == Wait::Over || held.len() < HELD_MAX {
+                held.push(envelope);
+            }
+        }
+        for (needs, peer) in disconnects {
+            self.outbox(wait(needs)).disconnects.push(peer);
+        }
+        for (needs, (request, answer)) in answers {
+            let wait = wait(needs).max(self.wait_of(request.connection));
+            if wait != Wait::Over {
+                self.stages[wait as usize].connections.insert(request.connection);
+            }
+            self.outbox(wait).answers.push((request, answer));
+        }
+        for (needs, task) in tasks {
+            self.outbox(wait(needs)).tasks.push(task);
+        }
+        std::mem::take(self.outbox(Wait::Over))
+    }
+
+    fn outbox(&mut self, wait: Wait) -> &mut Outbox<P> {
+        &mut self.stages[wait as usize].outbox
+    }
+
+    /// What the last answer to a connection waits for.
+    pub(crate) fn wait_of(&self, connection: u64) -> Wait {
+        let has_it = |wait: &Wait| self.stages[*wait as usize].connections.contains(&connection);
+        [Wait::Next, Wait::Running].into_iter().find(has_it).unwrap_or(Wait::Over)
+    }
+
+    /// The next group is being synced.
+    pub(crate) fn begin(&mut self) {
+        assert!(self.stages[Wait::Running as usize].connections.is_empty(), "one at a time");
+        self.stages.swap(Wait::Running as usize, Wait::Next as usize);
+    }
+
+    /// The running group is durable.
+    pub(crate) fn release(&mut self) {
+        self.stages[Wait::Running as usize].connections.clear();
+        let released = std::mem::take(self.outbox(Wait::Running));
+        self.outbox(Wait::Over).append(released);
+    }
+
+    /// There is a new link to `peer`: what was meant for the previous one is dropped.
+    pub(crate) fn forget(&mut self, peer: NodeId) {
+        for Stage { outbox, .. } in &mut self.stages {
+            outbox.disconnects.retain(|other| *other != peer);
+            for envelope in &mut outbox.messages {
+                let all = envelope.to.as_slice();
+                if all.contains(&peer) {
+                    let others = all.iter().copied().filter(|other| *other != peer);
+                    envelope.to = Recipients::Each(others.collect());
+                }
+            }
+            outbox.messages.retain(|envelope| !envelope.to.as_slice().is_empty());
+        }
+    }
+
+    /// Whether so many answers wait that watches must not add more.
+    pub(crate) fn is_full(&self) -> bool {
+        self.stages[Wait::Next as usize].outbox.answers.len() > HELD_MAX
+            || self.stages[Wait::Running as usize].outbox.answers.len() > HELD_MAX
+    }
+}
+
+impl<P: Protocol> Outbox<P> {
+    /// Adds what leaves after this.
+    pub fn append(&mut self, later: Self) {
+        fn append<T>(all: &mut Vec<T>, mut later: Vec<T>) {
+            if all.is_empty() { *all = later } else { all.append(&mut later) }
+        }
+        append(&mut self.messages, later.messages);
+        append(&mut self.disconnects, later.disconnects);
+        append(&mut self.answers, later.answers);
+        append(&mut self.tasks, later.tasks);
+        append(&mut self.events, later.events);
+    }
+}

@@ -1,0 +1,244 @@
+//! The data directory as the loop sees it. Changes are queued for the log writer, which makes them
+//! in their order, so a crash leaves what it would leave without a queue. Questions are answered
+//! from the writer's last listing.
+//!
+//! The loop calls the file system only if writes outrun the allocation of the next segment. Then it
+//! reserves the space itself, which needs no sync.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
+
+use common::protocol::Group;
+use common::storage::snapshot::Kind;
+use common::storage::{Disk, Needed};
+
+use crate::disk::DataDir;
+use crate::disk::spare::{Filling, Spare};
+use crate::disk::writer::{self, Change, Job, Synced};
+
+/// A listing is made again when it is older than this.
+const LISTING_AGE: Duration = Duration::from_millis(50);
+
+/// A data directory whose changes are made in the background.
+pub(crate) struct QueuedDisk {
+    path: PathBuf,
+    sync: bool,
+    jobs: Sender<Job>,
+    /// The changes that the writer was not given yet.
+    changes: Vec<Change>,
+    filling: Option<Filling>,
+    spare: Option<Spare>,
+    /// Whether the sync of its new size is among `changes`.
+    has_grown: bool,
+    listing: Listing,
+    listed_at: Instant,
+    /// The listing that the writer was asked for.
+    coming: Option<Receiver<Listing>>,
+}
+
+/// What the writer has found in the directory.
+#[derive(Debug)]
+struct Listing {
+    /// With their sizes.
+    files: Vec<(String, u64)>,
+    free_bytes: u64,
+    total_bytes: u64,
+    missing: Option<String>,
+}
+
+impl Listing {
+    fn of(disk: &DataDir, needed: &Needed, needs_key: bool) -> io::Result<Self> {
+        if let Some(file) = disk.lost_file(needs_key) {
+            let missing = Some(file.to_owned());
+            return Ok(Self { files: Vec::new(), free_bytes: 0, total_bytes: 0, missing });
+        }
+        let names = disk.files()?;
+        let missing = needed.missing_among(&names);
+        let sized = names.into_iter().map(|file| disk.length(&file).map(|bytes| (file, bytes)));
+        let (files, total_bytes) = (sized.collect::<io::Result<_>>()?, disk.total_bytes());
+        Ok(Self { files, free_bytes: disk.free_bytes()?, total_bytes, missing })
+    }
+}
+
+impl QueuedDisk {
+    /// Starts the log writer. The receiver tells when groups are durable.
+    pub(crate) fn start(disk: DataDir) -> io::Result<(Self, tokio::sync::mpsc::Receiver<Synced>)> {
+        let listing = Listing::of(&disk, &Needed::default(), false)?;
+        let (path, sync) = (disk.path.clone(), disk.sync);
+        let (jobs, synced) = writer::start(disk)?;
+        let (changes, filling, spare, has_grown, coming) = Default::default();
+        let listed_at = Instant::now();
+        let disk = Self {
+            path,
+            sync,
+            jobs,
+            changes,
+            filling,
+            spare,
+            has_grown,
+            listing,
+            listed_at,
+            coming,
+        };
+        Ok((disk, synced))
+    }
+
+    /// The path of the directory.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// See [`DataDir::total_bytes`].
+    pub(crate) fn total_bytes(&self) -> u64 {
+        self.listing.total_bytes
+    }
+
+    /// Adds a change to the queue.
+    pub(crate) fn queue(
+        &mut self,
+        change: impl FnOnce(&mut DataDir) -> io::Result<()> + Send + 'static,
+    ) {
+        self.changes.push(Box::new(change));
+    }
+
+    /// Gives the queued changes to the writer. It reports the end of `group`, after a fault's
+    /// `delay`.
+    pub(crate) fn submit(&mut self, group: Option<Group>, delay: Duration) {
+        if group.is_some() || !self.changes.is_empty() {
+            self.has_grown = false;
+            let delay = group.map_or(Duration::ZERO, |_| delay);
+            // If the writer has ended, it has told why.
+            let _ =
+                self.jobs.send(Job { changes: std::mem::take(&mut self.changes), group, delay });
+        }
+    }
+
+    /// Blocks until the writer has made all changes, or has failed.
+    pub(crate) fn wait(&mut self) {
+        let (done, ended) = mpsc::channel::<()>();
+        self.queue(move |_| {
+            drop(done);
+            Ok(())
+        });
+        self.submit(None, Duration::ZERO);
+        let _ = ended.recv();
+    }
+
+    /// Takes a new listing if one has come. Returns a needed file that it lacks.
+    pub(crate) fn take_listing(&mut self) -> Option<String> {
+        let listing = match self.coming.as_ref()?.try_recv() {
+            Err(mpsc::TryRecvError::Empty) => return None,
+            listing => listing,
+        };
+        self.coming = None;
+        // Other errors of the disk are left to the next write.
+        let mut listing = listing.ok()?;
+        let missing = listing.missing.take();
+        if missing.is_none() {
+            self.listing = listing;
+        }
+        missing
+    }
+
+    pub(crate) fn is_listing_due(&self) -> bool {
+        self.coming.is_none() && self.listed_at.elapsed() >= LISTING_AGE
+    }
+
+    /// Asks for a listing after the changes so far, which leave the `needed` files.
+    pub(crate) fn list(&mut self, needed: Needed, needs_key: bool) {
+        let (tell, coming) = mpsc::channel();
+        (self.coming, self.listed_at) = (Some(coming), Instant::now());
+        self.queue(move |disk| {
+            let _ = Listing::of(disk, &needed, needs_key).map(|listing| tell.send(listing));
+            Ok(())
+        });
+    }
+
+    fn add_spare(&mut self, (spare, naming): (Spare, Change)) {
+        self.changes.push(naming);
+        (self.spare, self.has_grown) = (Some(spare), false);
+    }
+}
+
+impl Disk for QueuedDisk {
+    fn files(&self) -> io::Result<Vec<String>> {
+        Ok(self.listing.files.iter().map(|(file, _)| file.clone()).collect())
+    }
+
+    fn reader(&self, file: &str) -> io::Result<Box<dyn Read + '_>> {
+        Ok(Box::new(File::open(self.path.join(file))?))
+    }
+
+    fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
+        let (file, bytes) = (file.to_owned(), bytes.to_vec());
+        self.queue(move |disk| disk.replace(&file, &bytes));
+        Ok(())
+    }
+
+    fn create(&mut self, file: &str, bytes: u64) -> io::Result<()> {
+        if let Some(filling) = self.filling.take_if(|it| it.name == file) {
+            self.add_spare(filling.take()?);
+        }
+        let Some(spare) = self.spare.as_mut().filter(|it| it.name == file) else {
+            self.add_spare(Spare::reserve(&self.path, file, bytes, self.sync)?);
+            return Ok(());
+        };
+        // The new size must be durable before a frame relies on it.
+        if spare.grow(bytes)? && !std::mem::replace(&mut self.has_grown, true) {
+            self.sync(file)?;
+        }
+        Ok(())
+    }
+
+    fn prepare(&mut self, file: &str, bytes: u64) -> io::Result<bool> {
+        let is_begun = self.spare.as_ref().is_some_and(|it| it.name == file);
+        match &self.filling {
+            Some(filling) if filling.name == file && !filling.is_finished() => return Ok(false),
+            Some(filling) if filling.name == file => {}
+            _ if is_begun => {}
+            _ => {
+                self.filling = Some(Filling::begin(self.path.clone(), file, bytes, self.sync)?);
+                return Ok(false);
+            }
+        }
+        self.create(file, bytes).map(|()| true)
+    }
+
+    fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        // Its handle would keep the space after the segment is removed.
+        self.spare.take_if(|it| it.name == file);
+        let (file, bytes) = (file.to_owned(), bytes.to_vec());
+        self.queue(move |disk| disk.write(&file, offset, &bytes));
+        Ok(())
+    }
+
+    fn sync(&mut self, file: &str) -> io::Result<()> {
+        let file = file.to_owned();
+        self.queue(move |disk| disk.sync(&file));
+        Ok(())
+    }
+
+    fn length(&self, file: &str) -> io::Result<u64> {
+        let listed = self.listing.files.iter().find(|(name, _)| name == file);
+        Ok(listed.map_or(0, |(_, bytes)| *bytes))
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(self.listing.free_bytes)
+    }
+
+    fn remove(&mut self, file: &str) -> io::Result<()> {
+        let file = file.to_owned();
+        self.queue(move |disk| disk.remove(&file));
+        Ok(())
+    }
+
+    /// The listing may lack a snapshot that was just written.
+    fn remove_snapshots(&mut self, kind: Kind, before: u64) -> io::Result<()> {
+        self.queue(move |disk| disk.remove_snapshots(kind, before));
+        Ok(())
+    }
+}

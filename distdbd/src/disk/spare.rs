@@ -1,0 +1,125 @@
+//! The next segment of the log: its space is reserved before the node accepts writes for it.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{self, Receiver};
+use std::thread::{self, JoinHandle};
+
+use nix::fcntl::posix_fallocate;
+
+use crate::disk::temporary::Temporary;
+use crate::disk::writer::Change;
+
+/// A segment that is being filled with zeros on a thread of its own. The first sync of blocks that
+/// are only reserved would cost an additional commit of the file system's journal.
+#[derive(Debug)]
+pub(super) struct Filling {
+    pub(super) name: String,
+    bytes: u64,
+    /// Tells when the space is reserved.
+    reserved: Receiver<File>,
+    thread: JoinHandle<io::Result<Temporary>>,
+}
+
+/// A segment whose space is reserved.
+#[derive(Debug)]
+pub(super) struct Spare {
+    pub(super) name: String,
+    file: File,
+    bytes: u64,
+}
+
+impl Filling {
+    pub(super) fn begin(
+        directory: PathBuf,
+        name: &str,
+        bytes: u64,
+        sync: bool,
+    ) -> io::Result<Self> {
+        let ((tell, reserved), own) = (mpsc::channel(), name.to_owned());
+        let thread = thread::Builder::new().name("allocate".to_owned()).spawn(move || {
+            let mut temporary = reserve(&directory, &own, bytes, sync)?;
+            let _ = tell.send(temporary.file().try_clone()?); // The process may be ending.
+            fill(&mut temporary, bytes).map(|()| temporary)
+        })?;
+        Ok(Self { name: name.to_owned(), bytes, reserved, thread })
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.thread.is_finished()
+    }
+
+    /// Waits until the space is reserved, but for no sync. The change gives the file its name.
+    pub(super) fn take(self) -> io::Result<(Spare, Change)> {
+        let Self { name, bytes, reserved, thread } = self;
+        let (file, own) = (reserved.recv(), name.clone());
+        let change: Change = if file.is_err() || thread.is_finished() {
+            let temporary = join(thread)?;
+            Box::new(move |_| temporary.rename(&own))
+        } else {
+            Box::new(move |_| join(thread)?.rename(&own))
+        };
+        Ok((Spare { name, file: file.map_err(io::Error::other)?, bytes }, change))
+    }
+}
+
+impl Spare {
+    /// Reserves the space at once. The change gives the file its name.
+    pub(super) fn reserve(
+        directory: &Path,
+        name: &str,
+        bytes: u64,
+        sync: bool,
+    ) -> io::Result<(Self, Change)> {
+        let (temporary, own) = (reserve(directory, name, bytes, sync)?, name.to_owned());
+        let spare = Self { name: name.to_owned(), file: temporary.file().try_clone()?, bytes };
+        Ok((spare, Box::new(move |_| temporary.rename(&own))))
+    }
+
+    /// Reserves more space if it has less than `bytes`. Returns whether it has grown.
+    pub(super) fn grow(&mut self, bytes: u64) -> io::Result<bool> {
+        if bytes <= self.bytes {
+            return Ok(false);
+        }
+        if let Err(error) = allocate(&self.file, self.bytes, bytes) {
+            self.file.set_len(self.bytes)?;
+            return Err(error);
+        }
+        self.bytes = bytes;
+        Ok(true)
+    }
+}
+
+/// Creates a segment, and waits until it is durable.
+pub(super) fn create(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<()> {
+    let mut temporary = reserve(directory, name, bytes, sync)?;
+    fill(&mut temporary, bytes)?;
+    temporary.rename(name)
+}
+
+/// A full disk is noticed here, and not by a later write.
+fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<Temporary> {
+    let temporary = Temporary::create(directory, name, sync)?;
+    allocate(temporary.file(), 0, bytes).map(|()| temporary)
+}
+
+fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
+    let offset = |bytes| i64::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge);
+    Ok(posix_fallocate(file, offset(from)?, offset(to - from)?)?)
+}
+
+fn fill(temporary: &mut Temporary, bytes: u64) -> io::Result<()> {
+    static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
+    let mut left = bytes;
+    while left > 0 {
+        let piece = &ZEROS[..usize::try_from(left).unwrap_or(usize::MAX).min(ZEROS.len())];
+        temporary.write(piece)?;
+        left -= piece.len() as u64;
+    }
+    Ok(())
+}
+
+fn join(thread: JoinHandle<io::Result<Temporary>>) -> io::Result<Temporary> {
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
+}

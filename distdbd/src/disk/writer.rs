@@ -1,0 +1,74 @@
+//! The log writer: a thread that changes the data directory, so that the loop never waits for it.
+
+use std::io;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use common::protocol::Group;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use crate::disk::DataDir;
+
+/// One change of the directory. After an error, no further one is made.
+pub(super) type Change = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Send>;
+
+/// Changes that are made in their order.
+pub(super) struct Job {
+    pub(super) changes: Vec<Change>,
+    /// The records among them, whose end the loop is told of.
+    pub(super) group: Option<Group>,
+    /// A fault that slows the disk.
+    pub(super) delay: Duration,
+}
+
+/// What the writer tells the loop.
+#[derive(Debug)]
+pub(crate) enum Synced {
+    /// The group is durable, and took so long.
+    Group(Group, Duration),
+    /// A change has failed because this file, or the directory, was deleted. Later groups are
+    /// reported without being written.
+    Lost(&'static str),
+    /// The disk has failed.
+    Failed(io::Error),
+}
+
+impl Synced {
+    /// The writer has ended without a word.
+    pub(crate) fn ended() -> Self {
+        Self::Failed(io::Error::other("the log writer has panicked"))
+    }
+}
+
+/// One group is synced at a time, and a loss or a failure is told once.
+const SYNCED_MAX: usize = 4;
+
+/// Starts the thread. It ends when the sender is dropped and all jobs are done.
+pub(super) fn start(disk: DataDir) -> io::Result<(mpsc::Sender<Job>, Receiver<Synced>)> {
+    let ((jobs, coming), (told, synced)) = (mpsc::channel(), channel(SYNCED_MAX));
+    thread::Builder::new()
+        .name("log writer".to_owned())
+        .spawn(move || run(disk, &coming, &told))?;
+    Ok((jobs, synced))
+}
+
+fn run(mut disk: DataDir, jobs: &mpsc::Receiver<Job>, told: &Sender<Synced>) {
+    // The loop ends only when the process does.
+    let tell = |synced| drop(told.blocking_send(synced));
+    let mut is_lost = false;
+    for Job { changes, group, delay } in jobs {
+        let begun = Instant::now();
+        if !delay.is_zero() {
+            thread::sleep(delay);
+        }
+        if !is_lost && let Err(error) = changes.into_iter().try_for_each(|it| it(&mut disk)) {
+            let Some(file) = disk.lost_file(false) else { return tell(Synced::Failed(error)) };
+            is_lost = true;
+            tell(Synced::Lost(file));
+        }
+        if let Some(group) = group {
+            tell(Synced::Group(group, begun.elapsed()));
+        }
+    }
+}
