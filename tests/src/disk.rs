@@ -4,8 +4,10 @@
 //! any of the sectors that were written since: so a write can be torn anywhere. To replace and to
 //! create a file is durable at return, as [`Disk`] has it, and with it all that was removed before:
 //! else a crash may bring the last of these back.
+//!
+//! Like the daemon's log writer, it can queue writes and syncs, and make them later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
 
 use common::storage::Disk;
@@ -25,6 +27,15 @@ pub struct SimulatedDisk {
     room: u64,
     /// After how many changes that succeed one fails, and how.
     failure: Option<(u32, DiskFailure)>,
+    is_queueing: bool,
+    queue: VecDeque<Queued>,
+}
+
+/// A change that is not made yet.
+#[derive(Debug, Clone)]
+enum Queued {
+    Write(String, u64, Vec<u8>),
+    Sync(String),
 }
 
 /// When an operation that changes something fails; the node can't tell the two apart.
@@ -45,7 +56,8 @@ struct File {
 
 impl Default for SimulatedDisk {
     fn default() -> Self {
-        Self { files: BTreeMap::new(), removed: Vec::new(), used: 0, room: u64::MAX, failure: None }
+        let (files, removed, failure, is_queueing, queue) = Default::default();
+        Self { files, removed, used: 0, room: u64::MAX, failure, is_queueing, queue }
     }
 }
 
@@ -73,6 +85,34 @@ impl SimulatedDisk {
                 }
             }
         }
+    }
+
+    /// Whether writes and syncs wait for [`Self::work`]. Those that were waiting are lost.
+    pub fn set_queueing(&mut self, is_queueing: bool) {
+        self.is_queueing = is_queueing;
+        self.queue.clear();
+    }
+
+    /// Makes up to so many of the queued changes.
+    ///
+    /// # Errors
+    ///
+    /// One has failed.
+    pub fn work(&mut self, changes: usize) -> io::Result<()> {
+        for _ in 0..changes {
+            let Some(queued) = self.queue.pop_front() else { break };
+            let outcome = self.change(|disk| match queued {
+                Queued::Write(file, offset, bytes) => disk.get_mut(&file)?.write(offset, &bytes),
+                Queued::Sync(file) => disk.get_mut(&file).map(|file| file.unsynced.clear()),
+            });
+            outcome.inspect_err(|_| self.queue.clear())?;
+        }
+        Ok(())
+    }
+
+    fn enqueue(&mut self, queued: Queued) -> io::Result<()> {
+        self.queue.push_back(queued);
+        if self.is_queueing { Ok(()) } else { self.work(1) }
     }
 
     /// Loses all files.
@@ -175,6 +215,7 @@ impl Disk for SimulatedDisk {
 
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()> {
         let length = usize::try_from(bytes).map_err(|_| io::ErrorKind::StorageFull)?;
+        self.work(usize::MAX)?;
         self.change(|disk| disk.put(file, vec![0; length]))
     }
 
@@ -183,14 +224,11 @@ impl Disk for SimulatedDisk {
     }
 
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.change(|disk| disk.get_mut(file)?.write(offset, bytes))
+        self.enqueue(Queued::Write(file.to_owned(), offset, bytes.to_vec()))
     }
 
     fn sync(&mut self, file: &str) -> io::Result<()> {
-        self.change(|disk| {
-            disk.get_mut(file)?.unsynced.clear();
-            Ok(())
-        })
+        self.enqueue(Queued::Sync(file.to_owned()))
     }
 
     fn length(&self, file: &str) -> io::Result<u64> {
@@ -202,6 +240,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {
+        self.work(usize::MAX)?;
         self.change(|disk| {
             let removed = disk.files.remove(file).ok_or(io::ErrorKind::NotFound)?;
             disk.used -= removed.bytes.len() as u64;

@@ -12,12 +12,12 @@ use common::config::{Config, Keeping, Seating};
 use common::identity::{ClusterId, NodeId, NodeName, PublicKey};
 use common::modes::Mode;
 use common::node::files::Storage;
-use common::node::{Identity, Node};
+use common::node::{Identity, Node, Record, Submitted};
 use common::protocol::{Effects, Input, Outbox, Protocol};
-use common::storage::{StorageError, is_full};
+use common::storage::{Save, StorageError, is_full};
 use common::time::Time;
 
-use crate::disk::{DiskFailure, SimulatedDisk};
+use crate::disk::SimulatedDisk;
 
 /// A place where a node can run. The node in it dies with its process; the disk stays.
 #[derive(Debug)]
@@ -248,19 +248,16 @@ impl Host {
     pub fn end(&mut self) {
         if let State::Up(process) = &mut self.state {
             self.clock = process.node.clock();
-            let disk = std::mem::take(process.storage.disk_mut());
+            let mut disk = std::mem::take(process.storage.disk_mut());
+            disk.set_queueing(false);
             self.state = State::Down(disk);
         }
     }
 
-    /// Ends the process amid a commit: after so many changes of the disk.
-    pub fn end_amid(&mut self, effects: Effects<Node>, changes: u32) {
-        if let State::Up(process) = &mut self.state {
-            process.storage.disk_mut().set_failure_after(changes, DiskFailure::Before);
-            let _ = effects.commit(&mut process.storage);
-        }
+    /// Ends the process amid a sync: after so many of the queued changes of the disk.
+    pub fn end_amid(&mut self, changes: usize) {
+        let _ = self.disk_mut().work(changes); // A failure ends it a little earlier.
         self.end();
-        self.disk_mut().set_failure(None);
     }
 
     /// Cuts the power: `keep` is asked for each sector that was not synced whether it survives.
@@ -286,6 +283,42 @@ impl Host {
         now: Time,
         inputs: impl IntoIterator<Item = common::node::Input>,
     ) -> io::Result<(Outbox<Node>, Effects<Node>)> {
+        let mut effects = self.take(now, inputs)?;
+        self.process().node.flush(now, &mut effects);
+        Ok((effects.take_early(), effects))
+    }
+
+    /// The same with a log writer: the records that it returns are on the disk after
+    /// [`SimulatedDisk::work`].
+    ///
+    /// # Errors
+    ///
+    /// That of the disk. The process must end, and nothing has left it.
+    ///
+    /// # Panics
+    ///
+    /// A node that has a log took something for which there is no room.
+    pub fn submit(
+        &mut self,
+        now: Time,
+        inputs: impl IntoIterator<Item = common::node::Input>,
+    ) -> io::Result<(Submitted, Vec<Record>)> {
+        let effects = self.take(now, inputs)?;
+        let Process { node, storage } = self.process();
+        if !node.is_syncing() {
+            storage.disk_mut().set_queueing(true);
+        }
+        let has_log = storage.wal_bytes() > 0;
+        let mut copying = Copying { storage, records: Vec::new() };
+        let outcome = expect_room(has_log, node.submit(now, effects, &mut copying));
+        outcome.map(|submitted| (submitted, copying.records))
+    }
+
+    fn take(
+        &mut self,
+        now: Time,
+        inputs: impl IntoIterator<Item = common::node::Input>,
+    ) -> io::Result<Effects<Node>> {
         // Every machine's clocks are set to another time, and run at another pace.
         let wall = now.0 + self.wall_ahead;
         let unix_ms = EPOCH_MS + u64::try_from(wall.as_millis()).unwrap_or(0);
@@ -308,8 +341,7 @@ impl Host {
             }
         }
         node.look_for_room(now, storage, 0, &mut effects)?;
-        node.flush(now, &mut effects);
-        Ok((effects.take_early(), effects))
+        Ok(effects)
     }
 
     /// Makes durable what a step has left, and yields what may leave then.
@@ -323,11 +355,7 @@ impl Host {
     /// A node that has a log took something for which there is no room.
     pub fn commit(&mut self, effects: Effects<Node>) -> io::Result<Outbox<Node>> {
         let storage = &mut self.process().storage;
-        let has_log = storage.wal_bytes() > 0;
-        let outcome = effects.commit(storage);
-        let is_surprised = has_log && outcome.as_ref().is_err_and(is_full);
-        assert!(!is_surprised, "what a node takes finds room");
-        outcome
+        expect_room(storage.wal_bytes() > 0, effects.commit(storage))
     }
 
     fn process(&mut self) -> &mut Process {
@@ -335,5 +363,24 @@ impl Host {
             State::Up(process) => process,
             State::Down(_) => panic!("only a running node is driven"),
         }
+    }
+}
+
+fn expect_room<T>(has_log: bool, outcome: io::Result<T>) -> io::Result<T> {
+    let is_surprised = has_log && outcome.as_ref().is_err_and(is_full);
+    assert!(!is_surprised, "what a node takes finds room");
+    outcome
+}
+
+/// Storage that shows its records to the checkers.
+struct Copying<'a> {
+    storage: &'a mut Storage<SimulatedDisk>,
+    records: Vec<Record>,
+}
+
+impl Save<Record> for Copying<'_> {
+    fn save(&mut self, records: &[Record]) -> io::Result<()> {
+        self.records.extend_from_slice(records);
+        self.storage.save(records)
     }
 }

@@ -1,17 +1,15 @@
-//! One turn of a daemon's loop, in two halves, as the real one has it: what promises nothing about
-//! the disk leaves at once, all else when the disk has it. In between, and while it is written,
-//! anything may happen.
+//! One round of a daemon's loop, and its log writer. The node goes on while a group of records is
+//! synced, which may take any time. A crash loses that group or a part of it, and all later changes.
 
 use std::time::Duration;
 
 use common::cluster::hello::Hello;
-use common::node::Node;
+use common::node::{Node, Submitted};
 use common::observe::Observed;
-use common::protocol::{Input, Outbox};
+use common::protocol::{Group, Input, Outbox};
 
 use common::check::Violation;
 
-use super::machine::Commit;
 use super::network::Packet;
 use super::world::{Happening, World};
 
@@ -23,9 +21,6 @@ impl World {
             return Ok(()); // It was planned anew, or the process is not there to be woken.
         }
         machine.wake_at = None;
-        if machine.commit.is_some() {
-            return Ok(()); // It waits for its disk.
-        }
         let taken = machine.inbox.len().min(1 + self.dice.below(self.profile.batch_max));
         let mut inputs: Vec<_> = machine.inbox.drain(..taken).collect();
         if machine.deadline().is_some_and(|deadline| deadline <= self.now) {
@@ -50,61 +45,31 @@ impl World {
     fn step(&mut self, index: usize, inputs: Vec<common::node::Input>) -> Result<(), Violation> {
         let machine = &mut self.machines[index];
         let clock = machine.clock.read(self.now);
-        let Ok((early, effects)) = machine.host.step(clock, inputs.iter().cloned()) else {
+        let Ok((submitted, records)) = machine.host.submit(clock, inputs.iter().cloned()) else {
             self.crash(index, false);
             return Ok(());
         };
-        let told = early.events.clone();
-        machine.commit = Some(Commit { inputs, told, effects });
-        self.record_inputs(index);
-        self.record_outbox(index, &early);
-        self.trace(index, &early.events);
-        let machine = &self.machines[index];
-        let node = machine.host.node().expect("it has just run");
-        let commit = machine.commit.as_ref().expect("it was just put there");
-        let Commit { inputs, effects, .. } = commit;
-        if !machine.is_stranger {
-            self.judge.on_step(machine.host.id(), inputs, &early, effects.records(), node)?;
-        }
-        self.deliver(index, early)?;
-        if self.profile.sync_max.is_zero() {
-            return self.finish(index, self.machines[index].life);
-        }
-        let life = self.machines[index].life;
-        let at = self.now + self.dice.between(Duration::ZERO, self.profile.sync_max);
-        self.agenda.put(at, Happening::Synced { index, life });
-        Ok(())
-    }
-
-    /// The disk has it: the rest may leave.
-    pub(super) fn finish(&mut self, index: usize, life: u64) -> Result<(), Violation> {
-        let machine = &mut self.machines[index];
-        if machine.life != life || !machine.is_up() {
-            return Ok(());
-        }
-        if machine.is_paused {
-            let at = self.now + self.profile.pace.heartbeat_interval / 2;
-            self.agenda.put(at, Happening::Synced { index, life });
-            return Ok(());
-        }
-        let Some(Commit { inputs, told, effects }) = machine.commit.take() else { return Ok(()) };
-        let Ok(mut outbox) = machine.host.commit(effects) else {
+        let Submitted { mut outbox, group, .. } = submitted;
+        if let Some(group) = group
+            && !self.begin_sync(index, group, &mut outbox)
+        {
             self.crash(index, false);
             return Ok(());
-        };
-        machine.hello =
-            machine.host.node().map(|node| Hello { clock: node.clock(), ..node.hello() });
-        machine.relations = machine.host.node().map(Node::relations).unwrap_or_default();
+        }
+        self.record_inputs(index, &inputs);
         self.record_outbox(index, &outbox);
         self.trace(index, &outbox.events);
-        outbox.events.splice(..0, told);
         self.record_state(index);
         self.count_causal(self.machines[index].host.id(), &outbox);
-        let machine = &self.machines[index];
+        let machine = &mut self.machines[index];
         let node = machine.host.node().expect("it has just run");
+        if node.is_identity_durable() {
+            machine.hello = Some(Hello { clock: node.clock(), ..node.hello() });
+        }
+        machine.relations = node.relations();
         if !machine.is_stranger {
             self.trust.judge(node, &outbox)?;
-            self.judge.on_commit(machine.host.id(), &inputs, &outbox, node)?;
+            self.judge.on_round(machine.host.id(), &inputs, &records, &outbox, node)?;
         }
         self.deliver(index, outbox)?;
         if self.machines[index].is_up() {
@@ -113,13 +78,61 @@ impl World {
         Ok(())
     }
 
-    fn record_inputs(&mut self, index: usize) {
+    /// Plans the end of a sync. One that takes no time ends within this round. Returns whether the
+    /// disk works.
+    fn begin_sync(&mut self, index: usize, group: Group, outbox: &mut Outbox<Node>) -> bool {
+        let (machine, pace) = (&mut self.machines[index], self.profile.pace);
+        if self.profile.sync_max.is_zero() {
+            let clock = machine.clock.read(self.now);
+            let synced = machine.host.disk_mut().work(usize::MAX);
+            let rest = synced.and_then(|()| machine.host.submit(clock, [Input::Durable(group)]));
+            let Ok((Submitted { outbox: rest, group, .. }, _)) = rest else { return false };
+            outbox.append(rest);
+            return group.is_none_or(|group| self.begin_sync(index, group, outbox));
+        }
+        let took = if self.dice.chance(self.profile.disk_stalls) {
+            self.dice.between(pace.election_timeout, pace.election_timeout * 5)
+        } else if self.profile.slow_disk == Some(index) {
+            self.dice.between(pace.heartbeat_interval * 2, pace.heartbeat_interval * 7)
+        } else {
+            self.dice.between(Duration::ZERO, self.profile.sync_max)
+        };
+        self.agenda.put(self.now + took, Happening::Synced { index, life: machine.life, group });
+        true
+    }
+
+    /// The disk has a group. The node hears of that when it next looks at its inbox.
+    pub(super) fn finish(
+        &mut self,
+        index: usize,
+        life: u64,
+        group: Group,
+    ) -> Result<(), Violation> {
+        let machine = &mut self.machines[index];
+        if machine.life != life || !machine.is_up() {
+            return Ok(());
+        }
+        if machine.host.disk_mut().work(usize::MAX).is_err() {
+            self.crash(index, false);
+            return Ok(());
+        }
+        if !machine.is_stranger {
+            self.judge.on_synced(machine.host.id())?;
+        }
+        // Like the daemon, it takes this before the inputs that were waiting.
+        machine.inbox.push_front(Input::Durable(group));
+        let think = self.dice.between(Duration::ZERO, self.profile.think_max);
+        self.wake_by(index, self.now + think);
+        Ok(())
+    }
+
+    fn record_inputs(&mut self, index: usize, inputs: &[common::node::Input]) {
         if !self.recorder.is_on() {
             return;
         }
         let machine = &self.machines[index];
         let name = machine.host.name();
-        for input in machine.commit.iter().flat_map(|commit| &commit.inputs) {
+        for input in inputs {
             self.recorder.note(self.now, format_args!("{name} < {}", self.names.input(input)));
         }
     }

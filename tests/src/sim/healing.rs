@@ -62,7 +62,8 @@ impl World {
         self.profile.think_max = self.profile.think_max.min(self.profile.delay_max);
         self.profile.snapshot_loss = 0.0;
         self.profile.sync_max = self.profile.sync_max.min(self.profile.delay_max);
-        // With a sync for each message a node falls behind what four others tell it in time.
+        (self.profile.disk_stalls, self.profile.slow_disk) = (0.0, None);
+        // With a round for each message a node falls behind what four others tell it in time.
         self.profile.batch_max = self.profile.batch_max.max(BATCH_WHOLE);
         self.reunite();
         for index in 0..self.machines.len() {

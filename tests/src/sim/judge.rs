@@ -51,41 +51,36 @@ impl Judge {
         }
     }
 
-    /// A step is done, and what may leave at once is about to.
-    pub(super) fn on_step(
+    /// A round is done: `records` are on their way to the disk, and `outbox` is about to leave.
+    pub(super) fn on_round(
         &mut self,
         node: NodeId,
         inputs: &[common::node::Input],
-        early: &Outbox<Node>,
         records: &[Record],
-        state: &Node,
-    ) -> Result<(), Violation> {
-        match self {
-            Self::Broadcast(_) => Ok(()),
-            Self::Raft(checks) => checks.on_step(node, inputs, early, records, state),
-            Self::Causal(checks) => {
-                checks.1.on_step(node, inputs, records);
-                checks.0.on_step(node, inputs, early, records, state)
-            }
-        }
-    }
-
-    /// The disk has what a step did, and the rest is about to leave.
-    pub(super) fn on_commit(
-        &mut self,
-        node: NodeId,
-        inputs: &[common::node::Input],
         outbox: &Outbox<Node>,
         state: &Node,
     ) -> Result<(), Violation> {
         match self {
             Self::Broadcast(checks) => checks.on_batch(node, inputs, outbox, state),
-            Self::Raft(checks) => checks.on_commit(node, outbox, state),
+            Self::Raft(checks) => checks.on_round(node, inputs, records, outbox, state),
             Self::Causal(checks) => {
-                checks.0.on_commit(node, outbox, state)?;
-                checks.1.on_commit(node, outbox, state)
+                checks.0.on_round(node, inputs, records, outbox, state)?;
+                checks.1.on_round(node, inputs, records, outbox, state)
             }
         }
+    }
+
+    /// The disk of `node` has these records.
+    pub(super) fn on_synced(&mut self, node: NodeId) -> Result<(), Violation> {
+        match self {
+            Self::Broadcast(_) => {}
+            Self::Raft(checks) => checks.on_synced(node),
+            Self::Causal(checks) => {
+                checks.0.on_synced(node);
+                checks.1.on_synced(node)?;
+            }
+        }
+        Ok(())
     }
 
     /// The process of `node` has ended.

@@ -6,22 +6,12 @@ use std::time::Duration;
 use common::cluster::hello::{Hello, Relation};
 use common::identity::NodeId;
 use common::node::Node;
-use common::observe::Observed;
-use common::protocol::{Effects, Protocol};
+use common::protocol::Protocol;
 use common::time::Time;
 
 use crate::host::Host;
 
 use super::network::ConnectionId;
-
-/// A commit that is on its way to the disk.
-#[derive(Debug)]
-pub(super) struct Commit {
-    pub(super) inputs: Vec<common::node::Input>,
-    /// What was observed before something left early.
-    pub(super) told: Vec<Observed>,
-    pub(super) effects: Effects<Node>,
-}
 
 /// A clock of its own: those of two machines have nothing to do with each other, and may not even
 /// be equally fast.
@@ -63,7 +53,7 @@ pub(super) struct Machine {
     /// Counts starts of processes: what was meant for an earlier one is not for this one.
     pub(super) life: u64,
     pub(super) is_paused: bool,
-    /// What it says of itself, as of its last commit; before the first nobody hears of it.
+    /// What it says of itself, as far as that is durable; before the first nobody hears of it.
     pub(super) hello: Option<Hello>,
     /// What others are to it, as of then, but for strangers.
     pub(super) relations: BTreeMap<NodeId, Relation>,
@@ -78,8 +68,6 @@ pub(super) struct Machine {
     pub(super) connections: BTreeMap<NodeId, ConnectionId>,
     /// Machines that were dialled and have not answered, and since when.
     pub(super) dialling: BTreeMap<usize, Time>,
-    /// What the node has stepped through, and what of it is on its way to the disk.
-    pub(super) commit: Option<Commit>,
     pub(super) clock: Clock,
 }
 
@@ -98,7 +86,6 @@ impl Machine {
             wake_at: None,
             connections: BTreeMap::new(),
             dialling: BTreeMap::new(),
-            commit: None,
             clock,
         }
     }

@@ -137,17 +137,12 @@ impl World {
         }
     }
 
-    /// Ends the process, perhaps amid a commit. Where it is `silent`, the machine dies with it, and
+    /// Ends the process, perhaps amid a sync. Where it is `silent`, the machine dies with it, and
     /// no peer is told.
     pub(super) fn crash(&mut self, victim: usize, is_silent: bool) {
         let machine = &mut self.machines[victim];
-        match machine.commit.take() {
-            Some(commit) if self.dice.chance(0.7) => {
-                let changes = u32::from(self.dice.chance(0.5)) + u32::from(self.dice.chance(0.5));
-                machine.host.end_amid(commit.effects, changes);
-            }
-            Some(_) | None => machine.host.end(),
-        }
+        // A group is a write and a sync, or two of each if it has the node's identity.
+        machine.host.end_amid(self.dice.pick(&[0, 0, 1, 1, 1, 2, 2, 3, 5]));
         // The kernel keeps what a process has written; only the power takes it.
         if is_silent || self.dice.chance(self.profile.power_cuts) {
             machine.host.cut_power(|| self.dice.chance(0.5));

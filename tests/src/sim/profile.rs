@@ -82,6 +82,10 @@ pub struct Profile {
     pub segment_bytes: u64,
     /// How long a disk takes to make a commit durable, at most.
     pub sync_max: Duration,
+    /// How likely a sync takes several election timeouts instead.
+    pub disk_stalls: f64,
+    /// The machine whose syncs all take several heartbeats.
+    pub slow_disk: Option<usize>,
     /// How likely a crash is one of the power: it tears what is not synced.
     pub power_cuts: f64,
     /// How fast clocks are, in thousandths; each machine has one of these.
@@ -153,6 +157,8 @@ impl Profile {
             causal_log_bytes: 1_000_000,
             segment_bytes: 4_096,
             sync_max: Duration::ZERO,
+            disk_stalls: 0.0,
+            slow_disk: None,
             power_cuts: 0.0,
             clock_rates: &[1_000],
             snapshot_loss: 0.0,

@@ -203,7 +203,6 @@ impl World {
         machine.wake_at = None;
         machine.is_paused = false;
         machine.hello = None;
-        machine.commit = None;
         let (id, life) = (machine.host.id(), machine.life);
         self.judge.on_crash(id);
         self.callers.on_crash(index, life);

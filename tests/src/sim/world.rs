@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::identity::{ClusterId, NodeId, NodeName};
-use common::protocol::{Answer, Input, RequestId};
+use common::protocol::{Answer, Group, Input, RequestId};
 use common::time::Time;
 
 use crate::describe::Names;
@@ -79,6 +79,7 @@ pub(super) enum Happening {
         index: usize,
         /// Of which process.
         life: u64,
+        group: Group,
     },
     /// The daemon of this machine looks whom to dial.
     LookAround(usize),
@@ -241,7 +242,7 @@ impl World {
         match happening {
             Happening::Start(index) => self.start(index)?,
             Happening::Wake(index) => self.wake(index)?,
-            Happening::Synced { index, life } => self.finish(index, life)?,
+            Happening::Synced { index, life, group } => self.finish(index, life, group)?,
             Happening::LookAround(index) => self.look_around(index),
             Happening::Dialled(dial) => self.on_dialled(*dial),
             Happening::Arrived(arrival) => self.on_arrived(arrival),

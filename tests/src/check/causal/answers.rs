@@ -35,6 +35,8 @@ pub(super) struct Answers {
     open: BTreeMap<(NodeId, RequestId), Call>,
     /// How each node knew the members and the modes after its last commit.
     known: BTreeMap<NodeId, (Vec<NodeId>, u64)>,
+    /// For how many more syncs answers from before a change of these may leave a node.
+    unsettled: BTreeMap<NodeId, u32>,
 }
 
 /// Where an answer is from.
@@ -42,7 +44,7 @@ struct Place<'a> {
     node: NodeId,
     name: &'a NodeName,
     state: &'a Node,
-    /// The members and modes did not change in this commit.
+    /// The members and modes have not changed since the answer was made.
     is_settled: bool,
 }
 
@@ -56,7 +58,11 @@ impl Answers {
         self.known.remove(&node);
     }
 
-    pub(super) fn on_commit(
+    pub(super) fn on_synced(&mut self, node: NodeId) {
+        self.unsettled.entry(node).and_modify(|syncs| *syncs = syncs.saturating_sub(1));
+    }
+
+    pub(super) fn on_round(
         &mut self,
         node: NodeId,
         answers: &[(RequestId, Answer)],
@@ -67,7 +73,15 @@ impl Answers {
         let members = desk.raft().configuration().members().map(|(id, _)| id).collect();
         let known = (members, desk.state().modes.digest());
         let before = self.known.insert(node, known.clone());
-        let is_settled = before == Some(known);
+        let unsettled = self.unsettled.entry(node).or_default();
+        if before != Some(known) {
+            // An answer waits for two groups at most, and leaves after the second.
+            *unsettled = 3;
+        }
+        let is_settled = *unsettled == 0;
+        if !state.is_syncing() {
+            *unsettled = 0;
+        }
         for (id, answer) in answers {
             let Some(call) = self.open.get(&(node, *id)) else { continue };
             let Answer::Reply(header, outcome) = answer else { continue };

@@ -56,39 +56,51 @@ impl CausalChecks {
         named("durable", self.replicas.on_start(node, &mut self.ledger, causal))
     }
 
-    /// A step is done.
-    pub fn on_step(&mut self, node: NodeId, inputs: &[common::node::Input], records: &[Record]) {
+    /// A round is done: `records` are on their way to the disk, and `outbox` is about to leave.
+    ///
+    /// # Errors
+    ///
+    /// The first violation.
+    pub fn on_round(
+        &mut self,
+        node: NodeId,
+        inputs: &[common::node::Input],
+        records: &[Record],
+        outbox: &Outbox<Node>,
+        state: &Node,
+    ) -> Result<(), Violation> {
         for input in inputs {
             if let Input::Request { id, call } = input {
                 self.origins.note(node, call);
                 self.answers.note(node, *id, call);
             }
         }
-        self.replicas.on_step(node, records);
+        let Some(causal) = state.causal() else { return Ok(()) };
+        named(
+            "causal delivery",
+            self.replicas.on_round(node, records, state.is_syncing(), causal),
+        )?;
+        named("saved before it is said", self.replicas.judge_messages(node, &outbox.messages))?;
+        let known = (&self.ledger, &self.replicas);
+        let judged = self.answers.on_round(node, &outbox.answers, state, known);
+        named("answers are right", judged)?;
+        named("buffers are bounded", buffers::judge(causal, self.log_bytes_max))?;
+        named("no alarm", judge_events(outbox.events()))
     }
 
-    /// What the step did is durable; the rest is about to leave.
+    /// The disk of `node` has the records of its last group.
     ///
     /// # Errors
     ///
     /// The first violation.
-    pub fn on_commit(
-        &mut self,
-        node: NodeId,
-        outbox: &Outbox<Node>,
-        state: &Node,
-    ) -> Result<(), Violation> {
-        let Some(causal) = state.causal() else { return Ok(()) };
-        let progress = self.replicas.on_commit(node, &mut self.ledger, causal);
+    pub fn on_synced(&mut self, node: NodeId) -> Result<(), Violation> {
+        self.answers.on_synced(node);
+        let progress = self.replicas.on_synced(node, &mut self.ledger);
         let progress = progress.map_err(|what| Violation { property: "causal delivery", what })?;
         for (write, before) in &progress.made {
             named("as clients asked", self.origins.judge(write, before, &self.ledger))?;
         }
-        let known = (&self.ledger, &self.replicas);
-        let judged = self.answers.on_commit(node, &outbox.answers, state, known);
-        named("answers are right", judged)?;
-        named("buffers are bounded", buffers::judge(causal, self.log_bytes_max))?;
-        named("no alarm", judge_events(outbox.events()))
+        Ok(())
     }
 
     /// The process of `node` has ended.

@@ -12,13 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use common::causal::Causal;
+use common::causal::message::{Beat, Message};
 use common::causal::record::Step;
+use common::causal::store::Store;
 use common::causal::version::Version;
 use common::causal::write::Write;
 use common::clock::VectorClock;
 use common::identity::NodeId;
 use common::key::Key;
 use common::node::Record;
+use common::protocol::Envelope;
 
 use super::ledger::Ledger;
 
@@ -37,6 +40,8 @@ pub(super) struct Replica {
     transfer: Option<VectorClock>,
     /// What is on its way to the disk. A crash may leave it there, or not.
     pending: Vec<Step>,
+    /// The node's state after these steps.
+    shown: Option<(VectorClock, Store)>,
 }
 
 /// What a commit has changed.
@@ -54,34 +59,66 @@ impl Replicas {
         self.all.get(&node).map(|replica| replica.clock.clone()).unwrap_or_default()
     }
 
-    pub(super) fn on_step(&mut self, node: NodeId, records: &[Record]) {
+    /// A round is done. Unless the node `is_syncing`, it shows just what its disk has.
+    pub(super) fn on_round(
+        &mut self,
+        node: NodeId,
+        records: &[Record],
+        is_syncing: bool,
+        state: &Causal,
+    ) -> Result<(), String> {
         let replica = self.all.entry(node).or_default();
-        replica.pending.clear();
         for record in records {
             if let Record::Causal(record) = record {
                 replica.pending.extend(record.steps.iter().cloned());
+                replica.shown = Some((state.clock().clone(), state.store().clone()));
             }
         }
+        if is_syncing { Ok(()) } else { replica.compare_clock(node, state.clock()) }
     }
 
-    /// The disk has it.
-    pub(super) fn on_commit(
+    /// A message tells only of writes that the sender's disk has.
+    pub(super) fn judge_messages(
+        &self,
+        node: NodeId,
+        messages: &[Envelope<common::node::Message>],
+    ) -> Result<(), String> {
+        let clock = &self.all[&node].clock;
+        for Envelope { message, .. } in messages {
+            let common::node::Message::Causal(message) = message else { continue };
+            let is_durable = if let Message::Writes { writes, .. } = message {
+                writes.iter().all(|write| clock.contains(write.dot))
+            } else if let Message::Ack(ack) | Message::Want(ack) | Message::Beat(Beat { ack, .. }) =
+                message
+            {
+                clock.covers(&ack.clock)
+            } else if let Message::SyncTree { clock: told, .. } = message {
+                clock.covers(told)
+            } else {
+                true
+            };
+            if !is_durable {
+                return Err(format!("{node} sends {message:?}, and its disk has {clock}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// The disk has the pending steps.
+    pub(super) fn on_synced(
         &mut self,
         node: NodeId,
         ledger: &mut Ledger,
-        state: &Causal,
     ) -> Result<Progress, String> {
         let replica = self.all.entry(node).or_default();
         let progress = replica.follow(node, ledger)?;
-        if replica.clock != *state.clock() {
-            let (has, shows) = (&replica.clock, state.clock());
-            return Err(format!("the disk of {node} has {has}, and the node shows {shows}"));
-        }
+        let Some((clock, store)) = replica.shown.take() else { return Ok(progress) };
+        replica.compare_clock(node, &clock)?;
         let touched: Vec<Key> = match progress.has_jumped {
             true => ledger.keys().cloned().collect(),
             false => progress.touched.iter().cloned().collect(),
         };
-        replica.compare(node, state, touched.iter())?;
+        replica.compare(node, &store, touched.iter())?;
         Ok(progress)
     }
 
@@ -97,12 +134,12 @@ impl Replicas {
             replica.pending.clear();
         }
         replica.follow(node, ledger)?;
-        replica.transfer = None;
+        (replica.transfer, replica.shown) = (None, None);
         let (had, has) = (&replica.clock, state.clock());
         if had != has {
             return Err(format!("the disk of {node} had {had}, and now has {has}"));
         }
-        replica.compare(node, state, ledger.keys())
+        replica.compare(node, state.store(), ledger.keys())
     }
 
     /// All keys of a node that rests.
@@ -112,7 +149,7 @@ impl Replicas {
         if held != replica.keys.len() {
             return Err(format!("{node} has {held} keys, and should have {}", replica.keys.len()));
         }
-        replica.compare(node, state, replica.keys.keys())
+        replica.compare(node, state.store(), replica.keys.keys())
     }
 }
 
@@ -182,18 +219,25 @@ impl Replica {
         self.keys = ledger.keys().map(versions).filter(|(_, all)| !all.is_empty()).collect();
     }
 
+    fn compare_clock(&self, node: NodeId, shown: &VectorClock) -> Result<(), String> {
+        if self.clock == *shown {
+            return Ok(());
+        }
+        Err(format!("the disk of {node} has {}, and the node shows {shown}", self.clock))
+    }
+
     fn compare<'a>(
         &self,
         node: NodeId,
-        state: &Causal,
+        store: &Store,
         mut keys: impl Iterator<Item = &'a Key>,
     ) -> Result<(), String> {
         let is_other = |key: &Key| {
             let expected = self.keys.get(key).map_or(&[][..], Vec::as_slice);
-            state.store().get(key) != expected
+            store.get(key) != expected
         };
         let Some(key) = keys.find(|key| is_other(key)) else { return Ok(()) };
-        let (has, expected) = (state.store().get(key), self.keys.get(key));
+        let (has, expected) = (store.get(key), self.keys.get(key));
         Err(format!("{node} has of {key} {has:?}; its clock {} makes {expected:?}", self.clock))
     }
 }

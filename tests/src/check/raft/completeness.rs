@@ -3,18 +3,13 @@
 //!
 //! Source: Raft §5.4, Figure 3. TLA+: `LeaderCompleteness`. Pitfalls R2, R5.
 
-use common::observe::{Event, Observed};
 use common::raft::Raft;
 use common::term::Index;
 
 use super::ledger::Ledger;
 
-pub(super) fn judge(ledger: &Ledger, raft: &Raft, events: &[Observed]) -> Result<(), String> {
-    let is_office = |observed: &Observed| matches!(observed.event, Event::BecomeLeader { .. });
-    let leads = events.iter().any(is_office);
-    if !leads {
-        return Ok(());
-    }
+/// Judges a new leader.
+pub(super) fn judge(ledger: &Ledger, raft: &Raft) -> Result<(), String> {
     for index in raft.log().base().index.0 + 1..=ledger.last_before(raft.term()) {
         let (here, committed) = (raft.log().term_at(Index(index)), ledger.term_at(index));
         if here != Some(committed) {

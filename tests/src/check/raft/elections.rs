@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use common::identity::NodeId;
-use common::observe::{Event, Observed};
+use common::protocol::Envelope;
+use common::raft::Raft;
+use common::raft::message::Message;
 use common::term::Ballot;
 
 /// Who led, and who voted for whom.
@@ -18,19 +20,26 @@ pub(super) struct Elections {
 }
 
 impl Elections {
-    pub(super) fn on_commit(&mut self, node: NodeId, events: &[Observed]) -> Result<(), String> {
-        for Observed { event, .. } in events {
-            if let Event::BecomeLeader { term } = event {
-                let leader = *self.leaders.entry(*term).or_insert(node);
-                if leader != node {
-                    return Err(format!("{leader} and {node} led in term {term}"));
-                }
-            } else if let Event::BecomeCandidate { term, .. } = event {
-                self.vote(node, *term, node)?;
-            } else if let Event::HandleRequestVote { from, term, ballot, granted: true, .. } = event
-                && *ballot != Ballot::Pre
-            {
-                self.vote(node, *term, *from)?;
+    /// A node leads in a durable term. Returns whether that is new.
+    pub(super) fn on_leader(&mut self, node: NodeId, raft: &Raft) -> Result<bool, String> {
+        let term = raft.term();
+        match self.leaders.insert(term, node) {
+            Some(leader) if leader != node => {
+                Err(format!("{leader} and {node} led in term {term}"))
+            }
+            known => Ok(known.is_none()),
+        }
+    }
+
+    /// A vote counts once it has left its node.
+    pub(super) fn on_messages(
+        &mut self,
+        node: NodeId,
+        messages: &[Envelope<common::node::Message>],
+    ) -> Result<(), String> {
+        for (to, message) in of_raft(messages) {
+            if let Some((term, candidate)) = vote_in(node, to, message) {
+                self.vote(node, term, candidate)?;
             }
         }
         Ok(())
@@ -43,4 +52,28 @@ impl Elections {
         }
         Err(format!("{voter} votes for {first} and {candidate} in term {term}"))
     }
+}
+
+/// The term and the candidate of the vote that a message promises.
+pub(super) fn vote_in(from: NodeId, to: NodeId, message: &Message) -> Option<(u64, NodeId)> {
+    if let Message::RequestVote { term, ballot, .. } = message {
+        (*ballot != Ballot::Pre).then_some((term.0, from))
+    } else if let Message::Vote { term, ballot, granted: true } = message {
+        (*ballot != Ballot::Pre).then_some((term.0, to))
+    } else {
+        None
+    }
+}
+
+/// Raft's own messages among these, each with one of its recipients.
+pub(super) fn of_raft(
+    messages: &[Envelope<common::node::Message>],
+) -> impl Iterator<Item = (NodeId, &Message)> {
+    messages.iter().filter_map(|Envelope { to, message }| {
+        let common::node::Message::Raft(common::desk::message::Message::Raft(message)) = message
+        else {
+            return None;
+        };
+        Some((*to.as_slice().first()?, message))
+    })
 }

@@ -1,7 +1,7 @@
 //! What must be true of every run of Raft, whoever drives it.
 //!
 //! As with broadcast mode, one file holds one property, and says where it is from. They see what
-//! each node holds after each commit, and what clients said and heard. One more thing they keep:
+//! each node holds after each round, and what clients said and heard. One more thing they keep:
 //! the `ledger`, all that was ever committed, with a copy of the state that is made of it by
 //! nobody's messages.
 
@@ -78,51 +78,42 @@ impl RaftChecks {
         named("persistent over restarts", self.persistence.on_start(node, raft))
     }
 
-    /// A step is done; what promises nothing about the disk is about to leave.
+    /// A round is done: `records` are on their way to the disk, and `outbox` is about to leave.
     ///
     /// # Errors
     ///
     /// The first violation.
-    pub fn on_step(
+    pub fn on_round(
         &mut self,
         node: NodeId,
         inputs: &[common::node::Input],
-        early: &Outbox<Node>,
         records: &[Record],
-        state: &Node,
-    ) -> Result<(), Violation> {
-        self.persistence.on_step(node);
-        self.answers.note(node, inputs);
-        named("answered once", self.answers.judge(node, &early.answers))?;
-        if let Some(raft) = state.raft() {
-            named("monotone", self.persistence.compare(node, raft))?;
-            named("saved before it is said", self.persistence.on_save(node, records, raft))?;
-        }
-        Ok(())
-    }
-
-    /// What the step did is durable; the rest is about to leave.
-    ///
-    /// # Errors
-    ///
-    /// The first violation.
-    pub fn on_commit(
-        &mut self,
-        node: NodeId,
         outbox: &Outbox<Node>,
         state: &Node,
     ) -> Result<(), Violation> {
+        self.answers.note(node, inputs);
         named("answered once", self.answers.judge(node, &outbox.answers))?;
         let Some(desk) = state.desk() else { return Ok(()) };
         let raft = desk.raft();
+        self.persistence.on_round(node, records, &outbox.events);
+        named("monotone", self.persistence.compare(node, raft))?;
+        named("saved before it is said", self.persistence.judge(node, outbox, raft))?;
         named("no alarm", soundness::judge(&outbox.events))?;
-        named("one leader a term", self.elections.on_commit(node, &outbox.events))?;
-        named("log matching", self.matching.on_commit(node, raft))?;
+        named("one leader a term", self.elections.on_messages(node, &outbox.messages))?;
+        // A sole voter leads at once. If it crashes before its term is durable, nobody has heard.
+        if self.persistence.has_term(node, raft.term()) {
+            named("log matching", self.matching.on_commit(node, raft))?;
+            if raft.leads() && named("one leader a term", self.elections.on_leader(node, raft))? {
+                named("leader completeness", completeness::judge(&self.ledger, raft))?;
+            }
+        }
         named("committed entries stay", self.ledger.follow(node, raft))?;
-        named("states are equal", self.ledger.compare(desk, &outbox.events))?;
-        named("leader completeness", completeness::judge(&self.ledger, raft, &outbox.events))?;
-        self.persistence.on_commit(node, raft);
-        Ok(())
+        named("states are equal", self.ledger.compare(desk, &outbox.events))
+    }
+
+    /// The disk of `node` has the records of its last group.
+    pub fn on_synced(&mut self, node: NodeId) {
+        self.persistence.on_synced(node);
     }
 
     /// The process of `node` has ended.
@@ -157,6 +148,6 @@ impl RaftChecks {
     }
 }
 
-fn named(property: &'static str, outcome: Result<(), String>) -> Result<(), Violation> {
+fn named<T>(property: &'static str, outcome: Result<T, String>) -> Result<T, Violation> {
     outcome.map_err(|what| Violation { property, what })
 }

@@ -1,33 +1,40 @@
-//! Persistent: term, vote and log are after a restart what they were when their node last promised
-//! anything, or later; and each commit that changes term or vote saves them. Monotone: term, commit index and applied index never fall while a process
+//! Saved before it is said: a term, a vote or an acknowledgement leaves a node only when its disk
+//! has it, and a leader commits only what the disks of a majority have. Persistent: a restart finds
+//! all that was synced. Monotone: term, commit index and applied index never fall while a process
 //! runs.
 //!
 //! Source: Raft Figure 2, "updated on stable storage before responding to RPCs". TLA+:
-//! `MonotonicTerm`, `MonotonicCommit`. Pitfalls R1, R20, D1.
+//! `MonotonicTerm`, `MonotonicCommit`, `AckedDurable`. Pitfalls R1, R20, D1.
 
 use std::collections::BTreeMap;
 
 use common::identity::NodeId;
-use common::node::Record;
-use common::raft::Raft;
-use common::term::EntryId;
+use common::node::{Node, Record};
+use common::observe::{Event, Observed};
+use common::protocol::Outbox;
+use common::raft::log::Log;
+use common::raft::message::Message;
+use common::raft::{self, Raft};
+use common::term::{EntryId, Index, Match};
 
-/// What each node had after its last commit.
+use super::elections::{of_raft, vote_in};
+
+/// What each node's disk has, by the records that were synced.
 #[derive(Debug, Default)]
 pub(super) struct Persistence {
-    durable: BTreeMap<NodeId, Durable>,
-    /// Term and vote as its last record has them.
-    saved: BTreeMap<NodeId, (u64, Option<NodeId>)>,
+    disks: BTreeMap<NodeId, Disk>,
     running: BTreeMap<NodeId, Place>,
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Durable {
+#[derive(Debug, Default)]
+struct Disk {
     term: u64,
     voted_for: Option<NodeId>,
-    last: EntryId,
-    /// A further commit was on its way: the disk may have that one as well.
-    is_under_way: bool,
+    log: Log,
+    /// The last entry of the last snapshot that the node has received.
+    snapshot: EntryId,
+    /// The group that is on its way: after a crash, the disk may have it or not.
+    pending: Vec<raft::record::Record>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -37,47 +44,118 @@ struct Place {
     applied: u64,
 }
 
+impl Disk {
+    fn has(&self, entry: EntryId) -> bool {
+        entry.index <= self.snapshot.index.max(self.log.base().index)
+            || self.log.id_at(entry.index) == Some(entry)
+    }
+
+    /// A received snapshot replaces a log that does not lead up to it.
+    fn follow_snapshot(&mut self) {
+        if self.snapshot.index > self.log.base().index {
+            self.log.restart(self.snapshot);
+        }
+    }
+
+    fn judge(&self, (from, to): (NodeId, NodeId), message: &Message, log: &Log) -> bool {
+        if let Some((term, candidate)) = vote_in(from, to, message) {
+            return self.term > term || self.term == term && self.voted_for == Some(candidate);
+        }
+        if let Message::Append(append) = message {
+            return append.term.0 <= self.term;
+        }
+        let Message::Appended(appended) = message else { return true };
+        let acknowledged = match appended.outcome {
+            Match::Up(index) => log.id_at(index),
+            Match::Conflict { .. } => None,
+        };
+        appended.term.0 <= self.term && acknowledged.is_none_or(|entry| self.has(entry))
+    }
+}
+
 impl Persistence {
     pub(super) fn on_start(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
-        self.saved.insert(node, (raft.term(), raft.voted_for()));
-        let Some(before) = self.durable.get_mut(&node) else { return Ok(()) };
-        let is_under_way = std::mem::take(&mut before.is_under_way);
-        let before = *before;
-        let (term, vote) = (raft.term(), raft.voted_for());
-        let is_vote_kept = vote == before.voted_for || before.voted_for.is_none() && is_under_way;
+        let (term, voted_for, log) = (raft.term(), raft.voted_for(), raft.log());
+        let found = Disk { term, voted_for, log: log.clone(), ..Disk::default() };
+        let Some(before) = self.disks.insert(node, found) else { return Ok(()) };
+        let is_under_way = !before.pending.is_empty();
+        let is_vote_kept =
+            voted_for == before.voted_for || before.voted_for.is_none() && is_under_way;
         if term < before.term || term == before.term && !is_vote_kept {
-            return Err(format!("{before:?} became term {term}, vote {vote:?}"));
+            let Disk { term: had, voted_for: vote, .. } = before;
+            return Err(format!(
+                "term {had}, vote {vote:?} became term {term}, vote {voted_for:?}"
+            ));
         }
-        let log = raft.log();
-        let is_held = before.last.index <= log.base().index
-            || log.term_at(before.last.index) == Some(before.last.term);
-        if is_held || is_under_way {
+        // The pending group, or a snapshot that the process has not seen, may replace entries.
+        let tails = before.pending.iter().filter_map(|record| record.tail.as_ref());
+        let kept = tails.map(|tail| tail.prev.index).fold(before.log.last().index, Index::min);
+        let is_replaced = before.log.id_at(log.base().index) != Some(log.base());
+        let is_held = kept <= log.base().index || log.id_at(kept) == before.log.id_at(kept);
+        if is_held || is_replaced && log.base().index > before.log.base().index {
             return Ok(());
         }
-        Err(format!("{before:?} became a log from {:?} to {:?}", log.base(), log.last()))
+        Err(format!("a log up to {kept:?} became one from {:?} to {:?}", log.base(), log.last()))
     }
 
-    pub(super) fn on_step(&mut self, node: NodeId) {
-        if let Some(durable) = self.durable.get_mut(&node) {
-            durable.is_under_way = true;
-        }
-    }
-
-    /// A step is about to be committed with these records: they have what it may promise.
-    pub(super) fn on_save(
-        &mut self,
-        node: NodeId,
-        records: &[Record],
-        raft: &Raft,
-    ) -> Result<(), String> {
-        let saved = self.saved.entry(node).or_default();
+    pub(super) fn on_round(&mut self, node: NodeId, records: &[Record], events: &[Observed]) {
+        let disk = self.disks.entry(node).or_default();
         for record in records {
             if let Record::Raft(record) = record {
-                *saved = (record.term.0, record.voted_for);
+                disk.pending.push(record.clone());
             }
         }
-        let now = (raft.term(), raft.voted_for());
-        if *saved == now { Ok(()) } else { Err(format!("{now:?} is saved as {saved:?}")) }
+        for Observed { event, .. } in events {
+            if let Event::InstallSnapshot { last } = event {
+                disk.snapshot = *last;
+                disk.follow_snapshot();
+            }
+        }
+    }
+
+    pub(super) fn on_synced(&mut self, node: NodeId) {
+        let disk = self.disks.entry(node).or_default();
+        for record in std::mem::take(&mut disk.pending) {
+            (disk.term, disk.voted_for) = (record.term.0, record.voted_for);
+            record.tail.into_iter().for_each(|tail| tail.replay(&mut disk.log));
+        }
+        disk.follow_snapshot();
+    }
+
+    pub(super) fn has_term(&self, node: NodeId, term: u64) -> bool {
+        self.disks.get(&node).is_some_and(|disk| disk.term == term)
+    }
+
+    /// Judges what a node is about to send, and what it has committed as leader.
+    pub(super) fn judge(
+        &self,
+        node: NodeId,
+        outbox: &Outbox<Node>,
+        raft: &Raft,
+    ) -> Result<(), String> {
+        let disk = &self.disks[&node];
+        let mut messages = of_raft(&outbox.messages);
+        if let Some((_, early)) = messages.find(|(to, it)| !disk.judge((node, *to), it, raft.log()))
+        {
+            let Disk { term, voted_for, log, .. } = disk;
+            let last = log.last();
+            return Err(format!("{early:?} leaves term {term}, vote {voted_for:?}, log {last:?}"));
+        }
+        let has = |is_it: fn(&Event) -> bool| outbox.events().any(is_it);
+        let is_settled = !has(|it| {
+            matches!(it, Event::ProposeConfiguration { .. } | Event::BecomeLeader { .. })
+        });
+        if raft.leads()
+            && is_settled
+            && has(|it| matches!(it, Event::AdvanceCommit { .. }))
+            && let Some(entry) = raft.log().id_at(Index(raft.commit_index()))
+        {
+            let has_it = |voter| self.disks.get(&voter).is_some_and(|disk| disk.has(entry));
+            if !raft.configuration().is_majority(has_it) {
+                return Err(format!("{node} commits {entry:?}, which no majority has on disk"));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn compare(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
@@ -89,12 +167,6 @@ impl Persistence {
             return Err(format!("{node} was at {before:?}, is at {place:?}"));
         }
         Ok(())
-    }
-
-    pub(super) fn on_commit(&mut self, node: NodeId, raft: &Raft) {
-        let (term, voted_for, last) = (raft.term(), raft.voted_for(), raft.log().last());
-        let durable = Durable { term, voted_for, last, is_under_way: false };
-        self.durable.insert(node, durable);
     }
 
     pub(super) fn on_crash(&mut self, node: NodeId) {

@@ -63,5 +63,11 @@ impl Profile {
         if is_on(dice) {
             self.start_spread = self.chaos / 2;
         }
+        if is_on(dice) {
+            self.disk_stalls = dice.pick(&[0.005, 0.03]);
+        }
+        if is_on(dice) {
+            self.slow_disk = Some(dice.below(2));
+        }
     }
 }
