@@ -182,11 +182,17 @@ Keep(n, s) ==
     /\ LET early == MaxCrashes = 0 \/ Bug = "SendBeforeSync" IN
        sent' = IF early THEN sent \cup Sendings(n, s.log) ELSE sent
 
-Sync(n) ==
-    /\ n \in Alive /\ disk[n] # mem[n]
-    /\ disk' = [disk EXCEPT ![n] = mem[n]]
-    /\ sent' = sent \cup Sendings(n, mem[n].log)
+\* The disk of n has state s now, and these writes leave.
+SyncTo(n, s, writes) ==
+    /\ n \in Alive
+    /\ disk' = [disk EXCEPT ![n] = s]
+    /\ sent' = sent \cup Sendings(n, writes)
     /\ UNCHANGED <<member, gone, mem, waiting, acked, sync, flying, spent, clients, ghosts>>
+
+\* In the program a sync takes time, and stores the state of its beginning while
+\* the node goes on.  That is this step, taken at the beginning: others hear of
+\* it later, as they may of anything.  If a crash loses it, it was not taken.
+Sync(n) == disk[n] # mem[n] /\ SyncTo(n, mem[n], mem[n].log)
 
 (***************************************************************************)
 (* Writes.                                                                 *)
@@ -411,11 +417,15 @@ MergeChunk(n, k) ==
        ELSE UNCHANGED <<mem, disk, sent>>
     /\ UNCHANGED <<member, gone, waiting, acked, flying, spent, clients, ghosts>>
 
+\* TLC evaluates an argument again at each use, which here would take exponential
+\* time.  What is drawn from a set it evaluates once.
 RECURSIVE Replayed(_, _)
 Replayed(versions, writes) ==
     IF writes = {} THEN versions
     ELSE LET i == Least(writes)
-         IN Replayed(Replaced(versions, i, written[i]), writes \ {i})
+             after == {Replayed(v, w) : v \in {Replaced(versions, i, written[i])},
+                                        w \in {writes \ {i}}}
+         IN CHOOSE v \in after : TRUE
 
 \* After the last chunk, n applies to the stage what it has applied meanwhile
 \* and the donor had not seen; then the stage takes the place of its state, and

@@ -4,18 +4,24 @@
 (*                                                                         *)
 (* A leader puts commands into its log, the others copy the log, and an    *)
 (* entry that a majority has on disk is committed and applied, in the same *)
-(* order everywhere.  A leader sends entries EARLY, beside its own sync    *)
-(* (thesis 10.2.1): they may be at followers before they are durable at    *)
-(* itself, so a leader counts itself only for what it has synced.          *)
+(* order everywhere.  Nobody waits for its own disk (thesis 10.2.1): a log *)
+(* has an unsynced tail, which a crash takes.  So a leader counts itself,  *)
+(* and a follower acknowledges, only for what is synced.                   *)
 (*                                                                         *)
 (*    leader              follower             follower                    *)
 (*      | Propose            |                    |                        *)
-(*      | -- SendAppend ---> | -----------------> |   beside ...           *)
-(*      | (Sync)             | HandleAppend       |   ... its own disk     *)
-(*      | <--- appended ---- | (durable first)    |                        *)
+(*      | -- SendAppend ---> | -----------------> |                        *)
+(*      | BeginSync          | HandleAppend       |                        *)
+(*      | (Sync)             | BeginSync, (Sync)  |                        *)
+(*      | <- SendAppended -- |                    |                        *)
 (*      | HandleAppended     |                    |                        *)
 (*      | AdvanceCommit      |                    |                        *)
 (*      | Apply, answer      |                    |                        *)
+(*                                                                         *)
+(* The nodes in Slow take these steps, as every node of the program does.  *)
+(* The others sync within the step that changes term, vote or a follower's *)
+(* log, and answer in it.  That is a special case with far fewer states,   *)
+(* for runs that are about something else.                                 *)
 (*                                                                         *)
 (* Messages are sets that are never consumed: loss is never receiving, a   *)
 (* repetition is receiving twice, and order is free.                       *)
@@ -31,6 +37,7 @@ EXTENDS Naturals, Sequences, FiniteSets, TLC
 CONSTANTS
     Node,         \* All nodes that ever take part.
     Voters,       \* The voters of the first configuration.
+    Slow,         \* The nodes that go on while their disk syncs.
     Request,      \* Identities of client requests.
     MaxTerm,      \* Nobody campaigns beyond this term.
     MaxLog,       \* Nobody proposes beyond this index.
@@ -48,15 +55,18 @@ CONSTANTS
 Nobody == "nobody"  \* The vote of a node that has not voted in its term.
 NoOp == "noop"      \* The request of an entry that comes from no client.
 
-ASSUME Voters \subseteq Node /\ Voters # {}
+ASSUME Voters \subseteq Node /\ Voters # {} /\ Slow \subseteq Node
 ASSUME Nobody \notin Node /\ NoOp \notin Request
 
 VARIABLES
     up,         \* Is the process running?
-    term,       \* The current term.            Survives a crash.
-    voted,      \* For whom, in this term.      Survives a crash.
-    log,        \* Entries from index 1.        Survives up to `durable`.
-    durable,    \* The last index on disk.  Only a leader's log is ever ahead.
+    term,       \* The current term.
+    voted,      \* For whom, in this term.
+    log,        \* Entries from index 1.
+    durable,    \* The log is on disk up to this index.
+    saved,      \* Slow node -> term, vote and log as its disk has them.
+    syncing,    \* Slow node -> the group that is being synced; see NoGroup.
+    owed,       \* Slow node -> what it has to tell its leader; see Answer.
     base,       \* The last index in the snapshot.  Survives a crash.
     commit,     \* The commit index.  Saved now and then, so it may go back.
     applied,    \* The last index applied.  Begins at `base` after a crash.
@@ -72,7 +82,8 @@ VARIABLES
     committed,  \* Ghost: the entries ever committed, and in which term.
     served      \* Ghost: the reads that were answered.
 
-disk == <<term, voted, log, durable, base>>
+writer == <<saved, syncing, owed>>
+disk == <<term, voted, log, durable, base, writer>>
 memory == <<up, commit, applied, role, match, read>>
 messages == <<ballots, votes, appends, replies>>
 ghosts == <<leaders, committed, served>>
@@ -99,6 +110,11 @@ Change(t, c) == [term |-> t, request |-> NoOp, config |-> c]
 
 TermAt(s, i) == IF i = 0 THEN 0 ELSE s[i].term
 LastTerm(s) == TermAt(s, Len(s))
+
+\* Up to where two logs are the same; by LogMatching, their terms tell that.
+RECURSIVE CommonUpTo(_, _, _)
+CommonUpTo(s, t, i) == IF TermAt(s, i) = TermAt(t, i) THEN i ELSE CommonUpTo(s, t, i - 1)
+Common(s, t) == CommonUpTo(s, t, Min(Len(s), Len(t)))
 
 \* A configuration takes effect where it is appended, committed or not.
 ChangesIn(s) == {i \in 1..Len(s) : s[i].config # NoConfig}
@@ -139,6 +155,18 @@ Store(n) ==
 NoMatch == [x \in Node |-> 0]
 NoRead == [open |-> FALSE, round |-> 0, index |-> 0, acks |-> {}, floor |-> 0]
 
+Image(n) == [term |-> term[n], voted |-> voted[n], log |-> log[n]]
+NoImage == [term |-> 0, voted |-> Nobody, log |-> <<>>]
+
+\* `image` is what the disk will have; `kept`, how much of it is still in the log.
+NoGroup == [on |-> FALSE, image |-> NoImage, kept |-> 0]
+NothingOwed == [to |-> Nobody, term |-> 0, match |-> 0, round |-> 0, refused |-> FALSE]
+
+InitWriter ==
+    /\ saved = [n \in Slow |-> Image(n)]
+    /\ syncing = [n \in Slow |-> NoGroup]
+    /\ owed = [n \in Slow |-> NothingOwed]
+
 \* The voters in a fixed order: who plays which part in the states below.
 Part == CHOOSE s \in [1..Cardinality(Voters) -> Voters] : Cardinality(Range(s)) = Len(s)
 
@@ -149,6 +177,7 @@ InitWith(terms, ballot, logs) ==
     /\ log = logs
     /\ durable = [n \in Node |-> Len(logs[n])]
     /\ base = [n \in Node |-> 0]
+    /\ InitWriter
     /\ ballots = {} /\ votes = {} /\ appends = {}
     /\ crashes = 0
     /\ served = {}
@@ -251,12 +280,114 @@ InitGrown ==
     /\ voted = [n \in Node |-> IF n = a THEN a ELSE Nobody]
     /\ log = [n \in Node |-> IF n = c THEN <<>> ELSE old]
     /\ durable = last /\ base = last /\ commit = last /\ applied = last
+    /\ InitWriter
     /\ role = [n \in Node |-> IF n = a THEN "leader" ELSE "follower"]
     /\ match = [n \in Node |-> IF n = a THEN [last EXCEPT ![a] = 0] ELSE NoMatch]
     /\ read = [n \in Node |-> NoRead]
     /\ ballots = {} /\ votes = {} /\ appends = {} /\ replies = {}
     /\ crashes = 0 /\ served = {}
     /\ leaders = {<<1, a>>} /\ committed = <<[entry |-> old[1], by |-> 1]>>
+
+(***************************************************************************)
+(* The disk.  One group is synced at a time: all changes up to its         *)
+(* beginning.  Meanwhile term and vote may move on, and the log may grow,  *)
+(* be truncated, or be replaced by a snapshot, which has its own file.     *)
+(***************************************************************************)
+SavedTerm(n) == IF n \in Slow THEN saved[n].term ELSE term[n]
+
+\* Nothing is sent in a term before this holds.
+IsTermDurable(n) == SavedTerm(n) = term[n]
+
+\* Does a disk have this vote of term t, or a later term?
+Covers(image, t, vote) == image.term > t \/ (image.term = t /\ image.voted = vote)
+
+\* A ballot or vote of n is in its set from the step that makes it.  But it is
+\* held back until the disk covers it: nobody receives it, and a crash takes it.
+HasLeft(n, t, vote) == n \in Slow /\ Bug # "VoteBeforeSync" => Covers(saved[n], t, vote)
+
+StartSync(n) ==
+    /\ up[n] /\ n \in Slow /\ ~syncing[n].on
+    /\ syncing' = [syncing EXCEPT ![n] = [on |-> TRUE, image |-> Image(n), kept |-> Len(log[n])]]
+    /\ UNCHANGED <<term, voted, log, durable, base, saved, owed, memory, messages,
+                   crashes, ghosts>>
+
+\* Only to save TLC work: a sync that changes nothing is no step.
+BeginSync(n) == StartSync(n) /\ (saved[n] # Image(n) \/ durable[n] < Len(log[n]))
+
+\* The disk has finished.  A snapshot may have got ahead of the group.
+Sync(n) ==
+    /\ up[n]
+    /\ IF n \in Slow
+       THEN LET group == syncing[n]
+                stored == IF Bug = "StaleCompletion" THEN Min(Len(group.image.log), Len(log[n]))
+                          ELSE group.kept
+            IN /\ group.on
+               /\ durable' = [durable EXCEPT ![n] = Max(@, stored)]
+               /\ saved' = [saved EXCEPT ![n] = group.image]
+               /\ syncing' = [syncing EXCEPT ![n] = NoGroup]
+       ELSE /\ durable[n] < Len(log[n])
+            /\ durable' = [durable EXCEPT ![n] = Len(log[n])]
+            /\ UNCHANGED <<saved, syncing>>
+    /\ UNCHANGED <<term, voted, log, base, owed, memory, messages, crashes, ghosts>>
+
+\* The entries of n after index i are gone, so a sync of them no longer counts.
+KeepOnly(n, i) ==
+    syncing' = IF n \in Slow THEN [syncing EXCEPT ![n].kept = Min(@, i)] ELSE syncing
+
+\* What a crash of n may leave: the running group is on the disk, or it is not.
+Images(n) ==
+    IF n \in Slow THEN {saved[n]} \cup IF syncing[n].on THEN {syncing[n].image} ELSE {}
+    ELSE {[term |-> IF Bug = "TermNotPersisted" THEN 0 ELSE term[n],
+           voted |-> IF Bug \in {"VoteNotPersisted", "TermNotPersisted"} THEN Nobody ELSE voted[n],
+           log |-> Prefix(log[n], IF Bug = "LogLostOnCrash" THEN base[n] ELSE durable[n])]}
+
+\* The log s and a snapshot together: s counts only if it continues the snapshot.
+Recovered(s, snapshot) ==
+    IF Len(snapshot) <= Len(s) /\ TermAt(s, Len(snapshot)) = LastTerm(snapshot)
+    THEN s ELSE snapshot
+
+\* Memory is gone, and all that was not synced: entries that were dropped may be
+\* back.  The commit index is written lazily: any earlier one may be what the
+\* node begins with.  A sole voter leads before its term is on disk; if that is
+\* lost, nobody has heard of it.
+CrashTo(n, image, snapshot) ==
+    LET first == Len(snapshot)
+        kept == Loaded(Recovered(image.log, snapshot), first)
+        left == [term |-> Max(image.term, LastTerm(kept)), voted |-> image.voted, log |-> kept]
+        stays(src, t, vote) == src # n \/ HasLeft(n, t, vote) \/ Covers(left, t, vote)
+    IN
+    /\ up[n] /\ crashes < MaxCrashes
+    /\ crashes' = crashes + 1
+    /\ up' = [up EXCEPT ![n] = FALSE]
+    /\ term' = [term EXCEPT ![n] = left.term]
+    /\ voted' = [voted EXCEPT ![n] = left.voted]
+    /\ log' = [log EXCEPT ![n] = kept]
+    /\ durable' = [durable EXCEPT ![n] = Len(kept)]
+    /\ base' = [base EXCEPT ![n] = first]
+    /\ applied' = [applied EXCEPT ![n] = first]
+    /\ \E known \in first..Max(first, Min(commit[n], Common(log[n], kept))) :
+           commit' = [commit EXCEPT ![n] = known]
+    /\ role' = [role EXCEPT ![n] = "follower"]
+    /\ match' = [match EXCEPT ![n] = NoMatch]
+    /\ read' = [read EXCEPT ![n] = NoRead]
+    /\ IF n \in Slow
+       THEN /\ saved' = [saved EXCEPT ![n] = left]
+            /\ syncing' = [syncing EXCEPT ![n] = NoGroup]
+            /\ owed' = [owed EXCEPT ![n] = NothingOwed]
+            /\ ballots' = {b \in ballots : stays(b.src, b.term, b.src)}
+            /\ votes' = {v \in votes : stays(v.src, v.term, v.dst)}
+            /\ leaders' = {p \in leaders : p[2] # n \/ p[1] <= left.term}
+       ELSE UNCHANGED <<writer, ballots, votes, leaders>>
+    /\ UNCHANGED <<appends, replies, committed, served>>
+
+Crash(n) ==
+    /\ crashes < MaxCrashes
+    /\ \E image \in Images(n) : CrashTo(n, image, Prefix(log[n], base[n]))
+
+Restart(n) ==
+    /\ ~up[n]
+    /\ up' = [up EXCEPT ![n] = TRUE]
+    /\ UNCHANGED <<disk, commit, applied, role, match, read, messages, crashes, ghosts>>
 
 (***************************************************************************)
 (* Terms and roles.                                                        *)
@@ -270,36 +401,6 @@ Follow(n, t) ==
     /\ match' = [match EXCEPT ![n] = NoMatch]
     /\ read' = [read EXCEPT ![n] = NoRead]
 
-\* Memory is gone, and of the log what was not synced.  The commit index is
-\* written lazily: any earlier one may be what the node begins with.
-Crash(n) ==
-    /\ up[n] /\ crashes < MaxCrashes
-    /\ crashes' = crashes + 1
-    /\ up' = [up EXCEPT ![n] = FALSE]
-    /\ term' = [term EXCEPT ![n] = IF Bug = "TermNotPersisted" THEN 0 ELSE @]
-    /\ voted' = [voted EXCEPT ![n] =
-           IF Bug \in {"VoteNotPersisted", "TermNotPersisted"} THEN Nobody ELSE @]
-    /\ LET kept == IF Bug = "LogLostOnCrash" THEN base[n] ELSE durable[n] IN
-       /\ log' = [log EXCEPT ![n] = Loaded(Prefix(@, kept), base[n])]
-       /\ durable' = [durable EXCEPT ![n] = kept]
-       /\ \E saved \in base[n]..Min(commit[n], kept) : commit' = [commit EXCEPT ![n] = saved]
-    /\ applied' = [applied EXCEPT ![n] = base[n]]
-    /\ role' = [role EXCEPT ![n] = "follower"]
-    /\ match' = [match EXCEPT ![n] = NoMatch]
-    /\ read' = [read EXCEPT ![n] = NoRead]
-    /\ UNCHANGED <<base, messages, ghosts>>
-
-Restart(n) ==
-    /\ ~up[n]
-    /\ up' = [up EXCEPT ![n] = TRUE]
-    /\ UNCHANGED <<disk, commit, applied, role, match, read, messages, crashes, ghosts>>
-
-\* The disk has finished what was appended.
-Sync(n) ==
-    /\ up[n] /\ durable[n] < Len(log[n])
-    /\ durable' = [durable EXCEPT ![n] = Len(log[n])]
-    /\ UNCHANGED <<term, voted, log, base, memory, messages, crashes, ghosts>>
-
 IsRemoved(n) ==
     Leads(n) /\ n \notin VotersAt(n) /\ commit[n] >= LastChange(log[n])
 
@@ -307,11 +408,11 @@ IsRemoved(n) ==
 \* term; and a leader that its own removal is committed (thesis 4.2.2).
 StepDown(n) ==
     /\ up[n] /\ role[n] # "follower"
-    /\ \E t \in {term[x] : x \in {y \in Node : up[y]}} :
+    /\ \E t \in {term[n]} \cup {SavedTerm(x) : x \in {y \in Node : up[y]}} :
            /\ t > term[n] \/ (t = term[n] /\ IsRemoved(n))
            /\ Follow(n, t)
            /\ voted' = [voted EXCEPT ![n] = IF t > term[n] THEN Nobody ELSE @]
-    /\ UNCHANGED <<log, durable, base, up, commit, applied, messages, crashes, ghosts>>
+    /\ UNCHANGED <<log, durable, base, writer, up, commit, applied, messages, crashes, ghosts>>
 
 (***************************************************************************)
 (* Elections (5.2, 5.4.1).                                                 *)
@@ -347,23 +448,23 @@ BecomeCandidate(n) ==
     /\ ballots' = ballots \cup
            {[src |-> n, to |-> VotersAt(n) \ {n}, term |-> term[n] + 1,
              last |-> Len(log[n]), lastTerm |-> LastTerm(log[n])]}
-    /\ UNCHANGED <<log, durable, base, up, commit, applied, match, read,
+    /\ UNCHANGED <<log, durable, base, writer, up, commit, applied, match, read,
                    votes, appends, replies, crashes, ghosts>>
 
-\* Term and vote are on disk before the answer leaves: that is one step.
+\* Term and vote are on disk before the answer leaves: see HasLeft.
 HandleRequestVote(n, b) ==
     LET newer == b.term > term[n]
         free == newer \/ voted[n] \in {Nobody, b.src} \/ Bug = "VoteTwice"
         granted == free /\ (UpToDate(b.lastTerm, b.last, n) \/ Bug = "NoUpToDateCheck")
     IN
-    /\ up[n] /\ n \in b.to /\ b.term >= term[n]
+    /\ up[n] /\ n \in b.to /\ b.term >= term[n] /\ HasLeft(b.src, b.term, b.src)
     /\ newer \/ (granted /\ [src |-> n, dst |-> b.src, term |-> b.term] \notin votes)
     /\ IF newer THEN Follow(n, b.term) ELSE UNCHANGED <<term, role, match, read>>
     /\ voted' = [voted EXCEPT ![n] =
            IF granted THEN b.src ELSE IF newer THEN Nobody ELSE @]
     /\ votes' = IF granted THEN votes \cup {[src |-> n, dst |-> b.src, term |-> b.term]}
                 ELSE votes
-    /\ UNCHANGED <<log, durable, base, up, commit, applied, ballots, appends,
+    /\ UNCHANGED <<log, durable, base, writer, up, commit, applied, ballots, appends,
                    replies, crashes, ghosts>>
 
 \* A majority has voted.  Counting the votes one by one (HandleVote in the
@@ -372,14 +473,14 @@ HandleRequestVote(n, b) ==
 \* rule and carries all before it along (5.4.2, 8).
 BecomeLeader(n) ==
     /\ up[n] /\ role[n] = "candidate"
-    /\ LET for == {v.src : v \in {v \in votes : v.dst = n /\ v.term = term[n]}} IN
-       IsQuorum(for \cup {n}, VotersAt(n))
+    /\ LET for == {v \in votes : v.dst = n /\ v.term = term[n] /\ HasLeft(v.src, v.term, n)} IN
+       IsQuorum({v.src : v \in for} \cup {n}, VotersAt(n))
     /\ role' = [role EXCEPT ![n] = "leader"]
     /\ match' = [match EXCEPT ![n] = NoMatch]
     /\ read' = [read EXCEPT ![n] = NoRead]
     /\ log' = [log EXCEPT ![n] = Append(@, Command(term[n], NoOp))]
     /\ leaders' = leaders \cup {<<term[n], n>>}
-    /\ UNCHANGED <<term, voted, durable, base, up, commit, applied, messages,
+    /\ UNCHANGED <<term, voted, durable, base, writer, up, commit, applied, messages,
                    crashes, committed, served>>
 
 (***************************************************************************)
@@ -393,18 +494,18 @@ Propose(n, r) ==
     /\ Patient => r \notin {log[n][i].request : i \in 1..Len(log[n])}
     /\ LET kept == IF Bug = "ProposeOverwrites" THEN Prefix(log[n], commit[n]) ELSE log[n] IN
        log' = [log EXCEPT ![n] = Append(kept, Command(term[n], r))]
-    /\ UNCHANGED <<term, voted, durable, base, memory, messages, crashes, ghosts>>
+    /\ UNCHANGED <<term, voted, durable, base, writer, memory, messages, crashes, ghosts>>
 
 \* One record stands for every message a leader might send in this state: from
 \* any previous index at or after its base, with any number of entries, to any
 \* member; or its snapshot.  So next_index, which chooses among them, is free.
-\* Nothing here waits for the leader's disk.
+\* Only the term has to be on the leader's disk.
 AppendOf(n) ==
     [src |-> n, term |-> term[n], base |-> base[n], log |-> log[n],
      commit |-> commit[n], round |-> read[n].round]
 
 SendAppend(n) ==
-    /\ Leads(n)
+    /\ Leads(n) /\ IsTermDurable(n)
     /\ AppendOf(n) \notin appends /\ Cardinality(appends) < MaxSends
     /\ appends' = appends \cup {AppendOf(n)}
     /\ UNCHANGED <<disk, memory, ballots, votes, replies, crashes, ghosts>>
@@ -417,6 +518,18 @@ Receives(n, m) ==
 Reply(n, m, ok, index) ==
     [src |-> n, dst |-> m.src, term |-> m.term, ok |-> ok, match |-> index, round |-> m.round]
 
+\* n answers m.  A slow node only notes, for SendAppended, how far the logs match
+\* and the last round that it has heard of in this term.
+Answer(n, m, ok, index) ==
+    IF n \in Slow
+    THEN LET before == IF owed[n].term = m.term THEN owed[n] ELSE NothingOwed IN
+         /\ owed' = [owed EXCEPT ![n] =
+                [to |-> m.src, term |-> m.term, round |-> Max(before.round, m.round),
+                 match |-> IF ok THEN Max(before.match, index) ELSE before.match,
+                 refused |-> before.refused \/ ~ok]]
+         /\ UNCHANGED replies
+    ELSE replies' = replies \cup {Reply(n, m, ok, index)} /\ UNCHANGED owed
+
 \* Whoever hears from the leader of its term, or of a newer one, follows.
 Obey(n, m) ==
     /\ voted' = [voted EXCEPT ![n] = IF m.term > term[n] THEN Nobody ELSE @]
@@ -428,38 +541,60 @@ Fits(n, m, prev) ==
     \/ prev <= Len(log[n]) /\ TermAt(log[n], prev) = TermAt(m.log, prev)
     \/ Bug = "NoPrevCheck" /\ prev <= Len(log[n])
 
-\* Follower n receives the entries after `prev` up to `last`.  They are on disk
-\* before the answer leaves.  Of its own log it drops nothing that agrees: the
-\* message may be old (mutant EagerTruncate).
+\* Follower n receives the entries after `prev` up to `last`.  Of its own log it
+\* drops nothing that agrees: the message may be old (mutant EagerTruncate).  Its
+\* commit index does not wait for its disk.
 TakeAppend(n, m, prev, last) ==
     LET mine == log[n]
         conflict == \E i \in (prev + 1)..last : i <= Len(mine) /\ mine[i].term # m.log[i].term
         written == IF conflict \/ last > Len(mine) \/ Bug = "EagerTruncate"
                    THEN Prefix(mine, prev) \o SubSeq(m.log, prev + 1, last)
                    ELSE mine
+        same == IF conflict THEN Common(mine, written) ELSE Min(Len(mine), Len(written))
         known == Min(m.commit, IF Bug = "CommitNotMin" THEN Len(written) ELSE last)
     IN
     /\ Receives(n, m)
     /\ IF Fits(n, m, prev)
        THEN
          /\ log' = [log EXCEPT ![n] = written]
-         /\ durable' = [durable EXCEPT ![n] = IF Bug = "AckBeforeSync" THEN @ ELSE Len(written)]
+         /\ durable' = [durable EXCEPT ![n] =
+                IF n \in Slow \/ Bug = "AckBeforeSync" THEN Min(@, same) ELSE Len(written)]
+         /\ KeepOnly(n, same)
          /\ commit' = [commit EXCEPT ![n] = IF Bug = "CommitRegress" THEN known ELSE Max(@, known)]
-         /\ replies' = replies \cup
-                {Reply(n, m, TRUE, IF Bug = "OverAck" THEN Len(written) ELSE last)}
+         /\ Answer(n, m, TRUE, IF Bug = "OverAck" THEN Len(written) ELSE last)
        ELSE
          \* The hint says where to look next: it is not a promise.
-         /\ replies' = IF Refusals
-                THEN replies \cup {Reply(n, m, FALSE, Min(prev - 1, Len(mine)))} ELSE replies
+         /\ IF Refusals THEN Answer(n, m, FALSE, Min(prev - 1, Len(mine)))
+            ELSE UNCHANGED <<replies, owed>>
          /\ Refusals \/ m.term > term[n] \/ role[n] = "candidate"
-         /\ UNCHANGED <<log, durable, commit>>
+         /\ UNCHANGED <<log, durable, syncing, commit>>
     /\ Obey(n, m)
-    /\ UNCHANGED <<base, up, applied, ballots, votes, appends, crashes, ghosts>>
+    /\ UNCHANGED <<base, saved, up, applied, ballots, votes, appends, crashes, ghosts>>
 
 \* Only to save TLC work: a repetition that changes nothing is no step.
 HandleAppend(n, m, prev, last) ==
     /\ TakeAppend(n, m, prev, last)
     /\ <<disk, commit, role, replies>>' # <<disk, commit, role, replies>>
+
+\* A slow follower may answer at any time once its term is on disk, and again
+\* when more is durable.  It acknowledges only that, but confirms the last round.
+MayAnswer(n) ==
+    /\ up[n] /\ n \in Slow /\ owed[n].to # Nobody /\ owed[n].term = term[n]
+    /\ IsTermDurable(n) \/ Bug = "AnswerBeforeTermSync"
+
+SendAppended(n) ==
+    LET o == owed[n]
+        stored == IF Bug = "AckBeforeSync" THEN o.match ELSE Min(o.match, durable[n])
+        m == [src |-> n, dst |-> o.to, term |-> o.term, ok |-> ~o.refused,
+              match |-> stored, round |-> o.round]
+    IN
+    /\ MayAnswer(n)
+    \* Only to save TLC work: an answer that tells a leader nothing is no step.
+    /\ o.refused \/ (m \notin replies /\ stored + o.round > 0)
+    /\ replies' = replies \cup {m}
+    /\ owed' = [owed EXCEPT ![n].refused = FALSE]
+    /\ UNCHANGED <<term, voted, log, durable, base, saved, syncing, memory, ballots, votes,
+                   appends, crashes, ghosts>>
 
 \* Answers come late and twice: what is known of a follower only grows.  One to
 \* a round at or after the open read's says that n led when the read began.
@@ -529,15 +664,18 @@ ServeRead(n) ==
 (***************************************************************************)
 (* Snapshots (7).                                                          *)
 (***************************************************************************)
+
+\* A snapshot may cover entries that the log on disk still lacks.
 TakeSnapshot(n) ==
     LET last == IF Bug = "SnapshotUncommitted" THEN Len(log[n]) ELSE applied[n] IN
     /\ up[n] /\ base[n] < last /\ last <= MaxBase
     /\ base' = [base EXCEPT ![n] = last]
-    /\ durable' = [durable EXCEPT ![n] = Max(@, last)]
-    /\ UNCHANGED <<term, voted, log, memory, messages, crashes, ghosts>>
+    /\ durable' = [durable EXCEPT ![n] = IF n \in Slow THEN @ ELSE Max(@, last)]
+    /\ UNCHANGED <<term, voted, log, writer, memory, messages, crashes, ghosts>>
 
 \* A follower takes the snapshot of leader's message m.  It keeps what follows
 \* in its own log if that agrees, and ignores what is older than what it has.
+\* The snapshot is on disk by then, whatever group is being synced.
 InstallSnapshot(n, m) ==
     LET agrees == /\ m.base <= Len(log[n])
                   /\ TermAt(log[n], m.base) = TermAt(m.log, m.base)
@@ -549,12 +687,14 @@ InstallSnapshot(n, m) ==
     /\ m.base > commit[n] \/ Bug = "StaleSnapshot"
     /\ Obey(n, m)
     /\ log' = [log EXCEPT ![n] = Loaded(written, m.base)]
-    /\ durable' = [durable EXCEPT ![n] = Len(written)]
+    /\ durable' = [durable EXCEPT ![n] =
+           IF n \in Slow /\ agrees THEN Max(@, m.base) ELSE Len(written)]
+    /\ KeepOnly(n, Len(written))
     /\ base' = [base EXCEPT ![n] = m.base]
     /\ commit' = [commit EXCEPT ![n] = m.base]
     /\ applied' = [applied EXCEPT ![n] = m.base]
-    /\ replies' = replies \cup {Reply(n, m, TRUE, m.base)}
-    /\ UNCHANGED <<up, ballots, votes, appends, crashes, ghosts>>
+    /\ Answer(n, m, TRUE, m.base)
+    /\ UNCHANGED <<saved, up, ballots, votes, appends, crashes, ghosts>>
 
 (***************************************************************************)
 (* Membership, one server at a time (thesis 4).  A node joins as a learner *)
@@ -586,7 +726,7 @@ ChangeTo(n, c) ==
     /\ LastChange(log[n]) <= commit[n] \/ Bug = "TwoConfigChanges"
     /\ TermAt(log[n], commit[n]) = term[n] \/ Bug = "ConfigBeforeOwnTermCommit"
     /\ log' = [log EXCEPT ![n] = Append(@, Change(term[n], c))]
-    /\ UNCHANGED <<term, voted, durable, base, memory, messages, crashes, ghosts>>
+    /\ UNCHANGED <<term, voted, durable, base, writer, memory, messages, crashes, ghosts>>
 
 ProposeConfiguration(n, c) == c \in Successors(ConfigOf(log[n])) /\ ChangeTo(n, c)
 
@@ -603,6 +743,7 @@ Work ==
            \/ Restart(n) \/ Sync(n) \/ StepDown(n) \/ BecomeCandidate(n)
            \/ BecomeLeader(n) \/ SendAppend(n) \/ AdvanceCommit(n) \/ Apply(n)
            \/ BeginRead(n) \/ ServeRead(n) \/ TakeSnapshot(n)
+    \/ \E n \in Slow : BeginSync(n) \/ SendAppended(n)
     \/ \E n \in Node, r \in Request : Propose(n, r)
     \/ \E n \in Node : Leads(n) /\
            \E c \in Successors(ConfigOf(log[n])) : ProposeConfiguration(n, c)
@@ -654,7 +795,7 @@ TypeOK ==
     /\ role \in [Node -> {"follower", "candidate", "leader"}]
     /\ \A n \in Node :
            /\ \A e \in Range(log[n]) : IsEntry(e)
-           /\ durable[n] \in base[n]..Len(log[n])
+           /\ durable[n] \in (IF n \in Slow THEN 0 ELSE base[n])..Len(log[n])
            /\ {base[n], commit[n], applied[n]} \subseteq Nat
            /\ \A x \in Node : match[n][x] \in Nat
            /\ ~Leads(n) => match[n] = NoMatch /\ read[n] = NoRead
@@ -694,13 +835,16 @@ StateMachineSafety ==
 \* The configuration that was committed last.
 Agreed == ConfigOf([i \in 1..Len(committed) |-> committed[i].entry])
 
+\* What a node takes for durable is there after any crash.  So the properties
+\* below, which go by `durable`, are about disks.
+DurableIsOnDisk ==
+    \A n \in Slow : \A image \in Images(n) :
+        IsPrefix(Prefix(log[n], durable[n]), Recovered(image.log, Prefix(log[n], base[n])))
+
 \* No majority is without a committed (hence: without an acknowledged) entry on
 \* its disks.
-AckedDurable ==
-    LET voters == Agreed.voters IN
-    \A i \in 1..Len(committed) :
-        LET safe == {n \in Node : durable[n] >= i /\ Has(n, i)}
-        IN ~IsQuorum(voters \ safe, voters)
+IsSafe(i, voters) == ~IsQuorum(voters \ {n \in Node : durable[n] >= i /\ Has(n, i)}, voters)
+AckedDurable == LET voters == Agreed.voters IN \A i \in 1..Len(committed) : IsSafe(i, voters)
 
 \* What a leader knows to be at a follower is on that follower's disk, as long
 \* as the follower is in the leader's term.
@@ -742,17 +886,21 @@ NoStaleRead == \A r \in served : r.index >= r.floor
 \* No message promises what its sender's disk does not hold, until the sender
 \* has gone on to a newer term.
 PersistBeforeReply ==
-    /\ \A b \in ballots : term[b.src] > b.term \/ (term[b.src] = b.term /\ voted[b.src] = b.src)
-    /\ \A v \in votes : term[v.src] > v.term \/ (term[v.src] = v.term /\ voted[v.src] = v.dst)
-    /\ \A m \in replies : m.ok =>
-           term[m.src] > m.term \/ (term[m.src] = m.term /\ durable[m.src] >= m.match)
+    LET onDisk(n) == IF n \in Slow THEN saved[n] ELSE Image(n)
+        holds(n, t, vote) == HasLeft(n, t, vote) => Covers(onDisk(n), t, vote)
+    IN
+    /\ \A b \in ballots : holds(b.src, b.term, b.src)
+    /\ \A v \in votes : holds(v.src, v.term, v.dst)
+    /\ \A m \in replies :
+           /\ SavedTerm(m.src) >= m.term
+           /\ m.ok /\ term[m.src] = m.term => durable[m.src] >= m.match
 
 (***************************************************************************)
 (* Action properties.                                                      *)
 (***************************************************************************)
 
-\* Not even a crash takes a term back.
-TermMonotone == [][\A n \in Node : term'[n] >= term[n]]_vars
+\* Not even a crash takes back a term that anybody can have heard of.
+TermMonotone == [][\A n \in Node : SavedTerm(n)' >= SavedTerm(n)]_vars
 
 CommitMonotone == [][\A n \in Node : up[n] /\ up'[n] => commit'[n] >= commit[n]]_vars
 
@@ -809,6 +957,16 @@ NeverCommittedLater == ~\E i \in 1..Len(committed) : committed[i].entry.term < c
 
 \* An entry committed by the followers' disks alone.
 NeverAheadOfOwnDisk == ~\E n \in Node : Leads(n) /\ commit[n] > durable[n]
+
+\* A follower that has applied what its disk lacks.
+NeverAppliedUnsynced == ~\E n \in Slow : role[n] = "follower" /\ applied[n] > durable[n]
+
+\* A crash that brings back an entry which was dropped.
+NeverDroppedIsBack == [][\A n \in Slow : up[n] /\ ~up'[n] => IsPrefix(log'[n], log[n])]_vars
+
+\* A sync that ends after a snapshot has got ahead of its group.
+NeverSyncBehindSnapshot ==
+    [][~\E n \in Slow : Sync(n) /\ durable[n] > Len(syncing[n].image.log)]_vars
 
 \* A request that is twice in a log, both applied.
 NeverRetried ==

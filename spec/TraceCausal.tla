@@ -29,13 +29,13 @@
 (*     without a donor where all that served are lost (Found).             *)
 (*  7. Clients carry what they have seen, and there are many: contexts     *)
 (*     come from the line, and Causal's one session rests.  A read is      *)
-(*     of what is in memory, and answered behind the commit.               *)
+(*     of what is in memory, and answered after the sync; one that is      *)
+(*     answered at once must show the same of the disk (ReadDurable).      *)
 (*  8. Counters and sets take the place of fewer versions: of their node's *)
 (*     share, of the element.  A tagged request is executed once where its *)
 (*     write was applied.                                                  *)
-(*  9. A commit that was durable, and of which the crash let nobody hear,  *)
-(*     is known from the restart (Redeliver; its writes say not by what    *)
-(*     they chose what they take the place of).                            *)
+(*  9. A sync is two steps: SaveRecord notes the state, and Sync puts that *)
+(*     on the disk.  An answer may be decided before (HoldAnswer).         *)
 (*                                                                         *)
 (* Left out: duplicates (no step), hybrid time and what goes by it, the    *)
 (* buffer of waiting writes when it is full, who suspects whom.            *)
@@ -47,9 +47,16 @@ VARIABLES
     l,        \* The line that comes next.
     roster,   \* Node -> the members as far as it knows.
     pins,     \* The states that were pinned, each with the donor and the node it is for.
-    tags      \* Node -> the tags of the writes that it has applied as such.
+    tags,     \* Node -> <<tag, write>> of the writes that it has applied as such.
+    writer    \* Node -> the record that is being synced; see NoRecord.
 
-traceVars == <<roster, pins, tags>>
+traceVars == <<roster, pins, tags, writer>>
+
+NoRecord ==
+    [on |-> FALSE,
+     state |-> Empty,     \* What the disk will have.
+     leaving |-> {},      \* The writes whose messages may wait for it.
+     next |-> {}]         \* Those that may wait for the next record, also if the log drops them.
 
 Trace == Traces[tr]
 Line == Trace[l]
@@ -72,12 +79,15 @@ TraceInit ==
     /\ roster = [n \in Node |-> {n}]
     /\ pins = <<>>
     /\ tags = [n \in Node |-> {}]
+    /\ writer = [n \in Node |-> NoRecord]
 
 Is(name) ==
     /\ l <= Len(Trace) /\ Line.ev = name
     /\ l' = l + 1 /\ tr' = tr
 
 IsWritten(i) == i \in 1..Len(written)
+
+NoteTag(n, i) == tags' = IF Line.tag = 0 THEN tags ELSE [tags EXCEPT ![n] = @ \cup {<<Line.tag, i>>}]
 
 (***************************************************************************)
 (* Clients.                                                                *)
@@ -111,7 +121,7 @@ IsWrite ==
                    ELSE replaces
        IN
        /\ IsCovered(Line.context, mem[n].clock)
-       /\ Line.tag = 0 \/ Line.tag \notin tags[n]
+       /\ Line.tag \notin {known[1] : known \in tags[n]}
        /\ IF Line.by = "all" THEN Put(n, k, Line.deletes, Line.copies)
           ELSE /\ replaces \subseteq here /\ replaces = Chosen(n, here)
                /\ Write(n, k, Line.deletes, Line.copies, replaces, over, {})
@@ -119,14 +129,34 @@ IsWrite ==
        /\ LET w == written'[Len(written')] IN
           /\ w.counter = Line.counter /\ w.lamport = Line.lamport
           /\ w.replaces = replaces /\ w.past = ClockOf(Line.past)
-       /\ tags' = [tags EXCEPT ![n] = @ \cup ({Line.tag} \ {0})]
-    /\ UNCHANGED <<roster, pins>>
+       /\ NoteTag(n, Len(written'))
+    /\ UNCHANGED <<roster, pins, writer>>
 
 \* What a client reads, who has seen what the context says.
 IsRead ==
     /\ Is("SessionRead")
     /\ mem[Line.n].ready /\ IsCovered(Line.context, mem[Line.n].clock)
     /\ Of(mem[Line.n].versions, Line.k) = SetOf(Line.versions)
+    /\ UNCHANGED <<vars, traceVars>>
+
+\* The same read, if it does not wait for the disk.
+IsReadDurable ==
+    LET s == disk[Line.n] IN
+    /\ Is("ReadDurable")
+    /\ s.ready /\ IsCovered(Line.context, s.clock) /\ s.clock = ClockOf(Line.clock)
+    /\ Of(s.versions, Line.k) = SetOf(Line.versions)
+    /\ UNCHANGED <<vars, traceVars>>
+
+\* An answer that does not wait for the disk shows only what that has.
+IsAnswerDurable ==
+    /\ Is("AnswerDurable")
+    /\ Line.i \in disk[Line.n].applied /\ disk[Line.n].clock = ClockOf(Line.clock)
+    /\ UNCHANGED <<vars, traceVars>>
+
+\* An answer that waits for the disk goes by the members of the time when it is decided.
+IsHoldAnswer ==
+    /\ Is("HoldAnswer") /\ IsWritten(Line.i)
+    /\ SetOf(Line.holders) \subseteq Holders(Line.n, Line.i) \cap roster[Line.n]
     /\ UNCHANGED <<vars, traceVars>>
 
 \* A client is told who has its write.  It may have asked another node before,
@@ -138,7 +168,7 @@ IsAnswer ==
            holders == SetOf(Line.holders)
        IN
        /\ IsWritten(i) /\ i \in disk[n].applied
-       /\ holders \subseteq Holders(n, i) \cap roster[n]
+       /\ holders \subseteq Holders(n, i) /\ (Line.was_held \/ holders \subseteq roster[n])
        /\ Cardinality(holders) >= Line.needed
        /\ \A m \in holders : i \in disk[m].applied
        /\ IF written[i].node = n /\ i \notin answered THEN Answer(n, i)
@@ -155,14 +185,14 @@ IsWhatCame(n, i) ==
 
 IsNowApplied(n, i) ==
     /\ i \in mem'[n].applied
-    /\ tags' = [tags EXCEPT ![n] = @ \cup ({Line.tag} \ {0})]
+    /\ NoteTag(n, i)
 
 IsDeliver ==
     /\ Is("Deliver")
     /\ IsWhatCame(Line.n, Line.i)
     /\ Deliver(Line.n, Line.from, Line.i)
     /\ IsNowApplied(Line.n, Line.i)
-    /\ UNCHANGED <<roster, pins>>
+    /\ UNCHANGED <<roster, pins, writer>>
 
 IsHold ==
     /\ Is("Hold")
@@ -176,15 +206,7 @@ IsDeliverWaiting ==
     /\ IsWhatCame(Line.n, Line.i)
     /\ DeliverWaiting(Line.n, Line.i)
     /\ IsNowApplied(Line.n, Line.i)
-    /\ UNCHANGED <<roster, pins>>
-
-\* What a restart tells of: it came from somebody, or has waited.
-IsRedeliver ==
-    /\ Is("Redeliver")
-    /\ IsWhatCame(Line.n, Line.i)
-    /\ DeliverWaiting(Line.n, Line.i) \/ \E m \in member : Deliver(Line.n, m, Line.i)
-    /\ IsNowApplied(Line.n, Line.i)
-    /\ UNCHANGED <<roster, pins>>
+    /\ UNCHANGED <<roster, pins, writer>>
 
 IsHandleAck ==
     /\ Is("HandleAck")
@@ -221,7 +243,7 @@ IsPin ==
     /\ Is("Pin")
     /\ Line.n \in Alive /\ mem[Line.n].ready
     /\ pins' = Append(pins, [state |-> mem[Line.n], donor |-> Line.n, to |-> Line.to])
-    /\ UNCHANGED <<vars, roster, tags>>
+    /\ UNCHANGED <<vars, roster, tags, writer>>
 
 IsBeginSync ==
     /\ Is("BeginSync")
@@ -266,15 +288,24 @@ IsAbandon ==
 (***************************************************************************)
 (* The disk, members, and failures.                                        *)
 (***************************************************************************)
+IsSaveRecord ==
+    LET n == Line.n IN
+    /\ Is("SaveRecord") /\ ~writer[n].on
+    /\ writer' = [writer EXCEPT ![n] =
+           [on |-> TRUE, state |-> mem[n], leaving |-> @.next \cup mem[n].log, next |-> {}]]
+    /\ UNCHANGED <<vars, roster, pins, tags>>
+
 IsSynced ==
-    /\ Is("Sync")
-    /\ IF disk[Line.n] = mem[Line.n] THEN UNCHANGED vars ELSE Sync(Line.n)
-    /\ UNCHANGED traceVars
+    LET n == Line.n IN
+    /\ Is("Sync") /\ writer[n].on
+    /\ SyncTo(n, writer[n].state, writer[n].leaving)
+    /\ writer' = [writer EXCEPT ![n] = [NoRecord EXCEPT !.next = writer[n].next]]
+    /\ UNCHANGED <<roster, pins, tags>>
 
 IsMembers ==
     /\ Is("Members")
     /\ roster' = [roster EXCEPT ![Line.n] = SetOf(Line.members) \cup {Line.n}]
-    /\ UNCHANGED <<vars, pins, tags>>
+    /\ UNCHANGED <<vars, pins, tags, writer>>
 
 \* Does state s show what the line says?
 Agrees(s) ==
@@ -289,7 +320,9 @@ IsCrash ==
        /\ Agrees(s) /\ s.versions = SetOf(Line.versions) /\ s.log \subseteq s.applied
        /\ CrashTo(n, s, [sync EXCEPT ![n] = NoSync])
        /\ roster' = [roster EXCEPT ![n] = {n}]
-    /\ UNCHANGED <<pins, tags>>
+       /\ tags' = [tags EXCEPT ![n] = {known \in @ : known[2] \in s.applied}]
+       /\ writer' = [writer EXCEPT ![n] = NoRecord]
+    /\ UNCHANGED pins
 
 IsWipe ==
     /\ Is("Wipe")
@@ -312,7 +345,8 @@ IsFound ==
     /\ UNCHANGED <<member, gone, waiting, acked, sync, flying, spent, clients, ghosts>>
     /\ UNCHANGED traceVars
 
-\* The end of a commit, and what the node shows then.  It is all on its disk.
+\* The end of a commit, and what the node shows then.  Unless it says that steps
+\* wait for a sync, that is all on its disk.
 IsShown ==
     /\ Is("State")
     /\ LET n == Line.n
@@ -322,23 +356,28 @@ IsShown ==
        /\ Agrees(s) /\ s.log = SetOf(Line.log) /\ waiting[n] = SetOf(Line.waiting)
        /\ Cardinality({k \in Key : Of(s.versions, k) # {}}) = Line.keys
        /\ \A j \in DOMAIN Line.held : Of(s.versions, Line.held[j][1]) = SetOf(Line.held[j][2])
-       /\ disk[n].clock = s.clock /\ disk[n].versions = s.versions
-       /\ disk[n].lamport = s.lamport /\ disk[n].ready = s.ready
-    /\ UNCHANGED <<vars, traceVars>>
+       /\ ~Line.unsynced =>
+              /\ disk[n].clock = s.clock /\ disk[n].versions = s.versions
+              /\ disk[n].lamport = s.lamport /\ disk[n].ready = s.ready
+       /\ writer' = [writer EXCEPT ![n].next = @ \cup (s.log \ disk[n].applied)]
+    /\ UNCHANGED <<vars, roster, pins, tags>>
 
 Done ==
     /\ l > Len(Trace)
     /\ UNCHANGED <<vars, tr, l, traceVars>>
 
 TraceNext ==
-    \/ IsWrite \/ IsRead \/ IsAnswer
-    \/ IsDeliver \/ IsHold \/ IsDeliverWaiting \/ IsRedeliver \/ IsHandleAck
+    \/ IsWrite \/ IsRead \/ IsReadDurable \/ IsHoldAnswer \/ IsAnswer \/ IsAnswerDurable
+    \/ IsDeliver \/ IsHold \/ IsDeliverWaiting \/ IsHandleAck
     \/ IsCollect \/ IsTrim \/ IsRestart
     \/ IsPin \/ IsBeginSync \/ IsMergeChunk \/ IsMergeRest \/ IsEndSync \/ IsAbandon
-    \/ IsSynced \/ IsMembers \/ IsCrash \/ IsWipe \/ IsJoin \/ IsFound \/ IsShown
+    \/ IsSaveRecord \/ IsSynced \/ IsMembers \/ IsCrash \/ IsWipe \/ IsJoin \/ IsFound \/ IsShown
     \/ Done
 
 TraceSpec == TraceInit /\ [][TraceNext]_<<vars, tr, l, traceVars>>
+
+\* A trace leaves no choice, so its place in it tells a state.
+View == <<tr, l>>
 
 (***************************************************************************)
 (* The invariants of Causal.tla, of the node that the last line is of: no  *)

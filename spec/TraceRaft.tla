@@ -7,15 +7,13 @@
 (* Most steps are actions of Raft.tla under the same name.  What the       *)
 (* program does otherwise, and why it is none the worse for it:            *)
 (*                                                                         *)
-(* - The disk is later.  Raft.tla writes and answers in one step.  Here    *)
-(*   `saved` is what a Sync has told; a vote, a ballot, an answer and a    *)
-(*   message of a new term count only if `saved` of their sender has what  *)
-(*   they promise.  What a crash took before its Sync is left out by the   *)
-(*   converter, which reports it if anybody has heard of it.               *)
+(* - Every node is in Slow.  A sync may change nothing that Raft.tla has:  *)
+(*   it saves the commit index, or writes entries again.                   *)
+(* - Crash: a snapshot that was received may be on the disk before the node*)
+(*   has heard of it.  It is a prefix of what is committed.                *)
 (* - A message is kept in `mail` under its number, from when it is sent    *)
 (*   until it is received for the last time, and not in a set that grows.  *)
-(* - One answer stands for all that came before it in a commit: the last   *)
-(*   match of them, and the last round that was heard of.                  *)
+(* - An answer may acknowledge less than it could.                         *)
 (* - Several reads wait at a leader at once, each as the one of Raft.tla   *)
 (*   does; and rounds begin without reads.                                 *)
 (* - A follower whose snapshot reaches further than a message tells so: it *)
@@ -37,12 +35,10 @@ VARIABLES
     tr,       \* Which of the traces.
     l,        \* Its next step.
     mail,     \* Messages on their way, by number.
-    saved,    \* Node -> term, vote and last index of its last Sync.
-    heard,    \* Node -> the last round that it heard of in its term.
     waiting,  \* Leader -> the reads that wait.
     states    \* Index -> a hash of the state there.
 
-aux == <<mail, saved, heard, waiting, states>>
+aux == <<mail, waiting, states>>
 
 Founder == "n1"
 TraceNode == UNION {Range(Header[i].nodes) : i \in 1..Len(Header)}
@@ -66,8 +62,6 @@ TraceInit ==
     /\ read = [n \in Node |-> NoRead] /\ replies = {}
     /\ leaders = {} /\ committed = <<[entry |-> First, by |-> 1]>>
     /\ mail = <<>>
-    /\ saved = [n \in Node |-> [term |-> At(n, 1, 0), voted |-> Nobody, last |-> At(n, 1, 0)]]
-    /\ heard = [n \in Node |-> 0]
     /\ waiting = [n \in Node |-> {}]
     /\ states = <<>>
 
@@ -88,29 +82,25 @@ Post(number, m) == mail' = (number :> m) @@ mail
 Taken(e) ==
     mail' = IF e.is_last THEN [k \in DOMAIN mail \ {e.message} |-> mail[k]] ELSE mail
 
-\* Is what n said in that term on its disk, or is it past that?
-HasSaved(n, t, vote) ==
-    saved[n].term > t \/ (saved[n].term = t /\ vote \in {saved[n].voted, "any"})
-
 \* n is in another term, or no leader: what it knew as one is gone.
 Forget(n) ==
-    /\ heard' = [heard EXCEPT ![n] = 0]
     /\ waiting' = [waiting EXCEPT ![n] = {}]
-    /\ UNCHANGED <<mail, saved, states>>
+    /\ UNCHANGED <<mail, states>>
 
 (***************************************************************************)
 (* Terms and elections.                                                    *)
 (***************************************************************************)
 HearTerm(n, t) ==
-    /\ up[n] /\ t > term[n] /\ \E x \in Node : term[x] >= t
+    /\ up[n] /\ t > term[n] /\ \E x \in Node : SavedTerm(x) >= t
     /\ Follow(n, t)
     /\ voted' = [voted EXCEPT ![n] = Nobody]
-    /\ UNCHANGED <<log, durable, base, up, commit, applied, messages, crashes, ghosts>>
+    /\ UNCHANGED <<log, durable, base, writer, up, commit, applied, messages, crashes, ghosts>>
 
 GiveUp(n) ==
     /\ up[n] /\ role[n] # "follower"
     /\ Follow(n, term[n])
-    /\ UNCHANGED <<voted, log, durable, base, up, commit, applied, messages, crashes, ghosts>>
+    /\ UNCHANGED <<voted, log, durable, base, writer, up, commit, applied, messages,
+                   crashes, ghosts>>
 
 TraceUpdateTerm ==
     LET n == Step.n IN
@@ -142,7 +132,7 @@ TraceHandleRequestVote ==
         newer == Step.asked > term[n]
     IN
     /\ Is("HandleRequestVote")
-    /\ ballot # {} /\ HasSaved(Step.from, Step.asked, Step.from)
+    /\ ballot # {} /\ HasLeft(Step.from, Step.asked, Step.from)
     /\ CASE Step.granted /\ vote \in votes ->
               term[n] = Step.asked /\ voted[n] = Step.from /\ UNCHANGED vars
          [] Step.granted /\ vote \notin votes -> asked /\ voted'[n] = Step.from
@@ -158,7 +148,7 @@ TraceHandleRequestVote ==
 TraceHandleVote ==
     /\ Is("HandleVote")
     /\ [src |-> Step.from, dst |-> Step.n, term |-> Step.term] \in votes
-    /\ HasSaved(Step.from, Step.term, Step.n)
+    /\ HasLeft(Step.from, Step.term, Step.n)
     /\ UNCHANGED <<vars, aux>>
 
 TraceBecomeLeader ==
@@ -186,37 +176,35 @@ TraceSendAppend ==
     /\ read' = [read EXCEPT ![n].round = Step.round]
     /\ Post(Step.message, [AppendOf(n) EXCEPT !.round = Step.round])
     /\ UNCHANGED <<disk, up, commit, applied, role, match, messages, crashes, ghosts>>
-    /\ UNCHANGED <<saved, heard, waiting, states>>
+    /\ UNCHANGED <<waiting, states>>
 
 TraceHandleAppend ==
     LET n == Step.n
         m == mail[Step.message]
     IN
     /\ Is("HandleAppend") /\ Step.message \in DOMAIN mail
-    /\ m.src = Step.from /\ m.term = Step.term /\ HasSaved(m.src, m.term, "any")
+    /\ m.src = Step.from /\ m.term = Step.term /\ SavedTerm(m.src) >= m.term
     /\ Step.ok = Fits(n, m, Step.prev)
     /\ TakeAppend(n, m, Step.prev, Step.last)
-    /\ heard' = [heard EXCEPT ![n] = Max(m.round, IF m.term = term[n] THEN @ ELSE 0)]
     /\ waiting' = [waiting EXCEPT ![n] = {}]
     /\ Taken(Step)
-    /\ UNCHANGED <<saved, states>>
+    /\ UNCHANGED states
 
 TraceSendAppended ==
     LET n == Step.n
-        own == {r \in replies : r.src = n}
-        same == {r \in own : r.dst = Step.to /\ r.term = Step.term /\ r.ok = Step.ok}
-        reach == {r.match : r \in same} \cup {Min(base[n], commit[n])}
+        o == owed[n]
         m == [src |-> n, dst |-> Step.to, term |-> Step.term, ok |-> Step.ok,
               match |-> Step.index, round |-> Step.round]
     IN
     /\ Is("SendAppended")
-    /\ up[n] /\ term[n] = Step.term /\ HasSaved(n, Step.term, "any")
-    /\ same # {} /\ Step.round <= heard[n]
-    /\ Step.ok => Step.index <= Largest(reach) /\ Step.index <= saved[n].last
-    /\ replies' = replies \ own
+    /\ MayAnswer(n) /\ o.term = Step.term /\ o.to = Step.to /\ Step.round <= o.round
+    /\ IF Step.ok THEN Step.index <= Min(Max(o.match, Min(base[n], commit[n])), durable[n])
+       ELSE o.refused
+    /\ owed' = [owed EXCEPT ![n].refused = @ /\ Step.ok]
     /\ IF Step.message = 0 THEN UNCHANGED mail ELSE Post(Step.message, m)
-    /\ UNCHANGED <<disk, memory, ballots, votes, appends, crashes, ghosts>>
-    /\ UNCHANGED <<saved, heard, waiting, states>>
+    /\ UNCHANGED <<term, voted, log, durable, base, saved, syncing, memory, messages,
+                   crashes, ghosts>>
+    /\ UNCHANGED <<waiting, states>>
 
 TraceHandleAppended ==
     LET n == Step.n
@@ -228,7 +216,7 @@ TraceHandleAppended ==
     /\ TakeAppended(n, m)
     /\ waiting' = [waiting EXCEPT ![n] = {ack(r) : r \in @}]
     /\ Taken(Step)
-    /\ UNCHANGED <<saved, heard, states>>
+    /\ UNCHANGED states
 
 TraceAdvanceCommit ==
     /\ Is("AdvanceCommit")
@@ -247,7 +235,7 @@ TraceApply ==
     /\ IF Step.index \in DOMAIN states
        THEN states[Step.index] = Step.hash /\ UNCHANGED states
        ELSE states' = (Step.index :> Step.hash) @@ states
-    /\ UNCHANGED <<mail, saved, heard, waiting>>
+    /\ UNCHANGED <<mail, waiting>>
 
 \* A node that has started applies what its disk says was committed.
 TraceReplay ==
@@ -269,7 +257,7 @@ TraceBeginRead ==
     /\ waiting' = [waiting EXCEPT ![n] = @ \cup {r}]
     /\ read' = [read EXCEPT ![n].round = Step.round]
     /\ UNCHANGED <<disk, up, commit, applied, role, match, messages, crashes, ghosts>>
-    /\ UNCHANGED <<mail, saved, heard, states>>
+    /\ UNCHANGED <<mail, states>>
 
 TraceServeRead ==
     LET n == Step.n IN
@@ -283,7 +271,7 @@ TraceServeRead ==
            /\ served' = {[floor |-> r.floor, index |-> applied[n], term |-> term[n],
                           round |-> r.round]}
     /\ UNCHANGED <<disk, memory, messages, crashes, leaders, committed>>
-    /\ UNCHANGED <<mail, saved, heard, states>>
+    /\ UNCHANGED <<mail, states>>
 
 (***************************************************************************)
 (* Snapshots, members, disks.                                              *)
@@ -292,6 +280,8 @@ TraceTakeSnapshot ==
     /\ Is("TakeSnapshot")
     /\ TakeSnapshot(Step.n) /\ base'[Step.n] = Step.index
     /\ UNCHANGED aux
+
+CommittedUpTo(last) == [i \in 1..last |-> committed[i].entry] \o <<>>
 
 TraceInstallSnapshot ==
     LET n == Step.n
@@ -303,17 +293,15 @@ TraceInstallSnapshot ==
     /\ Is("InstallSnapshot")
     /\ up[n] /\ commit[n] < last /\ last <= Len(committed)
     /\ committed[last].entry.term = Step.last_term
-    /\ log' = [log EXCEPT ![n] = [i \in 1..last |-> committed[i].entry] \o kept]
+    /\ log' = [log EXCEPT ![n] = CommittedUpTo(last) \o kept]
     /\ durable' = [durable EXCEPT ![n] = IF agrees THEN Max(@, last) ELSE last]
+    /\ KeepOnly(n, last + Len(kept))
     /\ base' = [base EXCEPT ![n] = last]
     /\ commit' = [commit EXCEPT ![n] = last]
     /\ applied' = [applied EXCEPT ![n] = last]
     /\ IF newer THEN Obey(n, [term |-> Step.last_term])
        ELSE UNCHANGED <<term, voted, role, match, read>>
-    /\ UNCHANGED <<up, messages, crashes, ghosts>>
-    \* It was on the disk before the node heard of it.
-    /\ saved' = [saved EXCEPT ![n].last = IF agrees THEN Max(@, last) ELSE last]
-    /\ heard' = [heard EXCEPT ![n] = IF newer THEN 0 ELSE @]
+    /\ UNCHANGED <<saved, owed, up, messages, crashes, ghosts>>
     /\ waiting' = [waiting EXCEPT ![n] = IF newer THEN {} ELSE @]
     /\ UNCHANGED <<mail, states>>
 
@@ -329,20 +317,25 @@ TraceProposeConfiguration ==
            /\ IF stranger THEN ChangeTo(n, c) ELSE ProposeConfiguration(n, c)
     /\ UNCHANGED aux
 
-TraceSync ==
-    LET n == Step.n IN
-    /\ Is("Sync")
-    /\ term[n] = Step.term /\ voted[n] = Step.voted
-    /\ Len(log[n]) = Step.last /\ LastTerm(log[n]) = Step.last_term
-    /\ IF durable[n] < Len(log[n]) THEN Sync(n) ELSE UNCHANGED vars
-    /\ saved' = [saved EXCEPT ![n] =
-           [term |-> Step.term, voted |-> Step.voted, last |-> Step.last]]
-    /\ UNCHANGED <<mail, heard, waiting, states>>
+TraceBeginSync == Is("BeginSync") /\ StartSync(Step.n) /\ UNCHANGED aux
 
+\* Is this the term, the vote and the end of the log that the step tells?
+IsTold(t, vote, s) ==
+    t = Step.term /\ vote = Step.voted /\ Len(s) = Step.last /\ LastTerm(s) = Step.last_term
+
+TraceSync ==
+    LET image == syncing[Step.n].image IN
+    /\ Is("Sync")
+    /\ Sync(Step.n) /\ IsTold(image.term, image.voted, image.log)
+    /\ UNCHANGED aux
+
+\* What the next process finds tells whether the running group got to the disk.
 TraceCrash ==
-    /\ Is("Crash")
-    /\ Crash(Step.n) /\ commit'[Step.n] = Step.commit
-    /\ Forget(Step.n)
+    LET n == Step.n IN
+    /\ Is("Crash") /\ Step.base \in base[n]..Len(committed)
+    /\ \E image \in Images(n) : CrashTo(n, image, CommittedUpTo(Step.base))
+    /\ IsTold(term'[n], voted'[n], log'[n]) /\ commit'[n] = Step.commit
+    /\ Forget(n)
 
 \* What a process finds is what the one before has left.
 Found(n) ==
@@ -359,12 +352,7 @@ TraceRestart ==
     LET n == Step.n IN
     /\ Is("Restart")
     /\ Found(n) /\ Restart(n)
-    /\ saved' = [saved EXCEPT ![n] =
-           [term |-> Step.term, voted |-> Step.voted, last |-> Len(log[n])]]
-    /\ UNCHANGED <<mail, heard, waiting, states>>
-
-\* Of this process nothing was told.
-TraceReboot == Is("Reboot") /\ Restart(Step.n) /\ UNCHANGED aux
+    /\ UNCHANGED aux
 
 \* What the node was at the end of what it did.  Raft.tla knows no pre-votes,
 \* and has a snapshot on the disk as soon as it is taken.
@@ -388,7 +376,7 @@ TraceNext ==
           \/ TraceSendAppended \/ TraceHandleAppended \/ TraceAdvanceCommit
           \/ TraceApply \/ TraceReplay \/ TraceBeginRead \/ TraceServeRead
           \/ TraceTakeSnapshot \/ TraceInstallSnapshot \/ TraceProposeConfiguration
-          \/ TraceSync \/ TraceCrash \/ TraceBegin \/ TraceRestart \/ TraceReboot
+          \/ TraceBeginSync \/ TraceSync \/ TraceCrash \/ TraceBegin \/ TraceRestart
           \/ TraceRaftState
        /\ l' = l + 1 /\ tr' = tr
     \/ Done
@@ -417,9 +405,7 @@ TraceOneVotePerTerm == Was({"BecomeCandidate", "HandleRequestVote"}) => OneVoteP
 TraceLogMatching ==
     Was(Writes) =>
         \A a \in Moved, b \in Node :
-            LET same == {i \in 1..Min(Len(log[a]), Len(log[b])) :
-                             log[a][i].term = log[b][i].term}
-            IN same # {} => Prefix(log[a], Largest(same)) = Prefix(log[b], Largest(same))
+            LET same == Common(log[a], log[b]) IN Prefix(log[a], same) = Prefix(log[b], same)
 
 TraceLeaderCompleteness == Was({"BecomeLeader", "AdvanceCommit"}) => LeaderCompleteness
 
@@ -427,7 +413,10 @@ TraceStateMachineSafety ==
     Was(Writes \cup {"AdvanceCommit"}) =>
         \A n \in Moved : commit[n] <= Len(committed) /\ \A i \in 1..commit[n] : Has(n, i)
 
-TraceAckedDurable == Was({"AdvanceCommit", "HandleAppend", "Crash"}) => AckedDurable
+\* By LogMatching, a disk with the last committed entry has all of them.
+TraceAckedDurable ==
+    Was({"AdvanceCommit", "HandleAppend", "InstallSnapshot", "Crash"}) =>
+        IsSafe(Len(committed), Agreed.voters)
 
 TraceConfigQuorumsOverlap ==
     Was({"BecomeLeader", "ProposeConfiguration"}) => ConfigQuorumsOverlap

@@ -202,6 +202,7 @@ impl Causal {
         if !is_durable {
             return effects.answer(request, Answer::Reply(self.header(None), Ok(reply)));
         }
+        self.trace_durable(|clock| CausalDetail::AnswerDurable { clock }, effects);
         let header = Header { revision: Some(lamport), ..self.header(None) };
         effects.needing(Needs::Nothing, |it| it.answer(request, Answer::Reply(header, Ok(reply))));
     }

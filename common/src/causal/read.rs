@@ -74,6 +74,7 @@ impl Causal {
                     CausalDetail::SessionRead { key, context, dots }
                 });
                 if is_durable {
+                    self.trace_durable(|clock| CausalDetail::ReadDurable { clock }, effects);
                     return self.answer_from_disk(id, served, get, effects);
                 }
                 (served, Reply::Get(Box::new(get)))

@@ -150,6 +150,8 @@ impl Causal {
         self.begin_sync_of(changes);
         if effects.saving == Saving::Blocking {
             self.on_durable(effects);
+        } else {
+            self.trace(effects, |causal| CausalDetail::SaveRecord { position: causal.position });
         }
     }
 

@@ -8,10 +8,11 @@ use crate::causal::store::Store;
 use crate::causal::version::Version;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
-use crate::clock::Dot;
 use crate::clock::context::Context;
+use crate::clock::{Dot, VectorClock};
 use crate::key::Key;
 use crate::observe::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
+use crate::protocol::held::Wait;
 
 /// The changes to report at the end of a commit.
 #[derive(Debug, Default)]
@@ -131,6 +132,15 @@ impl Causal {
         }
     }
 
+    /// Reports the durable clock, with which an answer leaves at once.
+    pub(super) fn trace_durable(
+        &mut self,
+        detail: fn(VectorClock) -> CausalDetail,
+        effects: &mut Effects,
+    ) {
+        self.trace(effects, |causal| detail(causal.durable.clock.clone()));
+    }
+
     /// The end of the dropped part of the log, for a later comparison.
     pub(super) fn traced_bases(&self) -> Option<Vec<Dot>> {
         self.traced.as_ref().map(|_| self.log.bases())
@@ -150,6 +160,9 @@ impl Causal {
             true => held(&self.store),
             false => touched.into_iter().map(one).collect(),
         };
+        if self.wait() != Wait::Over {
+            effects.observe(CausalDetail::Unsynced);
+        }
         effects.observe(CausalDetail::CausalState {
             position: self.position,
             clock: self.clock.clone(),

@@ -83,6 +83,8 @@ pub enum RaftEvent {
         /// The last entry on the disk.
         durable: u64,
     },
+    /// Term, vote and log are given to the log writer. [`Self::Sync`] follows when they are durable.
+    BeginSync,
 }
 
 impl From<RaftEvent> for Event {

@@ -136,6 +136,8 @@ impl Raft {
         self.syncing = Some(Syncing { saved, last, kept: last.index, since: now });
         if effects.saving == Saving::Blocking {
             self.end_sync(now, effects);
+        } else {
+            self.trace(effects, |_| RaftEvent::BeginSync);
         }
     }
 

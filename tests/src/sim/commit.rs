@@ -53,6 +53,8 @@ impl World {
         if let Some(group) = group
             && !self.begin_sync(index, group, &mut outbox)
         {
+            // Like the daemon, it has traced these before the disk got the group.
+            self.trace(index, &outbox.events);
             self.crash(index, false);
             return Ok(());
         }

@@ -2,20 +2,21 @@
 //!
 //! A line is mostly a step. What is not in the lines, because only several of them tell it:
 //!
-//! - **Order.** The steps of a node keep their order, and a step waits for those of others that it
-//!   is due to: a delivery for the sender's sync, an acknowledgement for that of the peer. Where
-//!   nothing is due, the Lamport clocks tell the order.
-//! - **Answers** leave behind the commit: they are steps behind its Sync, and none if it has none.
-//! - **Crashes.** A `Recover` that is not the first of its node. The last commit may have been durable,
-//!   and yet nobody has heard of it: then its steps come out of the `Recover`.
+//! - **Order.** The Lamport clocks tell it. A message that has left before its sync ended is received
+//!   before that sync, unless the receiver was slow.
+//! - **Answers** leave when the disk has their write: they are steps after that Sync, and none if a
+//!   crash comes first.
+//! - **Crashes.** A `Recover` that is not the first of its node. It tells whether the record that was
+//!   being synced got to the disk.
+//! - **Drivers that wait for the disk** report no `SaveRecord`: their syncs begin where they end.
 //! - **Machines that were wiped** come back under another id: a `Wipe`. Others that come are a `Join`.
 //!
 //! Nodes are `n1` (the founder), `n2` and so on, keys `k1` and so on; a write is named by its place
 //! among all, from 1 on, and 0 is one that nobody has made.
 
 mod corrupt;
+mod disk;
 mod names;
-mod order;
 mod recovery;
 mod replay;
 mod told;
@@ -28,8 +29,10 @@ pub(super) use corrupt::corruptions;
 const LAB: u64 = 2;
 
 pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
-    let streams = order::streams(lines)?;
-    replay::replay(streams)
+    let entries = lines.iter().filter(|line| line.lab == LAB).map(told::Entry::of);
+    let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
+    entries.retain(|entry| !matches!(entry.told, told::Told::Other));
+    replay::replay(&entries)
 }
 
 #[cfg(test)]
@@ -48,9 +51,9 @@ mod tests {
         serde_json::from_value(line).expect("it has all members")
     }
 
-    fn recover(position: u64, ready: bool, clock: &Value, last: &Value) -> Value {
+    fn recover(position: u64, ready: bool, clock: &Value) -> Value {
         json!({"position": position, "clock": clock, "lamport": 1, "ready": ready, "behind": [],
-               "held": [["k", clock]], "last": last})
+               "held": [["k", clock]]})
     }
 
     fn state(position: u64, clock: &Value) -> Value {
@@ -65,7 +68,7 @@ mod tests {
                           "context": null, "tag": null});
         let own = json!({"dot": dot, "key": "k", "deleted": false, "way": "own"});
         vec![
-            line("n1", 1, "Recover", recover(0, true, &json!([]), &json!([]))),
+            line("n1", 1, "Recover", recover(0, true, &json!([]))),
             line(
                 "n1",
                 2,
@@ -74,6 +77,7 @@ mod tests {
             ),
             line("n1", 2, "ApplyWrite", own),
             line("n1", 2, "Answer", json!({"dot": dot, "needed": 1, "holders": ["n1"]})),
+            line("n1", 3, "SaveRecord", json!({"position": 1})),
             line("n1", 3, "Sync", json!({"position": 1})),
             line("n1", 3, "CausalState", state(1, &json!([dot]))),
         ]
@@ -85,45 +89,31 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_given_behind_the_commit_and_never_without_one() {
-        let mut lines = written();
-        assert_eq!(names(&lines), ["Write", "Sync", "Answer", "State"]);
-        // A crash leaves of the commit what has left early.
-        lines.truncate(4);
-        lines.push(line("n1", 4, "Recover", recover(0, true, &json!([]), &json!([]))));
-        assert_eq!(names(&lines), ["Write", "Crash", "Sync"]);
+    fn an_answer_is_given_after_the_sync() {
+        let steps = ["Write", "HoldAnswer", "SaveRecord", "Sync", "Answer", "State"];
+        assert_eq!(names(&written()), steps);
     }
 
-    /// The disk had the last commit of n2, and nobody was told of it: its step waits for the writer's
-    /// commit, whatever the clocks say.
     #[test]
-    fn a_commit_that_nobody_has_heard_of_comes_out_of_the_restart() {
-        let mut lines = written();
-        let dot = json!({"node": "n1", "counter": 1});
-        let apply = json!({"dot": dot, "key": "k", "replaces": [], "past": [], "lamport": 1,
-                           "deleted": false, "tag": null});
-        let last = json!([{"apply": apply}]);
-        lines.insert(1, line("n2", 1, "Recover", recover(0, false, &json!([]), &json!([]))));
-        lines.insert(2, line("n2", 2, "Recover", recover(1, false, &json!([dot]), &last)));
-        let steps =
-            ["Join", "Write", "Sync", "Redeliver", "Sync", "Crash", "Sync", "Answer", "State"];
-        let mut told = names(&lines);
-        let mut expected = steps.map(str::to_owned).to_vec();
-        assert!(
-            told.iter().position(|ev| ev == "Redeliver") > told.iter().position(|ev| ev == "Sync")
-        );
-        told.sort();
-        expected.sort();
-        assert_eq!(told, expected);
+    fn a_restart_tells_whether_the_running_record_is_durable_and_nobody_is_answered() {
+        let after_crash = |position, clock| {
+            let mut lines = written();
+            lines.truncate(5);
+            lines.push(line("n1", 4, "Recover", recover(position, true, &clock)));
+            names(&lines).split_off(3)
+        };
+        assert_eq!(after_crash(0, json!([])), ["Crash", "SaveRecord", "Sync"]);
+        let clock = json!([{"node": "n1", "counter": 1}]);
+        assert_eq!(after_crash(1, clock), ["Sync", "Crash", "SaveRecord", "Sync"]);
     }
 
     #[test]
     fn a_machine_under_another_id_has_lost_its_disk() {
         let mut lines = written();
-        lines.push(line("n2", 4, "Recover", recover(0, false, &json!([]), &json!([]))));
-        let mut again = line("n2", 5, "Recover", recover(0, false, &json!([]), &json!([])));
+        lines.push(line("n2", 4, "Recover", recover(0, false, &json!([]))));
+        let mut again = line("n2", 5, "Recover", recover(0, false, &json!([])));
         again.id = "another".into();
         lines.push(again);
-        assert_eq!(names(&lines)[4..], ["Join", "Wipe"]);
+        assert_eq!(names(&lines)[6..], ["Join", "Wipe"]);
     }
 }

@@ -1,5 +1,6 @@
 //! Values as TLA+ has them.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use serde_json::Value;
@@ -9,18 +10,50 @@ use super::Behaviour;
 /// The module that `TraceX.tla` extends.
 pub(super) fn module(behaviours: &[Behaviour]) -> Result<String, String> {
     let mut text = String::from("---- MODULE TraceData ----\n\\* Made by `make trace-check`.\n");
-    let mut headers = Vec::new();
-    let mut traces = Vec::new();
+    let (mut headers, mut traces, mut shared) = (Vec::new(), Vec::new(), Shared::default());
     for behaviour in behaviours {
         headers.push(value(&Value::Object(behaviour.header.clone()))?);
         let steps: Vec<String> = behaviour.steps.iter().map(value).collect::<Result<_, _>>()?;
-        traces.push(format!("<<\n{}\n>>", steps.join(",\n")));
+        // A single trace stays readable.
+        traces.push(match behaviours.len() {
+            1 => format!("<<\n{}\n>>", steps.join(",\n")),
+            _ => shared.trace(steps),
+        });
     }
-    for (name, items) in [("Header", headers), ("Traces", traces)] {
+    text += "LOCAL INSTANCE Sequences\n";
+    let mut define = |name: &str, items: &[String]| {
         writeln!(text, "{name} == <<\n{}\n>>", items.join(",\n")).expect("a string takes all");
-    }
+    };
+    define("Header", &headers);
+    define("SharedSteps", &shared.steps);
+    define("Traces", &traces);
     text += "====\n";
     Ok(text)
+}
+
+/// The steps of several traces, each only once: TLC parses slowly, and corrupted traces have nearly
+/// all steps in common.
+#[derive(Default)]
+struct Shared {
+    steps: Vec<String>,
+    /// The position of each, from 1 on.
+    positions: BTreeMap<String, usize>,
+}
+
+impl Shared {
+    /// An expression for the sequence of these steps.
+    fn trace(&mut self, steps: Vec<String>) -> String {
+        let position = |step| {
+            let known = self.positions.entry(step).or_insert_with_key(|step| {
+                self.steps.push(step.clone());
+                self.steps.len()
+            });
+            known.to_string()
+        };
+        let positions = steps.into_iter().map(position).collect::<Vec<_>>().join(",");
+        // Concatenation makes TLC evaluate the function once, not at each use.
+        format!("LET at == <<{positions}>> IN [i \\in DOMAIN at |-> SharedSteps[at[i]]] \\o <<>>")
+    }
 }
 
 /// An object is a record, an array a sequence; null is the string `nil`.

@@ -27,7 +27,7 @@ pub enum CausalDetail {
         behind: Vec<Dot>,
         /// All keys.
         held: KeyDots,
-        /// The steps of the last record: the node may have crashed before it observed them.
+        /// The steps of the last record.
         last: Vec<Redone>,
     },
     /// Who belongs to the cluster, as far as this node knows.
@@ -98,6 +98,23 @@ pub enum CausalDetail {
         keys: u64,
         /// The keys that may have changed.
         held: KeyDots,
+    },
+    /// The steps so far are given to the log writer. [`Self::Sync`] follows when they are durable.
+    SaveRecord {
+        /// The last step.
+        position: u64,
+    },
+    /// The state that is reported next has steps that are not durable yet.
+    Unsynced,
+    /// The read that was just reported is answered without waiting for the disk.
+    ReadDurable {
+        /// The context that the client gets.
+        clock: VectorClock,
+    },
+    /// The answer that was just reported leaves without waiting for the disk.
+    AnswerDurable {
+        /// The context that the client gets, unless it keeps its own.
+        clock: VectorClock,
     },
 }
 

@@ -86,7 +86,22 @@ const RULES: &[Rule] = &[
             && drop_line(lines, at)
     }),
     ("Sync", "it is not there", |lines, at| {
+        is_followed(lines, at, "SaveRecord", "Recover") && drop_line(lines, at)
+    }),
+    ("Sync", "of a later record", |lines, at| add(&mut lines[at].fields["position"], 1)),
+    ("SaveRecord", "it is not there", |lines, at| {
+        is_preceded(lines, at, "Sync", "Recover")
+            && is_followed(lines, at, "Sync", "Recover")
+            && drop_line(lines, at)
+    }),
+    ("Unsynced", "it is not there", |lines, at| {
         is_preceded(lines, at, "ApplyWrite", "CausalState") && drop_line(lines, at)
+    }),
+    ("ReadDurable", "more than the disk has", |lines, at| {
+        add_to_first(&mut lines[at].fields["clock"], 1)
+    }),
+    ("AnswerDurable", "more than the disk has", |lines, at| {
+        add_to_first(&mut lines[at].fields["clock"], 1)
     }),
     ("Recover", "a later time", |lines, at| {
         is_second(lines, at) && add(&mut lines[at].fields["lamport"], 1)

@@ -1,12 +1,12 @@
 //! The nodes as far as their lines tell, and the steps that come of these.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
 use super::super::Behaviour;
+use super::disk::Disk;
 use super::names::Names;
-use super::order::Streams;
 use super::told::{Dot, Entry, Held, Made, Shown, Told, Way};
 
 /// A clock, by the ids of nodes.
@@ -16,38 +16,22 @@ pub(super) type Clock = BTreeMap<String, u64>;
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     pub(super) clock: Clock,
-    /// What its disk has for sure.
-    pub(super) synced: Clock,
-    pub(super) position: u64,
-    pub(super) ready: bool,
+    pub(super) disk: Disk,
+    /// The step of its last read or answer.
+    shown: Value,
     /// Of each writer, the last that its log does not keep.
     pub(super) bases: Clock,
-    pub(super) pull: Option<Pull>,
-}
-
-/// A state that is taken over.
-#[derive(Debug)]
-pub(super) struct Pull {
-    pub(super) clock: Vec<Dot>,
-    /// The keys that have changed.
-    pub(super) merged: Vec<String>,
-}
-
-/// What a write is, beside its dot.
-#[derive(Debug)]
-pub(super) struct Written {
-    pub(super) key: String,
-    pub(super) deleted: bool,
-    pub(super) tag: usize,
+    /// The clock of the state that it takes over.
+    pub(super) pull: Option<Vec<Dot>>,
 }
 
 /// A state that a donor has pinned.
 #[derive(Debug)]
-pub(super) struct Pin {
-    pub(super) donor: String,
-    pub(super) to: String,
+struct Pin {
+    donor: String,
+    to: String,
     session: u64,
-    pub(super) clock: Clock,
+    clock: Clock,
 }
 
 #[derive(Debug, Default)]
@@ -56,25 +40,26 @@ pub(super) struct Replay {
     pub(super) replicas: BTreeMap<String, Replica>,
     /// The node that each machine had last.
     pub(super) machines: BTreeMap<String, String>,
-    pub(super) writes: Vec<Written>,
+    /// The tag of each write.
+    tags: Vec<usize>,
     /// The place of each, from 1 on.
     pub(super) places: BTreeMap<Dot, usize>,
-    pub(super) pins: Vec<Pin>,
+    pins: Vec<Pin>,
     /// The least that any client has waited for.
     copies: BTreeMap<Dot, u64>,
     pub(super) steps: Vec<Value>,
+    /// Whether the nodes wait for their disks.
+    pub(super) is_blocking: bool,
     lc: u64,
 }
 
-/// The steps of all streams.
-pub(super) fn replay(mut streams: Streams) -> Result<Behaviour, String> {
+/// The steps of these events.
+pub(super) fn replay(entries: &[Entry]) -> Result<Behaviour, String> {
     let mut replay = Replay::default();
-    replay.look_ahead(&streams)?;
-    while let Some(machine) = replay.next(&streams) {
-        let entry = streams.get_mut(&machine).and_then(VecDeque::pop_front);
-        let entry = entry.ok_or("a stream that is next has something")?;
+    replay.look_ahead(entries)?;
+    for entry in entries {
         replay.lc = entry.lc;
-        replay.take(&machine, &entry)?;
+        replay.take(entry)?;
     }
     let mut header = Map::new();
     header.insert("nodes".to_owned(), replay.names.nodes());
@@ -97,11 +82,10 @@ fn advance(clock: &mut Clock, dot: &Dot) {
 
 impl Replay {
     /// Who has founded the cluster, and for how many copies clients wait.
-    fn look_ahead(&mut self, streams: &Streams) -> Result<(), String> {
-        let mut entries: Vec<&Entry> = streams.values().flatten().collect();
-        entries.sort_by_key(|entry| entry.lc);
+    fn look_ahead(&mut self, entries: &[Entry]) -> Result<(), String> {
+        self.is_blocking = !entries.iter().any(|it| matches!(it.told, Told::SaveRecord { .. }));
         let is_founder =
-            |entry: &&&Entry| matches!(&entry.told, Told::Recover(shown) if shown.ready);
+            |entry: &&Entry| matches!(&entry.told, Told::Recover(shown) if shown.ready);
         let founder = entries.iter().find(is_founder).ok_or("nobody has founded a cluster")?;
         self.names.node(&founder.id);
         for entry in entries {
@@ -113,44 +97,19 @@ impl Replay {
         Ok(())
     }
 
-    /// The machine whose step comes next: the earliest whose cause is there.
-    fn next(&self, streams: &Streams) -> Option<String> {
-        let heads = streams.iter().filter_map(|(machine, all)| Some((machine, all.front()?)));
-        let next = heads
-            .min_by_key(|(machine, entry)| (!self.is_due(entry), entry.lc, (*machine).clone()));
-        next.map(|(machine, _)| machine.clone())
+    /// A donor that has restarted may have pinned several states for a session.
+    fn pin(&self, donor: &str, to: &str, session: u64, clock: &Clock) -> usize {
+        let is_it = |pin: &Pin| {
+            (&*pin.donor, &*pin.to, pin.session, &pin.clock) == (donor, to, session, clock)
+        };
+        self.pins.iter().rposition(is_it).map_or(0, |place| place + 1)
     }
 
-    fn is_synced(&self, node: &str, dots: &[Dot]) -> bool {
-        let replica = self.replicas.get(node);
-        replica.is_some_and(|replica| dots.iter().all(|dot| has(&replica.synced, dot)))
-    }
-
-    /// Whether all that an event is due to is there.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are due to nobody else")]
-    fn is_due(&self, entry: &Entry) -> bool {
-        match &entry.told {
-            Told::ApplyWrite { dot, way: Way::From(from), .. } | Told::Hold { dot, from } => {
-                self.is_synced(from, std::slice::from_ref(dot))
-            }
-            Told::HandleAck { peer, clock } => self.is_synced(peer, clock),
-            Told::StageState { donor, session, clock, .. } => {
-                self.pin(donor, &entry.id, *session) > 0 && self.is_synced(donor, clock)
-            }
-            Told::Recover(shown) => self.is_recovery_due(&entry.id, shown),
-            _ => true,
-        }
-    }
-
-    fn pin(&self, donor: &str, to: &str, session: u64) -> usize {
-        let is_it = |pin: &Pin| (&*pin.donor, &*pin.to, pin.session) == (donor, to, session);
-        self.pins.iter().position(is_it).map_or(0, |place| place + 1)
-    }
-
-    fn take(&mut self, machine: &str, entry: &Entry) -> Result<(), String> {
+    fn take(&mut self, entry: &Entry) -> Result<(), String> {
         let id = entry.id.as_str();
         if let Told::Recover(shown) = &entry.told {
-            return self.recover(machine, id, shown);
+            self.recover(&entry.machine, id, shown);
+            return Ok(());
         }
         if !self.replicas.contains_key(id) {
             return Err(format!("{id} has not begun: {entry:?}"));
@@ -172,18 +131,21 @@ impl Replay {
             }
             Told::Collect { behind } => self.forget(id, "Collect", behind),
             Told::Trim { behind } => self.forget(id, "Trim", behind),
-            Told::Sync { position } => self.sync(id, *position),
+            Told::SaveRecord { position } => self.save(id, *position),
+            Told::Sync { position } => return self.end_save(id, *position),
+            Told::Unsynced => self.of(id).disk.is_behind = true,
             Told::CausalState(shown) => self.show(id, shown),
-            Told::ServeWithoutDonor => {
-                self.of(id).ready = true;
-                self.step(id, "Found", json!({}));
-            }
+            Told::ServeWithoutDonor => self.step(id, "Found", json!({})),
             Told::GiveState { .. }
             | Told::StageState { .. }
             | Told::MergeStateChunk { .. }
             | Told::EndStateSync {}
             | Told::AbandonStateSync {} => self.take_transfer(id, &entry.told),
-            Told::SessionRead { .. } | Told::Answer { .. } | Told::CausalMembers { .. } => {
+            Told::SessionRead { .. }
+            | Told::ReadDurable { .. }
+            | Told::Answer { .. }
+            | Told::AnswerDurable { .. }
+            | Told::CausalMembers { .. } => {
                 return self.take_of_clients(id, &entry.told);
             }
             Told::Recover(_) | Told::Other => {}
@@ -199,13 +161,17 @@ impl Replay {
                 let (k, versions) = (self.names.key(key), self.places_of(dots));
                 let context = self.names.context(context.as_deref())?;
                 let read = json!({"k": k, "context": context, "versions": versions});
+                self.of(id).shown = read.clone();
                 self.step(id, "SessionRead", read);
             }
+            Told::ReadDurable { clock } => self.show_durable(id, "ReadDurable", clock),
+            Told::AnswerDurable { clock } => self.show_durable(id, "AnswerDurable", clock),
             Told::Answer { dot, needed, holders } => {
                 let holders: Vec<_> = holders.iter().map(|id| self.names.node(id)).collect();
                 let i = self.place(dot);
                 let answer = json!({"i": i, "needed": needed, "holders": holders});
-                self.step(id, "Answer", answer);
+                self.of(id).shown = answer.clone();
+                self.answer(id, dot, answer);
             }
             Told::CausalMembers { members } => {
                 let members: Vec<_> = members.iter().map(|id| self.names.node(id)).collect();
@@ -214,6 +180,13 @@ impl Replay {
             _ => {}
         }
         Ok(())
+    }
+
+    /// The last read or answer leaves at once, with this clock.
+    fn show_durable(&mut self, id: &str, ev: &str, clock: &[Dot]) {
+        let mut step = self.of(id).shown.take();
+        step["clock"] = self.names.clock(clock);
+        self.step(id, ev, step);
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are of no transfer")]
@@ -227,7 +200,7 @@ impl Replay {
                 self.step(id, "Pin", json!({"to": name}));
             }
             Told::StageState { donor, session, clock, lamport } => {
-                let pin = self.pin(donor, id, *session);
+                let pin = self.pin(donor, id, *session, &clock_of(clock));
                 self.begin_sync(id, donor, pin, (clock, *lamport));
             }
             Told::MergeStateChunk { changed } => self.merge(id, changed),
@@ -264,12 +237,12 @@ impl Replay {
         dots.iter().map(|dot| self.place(dot)).collect()
     }
 
-    pub(super) fn write(&mut self, id: &str, dot: &Dot, key: &str, replaces: &[Dot], made: &Made) {
+    fn write(&mut self, id: &str, dot: &Dot, key: &str, replaces: &[Dot], made: &Made) {
         let Made { past, lamport, deleted, basis, context, tag } = made;
         let replaces = self.places_of(replaces);
         let (key, tag) = (self.names.key(key), self.names.tag(tag.as_deref()));
-        self.writes.push(Written { key: key.clone(), deleted: *deleted, tag });
-        self.places.insert(dot.clone(), self.writes.len());
+        self.tags.push(tag);
+        self.places.insert(dot.clone(), self.tags.len());
         let copies = self.copies.get(dot).copied().unwrap_or(1);
         let context = self.names.context(context.as_deref()).unwrap_or_default();
         let past = self.names.clock(past);
@@ -289,7 +262,7 @@ impl Replay {
             Way::Waited => ("DeliverWaiting", None),
         };
         let (k, i) = (self.names.key(key), self.place(dot));
-        let tag = i.checked_sub(1).map_or(0, |place| self.writes[place].tag);
+        let tag = i.checked_sub(1).map_or(0, |place| self.tags[place]);
         advance(&mut self.of(id).clock, dot);
         let mut step = json!({"i": i, "k": k, "deletes": deleted, "tag": tag});
         if let Some(from) = from {
@@ -307,13 +280,6 @@ impl Replay {
             self.places.iter().filter(|(dot, _)| is_gone(dot)).map(place).collect();
         self.of(id).bases = after;
         self.step(id, ev, json!({"done": done}));
-    }
-
-    pub(super) fn sync(&mut self, id: &str, position: u64) {
-        let replica = self.of(id);
-        replica.synced = replica.clock.clone();
-        replica.position = position;
-        self.step(id, "Sync", json!({}));
     }
 
     /// What a log with these bases has of a clock.
@@ -334,39 +300,29 @@ impl Replay {
             "clock": clock, "lamport": shown.lamport, "ready": shown.ready,
             "log": self.log(&shown.clock, &shown.behind),
             "waiting": self.places_of(&shown.waiting), "keys": shown.keys, "held": held,
+            "unsynced": std::mem::take(&mut self.of(id).disk.is_behind),
         });
         self.step(id, "State", step);
     }
 
-    pub(super) fn begin_sync(
-        &mut self,
-        id: &str,
-        donor: &str,
-        pin: usize,
-        (clock, lamport): (&[Dot], u64),
-    ) {
-        self.of(id).pull = Some(Pull { clock: clock.to_vec(), merged: Vec::new() });
+    fn begin_sync(&mut self, id: &str, donor: &str, pin: usize, (clock, lamport): (&[Dot], u64)) {
+        self.of(id).pull = Some(clock.to_vec());
         let (donor, clock) = (self.names.node(donor), self.names.clock(clock));
         let step = json!({"donor": donor, "pin": pin, "clock": clock, "lamport": lamport});
         self.step(id, "BeginSync", step);
     }
 
-    pub(super) fn merge(&mut self, id: &str, changed: &Held) {
+    fn merge(&mut self, id: &str, changed: &Held) {
         for (key, dots) in changed {
-            if let Some(pull) = &mut self.of(id).pull {
-                pull.merged.push(key.clone());
-            }
             let (k, versions) = (self.names.key(key), self.places_of(dots));
             self.step(id, "MergeChunk", json!({"k": k, "versions": versions}));
         }
     }
 
-    pub(super) fn end_sync(&mut self, id: &str) {
+    fn end_sync(&mut self, id: &str) {
         let replica = self.of(id);
         let Some(pull) = replica.pull.take() else { return };
-        replica.ready = true;
-        let news: Vec<Dot> =
-            pull.clock.into_iter().filter(|dot| !has(&replica.clock, dot)).collect();
+        let news: Vec<Dot> = pull.into_iter().filter(|dot| !has(&replica.clock, dot)).collect();
         for dot in &news {
             advance(&mut replica.clock, dot);
             replica.bases.insert(dot.node.clone(), dot.counter);

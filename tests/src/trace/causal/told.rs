@@ -46,29 +46,6 @@ pub(super) struct Shown {
     #[serde(default)]
     pub(super) keys: u64,
     pub(super) held: Held,
-    #[serde(default)]
-    pub(super) last: Vec<Redone>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Redone {
-    Apply {
-        dot: Dot,
-        key: String,
-        replaces: Vec<Dot>,
-        past: Vec<Dot>,
-        lamport: u64,
-        deleted: bool,
-        tag: Option<String>,
-    },
-    BeginSync {
-        clock: Vec<Dot>,
-        lamport: u64,
-    },
-    Stage(Held),
-    EndSync,
-    Ready,
 }
 
 /// An event of `common::observe::CausalEvent` that is a step, or more than one.
@@ -131,6 +108,16 @@ pub(super) enum Told {
     EndStateSync {},
     AbandonStateSync {},
     ServeWithoutDonor,
+    SaveRecord {
+        position: u64,
+    },
+    Unsynced,
+    ReadDurable {
+        clock: Vec<Dot>,
+    },
+    AnswerDurable {
+        clock: Vec<Dot>,
+    },
     Sync {
         position: u64,
     },
@@ -143,6 +130,7 @@ pub(super) enum Told {
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub(super) lc: u64,
+    pub(super) machine: String,
     pub(super) id: String,
     pub(super) told: Told,
 }
@@ -156,6 +144,6 @@ impl Entry {
         members.insert("ev".to_owned(), Value::String(line.ev.clone()));
         let told = serde_json::from_value(Value::Object(members));
         let told = told.map_err(|error| format!("{error}: {line:?}"))?;
-        Ok(Self { lc: line.lc, id: id.clone(), told })
+        Ok(Self { lc: line.lc, machine: line.node.clone(), id: id.clone(), told })
     }
 }

@@ -61,7 +61,12 @@ const WAYS: &[Way] = &[
     way("more is acknowledged than is there", "SendAppended", is_ok, |lines, at| {
         add(lines, at, "index");
     }),
-    way("an answer is before its sync", "Sync", is_acknowledged, remove),
+    way("an answer is before its sync", "Sync", is_acknowledged, end_after_answer),
+    way("a vote arrives before its sync", "HandleVote", is_just_saved, end_after_vote),
+    way("a leader counts itself before its sync", "Sync", commits, end_after_commit),
+    way("a sync has no beginning", "BeginSync", is_ended, remove),
+    way("a sync does not end", "Sync", is_acknowledged, remove),
+    way("a sync covers what came after its beginning", "Sync", is_overtaken, cover_all),
     // Nobody has ever sent that: one entry more may have been acknowledged by another message.
     way("more is acknowledged than was", "HandleAppended", is_ok, |lines, at| {
         lines[at].fields["index"] = json!(1_000_000);
@@ -168,6 +173,36 @@ fn serve_at_once(lines: &mut Vec<Line>, at: usize) {
     }
 }
 
+/// The sync at `at` ends only after the line at `after`.
+fn end_after(lines: &mut [Line], at: usize, after: Option<usize>) {
+    if let Some(after) = after {
+        lines[at..=after].rotate_left(1);
+    }
+}
+
+fn end_after_answer(lines: &mut Vec<Line>, at: usize) {
+    let answer = next_of(lines, at, &["SendAppended"]);
+    end_after(lines, at, answer);
+}
+
+fn end_after_commit(lines: &mut Vec<Line>, at: usize) {
+    let commit = next_of(lines, at, &["AdvanceCommit"]);
+    end_after(lines, at, commit);
+}
+
+fn end_after_vote(lines: &mut Vec<Line>, at: usize) {
+    if let Some(sync) = syncs_of_voter(lines, at).first() {
+        end_after(lines, *sync, Some(at));
+    }
+}
+
+/// The sync reports the log as it is at its end.
+fn cover_all(lines: &mut Vec<Line>, at: usize) {
+    if let Some(state) = next_of(lines, at, &["RaftState"]) {
+        lines[at].fields["last"] = lines[state].fields["last"].clone();
+    }
+}
+
 /// So does the word that it is on the disk.
 fn take_more(lines: &mut [Line], at: usize) {
     let (id, index) = (lines[at].id.clone(), lines[at].fields["index"].clone());
@@ -244,21 +279,47 @@ fn is_leaders(lines: &[Line], at: usize) -> bool {
     !before(lines, at).any(|line| line.ev == "HandleAppend")
 }
 
-/// A follower has taken entries, and answers that they are on its disk.
-fn is_acknowledged(lines: &[Line], at: usize) -> bool {
-    let last = lines[at].fields["last"]["index"].as_u64();
-    let is_it = |line: &Line| line.ev == "SendAppended" && line.fields["index"].as_u64() == last;
-    let is_sync = |line: &&Line| {
-        matches!(line.ev.as_str(), "Sync" | "Restart" | "InstallSnapshot")
-            && line.id == lines[at].id
-    };
-    let before = lines[..at].iter().rev().find(is_sync);
-    let saved = before.and_then(|line| line.fields.get("last")?.get("index")?.as_u64());
-    saved < last && rest(lines, at).any(is_it) && is_ok_behind(lines, at)
+/// The node's next line that is one of these events.
+fn next_of(lines: &[Line], at: usize, events: &[&str]) -> Option<usize> {
+    let is_it = |line: &Line| line.id == lines[at].id && events.contains(&line.ev.as_str());
+    (at + 1..lines.len()).find(|other| is_it(&lines[*other]))
 }
 
-fn is_ok_behind(lines: &[Line], at: usize) -> bool {
-    rest(lines, at).any(|line| line.fields.get("ok") == Some(&json!(true)))
+/// A follower's next answer acknowledges entries that only this sync has made durable.
+fn is_acknowledged(lines: &[Line], at: usize) -> bool {
+    let is_state = |line: &&Line| line.id == lines[at].id && line.ev == "RaftState";
+    let durable = lines[..at].iter().rfind(is_state).map(|line| line.fields["durable"].as_u64());
+    let events = ["SendAppended", "BeginSync", "InstallSnapshot", "Restart"];
+    next_of(lines, at, &events).is_some_and(|next| {
+        lines[next].ev == "SendAppended"
+            && is_ok(lines, next)
+            && durable.is_some_and(|durable| durable < lines[next].fields["index"].as_u64())
+    })
+}
+
+/// The syncs of the voter in this term or later, before the vote arrives.
+fn syncs_of_voter(lines: &[Line], at: usize) -> Vec<usize> {
+    let vote = &lines[at].fields;
+    let is_it = |line: &Line| {
+        line.ev == "Sync"
+            && line.id == vote["from"]
+            && line.fields["term"].as_u64() >= vote["term"].as_u64()
+    };
+    (0..at).filter(|other| is_it(&lines[*other])).collect()
+}
+
+fn is_just_saved(lines: &[Line], at: usize) -> bool {
+    syncs_of_voter(lines, at).len() == 1
+}
+
+fn is_ended(lines: &[Line], at: usize) -> bool {
+    next_of(lines, at, &["Sync", "Restart"]).is_some_and(|next| lines[next].ev == "Sync")
+}
+
+/// The log has changed while it was synced.
+fn is_overtaken(lines: &[Line], at: usize) -> bool {
+    let state = next_of(lines, at, &["RaftState"]);
+    state.is_some_and(|state| lines[state].fields["last"] != lines[at].fields["last"])
 }
 
 /// Somebody else has applied as much.
@@ -272,9 +333,9 @@ fn is_compared(lines: &[Line], at: usize) -> bool {
 }
 
 fn has_entries(lines: &[Line], at: usize) -> bool {
-    let is_news = rest(lines, at).any(|line| {
-        line.ev == "RaftState" && line.fields["durable"] != line.fields["last"]["index"]
-    });
+    let is_state = |line: &&Line| line.id == lines[at].id && line.ev == "RaftState";
+    let last = lines[..at].iter().rfind(is_state).map(|line| &line.fields["last"]);
+    let is_news = rest(lines, at).find(is_state).is_some_and(|it| Some(&it.fields["last"]) != last);
     is_news && lines[at].fields["outcome"].get("Up").is_some()
 }
 

@@ -20,8 +20,6 @@ pub(super) struct Messages {
     numbers: BTreeMap<usize, u64>,
     /// The line that receives one last.
     last: BTreeMap<u64, usize>,
-    /// The line that sends it.
-    sender: BTreeMap<u64, usize>,
     given: u64,
 }
 
@@ -45,34 +43,19 @@ impl Messages {
         Ok(found)
     }
 
-    /// The message that was sent at `sender` is received, or rather something follows from it, at
-    /// `receiver`.
-    pub(super) fn receive(&mut self, sender: usize, receiver: usize) -> u64 {
-        let number = self.numbers.get(&sender).copied().unwrap_or_else(|| {
+    /// The message that was sent at `sender` is received at `receiver`.
+    fn receive(&mut self, sender: usize, receiver: usize) {
+        let number = *self.numbers.entry(sender).or_insert_with(|| {
             self.given += 1;
-            self.numbers.insert(sender, self.given);
-            self.sender.insert(self.given, sender);
             self.given
         });
-        self.numbers.entry(receiver).or_insert(number);
-        let last = self.last.entry(number).or_default();
-        *last = receiver.max(*last);
-        number
+        self.numbers.insert(receiver, number);
+        self.last.insert(number, receiver);
     }
 
     /// The number of what is sent or received at a line; 0 if nobody receives it.
     pub(super) fn number(&self, at: usize) -> u64 {
         self.numbers.get(&at).copied().unwrap_or(0)
-    }
-
-    /// The line that sends what is received at one.
-    pub(super) fn sender(&self, at: usize) -> Option<usize> {
-        self.sender.get(&self.number(at)).copied()
-    }
-
-    /// Whether nobody receives the message with that number later than at `at`.
-    pub(super) fn is_last_of(&self, number: u64, at: usize) -> bool {
-        self.last.get(&number) == Some(&at)
     }
 
     /// Whether nobody receives it later.

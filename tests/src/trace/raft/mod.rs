@@ -4,18 +4,18 @@
 //!
 //! - What the specification does in one step is told in several lines: whoever receives the entries
 //!   or the ballot of a later term is in that term, follows, and knows more to be committed.
-//! - A second `Restart` of a node is a crash before it; see `crashes`.
+//! - A second `Restart` of a node is a crash before it. A node reports a step before its disk gets
+//!   it, so the trace has all that the next process finds, except a snapshot that was received.
+//! - A driver that waits for its disk reports no `BeginSync`: its syncs begin where they end.
 //! - A snapshot that never got to the disk was not taken.
 //! - A message that nobody receives was not sent; see `messages`.
 //! - Pre-votes, transfers and the like are nothing that the specification has.
 
-mod catch_up;
 mod corruptions;
-mod crashes;
 mod fields;
 mod messages;
 mod names;
-mod unseen;
+mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,6 @@ use super::{Behaviour, Corrupted, Line};
 use fields::Held;
 use messages::Messages;
 use names::Names;
-use unseen::Unseen;
 
 /// The number that lines of raft mode have.
 const LAB: u64 = 3;
@@ -33,16 +32,7 @@ const LAB: u64 = 3;
 pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
     let lines: Vec<&Line> = lines.iter().filter(|line| line.lab == LAB).collect();
     let names = Names::of(&lines)?;
-    let lost = crashes::lost(&lines)?;
-    let lines: Vec<&Line> = lines
-        .into_iter()
-        .enumerate()
-        .filter(|(at, _)| !lost.contains(at))
-        .map(|(_, line)| line)
-        .collect();
-    let mut messages = Messages::of(&lines)?;
-    let unseen = Unseen::of(&lines, &mut messages)?;
-    let mut steps = Steps { names, messages, unseen, ..Steps::of(&lines) };
+    let mut steps = Steps { names, messages: Messages::of(&lines)?, ..Steps::of(&lines) };
     for at in 0..lines.len() {
         steps.convert(at)?;
     }
@@ -60,7 +50,10 @@ struct Steps<'a> {
     lines: &'a [&'a Line],
     names: Names,
     messages: Messages,
-    unseen: Unseen,
+    /// Whether the nodes wait for their disks.
+    is_blocking: bool,
+    /// Who has led each term.
+    leaders: BTreeMap<u64, &'a str>,
     /// What was first told of each place and term: later lines must tell the same.
     entries: BTreeMap<(u64, u64), Held>,
     /// Small numbers for hashes of states.
@@ -78,7 +71,8 @@ impl<'a> Steps<'a> {
             lines,
             names: Names::default(),
             messages: Messages::default(),
-            unseen: Unseen::default(),
+            is_blocking: lines.iter().all(|line| line.ev != "BeginSync"),
+            leaders: BTreeMap::new(),
             entries: BTreeMap::new(),
             hashes: BTreeMap::new(),
             states: BTreeMap::new(),
@@ -100,7 +94,7 @@ impl<'a> Steps<'a> {
             | "Apply"
             | "BeginRead"
             | "ServeRead" => self.replication(at),
-            "TakeSnapshot" if crashes::is_saved(self.lines, at)? => {
+            "TakeSnapshot" if snapshots::is_saved(self.lines, at)? => {
                 self.make(line, json!({"index": line.number("index")?}))
             }
             "InstallSnapshot" => {
@@ -108,6 +102,9 @@ impl<'a> Steps<'a> {
                 self.make(line, json!({"last": last.index, "last_term": last.term}))
             }
             "Sync" => {
+                if self.is_blocking {
+                    self.made.push(json!({"ev": "BeginSync", "n": self.names.name(line.id())?}));
+                }
                 let (term, last) = (line.number("term")?, line.place("last")?);
                 let members = json!({
                     "term": term, "voted": self.voted(line)?,
@@ -115,6 +112,7 @@ impl<'a> Steps<'a> {
                 });
                 self.make(line, members)
             }
+            "BeginSync" => self.make(line, json!({})),
             "Restart" => self.restart(at),
             "RaftState" => self.state(at),
             // No specification knows of these.
@@ -128,7 +126,11 @@ impl<'a> Steps<'a> {
         let members = match line.ev.as_str() {
             "UpdateTerm" if self.is_part(at) => return Ok(()),
             "StepDown" if self.is_part(at) || self.is_of_term(at) => return Ok(()),
-            "UpdateTerm" | "BecomeLeader" => json!({"term": line.number("term")?}),
+            "UpdateTerm" => json!({"term": line.number("term")?}),
+            "BecomeLeader" => {
+                self.leaders.insert(line.number("term")?, line.id());
+                json!({"term": line.number("term")?})
+            }
             "BecomeCandidate" => {
                 let last = line.place("last")?;
                 let term = line.number("term")?;
@@ -290,7 +292,10 @@ impl<'a> Steps<'a> {
         });
         // Where nothing was done but what leaves all that alone, it is not told twice.
         let is_idle = |line: &Line| {
-            matches!(line.ev.as_str(), "SendAppend" | "SendAppended" | "HandleAppended")
+            matches!(
+                line.ev.as_str(),
+                "SendAppend" | "SendAppended" | "HandleAppended" | "BeginSync"
+            )
         };
         let is_news = self.states.get(line.id()) != Some(&members);
         if is_news || !self.step_of(at).0.all(is_idle) {
@@ -303,11 +308,13 @@ impl<'a> Steps<'a> {
     fn restart(&mut self, at: usize) -> Result<(), String> {
         let line = self.lines[at];
         let (base, prev) = (line.place("base")?, line.place("prev")?);
-        let commit = line.number("commit")?;
+        let (term, commit) = (line.number("term")?, line.number("commit")?);
+        // A sole voter may have lost a term that it led, and lead it again with other entries.
+        self.entries.retain(|(_, of), _| *of <= term || self.leaders.get(of) != Some(&line.id()));
         let entries = self.told(prev.index, &line.entries()?);
         let voted = self.voted(line)?;
         let mut members = json!({
-            "term": line.number("term")?, "voted": voted, "base": base.index, "commit": commit,
+            "term": term, "voted": voted, "base": base.index, "commit": commit,
             "prev": prev.index, "prev_term": prev.term, "entries": entries,
             "voters": self.names.all_of(&line.nodes("voters")?)?,
             "members": self.names.all_of(&line.nodes("members")?)?,
@@ -319,8 +326,11 @@ impl<'a> Steps<'a> {
             self.made.push(members);
             return Ok(());
         }
-        self.catch_up(at)?;
-        self.made.push(json!({"ev": "Crash", "n": n, "commit": commit}));
+        let last_term = line.entries()?.last().map_or(prev.term, |entry| entry.term);
+        self.made.push(json!({
+            "ev": "Crash", "n": n, "term": term, "voted": voted, "base": base.index,
+            "commit": commit, "last": prev.index + entries.len() as u64, "last_term": last_term,
+        }));
         self.make(line, members)?;
         if commit > base.index {
             self.made.push(json!({"ev": "Replay", "n": n, "index": commit}));

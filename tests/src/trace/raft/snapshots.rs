@@ -1,0 +1,20 @@
+//! Which snapshots got to the disk.
+
+use super::super::Line;
+
+/// Whether the snapshot that is taken at `at` got to the disk.
+pub(super) fn is_saved(lines: &[&Line], at: usize) -> Result<bool, String> {
+    let line = lines[at];
+    let index = line.number("index")?;
+    let later = lines[at + 1..].iter().filter(|other| other.id == line.id);
+    for other in later {
+        match other.ev.as_str() {
+            "SaveSnapshot" if other.number("index")? == index => return Ok(true),
+            // It found no room.
+            "TakeSnapshot" => return Ok(false),
+            "Restart" => return Ok(other.place("base")?.index >= index),
+            _ => {}
+        }
+    }
+    Ok(false)
+}
