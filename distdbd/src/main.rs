@@ -48,8 +48,10 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use clap::CommandFactory;
 use common::config::{Config, Seating};
-use common::node::{Found, Identity, Node};
+use common::node::files::{Scanned, Storage};
+use common::node::{Identity, Node, ReplayError};
 use common::sizes::LOG_KEPT_BYTES;
+use common::storage::Disk;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -233,7 +235,8 @@ async fn listen_for_scrapes(args: &Args) -> anyhow::Result<Option<TcpListener>> 
 /// The node's core, as it was found on a disk of this size.
 fn core(
     args: &Args,
-    found: Found,
+    found: Scanned,
+    storage: &Storage<impl Disk>,
     keyring: &Keyring,
     disk_bytes: u64,
     address: String,
@@ -258,8 +261,12 @@ fn core(
         seed: rand::random(),
         is_traced: args.trace.is_some(),
     };
-    let node = Node::recover(config, found).context("the data directory is inconsistent");
-    let node = node.map_err(Failure::Broken)?;
+    let node = Node::replay(config, found, storage).map_err(|error| {
+        let is_unread = matches!(error, ReplayError::Storage(_));
+        let what =
+            if is_unread { "can't read the log" } else { "the data directory is inconsistent" };
+        Failure::Broken(anyhow!(error).context(what))
+    })?;
     if let Some(raft) = node.raft().filter(|raft| raft.is_outdated()) {
         let version = raft.version();
         return Err(Failure::Configuration(anyhow!(
@@ -281,7 +288,8 @@ async fn serve(
 ) -> Result<(), Failure> {
     let Start { storage, found, keyring } = start;
     let signals = EndSignals::listen().context("can't handle signals").map_err(Failure::Broken)?;
-    let mut node = core(args, found, &keyring, storage.disk().total_bytes(), peer_port.address)?;
+    let disk_bytes = storage.disk().total_bytes();
+    let mut node = core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
     let witness = Witness::new(args.node.clone(), node.hello().node, args.trace.as_deref())
         .context("can't open the trace file")
         .map_err(Failure::at_start)?;

@@ -69,13 +69,13 @@ impl Recover {
             return Err(Failure::Configuration(message));
         }
         let disk = Untouched(DataDir::open(path.clone(), true, args.moved)?);
-        let opened = Storage::open(disk, &args.node, args.segment_size);
+        let opened = Storage::scan(disk, &args.node, args.segment_size);
         let (storage, found, _) = opened.map_err(|it| disk::failure(&path, &args.node, it))?;
         let known = found.identity.as_ref().map(|identity| &identity.broadcast);
         let record = known.and_then(|it| it.members.named(&it.name)).cloned();
         let record = record.context("this node has never run").map_err(Failure::Configuration)?;
         let keyring = Keyring::open(&path, Some(record.keys))?;
-        let node = crate::core(args, found, &keyring, u64::MAX, record.address)?;
+        let node = crate::core(args, found, &storage, &keyring, u64::MAX, record.address)?;
         let summary = self.own_summary(&node).map_err(Failure::Configuration)?;
         let surveyor = Surveyor {
             ours: View::of(&node, &keyring.used),

@@ -7,8 +7,8 @@ use anyhow::{Context, anyhow, bail, ensure};
 use common::broadcast;
 use common::cluster::hello::is_address;
 use common::identity::{ClusterId, PublicKey};
-use common::node::files::{RECORD, Storage};
-use common::node::{Found, Identity};
+use common::node::Identity;
+use common::node::files::{RECORD, Scanned, Storage};
 use common::sizes::SEGMENT_BYTES_MIN;
 
 use crate::args::{Args, Fsync};
@@ -20,7 +20,7 @@ use crate::process::Failure;
 /// What the data directory holds.
 pub(crate) struct Start {
     pub(crate) storage: Storage<DataDir>,
-    pub(crate) found: Found,
+    pub(crate) found: Scanned,
     pub(crate) keyring: Keyring,
 }
 
@@ -78,11 +78,11 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
 }
 
 /// Opens the data directory, and reads the node's files.
-pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Found), Failure> {
+pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Scanned), Failure> {
     let sync = args.fsync == Fsync::Always;
     let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
     let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
-    let opened = Storage::open(disk, &args.node, segment_bytes);
+    let opened = Storage::scan(disk, &args.node, segment_bytes);
     let (storage, found, warnings) =
         opened.map_err(|error| disk::failure(path, &args.node, error))?;
     for warning in warnings {

@@ -1,5 +1,5 @@
 //! The worst clients: what they do takes no more of a daemon's memory than `distdbd --help` says,
-//! and no time of others.
+//! and no time of others. And a restart takes little more memory than the running node.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use common::modes::Mode;
 use common::ops::Id;
 use common::ops::keys::{Put, Read};
 use common::ops::request::{Call, Request};
-use common::sizes::{LINE_BYTES_MAX, NODE_BYTES_MAX, VALUE_BYTES_MAX};
+use common::sizes::{LINE_BYTES_MAX, LOG_KEPT_BYTES, NODE_BYTES_MAX, VALUE_BYTES_MAX};
 use tests::cluster::LocalCluster;
 use tests::cluster::client::{Client, key, text};
 
@@ -68,10 +68,37 @@ fn put_time_during(cluster: &LocalCluster, harm: impl FnOnce()) -> Duration {
 
 /// The most that a node has taken of memory so far.
 fn peak_bytes(cluster: &LocalCluster) -> usize {
+    memory_bytes(cluster, "VmHWM:")
+}
+
+fn memory_bytes(cluster: &LocalCluster, field: &str) -> usize {
     let status = fs::read_to_string(format!("/proc/{}/status", cluster.pid(0)));
     let status = status.expect("it runs");
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux tells");
-    peak.trim().trim_end_matches(" kB").parse::<usize>().expect("a number") * 1024
+    let found = status.lines().find_map(|line| line.strip_prefix(field)).expect("Linux tells");
+    found.trim().trim_end_matches(" kB").parse::<usize>().expect("a number") * 1024
+}
+
+/// All keys are in the log, in a segment that is longer than they are.
+#[test]
+fn a_restart_takes_little_more_memory_than_the_running_node() {
+    let value = "x".repeat(60_000);
+    for mode in [Mode::Raft, Mode::Causal] {
+        let flags = ["--fsync", "never", "--segment-size", "128M"];
+        let mut cluster = LocalCluster::start_with(1, mode, &flags);
+        let mut client = cluster.client(0);
+        for key in 0..500 {
+            client.put(&key.to_string(), &value).expect("it is served");
+        }
+        let running = memory_bytes(&cluster, "VmRSS:");
+        cluster.kill(0);
+        cluster.restart(0);
+        cluster.leader();
+        assert!(cluster.client(0).get("499") == Ok(Some(value.clone())));
+        let peak = peak_bytes(&cluster);
+        // Causal mode keeps its last writes until it knows that no member lacks them.
+        let kept = if mode == Mode::Causal { LOG_KEPT_BYTES } else { 0 };
+        assert!(peak <= running / 4 * 5 + kept, "{mode:?}: {peak} bytes against {running}");
+    }
 }
 
 #[test]

@@ -95,6 +95,7 @@ pub mod version;
 pub mod write;
 
 pub use recovery::RecoverError;
+pub(crate) use recovery::Replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -51,6 +51,51 @@ struct Transfer {
     meanwhile: Vec<Arc<Write>>,
 }
 
+/// A node that gets the records of its log one at a time. See [`Causal::recover`].
+pub(crate) struct Replay {
+    causal: Causal,
+    transfer: Option<Transfer>,
+}
+
+impl Replay {
+    pub(crate) fn new(config: Config, snapshot: Option<Snapshot>) -> Self {
+        Self { causal: Causal::blank(config, snapshot), transfer: None }
+    }
+
+    /// Repeats the next record.
+    pub(crate) fn add(&mut self, record: Record) -> Result<(), RecoverError> {
+        let Self { causal, transfer } = self;
+        if record.position <= causal.position {
+            return Ok(()); // The snapshot covers it.
+        }
+        if let Some(traced) = &mut causal.traced {
+            traced.begin_record();
+        }
+        let found = record.position - record.steps.len() as u64;
+        if found != causal.position {
+            return Err(RecoverError::Gap { found, expected: causal.position });
+        }
+        for step in record.steps {
+            let position = causal.position;
+            causal
+                .replay(record.log_ms, &step, transfer)
+                .ok_or(RecoverError::Contradiction { position })?;
+            causal.position += 1;
+            causal.snapshots.written_bytes += step.weight() as u64;
+            if let Some(traced) = &mut causal.traced {
+                traced.note_redone(&step, transfer.as_ref().map(|transfer| &transfer.staged));
+            }
+        }
+        Ok(())
+    }
+
+    /// The node, after the last record.
+    pub(crate) fn finish(mut self, founds: bool) -> Causal {
+        self.causal.ready |= founds && self.causal.position == 0;
+        self.causal
+    }
+}
+
 impl Causal {
     /// Restores the node from `snapshot` and `records`. If there are none, the node has seen
     /// nothing, and is ready at once if it `founds` the cluster.
@@ -64,33 +109,9 @@ impl Causal {
         snapshot: Option<Snapshot>,
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
-        let mut causal = Self::blank(config, snapshot);
-        let mut transfer = None;
-        for record in records {
-            if record.position <= causal.position {
-                continue; // The snapshot covers it.
-            }
-            if let Some(traced) = &mut causal.traced {
-                traced.begin_record();
-            }
-            let found = record.position - record.steps.len() as u64;
-            if found != causal.position {
-                return Err(RecoverError::Gap { found, expected: causal.position });
-            }
-            for step in record.steps {
-                let position = causal.position;
-                causal
-                    .replay(record.log_ms, &step, &mut transfer)
-                    .ok_or(RecoverError::Contradiction { position })?;
-                causal.position += 1;
-                causal.snapshots.written_bytes += step.weight() as u64;
-                if let Some(traced) = &mut causal.traced {
-                    traced.note_redone(&step, transfer.as_ref().map(|transfer| &transfer.staged));
-                }
-            }
-        }
-        causal.ready |= founds && causal.position == 0;
-        Ok(causal)
+        let mut replay = Replay::new(config, snapshot);
+        records.into_iter().try_for_each(|record| replay.add(record))?;
+        Ok(replay.finish(founds))
     }
 
     fn blank(config: Config, snapshot: Option<Snapshot>) -> Self {

@@ -32,6 +32,7 @@ mod order;
 mod outcome;
 mod query;
 mod read;
+mod replay;
 mod report;
 mod request;
 mod room;
@@ -47,6 +48,7 @@ pub use answer::has_keys;
 pub(crate) use look_up::compacted;
 pub use modes::awaits;
 pub(crate) use outcome::refused;
+pub(crate) use replay::Replay;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -198,13 +200,17 @@ impl Desk {
         snapshot: Option<Snapshot>,
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
-        let (covered, state) = match snapshot {
-            Some(Snapshot { last, configuration, state }) => (Some((last, configuration)), state),
-            None => (None, State::new(config.mode)),
-        };
+        let (covered, state) = Snapshot::split(snapshot, config.mode);
         let raft = Raft::recover(config.clone(), founds, covered, records)?;
+        let mut desk = Self::over(config, raft, state);
+        desk.apply_silently();
+        Ok(desk)
+    }
+
+    /// A desk without clients; `state` is the result of the entries that `raft` has applied.
+    fn over(config: Config, raft: Raft, state: State) -> Self {
         let draw = ChaCha8Rng::seed_from_u64(config.seed).next_u64();
-        let mut desk = Self {
+        Self {
             journal: Journal::new(raft.applied_index(), &state),
             config,
             raft,
@@ -222,9 +228,7 @@ impl Desk {
             refusals: Refusals::default(),
             led: (0, None),
             holds_told: None,
-        };
-        desk.apply_silently();
-        Ok(desk)
+        }
     }
 
     /// Consensus alone.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::desk::{Desk, Effects};
 use crate::kv::state::State;
 use crate::kv::state::part::{self, Assembly};
+use crate::modes::Mode;
 use crate::observe::Event;
 use crate::protocol::Task;
 use crate::raft::Way;
@@ -25,6 +26,19 @@ pub struct Snapshot {
     pub configuration: Configuration,
     /// Keys, leases, locks, modes and everything else that the log determines.
     pub state: State,
+}
+
+impl Snapshot {
+    /// What consensus needs of a snapshot, and its state. Without one, the state is new.
+    pub(super) fn split(
+        snapshot: Option<Self>,
+        mode: Mode,
+    ) -> (Option<(EntryId, Configuration)>, State) {
+        match snapshot {
+            Some(Self { last, configuration, state }) => (Some((last, configuration)), state),
+            None => (None, State::new(mode)),
+        }
+    }
 }
 
 /// The first item of a snapshot.
@@ -102,7 +116,6 @@ mod tests {
     use crate::key::Key;
     use crate::kv::state::part::Part;
     use crate::kv::store::Writing;
-    use crate::modes::Mode;
     use crate::term::Index;
 
     /// R25: there must be room for entries after the last index.

@@ -19,6 +19,7 @@ mod knowledge;
 mod mismatch;
 mod mixed;
 mod nested;
+mod replay;
 mod report;
 mod room;
 mod routing;
@@ -27,6 +28,7 @@ mod wait;
 mod watching;
 
 pub use advice::Findings;
+pub use replay::ReplayError;
 pub use syncing::Submitted;
 
 use serde::{Deserialize, Serialize};
@@ -262,6 +264,18 @@ impl Node {
             let found = (causal_snapshot, causal_records);
             causal = Some(Causal::recover(config.clone(), founder, found.0, found.1)?);
         }
+        Ok(Self::of(config, identity, keys, desk, causal))
+    }
+
+    /// The node with these restored parts; `config` has the mode of its identity.
+    fn of(
+        config: Config,
+        identity: Option<Identity>,
+        keys: Store,
+        desk: Option<Desk>,
+        causal: Option<Causal>,
+    ) -> Self {
+        let founder = identity.as_ref().is_some_and(|identity| identity.founder);
         let mut broadcast =
             Broadcast::recover(config.clone(), identity.map(|identity| identity.broadcast));
         broadcast.restore(keys);
@@ -288,7 +302,7 @@ impl Node {
             emptied: None,
         };
         node.note_position();
-        Ok(node)
+        node
     }
 
     /// How this node introduces itself to a peer.

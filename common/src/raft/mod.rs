@@ -98,6 +98,7 @@ pub use agreement::Machine;
 pub use membership::NotNow;
 pub use read::Round;
 pub use recovery::RecoverError;
+pub(crate) use recovery::Replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

@@ -34,6 +34,72 @@ pub enum RecoverError {
     },
 }
 
+/// The records of a log while they are read. Committed entries move on to the member one record at
+/// a time, so that it can apply and drop them.
+///
+/// Invariant: until the end, the member's log has only committed entries.
+#[derive(Debug, Default)]
+pub(crate) struct Replay {
+    /// The log as the records so far describe it, without what the member has. It need not continue
+    /// the member's: a snapshot may have replaced it, or a later record may fill a gap.
+    log: Log,
+    commit_index: Index,
+    has_records: bool,
+}
+
+impl Replay {
+    /// Repeats the next record.
+    pub(crate) fn add(&mut self, raft: &mut Raft, record: Record) {
+        (raft.term, raft.voted_for) = (record.term, record.voted_for);
+        self.commit_index = self.commit_index.max(record.commit_index);
+        self.has_records = true;
+        if let Some(tail) = record.tail {
+            tail.replay(&mut self.log);
+        }
+    }
+
+    /// Gives the member the entries that are known to be committed.
+    pub(crate) fn pass_committed(&mut self, raft: &mut Raft) {
+        let (held, last) = (raft.log.last(), self.log.last().index);
+        if self.log.id_at(held.index) == Some(held) {
+            self.pass_up_to(raft, self.commit_index.min(last));
+            raft.commit_index = raft.log.last().index;
+        }
+        self.log.release(raft.log.last().index.min(last), 0);
+    }
+
+    fn pass_up_to(&self, raft: &mut Raft, last: Index) {
+        for index in (raft.log.last().index.0 + 1..=last.0).map(Index) {
+            let entry = self.log.get(index).expect("it continues the member's log").clone();
+            if let Payload::Configuration(configuration) = &entry.payload {
+                raft.configurations.append(index, Configuration::clone(configuration));
+            }
+            raft.log.append(entry);
+        }
+    }
+
+    /// Gives the member the rest of the log, after the last record. See [`Raft::recover`].
+    pub(crate) fn finish(mut self, raft: &mut Raft, founds: bool) -> Result<(), RecoverError> {
+        let held = raft.log.last();
+        if self.log.base().index > held.index {
+            let (log, snapshot) = (self.log.base().index.0, raft.snapshots.index.0);
+            return Err(RecoverError::Gap { log, snapshot });
+        }
+        self.log.restart(held);
+        self.pass_up_to(raft, self.log.last().index);
+        raft.commit_index = raft.commit_index.max(self.commit_index.min(raft.log.last().index));
+        let (term, voted_for) = (raft.term.max(raft.log.last().term), raft.voted_for);
+        if founds && !self.has_records {
+            raft.found();
+        }
+        raft.term = raft.term.max(raft.log.last().term);
+        raft.durable = raft.unsaved.from.map_or(raft.log.last().index, |_| Index(0));
+        raft.unsaved.commit_index = raft.commit_index;
+        raft.saved = Saved { term, voted_for, commit_index: raft.commit_index };
+        Ok(())
+    }
+}
+
 impl Raft {
     /// Restores the member from `records`, and the last entry and the members of the newest
     /// snapshot. If there are none, it is the first member of a new cluster if it `founds` one; if
@@ -48,42 +114,21 @@ impl Raft {
         snapshot: Option<(EntryId, Configuration)>,
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
-        let is_new = snapshot.is_none() && records.is_empty();
-        let mut raft = Self::blank(config, snapshot);
-        let base = raft.log.base();
-        let mut log = Log::default();
-        for record in records {
-            (raft.term, raft.voted_for) = (record.term, record.voted_for);
-            raft.commit_index = raft.commit_index.max(record.commit_index);
-            if let Some(tail) = record.tail {
-                tail.replay(&mut log);
-            }
-        }
-        if log.base().index > base.index {
-            let (log, snapshot) = (log.base().index.0, base.index.0);
-            return Err(RecoverError::Gap { log, snapshot });
-        }
-        log.restart(base);
-        raft.log = log;
-        for index in base.index.0 + 1..=raft.log.last().index.0 {
-            if let Some(Payload::Configuration(c)) = raft.payload_at(Index(index)) {
-                raft.configurations.append(Index(index), *c);
-            }
-        }
-        let Self { term, voted_for, .. } = raft;
-        let term = term.max(raft.log.last().term);
-        if is_new && founds {
-            raft.found();
-        }
-        raft.term = raft.term.max(raft.log.last().term);
-        raft.commit_index = raft.commit_index.min(raft.log.last().index).max(base.index);
-        raft.durable = raft.unsaved.from.map_or(raft.log.last().index, |_| Index(0));
-        raft.unsaved.commit_index = raft.commit_index;
-        raft.saved = Saved { term, voted_for, commit_index: raft.commit_index };
+        let founds = founds && snapshot.is_none();
+        let (mut raft, mut replay) = (Self::blank(config, snapshot), Replay::default());
+        records.into_iter().for_each(|record| replay.add(&mut raft, record));
+        replay.finish(&mut raft, founds)?;
         Ok(raft)
     }
 
-    fn blank(config: Config, snapshot: Option<(EntryId, Configuration)>) -> Self {
+    /// Drops applied entries during a [`Replay`], as a running member does once all members have
+    /// them. A member that lacks them gets a snapshot.
+    pub(crate) fn drop_replayed(&mut self) {
+        self.log.release(self.last_applied, self.config.keeping.log_memory_bytes);
+    }
+
+    /// The member as of its snapshot, before a [`Replay`].
+    pub(crate) fn blank(config: Config, snapshot: Option<(EntryId, Configuration)>) -> Self {
         let (last, configuration) = snapshot.unwrap_or_default();
         Self {
             dice: ChaCha8Rng::seed_from_u64(config.seed),

@@ -29,7 +29,7 @@
 //! One case looks like a torn frame but is not: a synced last frame, if the disk later replaces a
 //! whole sector with zeros. A flipped bit or any other content counts as damage.
 
-use std::ops::Range;
+use std::io::{self, BufRead, Read};
 
 use crate::storage::Owner;
 
@@ -75,9 +75,9 @@ pub(super) fn seal(frame: &mut Vec<u8>, place: Place, offset: usize, sequence: u
 
 /// What was found at an offset of a segment.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Found {
-    /// A complete frame.
-    Frame { payload: Range<usize>, end: usize },
+pub(super) enum Found<'a> {
+    /// A complete frame, with its payload.
+    Frame(&'a [u8]),
     /// Nothing: zeros up to the end of the segment.
     End,
     /// The rest of a frame that was never synced.
@@ -94,34 +94,139 @@ struct Head {
     blank: u32,
 }
 
-/// Reads what is at `offset` of a segment. A frame there must have the `expected` sequence.
-pub(super) fn read(bytes: &[u8], place: Place, offset: usize, expected: u64) -> Found {
-    let rest = &bytes[offset.min(bytes.len())..];
-    if rest.len() < HEAD_BYTES || is_blank(rest) {
-        return Found::End;
+/// Reads the frames of a segment one at a time: a segment may be larger than the free memory.
+pub(super) struct Reader<R> {
+    input: R,
+    place: Place,
+    /// The end of the last complete frame.
+    offset: usize,
+    /// That frame.
+    last: Vec<u8>,
+    /// What was read after it, without the zeros that end the segment.
+    rest: Vec<u8>,
+    /// The number of those zeros.
+    zeros: usize,
+}
+
+impl<R: BufRead> Reader<R> {
+    /// `input` is at `offset` of the segment.
+    pub(super) fn new(input: R, place: Place, offset: usize) -> Self {
+        Self { input, place, offset, last: Vec::new(), rest: Vec::new(), zeros: 0 }
     }
-    let Some(head) = head(rest, place, offset) else {
-        return without_head(bytes, place, offset, expected);
-    };
-    let start = offset + HEAD_BYTES;
-    let end = (start + head.length).next_multiple_of(ALIGNMENT);
-    let Some(payload) = bytes.get(start..end) else {
-        return Found::Damaged("a frame extends past the end of the file");
-    };
-    if crc32fast::hash(payload) == head.crc {
-        if head.sequence != expected {
-            return Found::Damaged("a frame is out of sequence");
+
+    /// The end of the last complete frame.
+    pub(super) fn offset(&self) -> usize {
+        self.offset
+    }
+
+    /// The length of the segment, once it has been read to its end.
+    pub(super) fn length(&self) -> usize {
+        self.offset + self.rest.len() + self.zeros
+    }
+
+    /// The last complete frame, and the number of bytes after it up to the last that is not zero.
+    pub(super) fn into_end(self) -> (Vec<u8>, usize) {
+        (self.last, written(&self.rest))
+    }
+
+    /// Reads the next frame, which must have the `expected` sequence. Only a complete frame has
+    /// anything after it.
+    pub(super) fn next(&mut self, expected: u64) -> io::Result<Found<'_>> {
+        self.rest.clear();
+        if !self.read(HEAD_BYTES)? {
+            return Ok(Found::End);
         }
-        let payload = start..start + head.length;
-        return Found::Frame { payload, end };
+        let found = head(&self.rest, self.place, self.offset).filter(|_| !is_blank(&self.rest));
+        let Some(head) = found else { return self.without_head(expected) };
+        if !self.read(head.length.next_multiple_of(ALIGNMENT))? {
+            return Ok(Found::Damaged("a frame extends past the end of the file"));
+        }
+        if crc32fast::hash(&self.rest[HEAD_BYTES..]) != head.crc {
+            return self.without_payload(&head);
+        }
+        if head.sequence != expected {
+            return Ok(Found::Damaged("a frame is out of sequence"));
+        }
+        std::mem::swap(&mut self.last, &mut self.rest);
+        self.offset += self.last.len();
+        Ok(Found::Frame(&self.last[HEAD_BYTES..][..head.length]))
     }
-    if !is_blank(&bytes[end..]) {
-        return Found::Damaged("a frame in the middle of the log is incomplete");
+
+    /// Decides what is here if the head is valid, but the payload is not.
+    fn without_payload(&mut self, head: &Head) -> io::Result<Found<'static>> {
+        let end = self.rest.len();
+        self.read_rest()?;
+        if self.rest.len() > end {
+            return Ok(Found::Damaged("a frame in the middle of the log is incomplete"));
+        }
+        if blank_sectors(&self.rest, self.offset) > head.blank {
+            return Ok(Found::Torn);
+        }
+        Ok(Found::Damaged("the checksum of a frame is wrong"))
     }
-    if blank_sectors(&bytes[offset..end], offset) > head.blank {
-        return Found::Torn;
+
+    /// Decides what is here if there is no valid head.
+    fn without_head(&mut self, expected: u64) -> io::Result<Found<'static>> {
+        if self.read_rest()? {
+            return Ok(Found::End);
+        }
+        if blank_sectors(&self.rest[..HEAD_BYTES], self.offset) == 0 {
+            return Ok(Found::Damaged("the checksum of a frame header is wrong"));
+        }
+        if self.has_frame(ALIGNMENT, expected + 1) {
+            return Ok(Found::Damaged("a frame in the middle of the log is incomplete"));
+        }
+        Ok(Found::Torn)
     }
-    Found::Damaged("the checksum of a frame is wrong")
+
+    /// Reads so many bytes. Returns whether the segment has them.
+    fn read(&mut self, bytes: usize) -> io::Result<bool> {
+        Ok(self.input.by_ref().take(bytes as u64).read_to_end(&mut self.rest)? == bytes)
+    }
+
+    /// Reads up to the end of the segment. Returns whether there are only zeros after the last
+    /// complete frame. Unless the segment is damaged, at most one torn frame is kept in memory.
+    pub(super) fn read_rest(&mut self) -> io::Result<bool> {
+        loop {
+            let chunk = match self.input.fill_buf() {
+                Ok([]) => return Ok(is_blank(&self.rest)),
+                Ok(chunk) => chunk,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            };
+            let (bytes, written) = (chunk.len(), written(chunk));
+            if written > 0 {
+                self.rest.resize(self.rest.len() + std::mem::take(&mut self.zeros), 0);
+                self.rest.extend(&chunk[..written]);
+            }
+            self.zeros += bytes - written;
+            self.input.consume(bytes);
+        }
+    }
+
+    /// Whether a frame with at least this sequence begins anywhere in the rest, after `skipped`
+    /// bytes of it.
+    pub(super) fn has_frame(&self, skipped: usize, sequence: u64) -> bool {
+        // Random bytes have a correct checksum once in 2^32 cases, but then never a valid sequence
+        // as well.
+        let sequences = sequence..sequence.saturating_add((self.length() / HEAD_BYTES) as u64);
+        (skipped..self.rest.len()).step_by(ALIGNMENT).any(|at| {
+            // A head may end with some of the zeros.
+            let mut found = [0; HEAD_BYTES];
+            let kept = HEAD_BYTES.min(self.rest.len() - at);
+            found[..kept].copy_from_slice(&self.rest[at..][..kept]);
+            sequences.contains(&long(&found, 8))
+                && head(&found, self.place, self.offset + at).is_some()
+        })
+    }
+}
+
+/// The number of bytes up to the last that is not zero.
+fn written(bytes: &[u8]) -> usize {
+    if is_blank(bytes) {
+        return 0; // This is the usual case, and the comparison is much faster than the search.
+    }
+    bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
 /// The head at the beginning of `bytes`, if it is valid at this place.
@@ -141,32 +246,6 @@ fn short(head: &[u8; HEAD_BYTES], at: usize) -> u32 {
 
 fn long(head: &[u8; HEAD_BYTES], at: usize) -> u64 {
     u64::from_le_bytes(*head[at..].first_chunk().expect("in the head"))
-}
-
-/// Decides what is at `offset` if there is data but no valid head.
-fn without_head(bytes: &[u8], place: Place, offset: usize, expected: u64) -> Found {
-    let head = &bytes[offset..offset + HEAD_BYTES];
-    if blank_sectors(head, offset) == 0 {
-        return Found::Damaged("the checksum of a frame header is wrong");
-    }
-    if has_frame(bytes, place, offset + ALIGNMENT, expected + 1) {
-        return Found::Damaged("a frame in the middle of the log is incomplete");
-    }
-    Found::Torn
-}
-
-/// Whether a frame with at least this sequence begins anywhere from `offset` on.
-pub(super) fn has_frame(bytes: &[u8], place: Place, offset: usize, sequence: u64) -> bool {
-    // Random bytes have a correct checksum once in 2^32 cases, but then never a valid sequence as
-    // well.
-    let sequences = sequence..sequence.saturating_add((bytes.len() / HEAD_BYTES) as u64);
-    let mut offsets = (offset.next_multiple_of(ALIGNMENT)..bytes.len()).step_by(ALIGNMENT);
-    offsets.any(|at| {
-        let found = bytes[at..].first_chunk::<HEAD_BYTES>();
-        found.is_some_and(|found| {
-            sequences.contains(&long(found, 8)) && head(found, place, at).is_some()
-        })
-    })
 }
 
 /// The number of sectors that are zeros, from `offset` on. The first and last one may be only

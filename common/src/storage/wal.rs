@@ -27,7 +27,7 @@ use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, Place};
 use crate::storage::header::{self, HEADER_BYTES, Kind};
 use crate::storage::snapshot;
 use crate::storage::wal::recovery::Recovery;
-use crate::storage::{self, Disk, Needed, Owner, Room, StorageError, is_full};
+use crate::storage::{Disk, Needed, Owner, Room, StorageError, is_full};
 
 const KIND: Kind = Kind { magic: *b"dist-wl", format: 1 };
 
@@ -142,9 +142,7 @@ impl Wal {
         numbers.sort_unstable();
         let mut recovery = Recovery::of(Self::empty(owner, segment_bytes, released));
         for number in numbers {
-            let bytes =
-                storage::read(disk, &name(number)).map_err(StorageError::of(&name(number)))?;
-            recovery.segment(number, bytes, each)?;
+            recovery.segment(disk, number, each)?;
         }
         recovery.finish(disk)
     }

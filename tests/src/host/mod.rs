@@ -209,7 +209,7 @@ impl Host {
     /// [`StartError`]; there is no process then.
     pub fn start(&mut self, fresh: NodeId, seed: u64) -> Result<(), StartError> {
         let State::Down(disk) = &self.state else { panic!("a host has one process") };
-        let opened = Storage::open(disk.clone(), &self.name, self.setup.segment_bytes);
+        let opened = Storage::scan(disk.clone(), &self.name, self.setup.segment_bytes);
         let (storage, mut found, _) = opened.map_err(StartError::of)?;
         found.identity = found.identity.or_else(|| self.founding.clone());
         self.id = found.identity.as_ref().map_or(fresh, |identity| identity.broadcast.node);
@@ -236,8 +236,8 @@ impl Host {
             seed,
             is_traced: self.setup.is_traced,
         };
-        let mut node =
-            Node::recover(config, found).map_err(|error| StartError::Broken(error.to_string()))?;
+        let mut node = Node::replay(config, found, &storage)
+            .map_err(|error| StartError::Broken(error.to_string()))?;
         node.hear(self.clock);
         self.state = State::Up(Box::new(Process { node, storage }));
         Ok(())

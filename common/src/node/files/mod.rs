@@ -38,6 +38,8 @@ mod saving;
 #[cfg(test)]
 mod tests;
 
+pub use opening::Scanned;
+
 use std::io;
 
 use serde::{Deserialize, Serialize};

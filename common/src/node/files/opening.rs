@@ -2,6 +2,7 @@
 
 use std::io::{self, BufReader, Read};
 
+use crate::broadcast::store::Store;
 use crate::identity::NodeName;
 use crate::node::files::commit::Commit;
 use crate::node::files::{Held, RECORD, Storage, record};
@@ -10,7 +11,25 @@ use crate::storage::extent::Marks;
 use crate::storage::snapshot::{Content, Kind, SnapshotError};
 use crate::storage::wal::{self, Wal};
 use crate::storage::{Disk, Owner, StorageError, TEMPORARY, Wrong, read};
-use crate::{causal, raft};
+use crate::{causal, desk, raft};
+
+/// What [`Storage::scan`] has found: the same as [`Found`], but the records of the log are still on
+/// the disk. [`crate::node::Node::replay`] makes a node of it.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Scanned {
+    /// `None` before the node has been part of a cluster.
+    pub identity: Option<Identity>,
+    /// The newest snapshot of Lab 3.
+    pub snapshot: Option<desk::snapshot::Snapshot>,
+    /// The same of Lab 2.
+    pub causal_snapshot: Option<causal::snapshot::Snapshot>,
+    /// The keys of Lab 1, if the node has just been restored from a backup.
+    pub broadcast: Store,
+}
+
+/// The content of a frame of the log.
+type Records = Commit<raft::record::Record, causal::record::Record>;
 
 impl<D: Disk> Storage<D> {
     /// Reads the files of the node called `name`, and repairs what a crash has left. Segments of
@@ -25,6 +44,56 @@ impl<D: Disk> Storage<D> {
         name: &NodeName,
         segment_bytes: u64,
     ) -> Result<(Self, Found, Vec<String>), StorageError> {
+        let (mut records, mut causal_records) = (Vec::new(), Vec::new());
+        let (storage, scanned, warnings) = Self::open_with(disk, name, segment_bytes, |commit| {
+            records.extend(commit.raft);
+            causal_records.extend(commit.causal);
+        })?;
+        let Scanned { identity, snapshot, causal_snapshot, broadcast } = scanned;
+        let found =
+            Found { identity, snapshot, records, causal_snapshot, causal_records, broadcast };
+        Ok((storage, found, warnings))
+    }
+
+    /// Does the same as [`Self::open`], but only checks the records of the log: together they may
+    /// be as large as the state.
+    ///
+    /// # Errors
+    ///
+    /// [`StorageError`]
+    pub fn scan(
+        disk: D,
+        name: &NodeName,
+        segment_bytes: u64,
+    ) -> Result<(Self, Scanned, Vec<String>), StorageError> {
+        Self::open_with(disk, name, segment_bytes, drop)
+    }
+
+    /// Passes the records of each frame to `each`, in order, until it fails.
+    pub(in crate::node) fn read_records<E: From<StorageError>>(
+        &self,
+        mut each: impl FnMut(
+            Option<raft::record::Record>,
+            Option<causal::record::Record>,
+        ) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(log) = &self.log else { return Ok(()) };
+        let mut failure = None;
+        let read = log.read_again(&self.disk, &mut |payload| {
+            let commit: Records = postcard::from_bytes(payload).ok()?;
+            let extent = commit.extent();
+            failure = each(commit.raft, commit.causal).err();
+            failure.is_none().then_some(extent)
+        });
+        failure.map_or(read.map_err(E::from), Err)
+    }
+
+    fn open_with(
+        disk: D,
+        name: &NodeName,
+        segment_bytes: u64,
+        keep: impl FnMut(Records),
+    ) -> Result<(Self, Scanned, Vec<String>), StorageError> {
         let (owner, has_record, log, vote) = (None, false, None, None);
         let mut storage = Self { disk, segment_bytes, owner, has_record, log, vote };
         let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
@@ -32,7 +101,7 @@ impl<D: Disk> Storage<D> {
             storage
                 .clean(&files, Marks::default())
                 .map_err(StorageError::of("a temporary file"))?;
-            return Ok((storage, Found::default(), Vec::new()));
+            return Ok((storage, Scanned::default(), Vec::new()));
         };
         storage.has_record = true;
         if held.identity.broadcast.name != *name {
@@ -41,7 +110,7 @@ impl<D: Disk> Storage<D> {
         let Identity { broadcast, mode, .. } = &held.identity;
         let owner = Owner { cluster: broadcast.cluster, node: broadcast.node };
         storage.owner = Some(owner);
-        let (mut found, mut warnings) = (Found::default(), Vec::new());
+        let (mut found, mut warnings) = (Scanned::default(), Vec::new());
         let mut newest = Marks::default();
         if mode.has_log() && !held.has_log {
             let created = storage.create_log(owner, &held.identity);
@@ -55,7 +124,7 @@ impl<D: Disk> Storage<D> {
             newest.causal = found.causal_snapshot.as_ref().map_or(0, Content::mark);
         }
         if held.has_log {
-            storage.read_log(owner, newest, &mut found, &mut warnings)?;
+            storage.read_log(owner, newest, keep, &mut warnings)?;
         }
         storage.clean(&files, newest).map_err(StorageError::of("an old file"))?;
         found.identity = Some(held.identity);
@@ -105,20 +174,19 @@ impl<D: Disk> Storage<D> {
         &mut self,
         owner: Owner,
         newest: Marks,
-        found: &mut Found,
+        mut keep: impl FnMut(Records),
         warnings: &mut Vec<String>,
     ) -> Result<(), StorageError> {
         let mut vote = None;
         let mut each = |payload: &[u8]| {
-            let commit: Commit<raft::record::Record, causal::record::Record> =
-                postcard::from_bytes(payload).ok()?;
+            let mut commit: Records = postcard::from_bytes(payload).ok()?;
             let extent = commit.extent();
             // A repetition of the previous vote says nothing new.
-            if let Some(record) = commit.raft.filter(|record| vote.as_ref() != Some(record)) {
+            commit.raft.take_if(|record| vote.as_ref() == Some(record));
+            if let Some(record) = &commit.raft {
                 vote = Some(record.without_tail());
-                found.records.push(record);
             }
-            found.causal_records.extend(commit.causal);
+            keep(commit);
             Some(extent)
         };
         let disk = &mut self.disk;

@@ -1,10 +1,15 @@
 //! Reads a log at the start, and repairs it.
 
+use std::io::{self, BufRead, BufReader, Read};
+
 use crate::storage::extent::Extent;
-use crate::storage::frame::{self, Found, Place};
+use crate::storage::frame::{self, Found, Place, Reader};
 use crate::storage::header::{self, HEADER_BYTES};
 use crate::storage::wal::{Each, KIND, Segment, Torn, Wal, name};
 use crate::storage::{Disk, StorageError, Wrong};
+
+/// The bytes that are read at a time from a segment.
+const READ_BYTES: usize = 256 * 1024;
 
 /// A log that is being read, segment by segment.
 pub(super) struct Recovery {
@@ -13,10 +18,10 @@ pub(super) struct Recovery {
     torn: Option<Torn>,
     /// A segment without a header: it must be the last file.
     unbegun: Option<Unbegun>,
-    /// The bytes of the last segment.
-    last: Vec<u8>,
-    /// The offset of the last frame in it.
-    last_frame: usize,
+    /// The last complete frame of the last segment.
+    last_frame: Vec<u8>,
+    /// The length of what was written after it.
+    torn_bytes: usize,
 }
 
 struct Unbegun {
@@ -27,14 +32,14 @@ struct Unbegun {
 
 impl Recovery {
     pub(super) fn of(wal: Wal) -> Self {
-        Self { wal, torn: None, unbegun: None, last: Vec::new(), last_frame: 0 }
+        Self { wal, torn: None, unbegun: None, last_frame: Vec::new(), torn_bytes: 0 }
     }
 
     /// Reads the next segment.
     pub(super) fn segment(
         &mut self,
+        disk: &impl Disk,
         number: u64,
-        bytes: Vec<u8>,
         each: &mut Each<'_>,
     ) -> Result<(), StorageError> {
         if let Some(unbegun) = &self.unbegun {
@@ -43,26 +48,31 @@ impl Recovery {
         if self.wal.segments.back().is_some_and(|last| last.number + 1 != number) {
             return Err(damaged(number, 0, "the segment before it is missing"));
         }
-        let Some(head) = bytes.first_chunk::<HEADER_BYTES>() else {
-            return Err(damaged(number, 0, "it is too short"));
-        };
-        let is_blank = frame::is_blank(&bytes);
+        let failed = |error| StorageError::of(&name(number))(error);
+        let input = disk.reader(&name(number)).map_err(failed)?;
+        let mut input = BufReader::with_capacity(READ_BYTES, input);
+        let mut head = [0; HEADER_BYTES];
+        input.read_exact(&mut head).map_err(|error| {
+            let is_short = error.kind() == io::ErrorKind::UnexpectedEof;
+            if is_short { damaged(number, 0, "it is too short") } else { failed(error) }
+        })?;
+        let place = Place { owner: self.wal.owner, segment: number };
+        let mut reader = Reader::new(input, place, HEADER_BYTES);
+        let has_header = !frame::is_blank(&head);
+        let is_blank = !has_header && reader.read_rest().map_err(failed)?;
         // A segment is begun only after everything before it was synced.
         if let Some(Torn { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
             let what = "a frame in the middle of the log is incomplete";
             return Err(StorageError::Damaged { file: file.clone(), offset: *offset as u64, what });
         }
-        if frame::is_blank(head) {
-            let place = Place { owner: self.wal.owner, segment: number };
-            if frame::has_frame(&bytes, place, HEADER_BYTES, self.wal.sequence + 1) {
-                return Err(damaged(number, 0, "the header is missing"));
-            }
-            self.unbegun = Some(Unbegun { number, bytes: bytes.len() as u64, is_blank });
-            return Ok(());
+        if has_header {
+            self.check_header(number, &head)?;
+            return self.frames(number, reader, each);
         }
-        self.check_header(number, head)?;
-        self.frames(number, &bytes, each)?;
-        self.last = bytes;
+        if reader.has_frame(0, self.wal.sequence + 1) {
+            return Err(damaged(number, 0, "the header is missing"));
+        }
+        self.unbegun = Some(Unbegun { number, bytes: reader.length() as u64, is_blank });
         Ok(())
     }
 
@@ -84,23 +94,19 @@ impl Recovery {
     fn frames(
         &mut self,
         number: u64,
-        bytes: &[u8],
+        mut reader: Reader<impl BufRead>,
         each: &mut Each<'_>,
     ) -> Result<(), StorageError> {
-        let place = Place { owner: self.wal.owner, segment: number };
-        let mut segment = Segment { number, bytes: bytes.len() as u64, extent: Extent::default() };
-        let mut offset = HEADER_BYTES;
-        self.last_frame = offset;
+        let mut extent = Extent::default();
         loop {
-            match frame::read(bytes, place, offset, self.wal.sequence + 1) {
-                Found::Frame { payload, end } => {
-                    let Some(extent) = each(&bytes[payload]) else {
+            let (offset, found) = (reader.offset(), reader.next(self.wal.sequence + 1));
+            match found.map_err(|error| StorageError::of(&name(number))(error))? {
+                Found::Frame(payload) => {
+                    let Some(its) = each(payload) else {
                         return Err(damaged(number, offset, "a record can't be read"));
                     };
                     self.wal.sequence += 1;
-                    segment.extent.add(extent);
-                    self.last_frame = offset;
-                    offset = end;
+                    extent.add(its);
                 }
                 Found::End => break,
                 Found::Torn => {
@@ -110,8 +116,9 @@ impl Recovery {
                 Found::Damaged(what) => return Err(damaged(number, offset, what)),
             }
         }
-        self.wal.offset = offset as u64;
-        self.wal.segments.push_back(segment);
+        self.wal.offset = reader.offset() as u64;
+        self.wal.segments.push_back(Segment { number, bytes: reader.length() as u64, extent });
+        (self.last_frame, self.torn_bytes) = reader.into_end();
         Ok(())
     }
 
@@ -139,14 +146,31 @@ impl Recovery {
     }
 
     /// Removes a torn frame, and writes the last complete one again.
-    fn settle(&self, disk: &mut impl Disk, file: &str) -> std::io::Result<()> {
-        let (frames, rest) = self.last.split_at(usize::try_from(self.wal.offset).expect("read"));
+    fn settle(&self, disk: &mut impl Disk, file: &str) -> io::Result<()> {
         if self.torn.is_some() {
-            let end = rest.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-            disk.write(file, self.wal.offset, &vec![0; end])?;
+            disk.write(file, self.wal.offset, &vec![0; self.torn_bytes])?;
         }
-        disk.write(file, self.last_frame as u64, &frames[self.last_frame..])?;
+        disk.write(file, self.wal.offset - self.last_frame.len() as u64, &self.last_frame)?;
         disk.sync(file)
+    }
+}
+
+impl Wal {
+    /// Passes the payloads of a log that was just opened to `each` once more. Nothing is written.
+    pub(crate) fn read_again(
+        &self,
+        disk: &impl Disk,
+        each: &mut Each<'_>,
+    ) -> Result<(), StorageError> {
+        let mut again = Recovery::of(Self::empty(self.owner, self.segment_bytes, self.released));
+        for segment in &self.segments {
+            again.segment(disk, segment.number, each)?;
+        }
+        if again.wal.sequence != self.sequence {
+            let last = self.segments.back().expect("there is a segment");
+            return Err(damaged(last.number, 0, "it has changed while it was being read"));
+        }
+        Ok(())
     }
 }
 

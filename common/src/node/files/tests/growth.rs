@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::causal::Causal;
+use crate::cluster::members::Member;
 use crate::config::{Config, Keeping};
 use crate::desk::Desk;
 use crate::modes::{Resolver, Rule};
@@ -49,10 +50,10 @@ struct Daemon {
 
 impl Daemon {
     fn start(config: Config, disk: MemoryDisk) -> Self {
-        let (storage, mut found, _) = open(disk).expect("sound");
+        let (storage, mut found, _) = Storage::scan(disk, &name(), SEGMENT_BYTES).expect("sound");
         let Record::Identity(founder) = identity(config.mode) else { unreachable!() };
         found.identity = found.identity.or(Some(*founder));
-        let node = Node::recover(config, found).expect("it belongs together");
+        let node = Node::replay(config, found, &storage).expect("it belongs together");
         let mut daemon =
             Self { node, storage, requests: 0, now: Time::default(), lacking: Vec::new() };
         daemon.step(Input::Start);
@@ -162,6 +163,42 @@ fn d7_a_protocol_that_rests_does_not_hold_up_the_log() {
         let keys = daemon.keys(mode);
         assert_eq!(keys, if mode == Mode::Causal { (1, 25) } else { (25, 1) });
     }
+}
+
+/// A restart from a long log ends with the state that `Node::recover` makes of it, but without the
+/// old entries and the compacted history. Only a member without room for a snapshot keeps the log.
+#[test]
+fn a_restart_holds_no_more_than_the_running_node() {
+    let keeping = Keeping { events: 10, log_memory_bytes: 2_000, ..Keeping::default() };
+    let config = Config { snapshot_every: 100_000, keeping, ..config(Mode::Raft) };
+    let mut daemon = Daemon::start(config.clone(), MemoryDisk::default());
+    for key in 0..100 {
+        daemon.put(&key.to_string(), 100);
+        daemon.live(1);
+    }
+    let (storage, found) = reopened(daemon.storage);
+    let mut identity = found.identity.clone().expect("it has run");
+    let recovered = Node::recover(config.clone(), found).expect("no gap");
+    let (mut storage, ..) = Storage::scan(storage.disk, &name(), SEGMENT_BYTES).expect("sound");
+    let replay = |storage: &Storage<_>, identity: &Identity| {
+        let scanned = Scanned { identity: Some(identity.clone()), ..Scanned::default() };
+        Node::replay(config.clone(), scanned, storage).expect("no gap")
+    };
+    let replayed = replay(&storage, &identity);
+    let [recovered, replayed] = [&recovered, &replayed].map(|it| it.desk().expect("raft mode"));
+    assert_eq!(replayed.state(), recovered.state());
+    assert_eq!(replayed.raft().log().last(), recovered.raft().log().last());
+    // The last entries are not known to be committed, and come on top of the limit.
+    let held = (replayed.raft().log().bytes(), replayed.state().history.len());
+    assert!(held.0 < 3_000 && held.1 < 20, "{held:?}");
+
+    let own = identity.broadcast.members.named(&name()).expect("a member").clone();
+    let other = Member { id: NodeId(3), name: "node2".parse().expect("a name"), ..own };
+    identity.broadcast.members.merge(other);
+    let base = |storage: &Storage<_>| replay(storage, &identity).raft().expect("raft").log().base();
+    assert_eq!(base(&storage), replayed.raft().log().base());
+    storage.disk.set_room(1_000);
+    assert_eq!(base(&storage), EntryId::default());
 }
 
 /// D7: a few large values limit the log just as many small ones do.
