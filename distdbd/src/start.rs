@@ -13,7 +13,7 @@ use common::sizes::SEGMENT_BYTES_MIN;
 
 use crate::args::{Args, Fsync};
 use crate::disk::keyring::Keyring;
-use crate::disk::{self, DataDir};
+use crate::disk::{self, DataDir, in_place};
 use crate::peers::join::Seeds;
 use crate::process::Failure;
 
@@ -81,6 +81,9 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
 pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Scanned), Failure> {
     let sync = args.fsync == Fsync::Always;
     let disk = DataDir::open(path.to_owned(), sync, args.moved)?;
+    let converted = in_place::convert(path, sync, args.moved);
+    let converted = converted.with_context(|| format!("can't rewrite files in {}", path.display()));
+    converted.map_err(Failure::at_start)?;
     let segment_bytes = args.segment_size.min((disk.total_bytes() / 32).max(SEGMENT_BYTES_MIN));
     let opened = Storage::scan(disk, &args.node, segment_bytes);
     let (storage, found, warnings) =

@@ -3,8 +3,12 @@
 //! Two nodes with the same state would both act as the same member: votes would count twice, and
 //! acknowledged writes would be lost. So the lock file contains its own inode and time of creation.
 //! A copy has different ones, whether it is in another directory or was restored from a backup to
-//! the same one. Device numbers are not compared, because they may change with each boot. A copy of
-//! a whole machine is not recognised.
+//! the same one. A btrfs snapshot keeps both, so the lock file also names its subvolume. Device
+//! numbers are not compared, because they may change with each boot. A copy of a whole disk or
+//! machine is not recognised.
+//!
+//! The mark is one line: `INODE [CREATED_NS] [subvol=HEX | fsid=HEX]`. Version 0.2.0 ignores the
+//! last word.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -14,7 +18,9 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::anyhow;
 use common::storage::is_full;
+use rustix::fs::{AtFlags, StatxFlags, fstatvfs, statx};
 
+use crate::disk::nocow::is_on_btrfs;
 use crate::process::Failure;
 
 /// Identifies a file.
@@ -23,24 +29,76 @@ struct Mark {
     inode: u64,
     /// `None` if the file system does not know it.
     made_ns: Option<u128>,
+    /// `None` if the file system has none.
+    subvolume: Option<Subvolume>,
+}
+
+/// Identifies a subvolume. Only two of the same kind can be compared: the kernel may have changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Subvolume {
+    /// Its number, which `statx` reports since Linux 6.10.
+    Number(u64),
+    /// The `f_fsid` of btrfs, which is made of that number and the file system's UUID. On XFS and
+    /// others it is made of the device number, so it is not used there.
+    Fsid(u64),
 }
 
 impl Mark {
     fn of(file: &File) -> io::Result<Self> {
         let metadata = file.metadata()?;
         let made = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-        Ok(Self { inode: metadata.ino(), made_ns: made.map(|since| since.as_nanos()) })
+        let made_ns = made.map(|since| since.as_nanos());
+        Ok(Self { inode: metadata.ino(), made_ns, subvolume: Subvolume::of(file) })
     }
 
     fn read(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
         let inode = words.next()?.parse().ok()?;
-        Some(Self { inode, made_ns: words.next().and_then(|word| word.parse().ok()) })
+        let made_ns = words.clone().next().and_then(|word| word.parse().ok());
+        Some(Self { inode, made_ns, subvolume: words.find_map(Subvolume::read) })
+    }
+
+    fn line(self) -> String {
+        let made = self.made_ns.map_or_else(String::new, |made| format!(" {made}"));
+        let subvolume = match self.subvolume {
+            Some(Subvolume::Number(number)) => format!(" subvol={number:x}"),
+            Some(Subvolume::Fsid(fsid)) => format!(" fsid={fsid:x}"),
+            None => String::new(),
+        };
+        // The length is fixed, so that nothing is left of an earlier mark.
+        format!("{:<63}\n", format!("{}{made}{subvolume}", self.inode))
     }
 
     fn is_of_same(self, other: Self) -> bool {
         let is_other_time = self.made_ns.zip(other.made_ns).is_some_and(|(one, two)| one != two);
-        self.inode == other.inode && !is_other_time
+        let is_other_subvolume = matches!(
+            self.subvolume.zip(other.subvolume),
+            Some((Subvolume::Number(one), Subvolume::Number(two))
+                | (Subvolume::Fsid(one), Subvolume::Fsid(two))) if one != two
+        );
+        self.inode == other.inode && !is_other_time && !is_other_subvolume
+    }
+}
+
+impl Subvolume {
+    fn of(file: &File) -> Option<Self> {
+        /// `STATX_SUBVOL`, which rustix does not name.
+        const SUBVOLUME: StatxFlags = StatxFlags::from_bits_retain(0x8000);
+        let found = statx(file, "", AtFlags::EMPTY_PATH, SUBVOLUME).ok()?;
+        if found.stx_mask & SUBVOLUME.bits() != 0 {
+            return Some(Self::Number(found.stx_subvol));
+        }
+        fstatvfs(file).ok().filter(|_| is_on_btrfs(file)).map(|it| Self::Fsid(it.f_fsid))
+    }
+
+    fn read(word: &str) -> Option<Self> {
+        let (kind, number) = word.split_once('=')?;
+        let number = u64::from_str_radix(number, 16).ok()?;
+        match kind {
+            "subvol" => Some(Self::Number(number)),
+            "fsid" => Some(Self::Fsid(number)),
+            _ => None,
+        }
     }
 }
 
@@ -56,15 +114,14 @@ pub(super) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result
         File::open(directory).and_then(|it| Mark::of(&it)).is_ok_and(|it| noted.is_of_same(it))
     };
     match Mark::read(&noted) {
-        Some(noted) if noted.is_of_same(present) => return Ok(()),
-        Some(noted) if is_of_directory(noted) => {}
+        Some(noted) if noted.is_of_same(present) && noted.subvolume == present.subvolume => {
+            return Ok(());
+        }
+        Some(noted) if noted.is_of_same(present) || is_of_directory(noted) => {}
         Some(_) if !is_moved => return Err(refusal(directory)),
         Some(_) | None => {}
     }
-    let made = present.made_ns.map_or_else(String::new, |made| format!(" {made}"));
-    // The length is fixed, so that nothing is left of an earlier mark.
-    let line = format!("{:<63}\n", format!("{}{made}", present.inode));
-    match lock.write_all_at(line.as_bytes(), 0).and_then(|()| lock.sync_all()) {
+    match lock.write_all_at(present.line().as_bytes(), 0).and_then(|()| lock.sync_all()) {
         // The next start can write it: a full disk is no reason not to start.
         Err(error) if is_full(&error) => Ok(()),
         outcome => outcome.map_err(failed),
@@ -112,5 +169,22 @@ mod tests {
         fs::remove_file(&lock).expect("removed");
         fs::copy(&backup, &lock).expect("restored");
         assert!(matches!(check("other", false), Err(Failure::Configuration(_))), "a backup");
+    }
+
+    /// An upgrade of distdbd or of the kernel changes what is known of the subvolume.
+    #[test]
+    fn only_subvolumes_of_the_same_kind_are_compared() {
+        let mark = |word: &str| Mark::read(&format!("257 1000 {word}")).expect("a mark");
+        for (one, other, is_same) in [
+            ("subvol=100", "subvol=100", true),
+            ("subvol=100", "subvol=101", false),
+            ("fsid=d9964e727942e7b2", "fsid=d9964e727942e7b3", false),
+            ("fsid=d9964e727942e7b2", "subvol=100", true),
+            ("", "subvol=100", true),
+        ] {
+            let (one, other) = (mark(one), mark(other));
+            assert_eq!([one.is_of_same(other), other.is_of_same(one)], [is_same; 2], "{one:?}");
+            assert_eq!(Mark::read(&one.line()), Some(one));
+        }
     }
 }

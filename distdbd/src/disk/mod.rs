@@ -5,7 +5,9 @@
 
 mod copied;
 pub(crate) mod former;
+pub(crate) mod in_place;
 pub(crate) mod keyring;
+mod nocow;
 pub(crate) mod queued;
 pub(crate) mod snapshot;
 mod spare;
@@ -23,6 +25,7 @@ use std::thread;
 
 use anyhow::{Context, anyhow};
 use common::identity::NodeName;
+use common::node::files::RECORD;
 use common::storage::{Disk, StorageError, is_full};
 use nix::sys::statvfs::statvfs;
 
@@ -63,14 +66,22 @@ impl DataDir {
         &self.path
     }
 
-    /// The lock file if the directory is no longer the one that was opened, or else the key if it is
-    /// gone.
+    /// The lock file if the directory is no longer the one that was opened, the file being written
+    /// if another has taken its name, or else the key if it is gone.
     pub(crate) fn lost_file(&self, needs_key: bool) -> Option<&'static str> {
-        let inode = |file: &str| fs::metadata(self.path.join(file)).map(|it| it.ino());
+        // A btrfs snapshot has the same inode numbers, but another device number.
+        let id = |file: fs::Metadata| (file.dev(), file.ino());
+        let inode = |file: &str| fs::metadata(self.path.join(file)).map(id);
         let is_gone = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
-        let held = self.lock.metadata().ok()?.ino();
+        let held = self.lock.metadata().map(id).ok()?;
         if inode(place::LOCK).map_or_else(is_gone, |found| found != held) {
             return Some(place::LOCK);
+        }
+        if let Some((name, file)) = &self.open
+            && let (Ok(found), Ok(held)) = (inode(name), file.metadata().map(id))
+            && found != held
+        {
+            return Some(if name == RECORD { RECORD } else { "wal-*" });
         }
         (needs_key && inode(keyring::CURRENT).is_err_and(is_gone)).then_some(keyring::CURRENT)
     }

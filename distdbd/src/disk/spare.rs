@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 
+use nix::errno::Errno;
 use nix::fcntl::posix_fallocate;
 
 use crate::disk::temporary::Temporary;
@@ -104,9 +105,15 @@ fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<T
     allocate(temporary.file(), 0, bytes).map(|()| temporary)
 }
 
+/// Signals are rare, so more interruptions in a row mean that something else is wrong.
+const ATTEMPTS_MAX: usize = 16;
+
 fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
     let offset = |bytes| i64::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge);
-    Ok(posix_fallocate(file, offset(from)?, offset(to - from)?)?)
+    let (from, length) = (offset(from)?, offset(to - from)?);
+    // On tmpfs any signal may interrupt it, also one that the node ignores.
+    let mut attempts = (0..ATTEMPTS_MAX).map(|_| posix_fallocate(file, from, length));
+    Ok(attempts.find(|it| *it != Err(Errno::EINTR)).unwrap_or(Err(Errno::EINTR))?)
 }
 
 fn fill(temporary: &mut Temporary, bytes: u64) -> io::Result<()> {

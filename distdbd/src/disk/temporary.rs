@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use common::storage::TEMPORARY;
 
+use crate::disk::nocow;
+
 /// How many bytes are written between two syncs. A single sync of a long file would delay those of
 /// the log.
 const SYNC_BYTES: usize = 4 * 1024 * 1024;
@@ -30,6 +32,7 @@ impl Temporary {
         let mut options = OpenOptions::new();
         options.create(true).read(true).write(true).truncate(true).mode(0o600);
         let file = options.open(&path)?;
+        nocow::prepare(&file, name);
         let directory = directory.to_owned();
         Ok(Self { directory, path, file, sync, bytes: 0, unsynced: 0, is_named: false })
     }

@@ -115,6 +115,18 @@ fn a_segment_is_allocated_beside_the_running_node() {
     assert!(!names(dir.path()).iter().any(|file| file.ends_with(TEMPORARY)));
 }
 
+/// rsync replaces the files that have changed, and leaves the lock file alone.
+#[test]
+fn a_segment_that_is_replaced_while_it_is_written_is_lost() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut storage, _) = open(dir.path());
+    storage.save(&[identity(), Record::Raft(entry(1))]).expect("room");
+    assert_eq!(storage.disk().lost_file(false), None);
+    let [segment, copy] = ["wal-0000000000000001", "copy"].map(|name| dir.path().join(name));
+    fs::copy(&segment, &copy).and_then(|_| fs::rename(&copy, &segment)).expect("replaced");
+    assert_eq!(storage.disk().lost_file(false), Some("wal-*"));
+}
+
 /// D6: two processes never use the same data directory.
 #[test]
 fn d6_a_directory_in_use_is_refused() {

@@ -41,13 +41,22 @@ impl Mount {
 
     /// The same, below a directory of one's own.
     pub fn disk_in(parent: &Path, mib: u64) -> Option<Self> {
+        Self::made_by("mkfs.ext4", parent, mib)
+    }
+
+    /// A small btrfs.
+    pub fn btrfs() -> Option<Self> {
+        Self::made_by("mkfs.btrfs", Path::new("/tmp"), 128)
+    }
+
+    fn made_by(mkfs: &str, parent: &Path, mib: u64) -> Option<Self> {
         let dir = directory(parent);
         let image = dir.path().join("image");
         let mount = Self { image: Some(image.clone()), dir };
         fs::create_dir(mount.path()).expect("a new directory");
         let file = File::create(&image).and_then(|file| file.set_len(mib << 20));
         file.expect("/tmp takes a sparse file");
-        (ran(Command::new("mkfs.ext4").arg("-q").arg(&image)) && mount.mount_image())
+        (ran(Command::new(mkfs).arg("-q").arg(&image).stdout(Stdio::null())) && mount.mount_image())
             .then_some(mount)
     }
 
