@@ -417,15 +417,11 @@ MergeChunk(n, k) ==
        ELSE UNCHANGED <<mem, disk, sent>>
     /\ UNCHANGED <<member, gone, waiting, acked, flying, spent, clients, ghosts>>
 
-\* TLC evaluates an argument again at each use, which here would take exponential
-\* time.  What is drawn from a set it evaluates once.
 RECURSIVE Replayed(_, _)
 Replayed(versions, writes) ==
     IF writes = {} THEN versions
     ELSE LET i == Least(writes)
-             after == {Replayed(v, w) : v \in {Replaced(versions, i, written[i])},
-                                        w \in {writes \ {i}}}
-         IN CHOOSE v \in after : TRUE
+         IN Replayed(Replaced(versions, i, written[i]), writes \ {i})
 
 \* After the last chunk, n applies to the stage what it has applied meanwhile
 \* and the donor had not seen; then the stage takes the place of its state, and
@@ -577,8 +573,12 @@ Spec == Init /\ [][Next]_vars
 \* enough.
 FairSpec == Spec /\ WF_vars(Work)
 
+\* TLC computes every constant at its start, used or not, and the large sets of a
+\* trace have more permutations than fit in its memory.
+Alike(S) == IF Cardinality(S) <= 5 THEN Permutations(S) ELSE {}
+
 \* Nodes are alike, and so are keys.
-Symmetry == Permutations(Founder) \cup Permutations(Spare) \cup Permutations(Key)
+Symmetry == Alike(Founder) \cup Alike(Spare) \cup Alike(Key)
 
 (***************************************************************************)
 (* Safety.                                                                 *)

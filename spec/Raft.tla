@@ -771,11 +771,15 @@ GrownSpec == InitGrown /\ [][Next]_vars
 \* model comes to an end, so this one condition is enough.
 FairSpec == Spec /\ WF_vars(Work)
 
+\* TLC computes every constant at its start, used or not, and the large sets of a
+\* trace have more permutations than fit in its memory.
+Alike(S) == IF Cardinality(S) <= 5 THEN Permutations(S) ELSE {}
+
 \* Nodes are alike, but for whether they vote at first; and so are requests.
 \* Where a state above is the beginning, those with a part in it are not.
-Symmetry == Permutations(Voters) \cup Permutations(Node \ Voters) \cup Permutations(Request)
+Symmetry == Alike(Voters) \cup Alike(Node \ Voters) \cup Alike(Request)
 LedSymmetry ==
-    Permutations(Voters \ {Part[1]}) \cup Permutations(Node \ Voters) \cup Permutations(Request)
+    Alike(Voters \ {Part[1]}) \cup Alike(Node \ Voters) \cup Alike(Request)
 
 \* Nobody campaigns but one, once: a bound for runs in which all else happens.
 OneCampaign == Cardinality(ballots) <= 1

@@ -87,7 +87,8 @@ Is(name) ==
 
 IsWritten(i) == i \in 1..Len(written)
 
-NoteTag(n, i) == tags' = IF Line.tag = 0 THEN tags ELSE [tags EXCEPT ![n] = @ \cup {<<Line.tag, i>>}]
+NoteTag(n, i) ==
+    tags' = IF Line.tag = 0 THEN tags ELSE [tags EXCEPT ![n] = @ \cup {<<Line.tag, i>>}]
 
 (***************************************************************************)
 (* Clients.                                                                *)
