@@ -51,8 +51,10 @@ impl Shared {
             known.to_string()
         };
         let positions = steps.into_iter().map(position).collect::<Vec<_>>().join(",");
-        // Concatenation makes TLC evaluate the function once, not at each use.
-        format!("LET at == <<{positions}>> IN [i \\in DOMAIN at |-> SharedSteps[at[i]]] \\o <<>>")
+        // Concatenation makes TLC evaluate the function once, not at each use; but only if no name
+        // in it is also that of a variable.
+        let function = r"[nth \in DOMAIN picked |-> SharedSteps[picked[nth]]]";
+        format!(r"LET picked == <<{positions}>> IN {function} \o <<>>")
     }
 }
 
