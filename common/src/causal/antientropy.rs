@@ -327,9 +327,11 @@ impl Causal {
         }
     }
 
-    /// An answer that is arriving, or waits behind a long message, is not asked for again.
+    /// An answer that is arriving, or waits behind a long message, is not asked for again, and
+    /// its donor is not given up.
     pub(super) fn await_transfer_from(&mut self, now: Time, peer: NodeId) {
         if let Some(pull) = self.pull.as_mut().filter(|pull| pull.donor == peer) {
+            pull.heard = now;
             pull.again = pull.again.max(now + self.config.election_timeout / 2);
         }
     }

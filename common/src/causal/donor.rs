@@ -35,6 +35,8 @@ pub(super) struct Gift {
     store: Store,
     buckets: BucketSet,
     asked: Time,
+    /// The number of this node's last heartbeat before that question.
+    beat: u64,
 }
 
 impl Causal {
@@ -48,7 +50,7 @@ impl Causal {
         // A repeated question must be answered from the same state, or not at all: parts of
         // different states must not be mixed.
         if let Some(gift) = self.gifts.get_mut(&from).filter(|gift| gift.session == session) {
-            gift.asked = now;
+            (gift.asked, gift.beat) = (now, self.beats);
             effects.send(from, gift.tree());
             return;
         }
@@ -65,7 +67,7 @@ impl Causal {
         }
         let (clock, lamport, store) = (self.clock.clone(), self.lamport, self.store.clone());
         let buckets = BucketSet::default();
-        let gift = Gift { session, clock, lamport, store, buckets, asked: now };
+        let gift = Gift { session, clock, lamport, store, buckets, asked: now, beat: self.beats };
         effects.observe(CausalEvent::GiveState { to: from, session });
         self.note_traced();
         effects.send(from, gift.tree());
@@ -100,7 +102,7 @@ impl Causal {
         let gift = self.gifts.get_mut(&from).filter(|gift| gift.session == session);
         match gift {
             Some(gift) => {
-                gift.asked = now;
+                (gift.asked, gift.beat) = (now, self.beats);
                 Some(gift)
             }
             None => {
@@ -123,6 +125,14 @@ impl Causal {
             gift.buckets = buckets;
         }
         effects.send(from, Message::SyncChunk(gift.chunk(after)));
+    }
+
+    /// A member has received this node's heartbeats up to `beat`. If these don't include one that
+    /// was sent after the last answer, that answer is still under way, and the member can't ask yet.
+    pub(super) fn await_delivery_to(&mut self, now: Time, member: NodeId, beat: u64) {
+        if let Some(gift) = self.gifts.get_mut(&member).filter(|gift| beat <= gift.beat) {
+            gift.asked = now;
+        }
     }
 
     /// Drops the states that were not asked for in a long time.

@@ -8,7 +8,8 @@
 //!
 //! A writer sends its own writes. Another node relays them if it sees in heartbeats that a member
 //! lacks them: at once if that member, or this node, does not hear the writer, otherwise after a
-//! few heartbeats (lazy reliable broadcast, §3.3.2).
+//! few heartbeats (lazy reliable broadcast, §3.3.2). If it lacks much, only those count in which it
+//! reports a newer heartbeat of the writer: until then, the writes may be under way on a thin link.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,6 +46,9 @@ const LOST_WRITES_MAX: u64 = 1 << 40;
 
 /// A writer's writes are relayed after this many heartbeats, even if the writer is heard.
 const RELAY_BEATS: u32 = 3;
+
+/// Up to this many bytes are relayed even if they may be under way: the link may be dead instead.
+const CHEAP_BYTES_MAX: u64 = 8 * 1024;
 
 /// How often a member is told that it needs a state transfer.
 const BEHIND_INTERVAL: Duration = Duration::from_secs(1);
@@ -102,13 +106,15 @@ impl Causal {
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
         peer.note_heard(own, self.beats_sent);
+        let before = std::mem::replace(&mut peer.beats_heard, hears);
         peer.differs = if is_same { peer.differs + 1 } else { 0 };
         let differs = peer.differs % DIFFERS_PERIOD == DIFFERS_BEATS;
         self.on_ack(from, ack, effects);
         if let Some(number) = own {
             self.send_lost(now, from, number);
+            self.await_delivery_to(now, from, number);
         }
-        self.choose_relays(from);
+        self.choose_relays(from, &before);
         if differs {
             effects.observe(CausalEvent::StatesDiffer { peer: from });
             self.begin_sync(now, from, effects);
@@ -183,7 +189,8 @@ impl Causal {
         self.clock.iter().filter(move |dot| others(dot) && lacks(dot)).map(|dot| dot.node)
     }
 
-    fn choose_relays(&mut self, member: NodeId) {
+    /// `before` has the heartbeats that the member had received when it sent its previous one.
+    fn choose_relays(&mut self, member: NodeId, before: &[(NodeId, u64)]) {
         let lacking: Vec<NodeId> = self.lacking(member).collect();
         let is_heard = |id: &NodeId| self.peers.contains_key(id) && !self.is_suspected(*id);
         let heard: Vec<NodeId> = lacking.iter().copied().filter(is_heard).collect();
@@ -193,7 +200,10 @@ impl Causal {
         for writer in lacking {
             let has = self.known.get(&member).map_or(0, |known| known.get(writer));
             let (had, beats) = peer.lags.entry(writer).or_default();
-            *beats = if *had == has { *beats + 1 } else { 0 };
+            let lacked = self.log.bytes_between(writer, has, self.clock.get(writer));
+            let is_under_way = lacked > CHEAP_BYTES_MAX
+                && peer.beats_heard.iter().any(|beat| beat.0 == writer && before.contains(beat));
+            *beats = if *had == has { *beats + u32::from(!is_under_way) } else { 0 };
             *had = has;
             // A member has its own writes, unless its disk has lost them.
             let is_heard =

@@ -48,6 +48,8 @@ pub(super) struct Peer {
     pub(super) beat: u64,
     /// The nodes that it hears.
     pub(super) hears: Vec<NodeId>,
+    /// The same, with the number of the last heartbeat that it has received from each.
+    pub(super) beats_heard: Vec<(NodeId, u64)>,
     /// The last heartbeat of this node that it has received, and the last one that was sent when it
     /// first said so.
     heard: (u64, u64),

@@ -60,6 +60,27 @@ fn what_was_lost_is_sent_again_until_it_is_acknowledged() {
     );
 }
 
+/// On a thin link, the writer's heartbeats wait behind its write, whose bytes keep arriving.
+#[test]
+fn a_write_that_is_under_way_is_neither_sent_again_nor_relayed() {
+    let mut cluster = Cluster::of(3);
+    cluster.live(2);
+    let value = "v".repeat(100_000);
+    cluster.ask(1, put("k", &value, Acks::default(), None));
+    let mut under_way = Vec::new();
+    for _ in 0..20 {
+        under_way.extend(cluster.take(1, 3));
+        cluster.step(3, Input::Receiving(NodeId(1)));
+        for (from, to) in [(1, 2), (2, 1), (3, 1), (3, 2), (2, 3)] {
+            cluster.deliver(from, to);
+        }
+        cluster.pass(HEARTBEAT);
+    }
+    assert_eq!((cluster.values(2, "k"), cluster.values(3, "k")), (vec![value], vec![]));
+    let writes = under_way.iter().filter(|it| matches!(it, Message::Writes { .. }));
+    assert_eq!(writes.count(), 1);
+}
+
 /// D4: a member with a full disk is not sent writes again and again, but gets them when it has
 /// room.
 #[test]
