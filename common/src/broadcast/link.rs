@@ -92,6 +92,11 @@ impl Links {
         &self.heard
     }
 
+    /// The number of the latest write of `peer` that was heard of.
+    pub(super) fn latest_write(&self, peer: NodeId) -> u64 {
+        self.heard.get(&peer).map_or(0, |heard| heard.number)
+    }
+
     /// The number of writes of `peer` that did not arrive from it.
     pub(super) fn missed(&self, peer: NodeId) -> u64 {
         self.heard.get(&peer).map_or(0, |heard| heard.missed)

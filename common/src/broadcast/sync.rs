@@ -1,6 +1,7 @@
 //! How a node gets the state of other nodes: at its start, and for a repair.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::{Heard, Message, SyncChunk};
@@ -14,6 +15,9 @@ use crate::time::Time;
 
 /// How often a silent donor is asked for a chunk before another one is chosen.
 const TRIES_MAX: u32 = 5;
+
+/// The longest wait for a chunk that may be behind the donor's writes, in election timeouts.
+const WAIT_TIMEOUTS_MAX: u32 = 64;
 
 /// How often a donor that lacks writes is asked again, one heartbeat apart. It was connected to the
 /// writer all the time; if the writes have not arrived by then, they never will.
@@ -42,6 +46,11 @@ struct Session {
     chunk: u64,
     after: Option<Key>,
     tries: u32,
+    /// When the chunk was last asked for, and how long to wait for it.
+    asked: Time,
+    wait: Duration,
+    /// The number of the donor's latest write when the wait began.
+    writes: u64,
     behind: u32,
     /// The doubt of the donor.
     doubt: Option<Doubt>,
@@ -174,6 +183,9 @@ impl Broadcast {
             chunk: 0,
             after: None,
             tries: 0,
+            asked: now,
+            wait: self.config.election_timeout / 2,
+            writes: 0,
             behind: 0,
             doubt: self.links.get(donor).and_then(|link| link.doubt),
             before: self.links.heard().clone(),
@@ -198,13 +210,14 @@ impl Broadcast {
         let after = session.after.clone();
         effects.observe(Event::RequestSync { donor, session: number, chunk });
         effects.send(donor, Message::SyncRequest { session: number, chunk, after });
-        self.timers.set(Timer::Retry, now + self.config.election_timeout / 2);
+        (session.asked, session.writes) = (now, self.links.latest_write(donor));
+        self.timers.set(Timer::Retry, now + session.wait);
     }
 
     /// A chunk that is arriving, or waits behind a long message, is not asked for again.
     pub(super) fn await_chunk_from(&mut self, now: Time, peer: NodeId) {
-        if self.sync.session.as_ref().is_some_and(|session| session.donor == peer) {
-            self.timers.set(Timer::Retry, now + self.config.election_timeout / 2);
+        if let Some(session) = self.sync.session.as_ref().filter(|it| it.donor == peer) {
+            self.timers.set(Timer::Retry, now + session.wait);
         }
     }
 
@@ -221,6 +234,10 @@ impl Broadcast {
         if (from, chunk.session, chunk.chunk) != expected {
             return; // An answer to a repeated request.
         }
+        // A late answer to an earlier request would shorten the wait too much, so it at most halves.
+        let took = now.since(session.asked);
+        session.wait = session.wait.min(took * 2).max(session.wait / 2);
+        session.wait = session.wait.max(self.config.election_timeout / 2);
         if chunk.chunk == 0 {
             if !session.is_covered_by(&chunk) && session.behind < BEHIND_MAX {
                 session.behind += 1;
@@ -273,7 +290,15 @@ impl Broadcast {
 
     pub(super) fn on_donor_silent(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
-        session.tries += 1;
+        let (least, writes) =
+            (self.config.election_timeout / 2, self.links.latest_write(session.donor));
+        if writes == session.writes {
+            (session.tries, session.wait) = (session.tries + 1, least);
+        } else {
+            // Its writes arrive, and on a thin link the chunk may wait behind many more of them.
+            let most = self.config.election_timeout * WAIT_TIMEOUTS_MAX;
+            session.wait = most.min(session.wait * 2);
+        }
         if session.tries > TRIES_MAX {
             self.on_donor_failed(now, effects);
         } else {
