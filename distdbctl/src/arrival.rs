@@ -101,7 +101,8 @@ impl Outage {
     ) -> Result<(), Problem> {
         let Some((since, is_long)) = &mut self.lost else {
             self.lost = Some((Instant::now(), false));
-            let is_gone = problem.code == Code::Own(OwnCode::Disconnected);
+            let is_gone =
+                problem.code == Code::Own(OwnCode::Disconnected) && globals.host.is_none();
             let why = if is_gone { "the node closed the connection" } else { &problem.message };
             output.note(&format!("{why}; waiting {then}"));
             return Ok(());

@@ -11,6 +11,7 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use common::ops::Id;
 use common::ops::failure::Applied;
 use common::ops::reply::{Header, ReplyLine};
 use common::ops::request::{Call, OnceId, Request};
@@ -234,7 +235,16 @@ impl Client {
             // Without it, Ctrl-C still ends the process, only that nothing is said of the write.
             let _ = self.connect(Awaits::Nobody, deadline)?.catch_interrupts();
         }
-        self.send_line(&call.to_line(), may_change && !self.is_lasting(), deadline)
+        let (is_long, may_change) = (call.request.is_long(), may_change && !self.is_lasting());
+        self.applied = Applied::No;
+        let connection = self.connect(Awaits::Nobody, deadline)?;
+        connection.set_probing(is_long);
+        // With an id, the node answers probes meanwhile. A watch gets its first answer at once.
+        if is_long && connection.is_remote() && call.id.is_none() && !call.request.is_watch() {
+            let call = Call { id: Some(Id::Unsigned(0)), ..call.clone() };
+            return self.send_line(&call.to_line(), may_change, deadline);
+        }
+        self.send_line(&call.to_line(), may_change, deadline)
     }
 
     /// Sends a line as it is.

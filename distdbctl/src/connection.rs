@@ -2,6 +2,7 @@
 //! longer than it is told.
 
 mod owner;
+mod probe;
 pub(crate) mod remote;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -23,6 +24,8 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 
 use crate::args::Globals;
+use crate::connection::probe::Probe;
+use crate::connection::remote::Ssh;
 use crate::place::{self, SOCKET};
 use crate::problem::{OwnCode, Problem};
 use crate::waiting;
@@ -50,6 +53,9 @@ pub(crate) struct Connection {
     line_bytes_max: usize,
     /// Becomes readable on Ctrl-C, if that is being caught.
     interrupts: Option<SignalFd>,
+    /// Both only with `--host`.
+    ssh: Option<Ssh>,
+    probe: Option<Probe>,
 }
 
 /// Why no line came.
@@ -87,6 +93,24 @@ impl Connection {
             line: Vec::new(),
             line_bytes_max: REPLY_BYTES_MAX,
             interrupts: None,
+            ssh: None,
+            probe: None,
+        }
+    }
+
+    /// Whether it goes through `ssh`.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.ssh.is_some()
+    }
+
+    /// Begins or ends the probing of a remote connection. It needs a node that reads further lines.
+    pub(crate) fn set_probing(&mut self, is_active: bool) {
+        if is_active && self.is_remote() && self.probe.is_none() {
+            // Without a thread, the request works all the same.
+            self.probe = Probe::start(self.stream.get_ref()).ok();
+        }
+        if let Some(probe) = &self.probe {
+            probe.lock().is_active = is_active;
         }
     }
 
@@ -125,6 +149,10 @@ impl Connection {
 
     /// Sends a line, newline and all. On failure, tells also whether the node may have got it.
     pub(crate) fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)> {
+        let _not_probed = self.probe.as_ref().map(Probe::lock);
+        if let Some(ssh) = &mut self.ssh {
+            ssh.on_sent();
+        }
         let mut sent = 0;
         while sent < line.len() {
             let outcome = match self.stream.get_ref().write(&line[sent..]) {
@@ -154,6 +182,7 @@ impl Connection {
 
     /// The same, for as long as somebody reads our output.
     pub(crate) fn receive_for_reader(&mut self) -> Result<Vec<u8>, Lost> {
+        self.set_probing(true);
         self.receive_while(None, true)
     }
 
@@ -172,15 +201,35 @@ impl Connection {
 
     /// The next line, if all of it is there.
     pub(crate) fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost> {
-        let room = (self.line_bytes_max - self.line.len()) as u64;
-        match self.stream.by_ref().take(room).read_until(b'\n', &mut self.line) {
+        loop {
+            match self.read_line()? {
+                Some(line) if self.probe.is_some() && Probe::is_answer(&line) => {}
+                line => return Ok(line),
+            }
+        }
+    }
+
+    fn read_line(&mut self) -> Result<Option<Vec<u8>>, Lost> {
+        let before = self.line.len();
+        let room = (self.line_bytes_max - before) as u64;
+        let read = self.stream.by_ref().take(room).read_until(b'\n', &mut self.line);
+        if let Some(ssh) = self.ssh.as_mut().filter(|_| self.line.len() > before) {
+            ssh.on_heard();
+            self.probe.iter().for_each(|probe| probe.lock().silent_ticks = 0);
+        }
+        match read {
             Ok(_) if self.line.last() == Some(&b'\n') => {
                 self.line.pop();
                 Ok(Some(std::mem::take(&mut self.line)))
             }
             Ok(_) if self.line.len() >= self.line_bytes_max => Err(Lost::Endless),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
-            Ok(_) | Err(_) => Err(Lost::Closed),
+            Ok(_) | Err(_) => {
+                if let Some(ssh) = self.ssh.as_ref().filter(|_| is_given_up(self.probe.as_ref())) {
+                    ssh.on_dead();
+                }
+                Err(Lost::Closed)
+            }
         }
     }
 
@@ -229,6 +278,9 @@ impl Connection {
                 let message = format!("no answer from {path} within {timeout}");
                 Failure::new(ErrorCode::Timeout, message).into()
             }
+            Lost::Closed if is_given_up(self.probe.as_ref()) => {
+                Problem::new(OwnCode::Disconnected, format!("{path} has stopped responding"))
+            }
             Lost::Closed => {
                 let message = format!("{path} closed the connection without an answer");
                 Problem::new(OwnCode::Disconnected, message)
@@ -246,6 +298,10 @@ impl Connection {
         };
         problem.applied(applied)
     }
+}
+
+fn is_given_up(probe: Option<&Probe>) -> bool {
+    probe.is_some_and(Probe::has_given_up)
 }
 
 /// Sleeps between two attempts. Ctrl-C kills the process or, if it is caught, returns an error.

@@ -142,7 +142,11 @@ impl<'a> Tries<'a> {
         let is_unknown = problem.may_be_applied() && self.is_once == Some(false);
         // Who is not there was waited for already.
         let is_absent = Awaits::Anyone.is_worth_it(problem);
-        !is_unknown && !is_absent && may_pass(problem, self.patience, self.client)
+        // The way to another machine may break, and come back.
+        let is_cut_off = matches!(self.call.request, Request::Wait(_))
+            && problem.code == Code::Own(OwnCode::Disconnected)
+            && self.client.globals.host.is_some();
+        is_cut_off || !is_unknown && !is_absent && may_pass(problem, self.patience, self.client)
     }
 
     /// Whether to wait for a missing daemon. Status requests don't: its absence is their answer.

@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use common::ops::failure::{ErrorCode, Failure};
@@ -42,6 +42,57 @@ const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
 /// If `ssh` has worked before, its failure is an outage, and no mistake.
 static HAS_WORKED: AtomicBool = AtomicBool::new(false);
 
+/// How many connections have fallen silent. After one, the others are suspect, and so are logins.
+static HANGS: AtomicU32 = AtomicU32::new(0);
+
+/// A process of `ssh` that has been waiting this long for an answer is killed when its connection is
+/// dropped. If the other machine is gone, it would stay for many minutes, and keep stderr open.
+const UNANSWERED_MAX: Duration = Duration::from_secs(1);
+
+/// The process that carries a connection.
+#[derive(Debug)]
+pub(super) struct Ssh {
+    child: Option<Child>,
+    /// When the first line was sent after which nothing has arrived.
+    unanswered: Option<Instant>,
+    /// The value of [`HANGS`] when something last arrived.
+    hangs: u32,
+}
+
+impl Ssh {
+    pub(super) fn on_sent(&mut self) {
+        self.unanswered.get_or_insert_with(Instant::now);
+    }
+
+    pub(super) fn on_heard(&mut self) {
+        (self.unanswered, self.hangs) = (None, HANGS.load(Ordering::Relaxed));
+    }
+
+    /// Nothing will arrive any more.
+    pub(super) fn on_dead(&self) {
+        HANGS.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Ssh {
+    fn drop(&mut self) {
+        let Some(mut child) = self.child.take() else { return };
+        if self.unanswered.is_some_and(|since| since.elapsed() >= UNANSWERED_MAX) {
+            self.on_dead();
+        }
+        if self.hangs != HANGS.load(Ordering::Relaxed) {
+            let _ = child.kill(); // It may have ended by itself.
+        }
+        reap_later(child);
+    }
+}
+
+fn reap_later(ssh: Child) {
+    let mut children = CHILDREN.lock().expect("no holder panics");
+    children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    children.push(ssh);
+}
+
 pub(super) fn open(
     host: &str,
     globals: &Globals,
@@ -51,6 +102,8 @@ pub(super) fn open(
     let (mut connection, mut ssh, begun) = login
         .map_or_else(|| start(host, globals), Ok)
         .map_err(|error| Problem::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
+    let hangs = HANGS.load(Ordering::Relaxed);
+    let deadline = if hangs > 0 { deadline.min(begun + LOGIN_TIME_MAX) } else { deadline };
     // A login script may print something first.
     let greeting = loop {
         match connection.receive(Some(deadline)).map(|line| serde_json::from_slice(&line)) {
@@ -68,9 +121,7 @@ pub(super) fn open(
     if greeting.is_err() {
         let _ = ssh.kill(); // It may have ended by itself.
     }
-    let mut children = CHILDREN.lock().expect("no holder panics");
-    children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-    children.push(ssh);
+    connection.ssh = Some(Ssh { child: Some(ssh), unanswered: None, hangs });
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
         Ok(Greeting::Connected) => return Ok(connection),

@@ -1,0 +1,126 @@
+//! Notices that the far end of `--host` is gone without a word, as after a power cut: `ssh` itself
+//! needs two hours for that.
+//!
+//! While a long request is open, a thread says `hello` on the connection whenever that has been
+//! silent for a while. Every daemon answers it, with or without a leader. If the silence goes on,
+//! the thread shuts the connection down, and the command handles that like any other loss.
+
+use std::io::{self, Write};
+use std::net::Shutdown;
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use common::ops::Id;
+use common::ops::request::{Call, Request};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, SigmaskHow};
+
+/// Silence is counted in ticks, so the time in which this process was stopped does not count.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The ticks of silence before a probe, and before the connection is given up. TCP has repeated a
+/// lost packet five times by then.
+const PROBE_TICKS: u32 = 3;
+const SILENT_TICKS_MAX: u32 = 12;
+
+const ID: &str = "distdbctl-probe";
+
+/// The handle of the thread, which ends when this is dropped.
+#[derive(Debug)]
+pub(super) struct Probe {
+    state: Arc<Mutex<State>>,
+    _end: Sender<()>,
+}
+
+/// Locked while a line is written.
+#[derive(Debug, Default)]
+pub(super) struct State {
+    /// Whether the node reads further lines: it does not before it has answered one without an id.
+    pub(super) is_active: bool,
+    pub(super) silent_ticks: u32,
+    has_given_up: bool,
+}
+
+impl Probe {
+    pub(super) fn start(stream: &UnixStream) -> io::Result<Self> {
+        let (stream, state) = (stream.try_clone()?, Arc::<Mutex<State>>::default());
+        let ((end, ended), shared) = (mpsc::channel(), Arc::clone(&state));
+        // Commands read their signals from a descriptor, so no thread may accept them.
+        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        let spawned = std::thread::Builder::new().spawn(move || {
+            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+                shared.lock().expect("no holder panics").tick(&stream);
+            }
+        });
+        mask.thread_set_mask()?;
+        spawned.map(|_| Self { state, _end: end })
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder panics")
+    }
+
+    /// Whether it has shut the connection down.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.lock().has_given_up
+    }
+
+    /// Whether a line is the answer to a probe.
+    pub(super) fn is_answer(line: &[u8]) -> bool {
+        let id = line.strip_prefix(br#"{"id":""#).and_then(|it| it.strip_prefix(ID.as_bytes()));
+        id.is_some_and(|rest| rest.starts_with(b"\""))
+    }
+}
+
+impl State {
+    fn tick(&mut self, mut stream: &UnixStream) {
+        // The command may be too busy to read.
+        let mut unread = [PollFd::new(stream.as_fd(), PollFlags::POLLIN)];
+        if !self.is_active || poll(&mut unread, PollTimeout::ZERO) != Ok(0) {
+            self.silent_ticks = 0;
+            return;
+        }
+        self.silent_ticks += 1;
+        if self.silent_ticks == PROBE_TICKS {
+            let hello = Call { id: Some(Id::Text(ID.into())), ..Call::new(Request::Hello) };
+            // A Unix socket takes all of so short a line, or nothing.
+            let _ = stream.write(&hello.to_line());
+        } else if self.silent_ticks == SILENT_TICKS_MAX {
+            self.has_given_up = true;
+            let _ = stream.shutdown(Shutdown::Both);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+
+    use super::*;
+
+    #[test]
+    fn a_silent_connection_is_probed_once_and_then_given_up() -> io::Result<()> {
+        let (ours, mut theirs) = UnixStream::pair()?;
+        let mut state = State { is_active: true, ..State::default() };
+        (0..SILENT_TICKS_MAX).for_each(|_| state.tick(&ours));
+        assert!(state.has_given_up);
+        let mut sent = Vec::new();
+        theirs.read_to_end(&mut sent)?;
+        let probe = Call::parse(sent.trim_ascii_end()).expect("one request");
+        assert_eq!((probe.id, probe.request), (Some(Id::Text(ID.into())), Request::Hello));
+        Ok(())
+    }
+
+    #[test]
+    fn lines_that_the_command_has_not_read_are_no_silence() -> io::Result<()> {
+        let (ours, mut theirs) = UnixStream::pair()?;
+        theirs.write_all(b"{}\n")?;
+        let mut state = State { is_active: true, ..State::default() };
+        (0..SILENT_TICKS_MAX).for_each(|_| state.tick(&ours));
+        assert!(!state.has_given_up);
+        Ok(())
+    }
+}
