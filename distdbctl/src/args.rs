@@ -323,14 +323,22 @@ fn key_prefix(text: &str) -> Result<String, String> {
 const KEY_PREFIX_BYTES_MAX: usize = 1_000;
 
 fn value_size(text: &str) -> Result<usize, String> {
+    let size = size(text)?;
+    if size > VALUE_BYTES_MAX { Err("must be at most 1M".to_owned()) } else { Ok(size) }
+}
+
+fn rate(text: &str) -> Result<u32, String> {
+    u32::try_from(size(text)?).map_err(|_| "must be below 4096M".to_owned())
+}
+
+fn size(text: &str) -> Result<usize, String> {
     let (digits, unit) = match text.strip_suffix(['K', 'M']) {
         Some(digits) if text.ends_with('K') => (digits, 1 << 10),
         Some(digits) => (digits, 1 << 20),
         None => (text, 1),
     };
     let size = digits.parse::<usize>().ok().and_then(|digits| digits.checked_mul(unit));
-    let size = size.ok_or("expected a size such as 256, 64K or 1M")?;
-    if size > VALUE_BYTES_MAX { Err("must be at most 1M".to_owned()) } else { Ok(size) }
+    size.ok_or_else(|| "expected a size such as 256, 64K or 1M".to_owned())
 }
 
 #[cfg(test)]

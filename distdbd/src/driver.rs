@@ -9,6 +9,7 @@ pub(crate) mod backups;
 mod delivery;
 mod ending;
 mod explaining;
+mod holding;
 mod inviting;
 mod loss;
 mod metrics;
@@ -92,6 +93,7 @@ pub(crate) struct Driver {
     /// A user has had a turn, so the sockets of all others are read before the next round.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
+    pub(crate) held: holding::Held,
     /// Its other end, for answers that are made beside the loop.
     pub(crate) answers: mpsc::Sender<ClientInput>,
     pub(crate) peers: Peers,
@@ -152,8 +154,10 @@ impl Driver {
                 }
                 Wake::Signal(name) => self.retire(name, &mut effects),
                 Wake::Peer(input) => self.on_peer(input, &mut effects)?,
-                Wake::Client(input) => self.on_client(input, &mut effects),
                 Wake::Synced(synced) => self.on_synced(synced, &mut effects)?,
+                Wake::Client(input) => {
+                    self.admit(input).into_iter().for_each(|it| self.on_client(it, &mut effects));
+                }
                 Wake::Written(outcome) => {
                     let (kind, mark) = outcome?;
                     self.node.step(self.now(), Input::written(kind, mark), &mut effects);
@@ -217,9 +221,7 @@ impl Driver {
                 self.on_peer(input, effects)?;
                 is_idle = false;
             }
-            if !self.peers.are_congested()
-                && let Ok(input) = self.client_inputs.try_recv()
-            {
+            if let Some(input) = self.next_client_input() {
                 bytes += input.bytes();
                 self.look_for_room(input.bytes(), effects)?;
                 self.on_client(input, effects);

@@ -36,6 +36,23 @@ enum Effect {
     Drop(f64),
     Delay(Duration),
     Duplicate(f64),
+    Rate(Rate),
+}
+
+/// The bytes that a connection may send in a second; never 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rate(u32);
+
+impl Rate {
+    /// What is sent at once: enough for 10 ms.
+    pub(crate) fn slice_bytes(self) -> usize {
+        self.0.div_ceil(100) as usize
+    }
+
+    /// How long so many bytes take.
+    pub(crate) fn time_for(self, bytes: usize) -> Duration {
+        Duration::from_secs(bytes as u64) / self.0
+    }
 }
 
 /// The direction of a frame.
@@ -54,7 +71,7 @@ pub(crate) struct Fate {
 }
 
 impl Fate {
-    const FAIR: Self = Self { copies: 1, delay: Duration::ZERO };
+    pub(crate) const FAIR: Self = Self { copies: 1, delay: Duration::ZERO };
 }
 
 impl Faults {
@@ -93,6 +110,15 @@ impl Faults {
         self.with_active(|active| active.rules.iter().any(cuts)).unwrap_or(false)
     }
 
+    /// The limit for what is sent to `peer`, if there is one.
+    pub(crate) fn rate(&self, peer: &NodeName) -> Option<Rate> {
+        let limit = |rule: &Rule| match rule.effect {
+            Effect::Rate(rate) => rule.concerns(peer).then_some(rate),
+            Effect::Partition | Effect::Drop(_) | Effect::Delay(_) | Effect::Duplicate(_) => None,
+        };
+        self.with_active(|active| active.rules.iter().filter_map(limit).min())?
+    }
+
     /// Decides at random what happens to a frame.
     pub(crate) fn fate(&self, peer: &NodeName, heading: Heading) -> Fate {
         let throw = |active: &mut Active| {
@@ -105,7 +131,7 @@ impl Faults {
                     Effect::Drop(p) if rand::random_bool(p) => fate.copies = 0,
                     Effect::Duplicate(p) if rand::random_bool(p) => fate.copies *= 2,
                     Effect::Delay(delay) => fate.delay = delay,
-                    Effect::Drop(_) | Effect::Duplicate(_) => {}
+                    Effect::Drop(_) | Effect::Duplicate(_) | Effect::Rate(_) => {}
                 }
             }
             fate
@@ -148,6 +174,9 @@ fn named(
     if fault.kind == FaultKind::Isolate && !fault.peers.is_empty() {
         return Err(Failure::bad_request("isolate does not accept peers; use partition"));
     }
+    if matches!(fault.kind, FaultKind::Rate(_)) && fault.direction == Direction::In {
+        return Err(Failure::bad_request("rate limits only what a node sends; set it at the peer"));
+    }
     if fault.peers.is_empty() {
         return Ok(vec![None]);
     }
@@ -181,8 +210,11 @@ impl Active {
             FaultKind::Drop(probability) => Effect::Drop(probability),
             FaultKind::Delay(delay) => Effect::Delay(delay),
             FaultKind::Duplicate(probability) => Effect::Duplicate(probability),
+            FaultKind::Rate(bytes) => Effect::Rate(Rate(bytes.max(1))),
         };
-        let rule = Rule { effect, peer, direction: fault.direction };
+        let is_rate = matches!(effect, Effect::Rate(_));
+        let direction = if is_rate { Direction::Out } else { fault.direction };
+        let rule = Rule { effect, peer, direction };
         self.rules.retain(|other| !other.is_replaced_by(&rule));
         self.rules.push(rule);
     }
@@ -231,6 +263,7 @@ impl Rule {
             Effect::Drop(probability) => ("drop", Some(probability)),
             Effect::Delay(delay) => ("delay", Some(delay.as_secs_f64() * 1_000.0)),
             Effect::Duplicate(probability) => ("duplicate", Some(probability)),
+            Effect::Rate(Rate(bytes)) => ("rate", Some(bytes.into())),
         };
         ActiveFault {
             fault: fault.to_owned(),

@@ -334,6 +334,7 @@ async fn serve(
         fed: 0,
         must_yield: false,
         client_inputs,
+        held: Default::default(),
         drained: shared.drained.clone(),
         peers: Peers::new(shared),
         peer_inputs,

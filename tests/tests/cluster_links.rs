@@ -5,7 +5,11 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use common::modes::Mode;
+use common::modes::{Mode, Rule};
+use common::ops::Id;
+use common::ops::fault::FaultKind;
+use common::ops::request::{Call, Request};
+use tests::cluster::client::{key, text};
 use tests::cluster::{LocalCluster, eventually};
 
 const FLAGS: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
@@ -42,6 +46,43 @@ fn a_long_put_keeps_its_leader() {
     eventually("the put is confirmed", || {
         cluster.client(1 - cluster.leader()).put("k", &value).is_ok()
     });
+}
+
+/// The entries need minutes to reach the only other voter.
+#[test]
+fn a_read_is_confirmed_before_the_entries_that_wait_for_a_thin_link() {
+    let cluster = LocalCluster::start(2, Mode::Raft);
+    cluster.wait_voters(2);
+    let leader = cluster.leader();
+    cluster.fault(leader, FaultKind::Rate(32_000), &[]);
+    let mut writer = cluster.client(leader);
+    (0..300).for_each(|number| writer.send(&put_line(number, 12_000)));
+    // The status is answered after the puts were taken.
+    writer.send(&Call::new(Request::Status).to_line());
+    while !writer.line().expect("an answer").contains("peers") {}
+    assert_eq!(cluster.client(leader).get("other"), Ok(None));
+}
+
+/// More is written than may wait for the link, so this writer is held up.
+#[test]
+fn only_writers_in_broadcast_mode_wait_for_a_thin_link() {
+    let cluster = LocalCluster::start(3, Mode::Raft);
+    cluster.wait_voters(3);
+    cluster.set_mode("k", Rule::Broadcast);
+    let (leader, far) = (cluster.leader(), cluster.followers()[0]);
+    cluster.fault(leader, FaultKind::Rate(32_000), &[far]);
+    let mut writer = cluster.client(leader);
+    (0..12).for_each(|number| writer.send(&put_line(number, 1_000_000)));
+    (0..9).for_each(|_| assert!(writer.line().is_some_and(|it| it.contains(r#""ok":true"#))));
+    assert!(cluster.client(leader).put("other", "v").is_ok());
+    assert_eq!(cluster.client(leader).get("k11"), Ok(None));
+    cluster.fault(leader, FaultKind::Heal, &[]);
+    eventually("nothing is lost", || cluster.client(far).get("k11").is_ok_and(|it| it.is_some()));
+}
+
+fn put_line(number: u64, bytes: usize) -> Vec<u8> {
+    let put = Request::put(key(&format!("k{number}")), text(&"v".repeat(bytes)));
+    Call { id: Some(Id::Unsigned(number)), ..Call::new(put) }.to_line()
 }
 
 fn a_newcomer_gets_a_long_value(mode: Mode) {

@@ -8,7 +8,7 @@ use crate::node::mismatch::check_once;
 use crate::ops::admin::Cancel;
 use crate::ops::backup::BackupPiece;
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::{Element, Range, Resolve};
+use crate::ops::keys::{Element, Range, Resolve, Selection};
 use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
@@ -110,6 +110,17 @@ impl Node {
         }
         self.mixed.expect(id, range.clone());
         Ok(Mode::Raft)
+    }
+
+    /// The mode that would do a write. One that would be refused may get any.
+    pub fn mode_of_write(&self, request: &Request) -> Mode {
+        let mode = match request.selections().first() {
+            _ if request.takes_consensus() => return Mode::Raft,
+            Some(Selection::Key(key)) => self.mode_of(key.as_str()),
+            Some(Selection::Prefix(prefix)) => self.mode_of(prefix),
+            None => return Mode::Raft,
+        };
+        mode.unwrap_or(Mode::Raft)
     }
 
     /// The mode of a key, if it is known.

@@ -177,11 +177,19 @@ impl Group for Condition {
     }
 }
 
-/// - `set` (string): `isolate`, `partition`, `drop`, `delay`, `duplicate`, `disk`, `clock` or `heal`.
-///   Without it, the active faults are listed.
+/// The lowest rate of a link, in bytes a second. The heartbeats alone need about half of it.
+const RATE_MIN: f64 = 4_096.0;
+
+fn rate(bytes: f64) -> u32 {
+    u32::try_from(whole(bytes)).unwrap_or(u32::MAX)
+}
+
+/// - `set` (string): `isolate`, `partition`, `drop`, `delay`, `duplicate`, `rate`, `disk`, `clock` or
+///   `heal`. Without it, the active faults are listed.
 /// - `peers` (list of string): Their names; default: all.
 /// - `direction` (string): `both`, `in` or `out`.
-/// - `amount` (number): A probability for `drop` and `duplicate`, else milliseconds.
+/// - `amount` (number): A probability for `drop` and `duplicate`, bytes a second for `rate`, else
+///   milliseconds.
 impl Group for Option<Fault> {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let Some(set) = from.take::<String>("set")? else { return Ok(None) };
@@ -193,12 +201,13 @@ impl Group for Option<Fault> {
             "drop" => FaultKind::Drop(amount(from, 0.0, 1.0)?),
             "duplicate" => FaultKind::Duplicate(amount(from, 0.0, 1.0)?),
             "delay" => FaultKind::Delay(delay(amount(from, 0.0, DELAY_MS_MAX)?)),
+            "rate" => FaultKind::Rate(rate(amount(from, RATE_MIN, u32::MAX.into())?)),
             "disk" => FaultKind::Disk(delay(amount(from, 0.0, DELAY_MS_MAX)?)),
             "clock" => FaultKind::Clock(whole(amount(from, -OFFSET_MS_MAX, OFFSET_MS_MAX)?)),
             other => {
                 let why = format!(
                     "{other:?} is not one of: isolate, partition, drop, delay, duplicate, \
-                     disk, clock, heal"
+                     rate, disk, clock, heal"
                 );
                 return Err(from.wrong("set", &why));
             }
@@ -223,6 +232,7 @@ impl Group for Option<Fault> {
             FaultKind::Drop(probability) => ("drop", Some(probability)),
             FaultKind::Duplicate(probability) => ("duplicate", Some(probability)),
             FaultKind::Delay(delay) => ("delay", Some(ms(delay))),
+            FaultKind::Rate(bytes) => ("rate", Some(bytes.into())),
             FaultKind::Disk(delay) => ("disk", Some(ms(delay))),
             FaultKind::Clock(ms) => ("clock", Some(as_amount(ms))),
         };

@@ -33,6 +33,8 @@ pub enum FaultKind {
     Clock(i64),
     /// Ends all faults, those of disk and clock included.
     Heal,
+    /// Limits what this node sends on each connection to so many bytes a second.
+    Rate(u32),
 }
 
 // No amount is NaN: each was checked against a range.
@@ -59,12 +61,13 @@ pub struct Faults {
 /// One active fault.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ActiveFault {
-    /// `partition`, `drop`, `delay`, `duplicate`, `disk` or `clock`.
+    /// `partition`, `drop`, `delay`, `duplicate`, `rate`, `disk` or `clock`.
     pub fault: String,
     /// The peer's name; `*` for all, and for disk and clock.
     pub peer: String,
     pub direction: Direction,
-    /// A probability, or milliseconds, which may be negative for a clock; `None` for a partition.
+    /// A probability, bytes a second, or milliseconds, which may be negative for a clock; `None` for
+    /// a partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amount: Option<f64>,
 }

@@ -29,6 +29,10 @@ use crate::time::Time;
 /// The most bytes of entries in a message. A longer entry is sent alone, and fits into a frame.
 pub(super) const APPEND_BYTES_MAX: usize = 512 * 1024;
 
+/// The same in a leader's message, which need not wait for the answer to the last. Nothing overtakes
+/// a message once it has begun to leave, and this takes a quarter of a second at 2 Mbit/s.
+const STREAMED_BYTES_MAX: usize = 64 * 1024;
+
 const _: () = assert!(APPEND_BYTES_MAX < ENTRY_BYTES_MAX && ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
 /// The most bytes that a frame of the log adds to an entry.
@@ -170,7 +174,7 @@ pub(super) fn cost(bytes: usize) -> u64 {
 pub(super) fn entries_for(progress: &Progress, log: &Log, cluster_has_room: bool) -> Vec<Entry> {
     let from: Index = progress.next_index();
     match progress.room {
-        Room::Free | Room::Tight => log.slice(from, APPEND_BYTES_MAX),
+        Room::Free | Room::Tight => log.slice(from, STREAMED_BYTES_MAX),
         Room::Reserve(left) => {
             let bytes_max = usize::try_from(left).unwrap_or(usize::MAX).min(APPEND_BYTES_MAX);
             let fits = log.get(from).is_some_and(|entry| cost(entry.bytes()) <= bytes_max as u64);

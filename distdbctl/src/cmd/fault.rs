@@ -41,6 +41,11 @@ fn requested(fault: Fault) -> Result<Option<fault::Fault>, Problem> {
         Fault::Duplicate { peer, probability, ways } => {
             one(FaultKind::Duplicate(checked(probability)?), peer, ways)
         }
+        Fault::Rate { peer, bytes } => fault::Fault {
+            kind: FaultKind::Rate(bytes),
+            peers: named(vec![peer]),
+            direction: Direction::Out,
+        },
         Fault::Disk { duration } => fault::Fault {
             kind: FaultKind::Disk(duration),
             peers: Vec::new(),

@@ -73,7 +73,6 @@ impl Waiting {
 
 impl Driver {
     pub(super) async fn wait(&mut self, signals: &mut EndSignals, waiting: &mut Waiting) -> Wake {
-        let congested = self.peers.are_congested();
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
         let room = self.full_since.map(|since| since + ROOM_INTERVAL);
         let turn = self.clients.deadline().map(Instant::from_std);
@@ -87,6 +86,7 @@ impl Driver {
             alarm.as_mut().reset(deadline);
         }
         let (begun, has_work) = (Instant::now(), has_room || self.clients.has_more());
+        let has_work = has_work || self.can_release();
         if *short == SHORT_WAITS && !has_work {
             self.stay_awake(begun + AWAKE_TIME_MAX).await;
         }
@@ -97,9 +97,9 @@ impl Driver {
             synced = self.synced.recv() => Wake::Synced(synced.unwrap_or_else(Synced::ended)),
             Some(outcome) = self.written.recv() => Wake::Written(outcome),
             Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
-            Some(input) = self.client_inputs.recv(), if !congested => Wake::Client(input),
+            Some(input) = self.client_inputs.recv() => Wake::Client(input),
             () = alarm, if deadline.is_some() => Wake::Deadline,
-            () = self.drained.notified(), if congested => Wake::Drained,
+            () = self.drained.notified(), if !self.held.is_empty() => Wake::Drained,
             // Let the tasks of all connections run before the next part.
             () = tokio::task::yield_now(), if has_work => Wake::Room,
         };

@@ -39,7 +39,21 @@ pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
     }
 }
 
-async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+/// A peer's address, for a node whose own is `own`. The interface in a link-local address is the
+/// peer's, and may have another name here. A node that is itself on a link uses its own interface.
+pub(super) fn seen_from(own: &str, address: &str) -> String {
+    let parts = |address: &'_ str| {
+        let (host, port) = address.split_once("]:")?;
+        host.split_once('%').map(|(ip, zone)| [ip, zone, port].map(str::to_owned))
+    };
+    match parts(own).zip(parts(address)) {
+        Some(([_, zone, _], [ip, _, port])) => format!("{ip}%{zone}]:{port}"),
+        None => address.to_owned(),
+    }
+}
+
+/// The addresses of `HOST:PORT`.
+pub(super) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     // The standard library reads only numbers after the `%` of a link-local address. The system's
     // resolver also reads the name of an interface, but no brackets.
     let zoned = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
@@ -53,7 +67,8 @@ async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     timeout(LOOK_UP_TIME_MAX, looking).await.map_err(silent)?
 }
 
-async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+/// Connects to the first of these addresses that answers.
+pub(super) async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     let (mut waiting, mut attempts) = (addresses.into_iter(), JoinSet::new());
     loop {
@@ -100,6 +115,13 @@ mod tests {
         let found = look_up("[fe80::1%lo]:7101").await?;
         assert_eq!(found.iter().map(ToString::to_string).collect::<Vec<_>>(), ["[fe80::1%1]:7101"]);
         Ok(())
+    }
+
+    #[test]
+    fn a_link_local_peer_is_dialled_on_the_interface_of_this_node() {
+        assert_eq!(seen_from("[fe80::1%eth0]:1", "[fe80::2%enp3s0]:2"), "[fe80::2%eth0]:2");
+        assert_eq!(seen_from("10.0.0.1:1", "[fe80::2%enp3s0]:2"), "[fe80::2%enp3s0]:2");
+        assert_eq!(seen_from("[fe80::1%eth0]:1", "[fd00::2]:2"), "[fd00::2]:2");
     }
 
     #[test]

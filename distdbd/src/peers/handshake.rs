@@ -9,14 +9,23 @@ use common::cluster::hello::{HELLO_BYTES_MAX, Hello, HelloError, Refused};
 use common::identity::{NodeId, PublicKey};
 use common::peer::frame::{self, Frame, FrameError, Kind};
 use serde::Serialize;
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::peers::{View, address};
-use crate::tls::{NodeKey, Tls};
+use crate::tls::Tls;
 
 /// How long each step of a handshake may take.
 pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How long a long frame may stall once it has begun: a lossy link needs seconds to recover.
+const STALL_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The most that the kernel keeps without having sent it: an eighth of a second at 2 Mbit/s. By
+/// default it keeps megabytes, which nothing can overtake, and whose progress can't be seen. What is
+/// under way does not count, so a fast link stays full.
+const UNSENT_BYTES_MAX: u32 = 32 * 1024;
 
 /// Why there is no link.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +76,7 @@ pub(super) async fn dial(
     address: &str,
     ours: &View,
 ) -> Result<(Channel, Hello), HandshakeError> {
-    let mut channel = Channel::connect(address, &ours.key).await?;
+    let mut channel = Channel::connect(address, ours).await?;
     if !ours.knows(node, channel.peer) {
         return Err(HandshakeError::Another);
     }
@@ -94,13 +103,16 @@ pub(super) struct Channel {
 }
 
 impl Channel {
-    pub(super) async fn connect(address: &str, key: &NodeKey) -> Result<Self, HandshakeError> {
-        Self::open(address::connect(address).await?, key.dial()?).await
+    pub(super) async fn connect(address: &str, ours: &View) -> Result<Self, HandshakeError> {
+        let address = address::seen_from(&ours.hello.address, address);
+        Self::open(address::connect(&address).await?, ours.key.dial()?).await
     }
 
     /// Does the TLS handshake.
     pub(super) async fn open(mut stream: TcpStream, tls: Tls) -> Result<Self, HandshakeError> {
         stream.set_nodelay(true)?;
+        // A kernel without this option only queues more.
+        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let (mut rest, mut budget) = (BytesMut::new(), HANDSHAKE_BYTES_MAX);
         in_time(async move {
             loop {
@@ -121,7 +133,14 @@ impl Channel {
     ) -> Result<(), HandshakeError> {
         let mut bytes = Vec::new();
         frame::encode_json(kind, what, &mut bytes);
-        in_time(async { Ok(self.stream.write_all(&self.tls.seal(&bytes)).await?) }).await
+        let sealed = self.tls.seal(&bytes);
+        // Only members are sent more than one piece. Their time limit is for lack of progress.
+        let time_max =
+            if sealed.len() > HANDSHAKE_BYTES_MAX { STALL_TIME_MAX } else { HANDSHAKE_TIME_MAX };
+        for piece in sealed.chunks(HANDSHAKE_BYTES_MAX) {
+            within(time_max, async { Ok(self.stream.write_all(piece).await?) }).await?;
+        }
+        Ok(())
     }
 
     /// Tells the other side why it is refused, and fails with that.
@@ -136,30 +155,31 @@ impl Channel {
         &mut self,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
-        self.hear_up_to(HELLO_BYTES_MAX, decode).await
+        in_time(self.hear_up_to(HELLO_BYTES_MAX, decode)).await
     }
 
-    /// The same from a member, which may say more.
+    /// The same from a member, which may say more, and may take as long as bytes keep arriving.
     pub(super) async fn hear_up_to<T>(
         &mut self,
         bytes_max: usize,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
         let mut budget = 2 * bytes_max;
-        in_time(async {
-            loop {
-                if let Some(frame) = frame::decode(&self.rest, bytes_max)? {
-                    if frame.kind == Kind::Refused {
-                        return Err(HandshakeError::RefusedBy(frame.json()?));
-                    }
-                    let (length, what) = (frame.length, decode(&frame)?);
-                    self.rest.advance(length);
-                    return Ok(what);
+        loop {
+            if let Some(frame) = frame::decode(&self.rest, bytes_max)? {
+                if frame.kind == Kind::Refused {
+                    return Err(HandshakeError::RefusedBy(frame.json()?));
                 }
-                self.tls.open(&read(&mut self.stream, &mut budget).await?, &mut self.rest)?;
+                let (length, what) = (frame.length, decode(&frame)?);
+                self.rest.advance(length);
+                return Ok(what);
             }
-        })
-        .await
+            // A member that does not begin to answer is silent.
+            let time_max =
+                if budget == 2 * bytes_max { HANDSHAKE_TIME_MAX } else { STALL_TIME_MAX };
+            let sealed = within(time_max, read(&mut self.stream, &mut budget)).await?;
+            self.tls.open(&sealed, &mut self.rest)?;
+        }
     }
 }
 
@@ -177,5 +197,12 @@ async fn read(stream: &mut TcpStream, budget: &mut usize) -> Result<Vec<u8>, Han
 async fn in_time<T>(
     step: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
-    tokio::time::timeout(HANDSHAKE_TIME_MAX, step).await.unwrap_or(Err(HandshakeError::Silent))
+    within(HANDSHAKE_TIME_MAX, step).await
+}
+
+async fn within<T>(
+    time: Duration,
+    step: impl Future<Output = Result<T, HandshakeError>>,
+) -> Result<T, HandshakeError> {
+    tokio::time::timeout(time, step).await.unwrap_or(Err(HandshakeError::Silent))
 }

@@ -91,7 +91,7 @@ async fn check_introduction(
     let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {
         return Ok(());
     };
-    let channel = Channel::connect(address, &ours.key).await?;
+    let channel = Channel::connect(address, ours).await?;
     let is_member = ours.relations.values().any(|relation| relation.has_key(channel.peer));
     if is_member || !seeds.trust(channel.peer, ours) {
         return Ok(());
@@ -109,7 +109,7 @@ async fn check_introduction(
 
 /// Asks once. Only a refusal is believed without a proof, or a key that this node knows.
 async fn apply(address: &str, seeds: &Seeds, ours: &View) -> Result<Reception, HandshakeError> {
-    let mut channel = Channel::connect(address, &ours.key).await?;
+    let mut channel = Channel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
     // A member believes no token's proof: a removed member can still make that.
     let is_known = seeds.trust(channel.peer, ours);

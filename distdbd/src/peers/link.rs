@@ -1,39 +1,39 @@
 //! One TCP connection to a peer, after the handshake.
-//!
-//! The driver itself writes what fits into the socket: a separate task would wake up only after the
-//! driver's next sync. The rest waits in a queue, whose writer waits for the socket. Bytes are
-//! encrypted before that choice, so records leave in the order in which they were sealed.
 
-use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use common::cluster::hello::Hello;
 use common::identity::{NodeId, NodeName};
 use common::node::Message;
 use common::peer::frame::{self, FrameError, Kind};
 use common::sizes::FRAME_BYTES_MAX;
 use tokio::io::AsyncReadExt;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::net::tcp::OwnedReadHalf;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::fault::{Faults, Heading};
+use crate::fault::{Fate, Faults, Heading};
+use crate::peers::backlog::{Lane, Parcel};
 use crate::peers::handshake::Channel;
-use crate::peers::{PIECE_BYTES_MAX, PeerInput, Shared, Stamped};
+use crate::peers::outgoing::Outgoing;
+use crate::peers::{PeerInput, Shared, Stamped};
 use crate::tls::Tls;
 
-/// Below this many bytes, a congested link has room again.
-const QUEUED_BYTES_LOW: usize = 1024 * 1024;
+/// Frames are written together up to this size. If the socket fills up, nothing can overtake them.
+const PIECE_BYTES_MAX: usize = 64 * 1024;
+
+/// Messages that arrive together are long if they have more bytes than this.
+const LONG_BYTES: usize = 256 * 1024;
 
 /// The size of the longest read.
 const READ_BYTES: usize = 64 * 1024;
 
 /// While a frame arrives, the driver is told so this often: well within any useful election timeout.
-const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The driver's end of a connection. If it is dropped, the connection ends.
 #[derive(Debug)]
@@ -41,58 +41,64 @@ pub(crate) struct Link {
     pub(crate) name: NodeName,
     /// Unique among all links of the process.
     pub(crate) serial: u64,
-    /// Frames that are not sealed yet.
-    pub(super) piece: Vec<u8>,
-    tls: Tls,
-    stream: Arc<OwnedWriteHalf>,
-    queue: mpsc::UnboundedSender<Piece>,
-    /// The bytes in the queue, and those that its writer is sending.
-    queued_bytes: Arc<AtomicUsize>,
+    /// Frames that are written together; only while the link is idle.
+    piece: Vec<u8>,
+    outgoing: Arc<Outgoing>,
     guard: Option<DropGuard>,
 }
 
-#[derive(Debug)]
-struct Piece {
-    bytes: Bytes,
-    /// Must not be sent before this time; set by a fault.
-    due: Option<Instant>,
+/// A message for one or more links.
+pub(super) struct Encoded<'a> {
+    pub(super) message: &'a Message,
+    pub(super) frame: &'a [u8],
+    /// The frame with the sender's clock.
+    pub(super) stamp: &'a [u8],
+    /// Made for the first link at which it has to wait.
+    pub(super) parcel: Option<Parcel>,
 }
 
 impl Link {
-    /// Sends the piece if it has more than so many bytes.
-    pub(super) fn flush(&mut self, bytes_max: usize, faults: &Faults) {
-        if self.piece.len() > bytes_max {
-            let fate = faults.fate(&self.name, Heading::Out);
-            (0..fate.copies).for_each(|_| self.send(&self.piece, fate.delay));
-            self.piece.clear();
-            self.piece.shrink_to(PIECE_BYTES_MAX);
-        }
-    }
-
-    /// Writes as much as the socket accepts, unless earlier messages are waiting.
-    fn send(&self, plain: &[u8], delay: Duration) {
-        let mut bytes = Bytes::from(self.tls.seal(plain));
-        if delay.is_zero() && self.queued_bytes() == 0 {
-            // If the socket is broken or not ready, the queue's writer will notice.
-            let sent = self.stream.try_write(&bytes).unwrap_or(0);
-            bytes.advance(sent);
-            if bytes.is_empty() {
+    /// Sends a message, at the next `flush` at the latest. `faults` is set if any is active.
+    pub(super) fn send(&mut self, encoded: &mut Encoded<'_>, faults: Option<&Faults>) {
+        let Encoded { message, frame, stamp, parcel } = encoded;
+        if self.piece.is_empty() {
+            if faults.is_some() || !self.outgoing.is_idle() {
+                let fate = faults.map_or(Fate::FAIR, |it| it.fate(&self.name, Heading::Out));
+                let parcel = parcel.get_or_insert_with(|| Parcel::new(message, frame));
+                for _ in 0..fate.copies {
+                    self.outgoing.queue(parcel.clone(), stamp, fate.delay);
+                }
                 return;
             }
+            self.piece.extend_from_slice(stamp);
         }
-        self.queued_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
-        let due = (!delay.is_zero()).then(|| Instant::now() + delay);
-        // If the writer has ended, the driver will be told soon.
-        let _ = self.queue.send(Piece { bytes, due });
+        self.piece.extend_from_slice(frame);
+        if self.piece.len() > PIECE_BYTES_MAX {
+            self.flush();
+        }
     }
 
-    pub(crate) fn queued_bytes(&self) -> usize {
-        self.queued_bytes.load(Ordering::Relaxed)
+    pub(super) fn flush(&mut self) {
+        if !self.piece.is_empty() {
+            self.outgoing.send(&self.piece);
+            self.piece.clear();
+            self.piece.shrink_to(LONG_BYTES);
+        }
+    }
+
+    /// The size of the messages that wait in a lane.
+    pub(super) fn bytes_in(&self, lane: Lane) -> usize {
+        self.outgoing.bytes_in(lane)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.outgoing.is_idle()
     }
 
     /// Lets the writer end the connection after it has sent everything, instead of when this is
     /// dropped.
     pub(crate) fn finish(&mut self) {
+        self.outgoing.finish();
         if let Some(guard) = self.guard.take() {
             guard.disarm();
         }
@@ -109,33 +115,27 @@ pub(super) async fn start(
     let serial = SERIALS.fetch_add(1, Ordering::Relaxed);
     let (from, name) = (hello.node, hello.name.clone());
     let cancelled = CancellationToken::new();
-    let (queue, pieces) = mpsc::unbounded_channel();
-    let queued_bytes = Arc::new(AtomicUsize::new(0));
     let (read_half, write_half) = stream.into_split();
-    let write_half = Arc::new(write_half);
+    let faults = shared.faults.clone();
+    let outgoing = Arc::new(Outgoing::new(write_half, tls.clone(), name.clone(), faults.clone()));
     let link = Link {
         name: name.clone(),
         serial,
         piece: Vec::new(),
-        tls: tls.clone(),
-        stream: Arc::clone(&write_half),
-        queue,
-        queued_bytes: Arc::clone(&queued_bytes),
+        outgoing: Arc::clone(&outgoing),
         guard: Some(cancelled.clone().drop_guard()),
     };
     let up = PeerInput::Up { hello: Box::new(hello), link };
     if shared.inputs.send(up).await.is_err() {
         return; // The process ends.
     }
-    let writer = Writer { stream: write_half, queued_bytes, drained: Arc::clone(&shared.drained) };
-    let stop = cancelled.clone();
+    let (writer, stop) = (outgoing.run(Arc::clone(&shared.drained)), cancelled.clone());
     shared.writers.spawn(async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = writer.run(pieces) => stop.cancel(),
+            _ = writer => stop.cancel(),
         }
     });
-    let faults = shared.faults.clone();
     let long_frames = Arc::clone(&shared.long_frames);
     let reader = Reader { stream: read_half, tls, from, serial, name, faults, long_frames };
     let inputs = shared.inputs.clone();
@@ -146,45 +146,6 @@ pub(super) async fn start(
         }
         let _ = inputs.send(PeerInput::Down { from, serial }).await;
     });
-}
-
-struct Writer {
-    /// Shut down when both the link and this writer have ended.
-    stream: Arc<OwnedWriteHalf>,
-    queued_bytes: Arc<AtomicUsize>,
-    drained: Arc<Notify>,
-}
-
-impl Writer {
-    /// Runs until the link is dropped and everything is sent, or the connection breaks.
-    async fn run(self, mut pieces: mpsc::UnboundedReceiver<Piece>) {
-        while let Some(piece) = pieces.recv().await {
-            if let Some(due) = piece.due {
-                tokio::time::sleep_until(due).await;
-            }
-            let length = piece.bytes.len();
-            let sent = self.write_all(piece.bytes).await;
-            let before = self.queued_bytes.fetch_sub(length, Ordering::Relaxed);
-            if before > QUEUED_BYTES_LOW && before - length <= QUEUED_BYTES_LOW {
-                self.drained.notify_one();
-            }
-            if sent.is_err() {
-                return; // The reader sees it too, and tells.
-            }
-        }
-    }
-
-    async fn write_all(&self, mut bytes: Bytes) -> io::Result<()> {
-        while !bytes.is_empty() {
-            self.stream.writable().await?;
-            match self.stream.try_write(&bytes) {
-                Ok(sent) => bytes.advance(sent),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
 }
 
 struct Reader {
@@ -215,7 +176,7 @@ impl Reader {
             if !stamped.messages.is_empty() {
                 stamped.messages = self.suffer(stamped.messages).await;
                 let (from, serial, bytes) = (self.from, self.serial, before - buffer.len());
-                if bytes > PIECE_BYTES_MAX {
+                if bytes > LONG_BYTES {
                     let places = Arc::clone(&self.long_frames);
                     stamped.place = places.acquire_owned().await.ok();
                 }

@@ -3,17 +3,19 @@
 //! ```text
 //!  dial.rs ──┐ handshake.rs                 ┌─▶ reader ──▶ PeerInput ──▶ driver
 //!            ├──────────────▶ link.rs (TLS) ┤
-//!  accept.rs ┘                              └─◀ socket ◀── Bytes ◀────── Peers::send
+//!  accept.rs ┘                              └─◀ outgoing.rs ◀── backlog.rs ◀── Peers::send
 //! ```
 //!
 //! [`join`], [`verify`], [`report`], [`survey`] and [`snapshot`] use separate connections.
 
 pub(crate) mod accept;
 pub(crate) mod address;
+pub(crate) mod backlog;
 pub(crate) mod dial;
 mod handshake;
 pub(crate) mod join;
 pub(crate) mod link;
+mod outgoing;
 pub(crate) mod report;
 pub(crate) mod snapshot;
 mod strangers;
@@ -43,17 +45,16 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch}
 use tokio_util::task::TaskTracker;
 
 use crate::fault::Faults;
+use crate::peers::backlog::Lane;
 use crate::peers::dial::DialEvent;
-use crate::peers::link::Link;
+use crate::peers::link::{Encoded, Link};
 use crate::peers::strangers::Strangers;
 use crate::peers::survey::Surveyed;
 use crate::tls::NodeKey;
 use crate::upkeep::Files;
 
-/// If more bytes than this are waiting for one peer, clients are not read: it is better that they
-/// wait than that the peer loses writes. A peer that accepts nothing is disconnected after an
-/// election timeout.
-const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The serial of inputs that come from another connection of a peer. They count for its current link.
+const ANY_LINK: u64 = 0;
 
 /// The most batches of messages that wait for the driver. While there are so many, links are not
 /// read.
@@ -66,7 +67,7 @@ pub(crate) enum PeerInput {
     Up { hello: Box<Hello>, link: Link },
     /// It has sent messages, with this total size.
     Messages { from: NodeId, serial: u64, messages: Stamped, bytes: usize },
-    /// A long message is still arriving.
+    /// A long message, or a snapshot, is still arriving.
     Receiving { from: NodeId, serial: u64 },
     /// Its connection has ended.
     Down { from: NodeId, serial: u64 },
@@ -263,7 +264,7 @@ pub(crate) struct Shared {
     probes: Arc<Semaphore>,
     /// Places for long frames.
     pub(crate) long_frames: Arc<Semaphore>,
-    /// Notified when a link has room again.
+    /// Notified when the backlog of a link has shrunk.
     pub(crate) drained: Arc<Notify>,
     pub(crate) writers: TaskTracker,
 }
@@ -320,13 +321,16 @@ impl Shared {
 pub(crate) struct Peers {
     links: BTreeMap<NodeId, Link>,
     shared: Shared,
-    /// The buffer for the message that is being sent.
+    /// The buffers for the message that is being sent, and for the clock.
     frame: Vec<u8>,
+    stamp: Vec<u8>,
+    have_backlog: bool,
 }
 
 impl Peers {
     pub(crate) fn new(shared: Shared) -> Self {
-        Self { links: BTreeMap::new(), shared, frame: Vec::new() }
+        let (links, frame, stamp, have_backlog) = Default::default();
+        Self { links, shared, frame, stamp, have_backlog }
     }
 
     /// What the tasks around the links share.
@@ -349,7 +353,7 @@ impl Peers {
 
     /// Whether `serial` is the current link of `peer`, and not an earlier one.
     pub(crate) fn is_current(&self, peer: NodeId, serial: u64) -> bool {
-        self.links.get(&peer).is_some_and(|link| link.serial == serial)
+        self.links.get(&peer).is_some_and(|link| [link.serial, ANY_LINK].contains(&serial))
     }
 
     fn dialler(&self, event: DialEvent) {
@@ -365,28 +369,42 @@ impl Peers {
         backup: Option<LastBackup>,
         messages: Vec<Envelope<Message>>,
     ) {
-        let Self { links, shared: Shared { faults, .. }, frame } = self;
-        self.shared.clock.store(clock, Ordering::Relaxed);
-        let bytes_max = if faults.are_active() { 0 } else { PIECE_BYTES_MAX };
+        let Self { links, shared, frame, stamp, have_backlog } = self;
+        shared.clock.store(clock, Ordering::Relaxed);
+        if messages.is_empty() {
+            return;
+        }
+        let faults = Some(&shared.faults).filter(|faults| faults.are_active());
+        stamp.clear();
+        frame::encode_stamp(clock, backup, stamp);
         for Envelope { to, message } in &messages {
             frame::encode(message, frame);
+            let mut encoded = Encoded { message, frame, stamp, parcel: None };
             for peer in to.as_slice() {
-                let Some(link) = links.get_mut(peer) else { continue };
-                if link.piece.is_empty() {
-                    frame::encode_stamp(clock, backup, &mut link.piece);
+                if let Some(link) = links.get_mut(peer) {
+                    link.send(&mut encoded, faults);
                 }
-                link.piece.extend_from_slice(frame);
-                link.flush(bytes_max, faults);
             }
             frame.clear();
         }
-        links.values_mut().for_each(|link| link.flush(0, faults));
-        frame.shrink_to(PIECE_BYTES_MAX);
+        links.values_mut().for_each(Link::flush);
+        *have_backlog = !links.values().all(Link::is_idle);
+        frame.shrink_to(FRAME_KEPT_BYTES);
     }
 
-    /// Whether so much is waiting for a peer that clients must not be read.
-    pub(crate) fn are_congested(&self) -> bool {
-        self.links.values().any(|link| link.queued_bytes() > QUEUED_BYTES_MAX)
+    /// Whether anything waited for any link when messages were last sent. Only sending adds to that.
+    pub(crate) fn have_backlog(&self) -> bool {
+        self.have_backlog
+    }
+
+    /// The size of the messages that wait in a lane of the link to `peer`.
+    pub(crate) fn bytes_for(&self, peer: NodeId, lane: Lane) -> usize {
+        self.links.get(&peer).map_or(0, |link| link.bytes_in(lane))
+    }
+
+    /// The same of the link that has most.
+    pub(crate) fn most_bytes_in(&self, lane: Lane) -> usize {
+        self.links.values().map(|link| link.bytes_in(lane)).max().unwrap_or(0)
     }
 
     /// Waits until everything is sent.
@@ -400,5 +418,5 @@ impl Peers {
     }
 }
 
-/// The largest piece. A larger one would delay those after it.
-const PIECE_BYTES_MAX: usize = 256 * 1024;
+/// The memory that the buffer for messages keeps after a long one.
+const FRAME_KEPT_BYTES: usize = 256 * 1024;

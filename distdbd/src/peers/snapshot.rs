@@ -23,11 +23,14 @@ use common::identity::NodeId;
 use common::peer::frame::{self, Kind};
 use common::storage::snapshot::SnapshotError;
 use common::storage::{Owner, is_full};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::disk::snapshot::{self, Incoming};
+use crate::fault::Rate;
 use crate::peers::handshake::{self, Channel, HandshakeError};
-use crate::peers::{PeerInput, Shared, View};
+use crate::peers::link::RECEIVING_INTERVAL;
+use crate::peers::{ANY_LINK, PeerInput, Shared, View};
 use crate::tls::Tls;
 
 /// A transfer without progress for this long has failed; the core then begins another one.
@@ -36,10 +39,8 @@ const PROGRESS_TIME_MAX: Duration = Duration::from_secs(10);
 /// The size of a read or write.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// How long the receiver may take to check and read a complete snapshot.
-const READ_TIME_MAX: Duration = Duration::from_secs(120);
-
-/// How often to check meanwhile whether the receiver is still connected.
+/// The receiver takes as long as it needs to check and read a complete snapshot. This is how often
+/// the sender checks meanwhile whether it is still connected.
 const ANSWER_POLL: Duration = Duration::from_secs(1);
 
 /// Why a snapshot did not arrive.
@@ -57,7 +58,7 @@ enum TransferError {
     CutOff,
     #[error("the receiver's answer is invalid")]
     Answer,
-    #[error("the receiver disconnected or reads too slowly")]
+    #[error("the receiver disconnected")]
     Gone,
     #[error("this node is shutting down, or the transfer thread failed")]
     Ended,
@@ -118,15 +119,17 @@ pub(super) fn receiving() -> Arc<Semaphore> {
 
 async fn take(
     mut link: Transfer,
-    Hello { name, clock, .. }: Hello,
+    Hello { node: from, name, clock, .. }: Hello,
     owner: Owner,
     permit: OwnedSemaphorePermit,
     shared: Shared,
 ) {
-    let files = shared.files.clone();
+    let (files, inputs) = (shared.files.clone(), shared.inputs.clone());
     let receiving = tokio::task::spawn_blocking(move || {
         let mut incoming = Incoming::begin(&files.path, owner, files.sync)?;
-        link.receive(&mut incoming)?;
+        // On a thin link, the snapshot may crowd out the leader's heartbeats.
+        let tell = || drop(inputs.try_send(PeerInput::Receiving { from, serial: ANY_LINK }));
+        link.receive(&mut incoming, tell)?;
         Ok::<_, TransferError>((incoming.finish()?, link))
     });
     let outcome = match receiving.await.unwrap_or(Err(TransferError::Ended)) {
@@ -153,6 +156,8 @@ struct Transfer {
     /// What was decrypted, but not taken yet.
     rest: BytesMut,
     is_cut_off: Box<dyn Fn() -> bool + Send>,
+    /// The limit that a fault sets.
+    rate: Box<dyn Fn() -> Option<Rate> + Send>,
 }
 
 impl Transfer {
@@ -165,12 +170,18 @@ impl Transfer {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(PROGRESS_TIME_MAX))?;
         stream.set_write_timeout(Some(PROGRESS_TIME_MAX))?;
+        // This ends the wait for the answer if only this connection is dead.
+        let probes =
+            TcpKeepalive::new().with_time(PROGRESS_TIME_MAX).with_interval(ANSWER_POLL * 5);
+        SockRef::from(&stream).set_tcp_keepalive(&probes)?;
+        let (faults, name) = (shared.faults.clone(), peer.name.clone());
+        let rate = Box::new(move || faults.rate(&name));
         let (node, name, shared) = (peer.node, peer.name.clone(), shared.clone());
         let is_cut_off = Box::new(move || {
             shared.faults.is_cut_off(&name)
                 || shared.view.borrow().relations.get(&node) == Some(&Relation::Removed)
         });
-        Ok(Self { stream, tls, rest, is_cut_off })
+        Ok(Self { stream, tls, rest, is_cut_off, rate })
     }
 
     fn check_peer(&self) -> Result<(), TransferError> {
@@ -187,12 +198,17 @@ impl Transfer {
     ) -> Result<(), TransferError> {
         let mut piece = vec![0; PIECE_BYTES];
         loop {
-            let length = file.read(&mut piece)?;
+            let rate = (self.rate)();
+            let length = rate.map_or(PIECE_BYTES, Rate::slice_bytes).min(PIECE_BYTES);
+            let length = file.read(&mut piece[..length])?;
             if length == 0 {
                 break;
             }
             self.check_peer()?;
             self.stream.write_all(&self.tls.seal(&piece[..length]))?;
+            if let Some(rate) = rate {
+                std::thread::sleep(rate.time_for(length));
+            }
         }
         self.stream.shutdown(Shutdown::Write)?;
         self.hear(index, is_there)
@@ -200,9 +216,8 @@ impl Transfer {
 
     fn hear(mut self, index: u64, is_there: impl Fn() -> bool) -> Result<(), TransferError> {
         self.stream.set_read_timeout(Some(ANSWER_POLL))?;
-        let begun = Instant::now();
         let mut piece = [0; ANSWER_BYTES_MAX];
-        while begun.elapsed() < READ_TIME_MAX && is_there() {
+        while is_there() {
             self.check_peer()?;
             let frame = frame::decode(&self.rest, ANSWER_BYTES_MAX);
             if let Some(frame) = frame.map_err(|_| TransferError::Answer)? {
@@ -220,9 +235,10 @@ impl Transfer {
         Err(TransferError::Gone)
     }
 
-    /// Writes received bytes to `incoming`, beginning with those that came after the hello.
-    fn receive(&mut self, incoming: &mut Incoming) -> Result<(), TransferError> {
-        let mut piece = vec![0; PIECE_BYTES];
+    /// Writes received bytes to `incoming`, beginning with those that came after the hello. Calls
+    /// `tell` now and then while they arrive.
+    fn receive(&mut self, incoming: &mut Incoming, tell: impl Fn()) -> Result<(), TransferError> {
+        let (mut piece, mut told) = (vec![0; PIECE_BYTES], Instant::now());
         loop {
             incoming.write(&self.rest)?;
             self.rest.clear();
@@ -232,6 +248,10 @@ impl Transfer {
             }
             self.check_peer()?;
             self.tls.open(&piece[..length], &mut self.rest)?;
+            if told.elapsed() >= RECEIVING_INTERVAL {
+                told = Instant::now();
+                tell();
+            }
         }
     }
 
@@ -298,6 +318,7 @@ mod tests {
             tls,
             rest: BytesMut::new(),
             is_cut_off: Box::new(|| false),
+            rate: Box::new(|| None),
         };
         let dialler = TcpStream::connect(address).expect("it listens");
         let (accepted, _) = listener.accept().expect("it was dialled");
@@ -316,7 +337,7 @@ mod tests {
         let file = snapshot::frames(&from, OWNER, 7).expect("its own");
         let sending = thread::spawn(move || sender.send(7, file, || true));
         let mut incoming = Incoming::begin(&to, RECEIVER, false).expect("room");
-        receiver.receive(&mut incoming).expect("it comes");
+        receiver.receive(&mut incoming, || ()).expect("it comes");
         let received = incoming.finish().expect("whole");
         assert_eq!((received.last, received.state), (sent.last, sent.state));
         assert!(!sending.is_finished(), "it has not been acknowledged");
@@ -332,7 +353,7 @@ mod tests {
         sender.stream.write_all(&sender.tls.seal(b"not all")).expect("room in the socket");
         drop(sender);
         let mut incoming = Incoming::begin(dir.path(), RECEIVER, false).expect("room");
-        receiver.receive(&mut incoming).expect("it comes");
+        receiver.receive(&mut incoming, || ()).expect("it comes");
         assert!(incoming.finish().is_err());
         assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);
     }

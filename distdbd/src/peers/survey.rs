@@ -85,7 +85,10 @@ impl Surveyor {
         if self.faults.is_cut_off(&member.name) {
             return None;
         }
-        let stream = timeout(self.patience, address::connect(&member.address)).await.ok()?.ok()?;
+        // A slow name server must not make a running member look stopped.
+        let address = address::seen_from(&self.ours.hello.address, &member.address);
+        let addresses = address::look_up(&address).await.ok()?;
+        let stream = timeout(self.patience, address::race(addresses)).await.ok()?.ok()?;
         let opening = Channel::open(stream, self.ours.key.dial().ok()?);
         let channel = match timeout(self.patience, opening).await {
             Ok(Ok(channel)) => channel,

@@ -27,6 +27,6 @@ pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Share
 }
 
 async fn probe(address: &str, key: PublicKey, shared: &Shared) -> Result<(), HandshakeError> {
-    let channel = Channel::connect(address, &shared.key()).await?;
+    let channel = Channel::connect(address, &shared.view()).await?;
     if channel.peer == key { Ok(()) } else { Err(HandshakeError::Another) }
 }

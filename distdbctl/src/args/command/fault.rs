@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
 
-use crate::args::{duration_or_zero, offset};
+use crate::args::{duration_or_zero, offset, rate};
 
 /// `fault`.
 #[derive(Debug, Subcommand)]
@@ -47,6 +47,14 @@ pub(crate) enum Fault {
         probability: f64,
         #[command(flatten)]
         ways: Ways,
+    },
+    /// Limit what the node sends, as a thin link would
+    Rate {
+        /// The peer's name, or '*' for all
+        peer: String,
+        /// Bytes a second on each connection, such as 250K; at least 4K
+        #[arg(value_name = "SIZE", value_parser = rate)]
+        bytes: u32,
     },
     /// Slow down each sync of the node's disk
     Disk {

@@ -1,0 +1,136 @@
+//! Writes that wait for a slow link, before the core sees them.
+//!
+//! Entries and causal writes are sent only as fast as a member acknowledges them. Writes in
+//! broadcast mode and forwarded writes have no such limit, so they wait here while too many of their
+//! kind wait for a link. So do the later requests of their connections. Other clients are served.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use common::modes::Mode;
+use common::node::Node;
+use common::ops::request::Request;
+use common::raft::Raft;
+
+use crate::control::ClientInput;
+use crate::driver::Driver;
+use crate::peers::backlog::Lane;
+
+/// If more bytes than this wait for one peer, it is better that writers wait than that the peer
+/// loses writes. A peer that accepts nothing is disconnected after an election timeout.
+const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The same for long forwarded writes. It is lower, since reads and lease renewals can't overtake
+/// them on the link.
+const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
+
+/// A request that takes more room than this is long.
+const SHORT_BYTES_MAX: usize = 4 * 1024;
+
+/// What an input waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Gate {
+    /// Only for earlier inputs of its connection.
+    Open,
+    Broadcast,
+    Forward,
+    ForwardLong,
+}
+
+/// The inputs that wait. Each request has taken room, which limits their number and size.
+///
+/// Invariant: each connection in `inputs` is once in `turns`, at the gate of its first input.
+#[derive(Default)]
+pub(crate) struct Held {
+    inputs: BTreeMap<u64, VecDeque<(Gate, ClientInput)>>,
+    turns: BTreeMap<Gate, VecDeque<u64>>,
+}
+
+impl Held {
+    pub(super) fn is_empty(&self) -> bool {
+        self.inputs.is_empty()
+    }
+
+    fn hold(&mut self, connection: u64, gate: Gate, input: ClientInput) {
+        let inputs = self.inputs.entry(connection).or_default();
+        if inputs.is_empty() {
+            self.turns.entry(gate).or_default().push_back(connection);
+        }
+        inputs.push_back((gate, input));
+    }
+
+    fn release(&mut self, gate: Gate) -> Option<ClientInput> {
+        let connection = self.turns.get_mut(&gate)?.pop_front()?;
+        let inputs = self.inputs.get_mut(&connection).expect("it has a turn");
+        let (_, input) = inputs.pop_front().expect("it has a turn");
+        match inputs.front() {
+            Some((next, _)) => self.turns.entry(*next).or_default().push_back(connection),
+            None => drop(self.inputs.remove(&connection)),
+        }
+        Some(input)
+    }
+}
+
+impl Driver {
+    /// The next input of a client that need not wait.
+    pub(super) fn next_client_input(&mut self) -> Option<ClientInput> {
+        if let Some(gate) = self.opened_gate() {
+            return self.held.release(gate);
+        }
+        let input = self.client_inputs.try_recv().ok()?;
+        self.admit(input)
+    }
+
+    /// Returns the input, unless it has to wait.
+    pub(super) fn admit(&mut self, input: ClientInput) -> Option<ClientInput> {
+        if self.held.is_empty() && !self.peers.have_backlog() {
+            return Some(input);
+        }
+        let (connection, gate) = match &input {
+            ClientInput::Request { id, call, .. } => {
+                (id.connection, gate_of(&self.node, &call.request, input.bytes()))
+            }
+            ClientInput::Closed { connection } => (*connection, Gate::Open),
+            ClientInput::Opened { .. } | ClientInput::Answered { .. } | ClientInput::Scraped(_) => {
+                return Some(input);
+            }
+        };
+        if self.is_open(gate) && !self.held.inputs.contains_key(&connection) {
+            return Some(input);
+        }
+        self.held.hold(connection, gate, input);
+        None
+    }
+
+    /// Whether an input that has waited may go on.
+    pub(super) fn can_release(&self) -> bool {
+        self.opened_gate().is_some()
+    }
+
+    fn opened_gate(&self) -> Option<Gate> {
+        let awaited = self.held.turns.iter().filter(|(_, turns)| !turns.is_empty());
+        awaited.map(|(gate, _)| *gate).find(|gate| self.is_open(*gate))
+    }
+
+    fn is_open(&self, gate: Gate) -> bool {
+        let leader = self.node.raft().and_then(Raft::leader);
+        let forwarded = || leader.map_or(0, |leader| self.peers.bytes_for(leader, Lane::Asks));
+        match gate {
+            Gate::Open => true,
+            Gate::Broadcast => self.peers.most_bytes_in(Lane::Broadcast) <= QUEUED_BYTES_MAX,
+            Gate::Forward => forwarded() <= QUEUED_BYTES_MAX,
+            Gate::ForwardLong => forwarded() <= QUEUED_LONG_BYTES_MAX,
+        }
+    }
+}
+
+fn gate_of(node: &Node, request: &Request, bytes: usize) -> Gate {
+    if !request.is_write() {
+        return Gate::Open;
+    }
+    match node.mode_of_write(request) {
+        Mode::Broadcast => Gate::Broadcast,
+        Mode::Causal => Gate::Open,
+        Mode::Raft if bytes > SHORT_BYTES_MAX => Gate::ForwardLong,
+        Mode::Raft => Gate::Forward,
+    }
+}

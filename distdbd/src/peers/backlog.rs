@@ -1,0 +1,274 @@
+//! The messages that wait for a link that is slower than its sender.
+//!
+//! They wait in lanes, which take turns. So a message waits for those of its own lane, and for one
+//! turn of each other lane. Frames can't be interrupted: a turn has at least one, however long.
+//!
+//! No protocol relies on the order of messages in different lanes. Within a lane, it does:
+//!
+//! | lane | what would go wrong if one overtook another |
+//! |---|---|
+//! | `Log` | a follower refuses entries and heartbeats after a gap, and they are sent again |
+//! | `Asks` | the leader ignores a request whose number is below that of the last |
+//! | `Answers` | writes of a connection would be answered out of order |
+//! | `Causal`, `Broadcast` | a heartbeat declares the writes lost that it has overtaken |
+//!
+//! A leader's heartbeat can't overtake its entries, but a [`Backlog::beat`] stands in for it.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use common::desk::message::Message as Desk;
+use common::node::Message;
+use common::peer::frame;
+use common::raft::message::{Append, Message as Raft};
+use common::term::{EntryId, Term};
+use tokio::time::Instant;
+
+/// What a lane sends in its turn; the frame that exceeds it is the last. It fills a TLS record.
+const TURN_BYTES: usize = 16 * 1024;
+
+/// The memory that a waiting frame takes beyond its bytes.
+const PARCEL_BYTES: usize = 96;
+
+/// A kind of messages that stay in order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Short messages of consensus. They begin every turn.
+    Urgent,
+    Log,
+    Asks,
+    Answers,
+    Causal,
+    Broadcast,
+}
+
+const LANES: usize = Lane::Broadcast as usize + 1;
+
+impl Lane {
+    fn of(message: &Message) -> Self {
+        match message {
+            Message::Broadcast(_) => Self::Broadcast,
+            Message::Causal(_) => Self::Causal,
+            Message::Raft(Desk::Ask { .. }) => Self::Asks,
+            Message::Raft(Desk::Answer { .. } | Desk::Join(_) | Desk::JoinRefused(..)) => {
+                Self::Answers
+            }
+            Message::Raft(Desk::Raft(message)) => match message {
+                Raft::RequestVote { .. }
+                | Raft::Vote { .. }
+                | Raft::Appended(_)
+                | Raft::Hungry(_) => Self::Urgent,
+                Raft::Append(_)
+                | Raft::Fed(_)
+                | Raft::TimeoutNow { .. }
+                | Raft::Removed
+                | Raft::Diverged { .. }
+                | Raft::Everywhere(_)
+                | Raft::FeedFrom(_) => Self::Log,
+            },
+        }
+    }
+}
+
+/// An encoded message.
+#[derive(Debug, Clone)]
+pub(super) struct Parcel {
+    frame: Bytes,
+    lane: Lane,
+    /// If it is an `Append`: the same without entries, and whether it has any.
+    append: Option<Box<(Append, bool)>>,
+}
+
+impl Parcel {
+    pub(super) fn new(message: &Message, frame: &[u8]) -> Self {
+        let mut append = None;
+        if let Message::Raft(Desk::Raft(Raft::Append(it))) = message {
+            let head = Append { entries: Vec::new(), ..*it };
+            append = Some(Box::new((head, !it.entries.is_empty())));
+        }
+        Self { frame: Bytes::copy_from_slice(frame), lane: Lane::of(message), append }
+    }
+
+    fn bytes(&self) -> usize {
+        self.frame.len() + PARCEL_BYTES
+    }
+
+    /// Its term and the entry before it, if it has entries.
+    fn start(&self) -> Option<(Term, EntryId)> {
+        let (head, has_entries) = self.append.as_deref()?;
+        has_entries.then_some((head.term, head.prev))
+    }
+}
+
+/// The waiting messages of a link.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    lanes: [VecDeque<Parcel>; LANES],
+    /// Those that a fault holds back until a time, and all later ones.
+    delayed: VecDeque<(Instant, Parcel)>,
+    /// For each lane, including its delayed messages.
+    bytes: [usize; LANES],
+    /// The lane that had the last turn.
+    turn: usize,
+    /// The starts of the waiting messages that have entries.
+    starts: VecDeque<(Term, EntryId)>,
+    /// A heartbeat with the leader's latest round and commit index, which goes before the waiting
+    /// entries. It names the entry before them, so the follower finds no gap. Its answer confirms
+    /// reads (thesis §6.4) without waiting for these entries.
+    beat: Option<Append>,
+}
+
+impl Backlog {
+    pub(super) fn push(&mut self, parcel: Parcel) {
+        // A probe is never overtaken, since it is sent alone. The answer would end it too early.
+        if let Some((head, _)) = parcel.append.as_deref()
+            && let Some((term, prev)) = self.starts.front().copied()
+            && term == head.term
+            && self.starts.len() > 1
+        {
+            self.beat = Some(Append { prev, ..head.clone() });
+        }
+        self.starts.extend(parcel.start());
+        self.bytes[parcel.lane as usize] += parcel.bytes();
+        self.lanes[parcel.lane as usize].push_back(parcel);
+    }
+
+    pub(super) fn delay(&mut self, until: Instant, parcel: Parcel) {
+        self.bytes[parcel.lane as usize] += parcel.bytes();
+        self.delayed.push_back((until, parcel));
+    }
+
+    /// When the first delayed message is due.
+    pub(super) fn due(&self) -> Option<Instant> {
+        self.delayed.front().map(|(due, _)| *due)
+    }
+
+    /// Takes the first delayed message, if it is due.
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<Parcel> {
+        self.due().filter(|due| *due <= now)?;
+        let (_, parcel) = self.delayed.pop_front()?;
+        self.bytes[parcel.lane as usize] -= parcel.bytes();
+        Some(parcel)
+    }
+
+    /// Whether a lane has a message.
+    pub(super) fn has_turn(&self) -> bool {
+        self.lanes.iter().any(|lane| !lane.is_empty())
+    }
+
+    /// Appends the frames of the next turn to `out`.
+    pub(super) fn take_turn(&mut self, out: &mut Vec<u8>) {
+        if let Some(beat) = self.beat.take() {
+            frame::encode(&Message::Raft(Desk::Raft(Raft::Append(beat))), out);
+        }
+        self.take_from(Lane::Urgent as usize, out);
+        let mut in_turn = (1..=LANES).map(|step| (self.turn + step) % LANES);
+        let is_next = |at: &usize| *at != Lane::Urgent as usize && !self.lanes[*at].is_empty();
+        if let Some(lane) = in_turn.find(is_next) {
+            self.turn = lane;
+            self.take_from(lane, out);
+        }
+    }
+
+    fn take_from(&mut self, lane: usize, out: &mut Vec<u8>) {
+        let end = out.len() + TURN_BYTES;
+        while out.len() < end
+            && let Some(parcel) = self.lanes[lane].pop_front()
+        {
+            self.bytes[lane] -= parcel.bytes();
+            if parcel.start().is_some() {
+                self.starts.pop_front();
+            }
+            out.extend_from_slice(&parcel.frame);
+        }
+        if self.lanes[lane].is_empty() {
+            self.lanes[lane].shrink_to(TURN_BYTES / PARCEL_BYTES);
+        }
+    }
+
+    /// The memory that the messages of a lane take.
+    pub(super) fn bytes_in(&self, lane: Lane) -> usize {
+        self.bytes[lane as usize]
+    }
+
+    /// The same of all lanes.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.iter().sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::desk::message::Ask;
+    use common::raft::log::{Entry, Payload};
+    use common::sizes::FRAME_BYTES_MAX;
+    use common::term::{Ballot, Index, Stamp};
+
+    use super::*;
+
+    #[test]
+    fn a_vote_and_a_forwarded_read_overtake_entries() {
+        let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
+        let read = ask(1, Ask::Read);
+        let sent = sent(&[append(1, 0, 1, 1), append(1, 1, 1, 1), read.clone(), vote.clone()]);
+        assert_eq!(sent, [vote, append(1, 0, 1, 1), read, append(1, 1, 1, 1)]);
+    }
+
+    #[test]
+    fn forwarded_requests_stay_in_order() {
+        let write = |number| ask(number, Ask::Propose(vec![0; TURN_BYTES].into()));
+        let asks = [write(1), write(2), ask(3, Ask::Read)];
+        assert_eq!(sent(&asks), asks);
+    }
+
+    #[test]
+    fn the_latest_round_goes_before_waiting_entries_and_leaves_no_gap() {
+        let waiting =
+            [append(1, 5, 1, 1), append(1, 6, 1, 1), append(1, 7, 0, 2), append(1, 7, 0, 3)];
+        assert_eq!(sent(&waiting), [&[append(1, 5, 0, 3)], waiting.as_slice()].concat());
+    }
+
+    #[test]
+    fn no_round_overtakes_a_probe_or_the_entries_of_another_term() {
+        let probe = [append(1, 5, 1, 1), append(1, 5, 0, 2), append(1, 5, 0, 3)];
+        assert_eq!(sent(&probe), probe);
+        let terms = [append(1, 5, 1, 1), append(1, 6, 1, 1), append(3, 4, 0, 1)];
+        assert_eq!(sent(&terms), terms);
+    }
+
+    /// The order in which these leave, if they all wait.
+    fn sent(messages: &[Message]) -> Vec<Message> {
+        let (mut backlog, mut out) = (Backlog::default(), Vec::new());
+        for message in messages {
+            frame::encode(message, &mut out);
+            backlog.push(Parcel::new(message, &std::mem::take(&mut out)));
+        }
+        while backlog.has_turn() {
+            backlog.take_turn(&mut out);
+        }
+        assert_eq!((backlog.bytes(), backlog.starts.len()), (0, 0));
+        let mut rest = out.as_slice();
+        let next = || {
+            let frame = frame::decode(rest, FRAME_BYTES_MAX).expect("valid")?;
+            rest = &rest[frame.length..];
+            Some(frame.message().expect("a message"))
+        };
+        std::iter::from_fn(next).collect()
+    }
+
+    /// Each entry fills a turn.
+    fn append(term: u64, prev: u64, entries: usize, round: u64) -> Message {
+        let (term, command) = (Term(term), vec![0; TURN_BYTES].into());
+        let entry = Entry { term, payload: Payload::Written { stamp: Stamp::default(), command } };
+        let (prev, entries) = (EntryId { term, index: Index(prev) }, vec![entry; entries]);
+        raft(Raft::Append(Append { term, prev, entries, commit: Index(0), round, has_room: true }))
+    }
+
+    fn ask(ask: u64, what: Ask) -> Message {
+        Message::Raft(Desk::Ask { ask, term: Term(1), what })
+    }
+
+    fn raft(message: Raft) -> Message {
+        Message::Raft(Desk::Raft(message))
+    }
+}
