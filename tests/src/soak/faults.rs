@@ -34,7 +34,10 @@ pub enum Kind {
     Delay,
     Drop,
     Duplicate,
+    ThinLink,
+    ThinLinks,
     SlowDisk,
+    SlowDisks,
     Clock,
     Hostile,
     FullDisk,
@@ -48,7 +51,7 @@ pub enum Kind {
 
 impl Kind {
     /// All there are.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 26] = [
         Self::Kill,
         Self::KillAll,
         Self::Terminate,
@@ -62,7 +65,10 @@ impl Kind {
         Self::Delay,
         Self::Drop,
         Self::Duplicate,
+        Self::ThinLink,
+        Self::ThinLinks,
         Self::SlowDisk,
+        Self::SlowDisks,
         Self::Clock,
         Self::Hostile,
         Self::FullDisk,
@@ -90,7 +96,10 @@ impl Kind {
             Self::Delay => "slow links",
             Self::Drop => "lossy links",
             Self::Duplicate => "frames twice",
+            Self::ThinLink => "thin links of one",
+            Self::ThinLinks => "thin links of all",
             Self::SlowDisk => "slow disk",
+            Self::SlowDisks => "slow disks of all",
             Self::Clock => "wall clock off",
             Self::Hostile => "strangers",
             Self::FullDisk => "full disk",
@@ -214,8 +223,10 @@ impl<'a> Mischief<'a> {
             | Kind::Delay
             | Kind::Drop
             | Kind::Duplicate
-            | Kind::SlowDisk
             | Kind::Clock => self.disturb(scene, kind, victim),
+            Kind::ThinLink | Kind::ThinLinks | Kind::SlowDisk | Kind::SlowDisks => {
+                self.slow_down(scene.machines, kind, victim);
+            }
             Kind::Hostile => {
                 let address = scene.machines.cluster.address(victim);
                 hostile::write(&address, self.dice);
@@ -293,7 +304,6 @@ impl<'a> Mischief<'a> {
             Kind::Delay => cluster.fault(victim, FaultKind::Delay(ms(self.dice, 150)), &[]),
             Kind::Drop => cluster.fault(victim, FaultKind::Drop(0.15), &[]),
             Kind::Duplicate => cluster.fault(victim, FaultKind::Duplicate(0.3), &[]),
-            Kind::SlowDisk => cluster.fault(victim, FaultKind::Disk(ms(self.dice, 100)), &[]),
             Kind::Clock => {
                 let offset = self.dice.below(20_000) as i64 - 10_000;
                 cluster.fault(victim, FaultKind::Clock(offset), &[]);
@@ -304,6 +314,10 @@ impl<'a> Mischief<'a> {
             | Kind::Terminate
             | Kind::PauseShort
             | Kind::PauseLong
+            | Kind::ThinLink
+            | Kind::ThinLinks
+            | Kind::SlowDisk
+            | Kind::SlowDisks
             | Kind::Hostile
             | Kind::FullDisk
             | Kind::PowerCut
@@ -319,6 +333,25 @@ impl<'a> Mischief<'a> {
         }
         if kind == Kind::NoMajority {
             scene.pulse.expect();
+        }
+    }
+
+    /// Syncs of up to 700 ms, or links of 0.5 to 5 Mbit/s: of one node, or of all.
+    fn slow_down(&mut self, machines: &Machines, kind: Kind, victim: usize) {
+        let cluster = &machines.cluster;
+        let disk = FaultKind::Disk(Duration::from_millis(self.dice.pick(&[10, 100, 300, 700])));
+        let rate = FaultKind::Rate(self.dice.pick(&[62_500, 250_000, 625_000]));
+        let fault = if matches!(kind, Kind::SlowDisk | Kind::SlowDisks) { disk } else { rate };
+        for node in 0..machines.members {
+            if node == victim || matches!(kind, Kind::SlowDisks | Kind::ThinLinks) {
+                cluster.fault(node, fault, &[]);
+            } else if kind == Kind::ThinLink {
+                cluster.fault(node, fault, &[victim]);
+            }
+        }
+        self.last(2_000, 8_000);
+        for node in 0..machines.members {
+            cluster.fault(node, FaultKind::Heal, &[]);
         }
     }
 
