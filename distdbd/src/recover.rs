@@ -24,6 +24,7 @@ use crate::disk::keyring::Keyring;
 use crate::disk::untouched::Untouched;
 use crate::disk::{self, DataDir};
 use crate::fault::Faults;
+use crate::peers::address::seen_from;
 use crate::peers::survey::{Caller, Surveyor, reacts};
 use crate::peers::{self, View};
 use crate::place;
@@ -90,7 +91,7 @@ impl Recover {
         let mut plan = Plan::new(&own, &survey, &self.summaries);
         if matches!(plan.objection(), Some(it @ Objection::Unresponsive(_)) if self.is_stopped_by(it))
         {
-            give_up_frozen(&mut survey)?;
+            give_up_frozen(&mut survey, &surveyor.ours.hello.address)?;
             plan = Plan::new(&own, &survey, &self.summaries);
         }
         if self.plan {
@@ -212,7 +213,7 @@ impl Recover {
 
 /// Waits for the members that accept connections, but have not answered. Unless one of them reacts,
 /// they count as gone.
-fn give_up_frozen(survey: &mut Survey) -> Result<(), Failure> {
+fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), Failure> {
     let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
     let (names, seconds) = (silent.iter().map(|it| it.name.as_str()), FROZEN_AFTER.as_secs());
     let names = names.collect::<Vec<_>>().join(", ");
@@ -221,7 +222,7 @@ fn give_up_frozen(survey: &mut Survey) -> Result<(), Failure> {
     ));
     let runtime = runtime()?;
     let is_any_alive = runtime.block_on(async {
-        let addresses = silent.iter().map(|member| member.address.clone());
+        let addresses = silent.iter().map(|member| seen_from(own_address, &member.address));
         let mut probes: JoinSet<_> =
             addresses.map(|it| async move { reacts(&it, FROZEN_AFTER).await }).collect();
         while let Some(reacted) = probes.join_next().await {

@@ -85,6 +85,7 @@ impl Driver {
         let Some(until) = self.ending else { return false };
         let is_done = !self.node.is_handing_over()
             && self.client_inputs.is_empty()
+            && self.held.is_empty()
             && self.clients.are_answered();
         is_done || until <= Instant::now()
     }
@@ -97,7 +98,7 @@ impl Driver {
         while let Ok(Some(input)) =
             tokio::time::timeout(LAST_REQUESTS_TIME_MAX, self.client_inputs.recv()).await
         {
-            if let ClientInput::Request { .. } = input {
+            if let Some(input @ ClientInput::Request { .. }) = self.admit(input) {
                 self.on_client(input, &mut effects);
             }
         }

@@ -41,7 +41,7 @@ pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
 
 /// A peer's address, for a node whose own is `own`. The interface in a link-local address is the
 /// peer's, and may have another name here. A node that is itself on a link uses its own interface.
-pub(super) fn seen_from(own: &str, address: &str) -> String {
+pub(crate) fn seen_from(own: &str, address: &str) -> String {
     let parts = |address: &'_ str| {
         let (host, port) = address.split_once("]:")?;
         host.split_once('%').map(|(ip, zone)| [ip, zone, port].map(str::to_owned))
