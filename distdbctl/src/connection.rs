@@ -217,6 +217,9 @@ impl Connection {
             ssh.on_heard();
             self.probe.iter().for_each(|probe| probe.lock().silent_ticks = 0);
         }
+        if let Some(ssh) = &mut self.ssh {
+            ssh.is_suspect = self.probe.as_ref().is_some_and(Probe::is_unanswered);
+        }
         match read {
             Ok(_) if self.line.last() == Some(&b'\n') => {
                 self.line.pop();

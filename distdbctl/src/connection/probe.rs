@@ -63,6 +63,11 @@ impl Probe {
         self.state.lock().expect("no holder panics")
     }
 
+    /// Whether a probe has had no answer for a tick or more.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.lock().silent_ticks > PROBE_TICKS
+    }
+
     /// Whether it has shut the connection down.
     pub(super) fn has_given_up(&self) -> bool {
         self.lock().has_given_up

@@ -57,6 +57,8 @@ pub(super) struct Ssh {
     unanswered: Option<Instant>,
     /// The value of [`HANGS`] when something last arrived.
     hangs: u32,
+    /// Whether a probe was unanswered at the last read.
+    pub(super) is_suspect: bool,
 }
 
 impl Ssh {
@@ -77,7 +79,8 @@ impl Ssh {
 impl Drop for Ssh {
     fn drop(&mut self) {
         let Some(mut child) = self.child.take() else { return };
-        if self.unanswered.is_some_and(|since| since.elapsed() >= UNANSWERED_MAX) {
+        let is_late = self.unanswered.is_some_and(|since| since.elapsed() >= UNANSWERED_MAX);
+        if is_late || self.is_suspect {
             self.on_dead();
         }
         if self.hangs != HANGS.load(Ordering::Relaxed) {
@@ -121,7 +124,7 @@ pub(super) fn open(
     if greeting.is_err() {
         let _ = ssh.kill(); // It may have ended by itself.
     }
-    connection.ssh = Some(Ssh { child: Some(ssh), unanswered: None, hangs });
+    connection.ssh = Some(Ssh { child: Some(ssh), unanswered: None, hangs, is_suspect: false });
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
         Ok(Greeting::Connected) => return Ok(connection),
