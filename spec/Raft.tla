@@ -112,9 +112,10 @@ TermAt(s, i) == IF i = 0 THEN 0 ELSE s[i].term
 LastTerm(s) == TermAt(s, Len(s))
 
 \* Up to where two logs are the same; by LogMatching, their terms tell that.
-RECURSIVE CommonUpTo(_, _, _)
-CommonUpTo(s, t, i) == IF TermAt(s, i) = TermAt(t, i) THEN i ELSE CommonUpTo(s, t, i - 1)
-Common(s, t) == CommonUpTo(s, t, Min(Len(s), Len(t)))
+Common(s, t) ==
+    LET end == Min(Len(s), Len(t)) IN
+    CHOOSE i \in 0..end :
+        TermAt(s, i) = TermAt(t, i) /\ \A j \in (i + 1)..end : s[j].term # t[j].term
 
 \* A configuration takes effect where it is appended, committed or not.
 ChangesIn(s) == {i \in 1..Len(s) : s[i].config # NoConfig}

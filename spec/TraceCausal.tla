@@ -222,7 +222,7 @@ IsCollect ==
     /\ Is("Collect")
     /\ LET done == SetOf(Line.done) IN
        /\ done # {} /\ done \subseteq mem[Line.n].log
-       /\ \A i \in done : roster[Line.n] \subseteq Holders(Line.n, i)
+       /\ done = {i \in done : roster[Line.n] \subseteq Holders(Line.n, i)}
        /\ Release(Line.n, done)
     /\ UNCHANGED traceVars
 

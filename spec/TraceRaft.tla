@@ -69,13 +69,13 @@ TraceInit ==
 (* What a step tells of logs and messages.                                 *)
 (***************************************************************************)
 
-\* Has s these entries behind `prev`, and that one there?
+\* Has s these entries behind `prev`, and that one there?  Not with \A: in an
+\* action, TLC needs stack for each element of that.
 Carries(s, e) ==
     /\ e.prev + Len(e.entries) <= Len(s)
     /\ TermAt(s, e.prev) = e.prev_term
-    /\ \A i \in 1..Len(e.entries) :
-           /\ s[e.prev + i].term = e.entries[i].term
-           /\ s[e.prev + i].request = e.entries[i].request
+    /\ {i \in 1..Len(e.entries) : \/ s[e.prev + i].term # e.entries[i].term
+                                  \/ s[e.prev + i].request # e.entries[i].request} = {}
 
 Post(number, m) == mail' = (number :> m) @@ mail
 
