@@ -71,7 +71,8 @@ impl World {
         machine.relations = node.relations();
         if !machine.is_stranger {
             self.trust.judge(node, &outbox)?;
-            self.judge.on_round(machine.host.id(), &inputs, &records, &outbox, node)?;
+            let verdict = self.judge.on_round(machine.host.id(), &inputs, &records, &outbox, node);
+            self.recorder.defer(verdict)?;
         }
         self.deliver(index, outbox)?;
         if self.machines[index].is_up() {

@@ -103,7 +103,8 @@ pub fn run(lab: Lab, seed: u64, recording: Recording) -> Outcome {
         },
         Err(violation) => Err(violation),
     };
+    let violation = world.recorder.deferred.take().or(verdict.err());
     let (hash, lines, trace) = world.recorder.finish();
-    let (statistics, violation) = (world.statistics, verdict.err());
+    let statistics = world.statistics;
     Outcome { profile, statistics, violation, hash, lines, trace }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use xxhash_rust::xxh3::Xxh3;
 
+use common::check::Violation;
 use common::identity::{NodeId, NodeName};
 use common::observe::Observed;
 use common::time::Time;
@@ -26,6 +27,8 @@ pub(super) struct Recorder {
     hash: Option<Xxh3>,
     lines: Vec<String>,
     trace: Option<Vec<Line>>,
+    /// The first violation after which a traced run went on.
+    pub(super) deferred: Option<Violation>,
 }
 
 impl fmt::Debug for Recorder {
@@ -38,7 +41,7 @@ impl Recorder {
     pub(super) fn new(recording: Recording) -> Self {
         let hash = (recording == Recording::Everything).then(Xxh3::new);
         let trace = (recording == Recording::Trace).then(Vec::new);
-        Self { hash, lines: Vec::new(), trace }
+        Self { hash, lines: Vec::new(), trace, deferred: None }
     }
 
     pub(super) fn is_on(&self) -> bool {
@@ -65,6 +68,15 @@ impl Recorder {
 
     pub(super) fn is_tracing(&self) -> bool {
         self.trace.is_some()
+    }
+
+    /// A traced run goes on after a node has done wrong: only its effect on others shows in a trace.
+    pub(super) fn defer(&mut self, verdict: Result<(), Violation>) -> Result<(), Violation> {
+        if !self.is_tracing() {
+            return verdict;
+        }
+        self.deferred = self.deferred.take().or(verdict.err());
+        Ok(())
     }
 
     /// The hash of all that was taken down, its words, and the trace.

@@ -28,6 +28,8 @@ impl Names {
             if line.ev == "ProposeConfiguration" {
                 // Who knocked and was never taken in has told nothing.
                 line.node("removed")?.into_iter().for_each(|node| found.add(node));
+                // Nor has a member that was added just before the trace ends.
+                line.nodes("members")?.into_iter().for_each(|node| found.add(node));
             }
         }
         Ok(found)
