@@ -140,6 +140,8 @@ impl Causal {
         if self.is_puller_full(false) {
             return;
         }
+        // An earlier copy may still wait, if there was no room for it when it became due.
+        self.incoming.remove(write.dot);
         self.apply(now, write, Arrival::From(from), effects);
         self.deliver_waiting(now, effects);
     }

@@ -2,6 +2,7 @@
 
 use super::asking::*;
 use super::*;
+use crate::protocol::allowance::Allowance;
 
 /// L18: "write a then b on node1, node2 must not show b without a", with three nodes, two of which
 /// have a slow link.
@@ -56,6 +57,25 @@ fn what_overtakes_waits() {
     cluster.live(4);
     assert_eq!(cluster.values(2, "k"), Vec::<String>::new());
     cluster.assert_equal();
+}
+
+/// A waiting write becomes due when there is no room for it, and then arrives again. Found by the
+/// trace check: its first copy waited for ever.
+#[test]
+fn a_write_that_arrives_again_no_longer_waits() {
+    let mut cluster = Cluster::of(2);
+    cluster.put(1, "k", "old");
+    cluster.put(1, "k", "new");
+    let writes: Vec<_> = cluster.node(1).log.iter().cloned().collect();
+    let node = cluster.nodes.get_mut(&2).expect("a member");
+    let mut effects = Effects::default();
+    effects.allowance = Allowance::of(0);
+    let waiting = [1, 0, 1].map(|nth| {
+        let message = Message::Writes { writes: vec![writes[nth].clone()], is_urgent: false };
+        node.step(cluster.now, Input::Message { from: NodeId(1), message }, &mut effects);
+        node.status().waiting
+    });
+    assert_eq!(waiting, [1, 1, 0]);
 }
 
 #[test]
