@@ -91,6 +91,7 @@ fn run(
         .args(["-C".as_ref(), folder.as_os_str()])
         .args([&spec, "-config", &config])
         .args(options)
+        .envs(java_options(behaviours).map(|options| ("TLC_JAVA", options)))
         .output()?;
     let told = String::from_utf8_lossy(&output.stdout).into_owned();
     fs::write(folder.join("tlc.log"), &told)?;
@@ -106,6 +107,14 @@ fn run(
             )))
         }
     }
+}
+
+/// A short run takes half the processor time without Java's second compiler and parallel collector.
+fn java_options(behaviours: &[Behaviour]) -> Option<&'static str> {
+    const SHORT_STEPS_MAX: usize = 100_000;
+    let steps: usize = behaviours.iter().map(|behaviour| behaviour.steps.len()).sum();
+    let is_wanted = steps <= SHORT_STEPS_MAX && std::env::var_os("TLC_JAVA").is_none();
+    is_wanted.then_some("-XX:+UseSerialGC -XX:TieredStopAtLevel=1")
 }
 
 fn states_in(told: &str) -> u64 {

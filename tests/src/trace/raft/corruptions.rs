@@ -61,12 +61,20 @@ const WAYS: &[Way] = &[
     way("more is acknowledged than is there", "SendAppended", is_ok, |lines, at| {
         add(lines, at, "index");
     }),
-    way("an answer is before its sync", "Sync", is_acknowledged, end_after_answer),
-    way("a vote arrives before its sync", "HandleVote", is_just_saved, end_after_vote),
-    way("a leader counts itself before its sync", "Sync", commits, end_after_commit),
+    way("an answer is before its sync", "Sync", is_acknowledged, |lines, at| {
+        end_after_answer(lines, at);
+    }),
+    way("a vote arrives before its sync", "HandleVote", is_just_saved, |lines, at| {
+        end_after_vote(lines, at);
+    }),
+    way("a leader counts itself before its sync", "Sync", commits, |lines, at| {
+        end_after_commit(lines, at);
+    }),
     way("a sync has no beginning", "BeginSync", is_ended, remove),
     way("a sync does not end", "Sync", is_acknowledged, remove),
-    way("a sync covers what came after its beginning", "Sync", is_overtaken, cover_all),
+    way("a sync covers what came after its beginning", "Sync", is_overtaken, |lines, at| {
+        cover_all(lines, at);
+    }),
     // Nobody has ever sent that: one entry more may have been acknowledged by another message.
     way("more is acknowledged than was", "HandleAppended", is_ok, |lines, at| {
         lines[at].fields["index"] = json!(1_000_000);
@@ -180,24 +188,24 @@ fn end_after(lines: &mut [Line], at: usize, after: Option<usize>) {
     }
 }
 
-fn end_after_answer(lines: &mut Vec<Line>, at: usize) {
+fn end_after_answer(lines: &mut [Line], at: usize) {
     let answer = next_of(lines, at, &["SendAppended"]);
     end_after(lines, at, answer);
 }
 
-fn end_after_commit(lines: &mut Vec<Line>, at: usize) {
+fn end_after_commit(lines: &mut [Line], at: usize) {
     let commit = next_of(lines, at, &["AdvanceCommit"]);
     end_after(lines, at, commit);
 }
 
-fn end_after_vote(lines: &mut Vec<Line>, at: usize) {
+fn end_after_vote(lines: &mut [Line], at: usize) {
     if let Some(sync) = syncs_of_voter(lines, at).first() {
         end_after(lines, *sync, Some(at));
     }
 }
 
 /// The sync reports the log as it is at its end.
-fn cover_all(lines: &mut Vec<Line>, at: usize) {
+fn cover_all(lines: &mut [Line], at: usize) {
     if let Some(state) = next_of(lines, at, &["RaftState"]) {
         lines[at].fields["last"] = lines[state].fields["last"].clone();
     }
