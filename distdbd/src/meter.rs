@@ -1,7 +1,8 @@
 //! Counts and times the requests of clients, and logs the slow ones.
 //!
-//! The node has one thread. So the time of a request is divided like that of the whole loop
-//! meanwhile: it waits for the disk, waits for input from its peers, or works.
+//! The time of a request is divided like that of the whole loop meanwhile: it waits or works. If
+//! the end of a sync lets the answer leave, the request has waited for the disk: for that sync, and
+//! the one before it. Any other waiting was for peers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -28,6 +29,10 @@ pub(crate) struct Meter {
     pub(crate) reads: Histogram,
     pub(crate) writes: Histogram,
     pub(crate) syncs: Histogram,
+    /// The times of the last two syncs.
+    last_syncs: [Duration; 2],
+    /// Whether the last one has ended in this round of the loop.
+    pub(crate) has_synced: bool,
     /// How long the loop has waited for input.
     pub(crate) idle: Duration,
     pub(crate) failures: BTreeMap<ErrorCode, u64>,
@@ -46,8 +51,7 @@ pub(crate) struct Stopwatch {
     kind: Kind,
     read_at: Instant,
     queued: Duration,
-    /// The totals of the loop at that time.
-    sync_us: u64,
+    /// The total of the loop at that time.
     idle: Duration,
 }
 
@@ -66,8 +70,13 @@ impl Meter {
             }
             self.recent.push_back((read_at, keys));
         }
-        let (queued, sync_us, idle) = (read_at.elapsed(), self.syncs.sum_us, self.idle);
-        Stopwatch { op, kind, read_at, queued, sync_us, idle }
+        Stopwatch { op, kind, read_at, queued: read_at.elapsed(), idle: self.idle }
+    }
+
+    /// Counts a sync.
+    pub(crate) fn on_synced(&mut self, took: Duration) {
+        self.syncs.add(took);
+        (self.last_syncs, self.has_synced) = ([self.last_syncs[1], took], true);
     }
 
     /// Counts an answer.
@@ -97,8 +106,9 @@ impl Meter {
             return;
         }
         let logged = self.logged.replace((Instant::now(), self.slow));
-        let disk = Duration::from_micros(self.syncs.sum_us - begun.sync_us);
-        let peers = self.idle - begun.idle;
+        let syncs = if self.has_synced { self.last_syncs.iter().sum() } else { Duration::ZERO };
+        let disk = syncs.min(took.saturating_sub(begun.queued));
+        let peers = (self.idle - begun.idle).saturating_sub(disk);
         tracing::warn!(
             op = begun.op,
             outcome = failure.map_or("ok", ErrorCode::as_str),

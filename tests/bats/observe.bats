@@ -84,6 +84,8 @@ is_fed() {
     ctl fault disk 60s
     background ctl put a 1
     eventually refute ctl live --timeout 300ms
+    expect 7 ctl live
+    expect 7 ctl health
     eventually is_fed $(($(grep -o WATCHDOG=1 told | wc -l) + 10))
 }
 

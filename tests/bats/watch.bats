@@ -171,8 +171,10 @@ watch_once() {
 @test "C9: a put that is interrupted says that its outcome is unknown" {
     kill -STOP "${pids[node1]}"
     background eval 'exec env --default-signal=INT "$bin/distdbctl" put key value 2>err'
-    is_connected() { find "/proc/$helper/fd" -lname 'socket:*' | grep -q .; }
-    eventually is_connected
+    is_waiting() {
+        find "/proc/$helper/fd" -lname 'socket:*' | grep -q . && grep -q '^State:.S' "/proc/$helper/status"
+    }
+    eventually is_waiting
     kill -INT "$helper"
     code=0
     wait "$helper" || code=$?

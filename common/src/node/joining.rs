@@ -15,6 +15,7 @@ use crate::identity::{Keys, NodeId, NodeName};
 use crate::invitation::{Denial, Ticket};
 use crate::node::Node;
 use crate::observe::Event;
+use crate::protocol::held::Needs;
 use crate::protocol::{Effects, Input, Task};
 use crate::time::Time;
 
@@ -87,7 +88,8 @@ impl Node {
     ) {
         let node = hello.node;
         let reception = self.receive(now, hello, ticket, effects);
-        effects.task(Task::Receive(node, reception.unwrap_or_else(Reception::Refused)));
+        let task = Task::Receive(node, reception.unwrap_or_else(Reception::Refused));
+        effects.needing(Needs::Identity, |effects| effects.task(task));
     }
 
     fn receive(

@@ -47,8 +47,9 @@ impl Node {
         ]
     }
 
-    pub(super) fn live(&self) -> Reply {
-        Reply::Check(Check { ok: true, reason: format!("{} answers", self.config.name) })
+    pub(super) fn live(&self, now: Time) -> Reply {
+        let check = Check { ok: true, reason: format!("{} answers", self.config.name) };
+        Reply::Check(self.unless_hanging(now, check))
     }
 
     /// The answer to `status`.
@@ -133,7 +134,7 @@ impl Node {
     }
 
     pub(super) fn health(&self, now: Time) -> Health {
-        let Check { ok, mut reason } = self.check_members();
+        let Check { ok, mut reason } = self.unless_hanging(now, self.check_members());
         let age = self.backup_age(now);
         if let Some(age) = age {
             let age = humantime::format_duration(Duration::from_secs(age.as_secs()));

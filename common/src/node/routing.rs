@@ -232,7 +232,7 @@ impl Node {
             Request::AccessCheck(inquiry) => self.inquire(&inquiry),
             Request::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
             Request::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
-            Request::Live => Ok(self.live()),
+            Request::Live => Ok(self.live(now)),
             Request::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
             }
@@ -243,7 +243,7 @@ impl Node {
             }
             Request::Status => Ok(Reply::Status(Box::new(self.status(now)))),
             Request::Members => Ok(Reply::Members(self.members())),
-            Request::Ready => Ok(Reply::Check(self.readiness())),
+            Request::Ready => Ok(Reply::Check(self.unless_hanging(now, self.readiness()))),
             Request::Health => Ok(Reply::Health(self.health(now))),
             Request::Explain(it) => self.explain(now, it.key.as_ref(), it.purpose),
             // The driver answers these: it has the links, their faults, and the recent events.

@@ -21,11 +21,17 @@ use std::time::Duration;
 use crate::causal::Causal;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::status::Check;
 use crate::protocol::held::{Held, Needs, Saving, Wait};
 use crate::protocol::{Effects, Group, Input, Outbox, Protocol};
-use crate::raft::Raft;
 use crate::storage::Save;
 use crate::time::Time;
+
+/// A disk hangs if a sync takes longer than a client waits by default.
+const HANG_TIME: Duration = Duration::from_secs(5);
+
+/// An older sync says nothing about the disk.
+const RECENT: Duration = Duration::from_secs(60);
 
 /// The result of [`Node::submit`].
 #[derive(Debug)]
@@ -46,8 +52,8 @@ pub(super) struct Syncing {
     running: Option<Running>,
     /// The number of groups so far.
     groups: u64,
-    /// How long the last one took.
-    took: Duration,
+    /// When the last one ended, and how long it took.
+    last: (Time, Duration),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -104,7 +110,7 @@ impl Node {
         let Some(running) = self.syncing.running.take_if(|running| running.group == group) else {
             return;
         };
-        self.syncing.took = now.since(running.since);
+        self.syncing.last = (now, now.since(running.since));
         self.syncing.held.release();
         self.step_all(now, &Input::Durable(group), effects);
     }
@@ -128,19 +134,30 @@ impl Node {
         self.syncing.running.is_some()
     }
 
-    /// How long the last sync took, or the running one so far if that is longer.
+    /// How long the running sync has taken so far.
+    pub fn syncing_for(&self, now: Time) -> Duration {
+        self.syncing.running.map_or(Duration::ZERO, |running| now.since(running.since))
+    }
+
+    /// The same, or the time of a recent sync before it if that is longer.
     pub fn sync_time(&self, now: Time) -> Duration {
-        let running = self.syncing.running.map(|running| now.since(running.since));
-        self.syncing.took.max(running.unwrap_or_default())
+        let (ended, took) = self.syncing.last;
+        let last = if now.since(ended) < RECENT { took } else { Duration::ZERO };
+        last.max(self.syncing_for(now))
+    }
+
+    /// The same check, but failed if the disk hangs.
+    pub(super) fn unless_hanging(&self, now: Time, check: Check) -> Check {
+        let waited = self.syncing_for(now);
+        if waited < HANG_TIME {
+            return check;
+        }
+        let (name, seconds) = (&self.config.name, waited.as_secs());
+        Check { ok: false, reason: format!("{name} has been waiting for its disk for {seconds} s") }
     }
 
     /// Whether [`Self::hello`] has only what is on the disk. If not, peers must not hear it yet.
     pub fn is_identity_durable(&self) -> bool {
         self.broadcast.wait() == Wait::Over
-    }
-
-    /// The last entry of Raft's log that is on this node's disk.
-    pub fn durable_index(&self) -> u64 {
-        self.raft().map_or(0, Raft::durable_index)
     }
 }

@@ -110,7 +110,7 @@ impl Raft {
 
     /// How long a member takes to store entries, including the network; `None` if this node does
     /// not lead.
-    pub fn delay_of(&self, now: Time, member: NodeId) -> Option<Duration> {
+    pub(super) fn delay_of(&self, now: Time, member: NodeId) -> Option<Duration> {
         let Role::Leader(leader) = &self.role else { return None };
         if member == self.config.node {
             return Some(leader.disk.delay.at(now));

@@ -188,6 +188,8 @@ impl Raft {
                     // Its disk was put back to an older state. It gets the log again.
                     let acknowledged = progress.match_index().0;
                     effects.observe(Event::FellBack { member: from, acknowledged });
+                    let members = self.configurations.latest();
+                    self.fell_back.retain(|member, _| members.get(*member).is_some());
                     self.fell_back.insert(from, now);
                     progress.forget_match(prev.next());
                 }

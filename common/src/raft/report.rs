@@ -13,6 +13,9 @@ use crate::storage::Room;
 use crate::term::Index;
 use crate::time::Time;
 
+/// How long a member's loss of entries is reported: the entries are soon back, but an operator must hear of it.
+const FELL_BACK_ALARM: Duration = Duration::from_secs(3_600);
+
 impl Raft {
     /// The members, by the latest configuration.
     pub fn configuration(&self) -> &Configuration {
@@ -82,6 +85,12 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return None };
         let matched = leader.progress.get(&member).map(Progress::match_index)?;
         Some(self.log.last().index.0 - matched.0)
+    }
+
+    /// Whether this node, as leader, has lately found that a member had lost entries that it had
+    /// acknowledged.
+    pub fn has_fallen_back(&self, now: Time, member: NodeId) -> bool {
+        self.fell_back.get(&member).is_some_and(|at| now.since(*at) < FELL_BACK_ALARM)
     }
 
     /// The room on this node's disk.

@@ -86,11 +86,9 @@ impl DataDir {
         (needs_key && inode(keyring::CURRENT).is_err_and(is_gone)).then_some(keyring::CURRENT)
     }
 
-    /// The total size of the disk; other users may take part of it. A file system in memory without
-    /// a limit reports 0, and counts as unlimited.
+    /// The total size of the disk; other users may take part of it.
     pub(crate) fn total_bytes(&self) -> u64 {
-        let bytes = statvfs(&self.path).map_or(0, |disk| disk.blocks() * disk.fragment_size());
-        if bytes == 0 { u64::MAX } else { bytes }
+        space(&self.path).map_or(u64::MAX, |(_, total)| total)
     }
 
     /// Opens a file for writing.
@@ -157,9 +155,7 @@ impl Disk for DataDir {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let disk = statvfs(&self.path)?;
-        let free = disk.blocks_available() * disk.fragment_size();
-        Ok(if disk.blocks() == 0 { u64::MAX } else { free })
+        space(&self.path).map(|(free, _)| free)
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {
@@ -176,6 +172,14 @@ impl Disk for DataDir {
         let _ = thread::Builder::new().name("release".to_owned()).spawn(move || drop(held));
         Ok(())
     }
+}
+
+/// The free and the total bytes of a file system. One in memory without a limit reports 0, and
+/// counts as unlimited.
+pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
+    let disk = statvfs(path)?;
+    let bytes = |blocks| if disk.blocks() == 0 { u64::MAX } else { blocks * disk.fragment_size() };
+    Ok((bytes(disk.blocks_available()), bytes(disk.blocks())))
 }
 
 /// The failure of a process that can't start from the files in `path`.

@@ -45,7 +45,6 @@ struct Listing {
     /// With their sizes.
     files: Vec<(String, u64)>,
     free_bytes: u64,
-    total_bytes: u64,
     missing: Option<String>,
 }
 
@@ -53,13 +52,16 @@ impl Listing {
     fn of(disk: &DataDir, needed: &Needed, needs_key: bool) -> io::Result<Self> {
         if let Some(file) = disk.lost_file(needs_key) {
             let missing = Some(file.to_owned());
-            return Ok(Self { files: Vec::new(), free_bytes: 0, total_bytes: 0, missing });
+            return Ok(Self { files: Vec::new(), free_bytes: 0, missing });
         }
         let names = disk.files()?;
         let missing = needed.missing_among(&names);
         let sized = names.into_iter().map(|file| disk.length(&file).map(|bytes| (file, bytes)));
-        let (files, total_bytes) = (sized.collect::<io::Result<_>>()?, disk.total_bytes());
-        Ok(Self { files, free_bytes: disk.free_bytes()?, total_bytes, missing })
+        Ok(Self {
+            files: sized.collect::<io::Result<_>>()?,
+            free_bytes: disk.free_bytes()?,
+            missing,
+        })
     }
 }
 
@@ -89,11 +91,6 @@ impl QueuedDisk {
     /// The path of the directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path
-    }
-
-    /// See [`DataDir::total_bytes`].
-    pub(crate) fn total_bytes(&self) -> u64 {
-        self.listing.total_bytes
     }
 
     /// Adds a change to the queue.

@@ -31,6 +31,7 @@ impl Driver {
             false => self.node.submit(now, effects, &mut self.storage)?,
         };
         let is_news = self.deliver(outbox)?;
+        self.clients.meter.has_synced = false;
         if !was_syncing {
             self.ask_for_listing();
             self.storage.disk_mut().submit(group, self.faults.disk_delay());
@@ -59,7 +60,7 @@ impl Driver {
     ) -> io::Result<()> {
         match synced {
             Synced::Group(group, took) => {
-                self.clients.meter.syncs.add(took);
+                self.clients.meter.on_synced(took);
                 self.node.step(self.now(), Input::Durable(group), effects);
             }
             Synced::Lost(file) => self.on_loss(file, effects),

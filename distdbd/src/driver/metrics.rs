@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use common::ops::failure::ErrorCode;
 use common::ops::metrics::{Activity, BUCKETS_US, HeldLock, Histogram};
 use common::ops::status::{PeerState, PeerStatus, Status};
-use common::storage::Disk;
 use common::time::micros;
 use nix::time::{ClockId, clock_gettime};
 
+use crate::disk;
 use crate::driver::Driver;
 
 /// The failures that are the node's or the cluster's fault, not the client's.
@@ -143,8 +143,8 @@ impl Driver {
     }
 
     fn disk_free(&self) -> f64 {
-        let disk = self.storage.disk();
-        disk.free_bytes().unwrap_or(0) as f64 / disk.total_bytes() as f64
+        let (free, total) = disk::space(self.storage.disk().path()).unwrap_or((0, 1));
+        free as f64 / total as f64
     }
 
     /// What `distdbctl top` shows.

@@ -19,6 +19,9 @@ use crate::peers::{Shared, join, link, member_of, report, snapshot};
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// How long a dialler waits for the end of this node's join: less than its own patience.
+const JOINED_TIME_MAX: Duration = Duration::from_secs(1);
+
 /// Refusals are logged at most once in this time, since anybody may connect as often as they like.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -80,6 +83,10 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         Err(HandshakeError::Ended) => return Ok(()), // It only wanted to see this node's key.
         heard => heard?,
     };
+    if shared.view().hello.cluster.is_none() && greeting.hello.cluster.is_some() {
+        // The member that has admitted this node dials while the node is saving that.
+        drop(tokio::time::timeout(JOINED_TIME_MAX, shared.joining.lock()).await);
+    }
     let (ours, theirs) = (shared.view(), greeting.hello.clone());
     if theirs.keys.current != channel.peer {
         return channel.refuse(HelloError::Stranger).await;
