@@ -64,6 +64,19 @@ groups:
         annotations:
           summary: "The files of {{ $labels.instance }} were deleted. Run distdbctl explain before you stop it."
 
+      - alert: DistdbEntriesLost
+        expr: distdb_peer_lost_entries == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.peer }} has lost entries that it had acknowledged. Check whether its disk was restored from an image."
+
+      - alert: DistdbDiskHangs
+        expr: distdb_disk_sync_running_seconds > 5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A sync on {{ $labels.instance }} does not end. Check its disk."
+
       - alert: DistdbDiskFilling
         expr: distdb_disk_free_ratio < 0.1 unless distdb_disk_full == 1
         for: 10m

@@ -41,7 +41,7 @@
 //!
 //! - State changes only in [`protocol::Protocol::step`] and `flush`.
 //! - Nothing that promises durability leaves a node before it is durable: effects are held back
-//!   until [`protocol::Effects::commit`].
+//!   until [`protocol::Input::Durable`], or by [`protocol::Effects::commit`].
 //! - The core owns its stores and applies to them; its driver never does.
 //! - JSON is used in [`ops`], in [`cluster::hello`] and in traces; frames and disk use postcard.
 //! - Everything has a limit. Those in bytes are in one table, [`sizes`].

@@ -9,6 +9,7 @@ pub(crate) mod backups;
 mod delivery;
 mod ending;
 mod explaining;
+mod findings;
 mod holding;
 mod inviting;
 mod loss;
@@ -259,6 +260,7 @@ impl Driver {
                 if self.peers.is_current(from, serial) {
                     self.node.hear(messages.clock);
                     messages.backup.into_iter().for_each(|it| self.node.hear_of_backup(now, it));
+                    messages.pulse.into_iter().for_each(|it| self.peers.hear_pulse(from, it));
                     for message in messages.messages {
                         self.node.step(now, Input::Message { from, message }, effects);
                     }

@@ -59,9 +59,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::args::{Args, Fsync};
-use crate::control::Control;
 use crate::control::clients::Clients;
 use crate::control::socket::{self, Access, Socket};
+use crate::control::{ClientInput, Control};
 use crate::descriptors::Descriptors;
 use crate::disk::keyring::Keyring;
 use crate::disk::queued::QueuedDisk;
@@ -283,7 +283,7 @@ async fn serve(
     seeds: Seeds,
     peer_port: PeerPort,
     scrapes: Option<TcpListener>,
-    (socket, clients_listener): (Socket, tokio::net::UnixListener),
+    (socket, listener): (Socket, tokio::net::UnixListener),
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
     let Start { storage, found, keyring } = start;
@@ -305,18 +305,9 @@ async fn serve(
     tokio::spawn(accept::accept(peer_port.listener, shared.clone(), descriptors.handshakes));
     let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
-    let (stop, client_writers) = (CancellationToken::new(), TaskTracker::new());
-    let room = Arc::new(control::room::Room::new(descriptors.clients));
-    let control = Control {
-        listener: clients_listener,
-        node: args.node.clone(),
-        inputs: inputs.clone(),
-        room: Arc::clone(&room),
-        stop: stop.clone(),
-        writers: client_writers.clone(),
-    };
-    tokio::spawn(control.accept());
     tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
+    let (clients, stop, client_writers) =
+        serve_clients(args, listener, &inputs, descriptors.clients);
     let driver = Driver {
         node,
         storage,
@@ -327,7 +318,7 @@ async fn serve(
         upkeep,
         written,
         origin: Instant::now(),
-        clients: Clients::new(room, Meter::new(args.slow_request)),
+        clients,
         backups: Backups::new(inputs.clone()),
         explaining: Default::default(),
         answers: inputs,
@@ -352,6 +343,28 @@ async fn serve(
         ending: None,
     };
     drive(driver, dialler, signals).await
+}
+
+/// Starts to accept clients. Returns the driver's view of them, the token that stops the listener,
+/// and the tasks that write to them.
+fn serve_clients(
+    args: &Args,
+    listener: tokio::net::UnixListener,
+    inputs: &mpsc::Sender<ClientInput>,
+    clients_max: usize,
+) -> (Clients, CancellationToken, TaskTracker) {
+    let (stop, writers) = (CancellationToken::new(), TaskTracker::new());
+    let room = Arc::new(control::room::Room::new(clients_max));
+    let control = Control {
+        listener,
+        node: args.node.clone(),
+        inputs: inputs.clone(),
+        room: Arc::clone(&room),
+        stop: stop.clone(),
+        writers: writers.clone(),
+    };
+    tokio::spawn(control.accept());
+    (Clients::new(room, Meter::new(args.slow_request)), stop, writers)
 }
 
 /// Runs until the node stops, or its invitation is denied.

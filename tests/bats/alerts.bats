@@ -145,6 +145,15 @@ only() {
     only DistdbDiskSlow
 }
 
+# slow.bats shows that the nodes report both.
+@test "the disk hangs, or that of a peer has lost entries" {
+    begin 2
+    sed 's/^distdb_disk_sync_running_seconds .*/distdb_disk_sync_running_seconds 6/' before >after
+    only DistdbDiskHangs
+    sed '/^distdb_peer_lost_entries/s/ 0$/ 1/' before >after
+    only DistdbEntriesLost
+}
+
 @test "the network is slow" {
     begin 2
     ctl fault delay node2 1100ms --out

@@ -1,8 +1,8 @@
 //! Frames: `u32 length, u32 crc, u8 version, u8 kind, payload`, numbers little-endian. The length
 //! and the CRC-32 cover everything after them.
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::ops::backup::LastBackup;
 use crate::sizes::FRAME_BYTES_MAX;
@@ -91,6 +91,28 @@ pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     });
 }
 
+/// What a node tells a peer beside its messages, to measure their link and its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pulse {
+    /// The sender's time, from an origin of its own.
+    pub sent_us: u64,
+    /// The receiver's last `sent_us`, plus the time since that has arrived.
+    pub echo_us: Option<u64>,
+    /// How long the sender's disk takes to sync.
+    pub sync_ms: u64,
+}
+
+/// The clock 0, and bytes that are no valid number. Readers without pulses find only that clock.
+const PULSE_MARK: [u8; 12] = *b"\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff";
+
+/// Appends a frame with a pulse.
+pub fn encode_pulse(pulse: &Pulse, out: &mut Vec<u8>) {
+    encode_with(Kind::Clock, out, |out| {
+        out.extend(PULSE_MARK);
+        out.extend(postcard::to_stdvec(pulse).expect("numbers have no unsized part"));
+    });
+}
+
 /// Appends a frame with `message` in JSON.
 pub fn encode_json<M: Serialize>(kind: Kind, message: &M, out: &mut Vec<u8>) {
     encode_with(kind, out, |out| {
@@ -167,6 +189,11 @@ impl Frame<'_> {
         let (clock, rest) =
             postcard::take_from_bytes(self.payload).map_err(|_| FrameError::Payload)?;
         Ok((clock, postcard::from_bytes(rest).ok()))
+    }
+
+    /// The pulse in a frame with a clock, if it has one.
+    pub fn pulse(&self) -> Option<Pulse> {
+        postcard::from_bytes(self.payload.strip_prefix(&PULSE_MARK)?).ok()
     }
 
     /// Decodes the JSON.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use common::identity::NodeName;
 use common::ops::admin::Inspect;
+use common::ops::cluster::Fact;
 use common::ops::metrics::Activity;
 use common::ops::request::{Call, Request};
 use common::ops::status::{Members, PeerState, Status};
@@ -167,6 +168,9 @@ struct Report {
     members: Members,
     activity: Activity,
     news: Vec<serde_json::Value>,
+    /// The slow disks and links that it knows of.
+    #[serde(default)]
+    findings: Vec<Fact>,
 }
 
 #[derive(Deserialize)]

@@ -10,6 +10,8 @@ pub(super) struct Additions<'a> {
     /// Whether the leader's last snapshot did not fit on the disk.
     pub(super) lacks_room: bool,
     pub(super) has_faults: bool,
+    /// The disks and links that need attention.
+    pub(super) findings: &'a dyn Fn() -> Vec<Fact>,
     /// Why the member with this name is not connected.
     pub(super) trouble: &'a dyn Fn(&str) -> Option<String>,
 }
@@ -41,6 +43,7 @@ impl Additions<'_> {
                 "free disk space on this node, or delete keys and run distdbctl compact --keep 1s";
             explain.next = Some(how.to_owned());
         }
+        explain.facts.extend((self.findings)());
         for fact in explain.facts.iter_mut().filter(|fact| !fact.ok) {
             let name = fact.what.strip_prefix("peer ");
             if let Some(reason) = name.and_then(self.trouble) {

@@ -97,7 +97,8 @@ impl Driver {
         let is_news = watchdog::at_disk(|| self.witness.observe(self.origin.elapsed(), events))?;
         // A token may be used at once, so the peer port must know its invitation.
         let is_news = is_news || !self.secrets.is_empty();
-        self.peers.send(self.node.clock(), self.node.last_backup(self.now()), messages);
+        let (node, now) = (&self.node, self.now());
+        self.peers.send(node.clock(), node.last_backup(now), node.sync_time(now), messages);
         for peer in disconnects {
             self.peers.disconnect(peer);
         }
@@ -145,7 +146,8 @@ impl Driver {
         let has_faults = self.faults.are_enabled();
         let wal_bytes = self.storage.wal_bytes();
         let lacks_room = shared.lacks_room.load(Ordering::Relaxed);
-        Additions { wal_bytes, lacks_room, has_faults, trouble: &trouble }.add_to(reply);
+        let findings = &|| self.findings();
+        Additions { wal_bytes, lacks_room, has_faults, findings, trouble: &trouble }.add_to(reply);
     }
 
     /// Begins a task in the background, or does it at once if that takes no time.

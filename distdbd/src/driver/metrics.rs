@@ -13,6 +13,7 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::disk;
 use crate::driver::Driver;
+use crate::driver::findings::Measured;
 
 /// The failures that are the node's or the cluster's fault, not the client's.
 const FAILURES: [ErrorCode; 9] = [
@@ -38,6 +39,7 @@ impl Driver {
         page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
         self.of_cluster(&status, &mut page);
+        self.of_links(&mut page);
         self.of_data(&status, &mut page);
         self.of_requests(&mut page);
         self.of_machine(&status, &mut page);
@@ -70,6 +72,25 @@ impl Driver {
         let help =
             "Writes that a connected peer lacks. If it stays high, check its disk and network.";
         of_peers("distdb_peer_lag_writes", help, PeerStatus::behind);
+    }
+
+    fn of_links(&self, page: &mut Page) {
+        let measured = self.measured();
+        let mut of_peers = |name, help, value: fn(&Measured) -> Option<f64>| {
+            page.family(name, "gauge", help);
+            for (peer, value) in measured.iter().filter_map(|it| Some((&it.name, value(it)?))) {
+                page.sample(format_args!("{{peer=\"{peer}\"}}"), value);
+            }
+        };
+        let help = "The round trip to a peer, with queueing. If high, check the link and its load.";
+        of_peers("distdb_peer_round_trip_seconds", help, |it| {
+            Some(it.timing.round_trip?.as_secs_f64())
+        });
+        let help = "A peer's last sync, or its running one. If high, give it a faster disk.";
+        of_peers("distdb_peer_disk_sync_seconds", help, |it| Some(it.timing.sync?.as_secs_f64()));
+        let help =
+            "Whether a peer lost entries that it had acknowledged. If 1, run distdbctl explain.";
+        of_peers("distdb_peer_lost_entries", help, |it| Some(f64::from(it.has_fallen_back)));
     }
 
     fn of_data(&self, status: &Status, page: &mut Page) {
@@ -121,6 +142,9 @@ impl Driver {
     fn of_machine(&self, status: &Status, page: &mut Page) {
         let help = "Time to write and sync the log. If high, give the node a faster disk.";
         page.histogram("distdb_disk_sync_duration_seconds", help, &self.clients.meter.syncs);
+        let help = "How long the running sync has taken. If it keeps growing, the disk hangs.";
+        let waited = self.node.syncing_for(self.now());
+        page.gauge("distdb_disk_sync_running_seconds", help, waited.as_secs_f64());
         let help = "The free part of the data's disk. If low, free space or delete keys.";
         page.gauge("distdb_disk_free_ratio", help, self.disk_free());
         let help = "Whether writes are refused for lack of space. If 1, free space or delete keys.";

@@ -87,7 +87,8 @@ impl Driver {
     pub(super) fn own_report(&self, purpose: Purpose) -> Report {
         let recent = Recent { last: None, limit: Some(LINES_MAX) };
         let mut report = if purpose == Purpose::Activity {
-            json!({ "activity": self.activity(), "news": self.witness.news(NEWS_MAX) })
+            let news = self.witness.news(NEWS_MAX);
+            json!({ "activity": self.activity(), "news": news, "findings": self.findings() })
         } else {
             json!({
                 "version": env!("CARGO_PKG_VERSION"),

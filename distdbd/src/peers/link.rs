@@ -20,6 +20,7 @@ use crate::fault::{Fate, Faults, Heading};
 use crate::peers::backlog::{Lane, Parcel};
 use crate::peers::handshake::Channel;
 use crate::peers::outgoing::Outgoing;
+use crate::peers::pulse::Pulses;
 use crate::peers::{PeerInput, Shared, Stamped};
 use crate::tls::Tls;
 
@@ -44,6 +45,7 @@ pub(crate) struct Link {
     /// Frames that are written together; only while the link is idle.
     piece: Vec<u8>,
     outgoing: Arc<Outgoing>,
+    pub(super) pulses: Pulses,
     guard: Option<DropGuard>,
 }
 
@@ -76,6 +78,22 @@ impl Link {
         if self.piece.len() > PIECE_BYTES_MAX {
             self.flush();
         }
+    }
+
+    /// Sends a heartbeat, with a pulse if one is due. `sync` is the time of this node's syncs.
+    pub(super) fn send_beat(
+        &mut self,
+        beat: &mut Encoded<'_>,
+        sync: Duration,
+        faults: Option<&Faults>,
+    ) {
+        let Some(pulse) = self.pulses.next(Instant::now(), sync) else {
+            return self.send(beat, faults);
+        };
+        let mut frames = Vec::new();
+        frame::encode_pulse(&pulse, &mut frames);
+        frames.extend_from_slice(beat.frame);
+        self.send(&mut Encoded { frame: &frames, parcel: None, ..*beat }, faults);
     }
 
     pub(super) fn flush(&mut self) {
@@ -123,6 +141,7 @@ pub(super) async fn start(
         serial,
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
+        pulses: Pulses::new(Instant::now()),
         guard: Some(cancelled.clone().drop_guard()),
     };
     let up = PeerInput::Up { hello: Box::new(hello), link };
@@ -233,6 +252,7 @@ fn take_messages(buffer: &mut BytesMut) -> Result<Stamped, FrameError> {
     while let Some(frame) = frame::decode(&buffer[taken..], FRAME_BYTES_MAX)? {
         match frame.kind {
             Kind::Message => stamped.messages.push(frame.message()?),
+            Kind::Clock if frame.pulse().is_some() => stamped.pulse = frame.pulse(),
             Kind::Clock => {
                 let (clock, backup) = frame.stamp()?;
                 (stamped.clock, stamped.backup) = (stamped.clock.max(clock), backup);

@@ -16,6 +16,7 @@ mod handshake;
 pub(crate) mod join;
 pub(crate) mod link;
 mod outgoing;
+pub(crate) mod pulse;
 pub(crate) mod report;
 pub(crate) mod snapshot;
 mod strangers;
@@ -25,7 +26,9 @@ pub(crate) mod verify;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
+use common::broadcast::message::Message as Broadcast;
 use common::cluster::generation::Generation;
 use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
@@ -37,17 +40,19 @@ use common::invitation::{Invitations, Ticket};
 use common::node::{Message, Node};
 use common::ops::backup::LastBackup;
 use common::ops::cluster::Report;
-use common::peer::frame;
+use common::peer::frame::{self, Pulse};
 use common::protocol::Envelope;
 use common::raft::Raft;
 use common::sizes::LONG_FRAMES_MAX;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
 use crate::fault::Faults;
 use crate::peers::backlog::Lane;
 use crate::peers::dial::DialEvent;
 use crate::peers::link::{Encoded, Link};
+use crate::peers::pulse::Timing;
 use crate::peers::strangers::Strangers;
 use crate::peers::survey::Surveyed;
 use crate::tls::NodeKey;
@@ -100,6 +105,7 @@ pub(crate) struct Stamped {
     pub(crate) messages: Vec<Message>,
     pub(crate) clock: u64,
     pub(crate) backup: Option<LastBackup>,
+    pub(crate) pulse: Option<Pulse>,
     /// Only a limited number of long messages may wait for the driver.
     pub(crate) place: Option<OwnedSemaphorePermit>,
 }
@@ -362,11 +368,12 @@ impl Peers {
     }
 
     /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer gets
-    /// all of its own in one piece, unless they are long.
+    /// all of its own in one piece, unless they are long. `sync` is the time of this node's syncs.
     pub(crate) fn send(
         &mut self,
         clock: u64,
         backup: Option<LastBackup>,
+        sync: Duration,
         messages: Vec<Envelope<Message>>,
     ) {
         let Self { links, shared, frame, stamp, have_backlog } = self;
@@ -380,9 +387,16 @@ impl Peers {
         for Envelope { to, message } in &messages {
             frame::encode(message, frame);
             let mut encoded = Encoded { message, frame, stamp, parcel: None };
+            // Every mode has these heartbeats. The second kind stands in while they wait for a disk.
+            let is_beat = matches!(
+                message,
+                Message::Broadcast(Broadcast::Heartbeat(_) | Broadcast::SyncRefused { .. })
+            );
             for peer in to.as_slice() {
-                if let Some(link) = links.get_mut(peer) {
-                    link.send(&mut encoded, faults);
+                match links.get_mut(peer) {
+                    Some(link) if is_beat => link.send_beat(&mut encoded, sync, faults),
+                    Some(link) => link.send(&mut encoded, faults),
+                    None => {}
                 }
             }
             frame.clear();
@@ -390,6 +404,16 @@ impl Peers {
         links.values_mut().for_each(Link::flush);
         *have_backlog = !links.values().all(Link::is_idle);
         frame.shrink_to(FRAME_KEPT_BYTES);
+    }
+
+    /// A pulse has arrived on the current link of `peer`.
+    pub(crate) fn hear_pulse(&mut self, peer: NodeId, pulse: Pulse) {
+        self.links.entry(peer).and_modify(|link| link.pulses.hear(Instant::now(), pulse));
+    }
+
+    /// What the pulses of a peer have shown; nothing if it is not connected.
+    pub(crate) fn timing(&self, peer: NodeId) -> Timing {
+        self.links.get(&peer).map(|link| link.pulses.timing()).unwrap_or_default()
     }
 
     /// Whether anything waited for any link when messages were last sent. Only sending adds to that.

@@ -1,8 +1,9 @@
 //! The lines of `top`: plain text that fits 80 columns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use common::identity::NodeName;
+use common::ops::cluster::Fact;
 use common::ops::metrics::{Activity, HeldLock, Histogram};
 use common::ops::status::{MemberStatus, PeerState, Status};
 use serde::Serialize;
@@ -104,6 +105,7 @@ pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<S
         String::new(),
     ];
     lines.extend(members(&rows, width));
+    lines.extend(findings(cluster));
     let room = (height.saturating_sub(lines.len() + OTHER_LINES) / 2).max(3);
     lines.push(String::new());
     lines.extend(prefixes_and_locks(cluster, width, room));
@@ -132,6 +134,17 @@ fn members(rows: &[Row], width: usize) -> Vec<String> {
         format!("! {} is suspected by {}", row.node, names.join(", "))
     }));
     lines
+}
+
+/// Each disk and each link once, although several nodes may report it.
+fn findings(cluster: &Cluster) -> Vec<String> {
+    let mut lines = BTreeMap::new();
+    for Fact { what, is, .. } in cluster.reports.values().flat_map(|report| &report.findings) {
+        let subject = is.rsplit_once(" takes ").map_or(is.as_str(), |(subject, _)| subject);
+        let words: BTreeSet<&str> = subject.split(' ').collect();
+        lines.entry((what, words)).or_insert_with(|| format!("! {what}: {is}"));
+    }
+    lines.into_values().collect()
 }
 
 fn cells(rate: Option<Rate>) -> [String; 3] {

@@ -1,0 +1,66 @@
+//! Names the disks and links that are slow, and members whose disks have lost entries.
+
+use std::time::Duration;
+
+use common::identity::{NodeId, NodeName};
+use common::ops::cluster::Fact;
+
+use crate::driver::Driver;
+use crate::peers::pulse::Timing;
+
+/// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+
+/// The same for a round trip. Links between continents take less.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
+
+/// What this node has measured of a member.
+pub(super) struct Measured {
+    pub(super) name: NodeName,
+    pub(super) timing: Timing,
+    pub(super) has_fallen_back: bool,
+}
+
+impl Driver {
+    /// The other members.
+    pub(super) fn measured(&self) -> Vec<Measured> {
+        let (now, raft) = (self.now(), self.node.raft());
+        let of = |id: NodeId, name: &NodeName| Measured {
+            name: name.clone(),
+            timing: self.peers.timing(id),
+            has_fallen_back: raft.is_some_and(|raft| raft.has_fallen_back(now, id)),
+        };
+        self.node.other_members().map(|member| of(member.id, &member.name)).collect()
+    }
+
+    /// The facts for `explain`; none if all is well.
+    pub(super) fn findings(&self) -> Vec<Fact> {
+        let own = self.node.header().node;
+        let mut facts = Vec::from_iter(slow_disk(&own, self.node.sync_time(self.now())));
+        for Measured { name, timing, has_fallen_back } in self.measured() {
+            facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));
+            if let Some(took) = timing.round_trip.filter(|took| *took >= SLOW_ROUND_TRIP) {
+                let ms = took.as_millis();
+                let is = format!("a round trip between {own} and {name} takes {ms} ms");
+                facts.push(fact("slow link", is));
+            }
+            if has_fallen_back {
+                let is = format!(
+                    "{name} has lost entries that it had acknowledged, and was sent them again; \
+                     its data directory may be an old copy"
+                );
+                facts.push(fact("lost entries", is));
+            }
+        }
+        facts
+    }
+}
+
+fn slow_disk(name: &NodeName, sync: Duration) -> Option<Fact> {
+    let is = format!("a sync on {name} takes {} ms", sync.as_millis());
+    (sync >= SLOW_SYNC).then(|| fact("slow disk", is))
+}
+
+fn fact(what: &str, is: String) -> Fact {
+    Fact { what: what.to_owned(), is, ok: false }
+}

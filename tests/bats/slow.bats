@@ -1,0 +1,62 @@
+#!/usr/bin/env bats
+# Disks that are slow or hang, and how the nodes name them.
+
+load common
+
+mode=raft
+
+# Succeeds if a node's explanation has a line like this.
+explains() {
+    ctl --node "$1" explain >explained || true
+    grep -qE "$2" explained
+}
+
+@test "a follower's hung disk delays neither its reads nor its writes, and all name it" {
+    start_cluster 3 --enable-faults --election-timeout 10s
+    eventually has_voters node1 3
+    ctl --node node3 fault disk 60s
+    ctl --node node3 put a 1
+    expect 0 ctl --node node3 get a
+    [ "$output" = 1 ]
+    eventually explains node3 'slow disk +a sync on node3 takes [0-9]+ ms'
+    eventually explains node2 'slow disk +a sync on node3 takes [0-9]+ ms'
+    ctl --node node1 metrics | grep -E '^distdb_peer_disk_sync_seconds\{peer="node3"\} [0-9.]*[1-9]'
+    ctl --node node1 top -d 100ms | grep '^! slow disk: a sync on node3'
+}
+
+@test "a leader whose disk hangs goes on confirming writes, and hands over" {
+    start_cluster 3 --enable-faults
+    eventually has_voters node1 3
+    old=$(ctl --node node1 status -o json | jq -r .leader)
+    ctl --node "$old" fault disk 60s
+    ctl --node "$old" put a 1
+    eventually grep -q 'much slower than those of other voters' "$old.log"
+    has_other_leader() { ctl --node "$old" status -o json | jq -e ".leader // \"$old\" | . != \"$old\""; }
+    eventually has_other_leader
+    ctl --node "$old" put b 2
+}
+
+@test "a slow link is named at both ends" {
+    start_cluster 2 --enable-faults --election-timeout 10s
+    ctl --node node1 fault delay node2 300ms --out
+    eventually explains node1 'slow link +a round trip between node1 and node2 takes [0-9]{3,} ms'
+    eventually explains node2 'slow link +a round trip between node2 and node1'
+}
+
+@test "a follower that was put back to an older copy raises an alarm, and catches up" {
+    start_cluster 3 --election-timeout 10s
+    eventually has_voters node1 3
+    kill_node node3
+    cp -a data-node3 image
+    start_node node3 --election-timeout 10s
+    ctl --node node3 put a 1
+    has_all() { ctl --node node1 metrics | grep -qx 'distdb_peer_lag_writes{peer="node3"} 0'; }
+    eventually has_all
+    kill_node node3
+    rm -r data-node3
+    mv image data-node3
+    spawn_node node3 --election-timeout 10s --moved
+    eventually explains node1 'lost entries +node3 has lost entries'
+    ctl --node node1 metrics | grep -x 'distdb_peer_lost_entries{peer="node3"} 1'
+    eventually ctl --node node3 get a
+}
