@@ -28,7 +28,8 @@ BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 RELEASE := $(BUILT)/release
 PROGRAMS := -p distdbd -p distdbctl
 KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
-CARGO_DEV := env "RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}" cargo
+# In the background, a shell would make it ignore Ctrl-C.
+CARGO_DEV := env --default-signal=INT,QUIT "RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}" cargo
 # With the features of the tests, or cargo would compile everything twice.
 BUILD_DEV := $(CARGO_DEV) build --locked --workspace --all-targets
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
@@ -66,14 +67,16 @@ test: ## run the Rust tests and the shell tests; PART=all plays every seed of th
 	@.ci/tools cargo cc bats parallel socat jq script man
 	@# A test among the targets gives the dependencies the features of the tests, too.
 	$(CARGO_DEV) build --locked --workspace --bins --test all
-	@# The unit tests are built while the shell tests wait; `cargo test` reports any error.
+	@# The Rust tests are built and run while the shell tests wait. Their output comes afterwards.
 	@status=0; \
-	export DISTDB_BIN=$(BUILT)/debug; \
-	$(BUILD_DEV) >/dev/null 2>&1 & \
+	export DISTDB_BIN=$(BUILT)/debug TEST_PART=$(PART); \
+	{ $(BUILD_DEV) && $(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS); } \
+	    >$(BUILT)/rust-tests.log 2>&1 & \
+	rust=$$!; \
 	$(BATS) tests/bats || status=$$?; \
-	wait; \
 	echo "The long random tests play the seeds of PART=$(PART)."; \
-	TEST_PART=$(PART) $(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS) || status=$$?; \
+	tail -n +1 -f --pid=$$rust $(BUILT)/rust-tests.log; \
+	wait $$rust || status=$$?; \
 	exit $$status
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
