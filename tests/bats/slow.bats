@@ -60,3 +60,22 @@ explains() {
     ctl --node node1 metrics | grep -x 'distdb_peer_lost_entries{peer="node3"} 1'
     eventually ctl --node node3 get a
 }
+
+@test "a write that waits for the disk is not confirmed after the files are gone" {
+    start_single --enable-faults
+    ctl fault disk 2s
+    background ctl put first 1
+    is_syncing() { ctl metrics | grep -qE '^distdb_disk_sync_running_seconds [0-9.]*[1-9]'; }
+    eventually is_syncing
+    rm -r data-node1
+    # The listing that finds the loss comes before this write's sync at the latest.
+    refute ctl put second 2
+    grep -q 'refuses writes' node1.log
+}
+
+@test "a lock whose keep-alives take longer than a third of its TTL gives up" {
+    start_single --enable-faults
+    ctl fault disk 700ms
+    expect 6 ctl --timeout 3s lock name --ttl 2s -- touch ran
+    [ ! -e ran ]
+}

@@ -84,7 +84,8 @@ impl Causal {
         let clock = &self.durable.clock;
         let running = self.syncing.as_ref().map(|syncing| &syncing.changes);
         let is_apart = |it: &Changes| !it.removes && !it.writers.contains(&connection);
-        running.is_some_and(is_apart)
+        self.wait() != Wait::Over
+            && running.is_none_or(is_apart)
             && is_apart(&self.steps.changes)
             && seen.is_none_or(|seen| seen.is_covered_by(clock))
             && self.store.get(key).iter().all(|version| clock.contains(version.dot))

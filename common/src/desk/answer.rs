@@ -85,6 +85,12 @@ impl Desk {
             let hint = "free disk space, or try another node";
             return Failure::new(ErrorCode::Behind, message).with_hint(hint);
         }
+        if self.raft.is_disk_stalled(self.clock.now) && self.raft.leader().is_some() {
+            let name = &self.config.name;
+            let message =
+                format!("{name} is waiting for its disk, so it is falling behind the leader");
+            return Failure::new(ErrorCode::Behind, message).with_hint("try another node");
+        }
         let message = match self.raft.leader() {
             Some(_) => "the leader did not answer in time",
             None => "no leader is known; a majority of the voters may be unreachable",

@@ -226,6 +226,7 @@ impl Node {
                 self.waits.forget(request);
                 self.mixed.forget(request);
                 self.guard.forget(request);
+                self.syncing.held.abandon(request);
                 self.step_all(now, &input, effects);
             }
             Input::Wall(unix_ms) => {

@@ -8,11 +8,18 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::identity::NodeId;
-use crate::protocol::{Effects, Outbox, Protocol, Recipients};
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::reply::Reply;
+use crate::protocol::{Answer, Effects, Outbox, Protocol, Recipients, RequestId};
+use crate::sizes::LISTS_MAX;
 
 /// The most messages or answers that wait for one group. Only a disk that hangs gets this far.
 /// Further messages are dropped, as a broken link would drop them.
 const HELD_MAX: usize = 65_536;
+
+/// The most pages of keys that wait for one group. A disk that syncs within a second never gets
+/// this far.
+const PAGES_MAX: usize = 2 * LISTS_MAX;
 
 /// A group of records that is on its way to the disk. Only the node makes one. Its driver returns
 /// it with [`crate::protocol::Input::Durable`] after the sync.
@@ -63,6 +70,8 @@ struct Stage<P: Protocol> {
     outbox: Outbox<P>,
     /// The connections that have answers in it.
     connections: BTreeSet<u64>,
+    /// The requests whose answers in it are pages of keys.
+    pages: BTreeSet<RequestId>,
 }
 
 impl<P: Protocol> fmt::Debug for Held<P> {
@@ -74,7 +83,11 @@ impl<P: Protocol> fmt::Debug for Held<P> {
 
 impl<P: Protocol> Default for Held<P> {
     fn default() -> Self {
-        let stage = |_| Stage { outbox: Outbox::default(), connections: BTreeSet::new() };
+        let stage = |_| Stage {
+            outbox: Outbox::default(),
+            connections: BTreeSet::new(),
+            pages: BTreeSet::new(),
+        };
         Self { stages: std::array::from_fn(stage) }
     }
 }
@@ -94,10 +107,10 @@ impl<P: Protocol> Held<P> {
         for (needs, peer) in disconnects {
             self.outbox(wait(needs)).disconnects.push(peer);
         }
-        for (needs, (request, answer)) in answers {
+        for (needs, (request, mut answer)) in answers {
             let wait = wait(needs).max(self.wait_of(request.connection));
             if wait != Wait::Over {
-                self.stages[wait as usize].connections.insert(request.connection);
+                self.stages[wait as usize].admit(request, &mut answer);
             }
             self.outbox(wait).answers.push((request, answer));
         }
@@ -125,9 +138,23 @@ impl<P: Protocol> Held<P> {
 
     /// The running group is durable.
     pub(crate) fn release(&mut self) {
-        self.stages[Wait::Running as usize].connections.clear();
+        let running = &mut self.stages[Wait::Running as usize];
+        running.connections.clear();
+        running.pages.clear();
         let released = std::mem::take(self.outbox(Wait::Running));
         self.outbox(Wait::Over).append(released);
+    }
+
+    /// Nobody reads the answers to `request` any more.
+    pub(crate) fn abandon(&mut self, request: RequestId) {
+        let has_it = |stage: &&mut Stage<P>| stage.connections.contains(&request.connection);
+        for Stage { outbox, connections, pages } in self.stages.iter_mut().filter(has_it) {
+            outbox.answers.retain(|(to, _)| *to != request);
+            pages.remove(&request);
+            if outbox.answers.iter().all(|(to, _)| to.connection != request.connection) {
+                connections.remove(&request.connection);
+            }
+        }
     }
 
     /// There is a new link to `peer`: what was meant for the previous one is dropped.
@@ -149,6 +176,22 @@ impl<P: Protocol> Held<P> {
     pub(crate) fn is_full(&self) -> bool {
         self.stages[Wait::Next as usize].outbox.answers.len() > HELD_MAX
             || self.stages[Wait::Running as usize].outbox.answers.len() > HELD_MAX
+    }
+}
+
+impl<P: Protocol> Stage<P> {
+    /// Counts an answer that is about to wait here. One page too many becomes a refusal.
+    fn admit(&mut self, request: RequestId, answer: &mut Answer) {
+        self.connections.insert(request.connection);
+        let Answer::Reply(_, outcome @ Ok(Reply::List(_) | Reply::Conflicts(_))) = answer else {
+            return;
+        };
+        if self.pages.len() < PAGES_MAX {
+            self.pages.insert(request);
+        } else {
+            let message = "too many lists are waiting for this node's disk";
+            *outcome = Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(1_000));
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::term::Index;
 use crate::time::{Time, millis};
 
 /// A disk that stores entries within this time is never a reason to hand over.
-const SLOW_TIME_MIN: Duration = Duration::from_millis(100);
+pub(super) const SLOW_TIME_MIN: Duration = Duration::from_millis(100);
 
 /// It must also take this many times as long as the majority, whose time includes the network.
 const SLOW_FACTOR: u32 = 4;

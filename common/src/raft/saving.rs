@@ -85,6 +85,11 @@ impl Raft {
         self.durable.0
     }
 
+    /// Whether a sync has been running for an election timeout.
+    pub(crate) fn is_disk_stalled(&self, now: Time) -> bool {
+        self.syncing.is_some_and(|it| now.since(it.since) >= self.config.election_timeout)
+    }
+
     /// Nothing is sent in a term before this holds.
     pub(super) fn is_term_durable(&self) -> bool {
         self.saved.term == self.term

@@ -3,6 +3,7 @@
 
 use crate::identity::NodeId;
 use crate::observe::Event;
+use crate::raft::delay::SLOW_TIME_MIN;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role, Way};
@@ -24,7 +25,7 @@ pub(super) struct Transfer {
 }
 
 impl Raft {
-    /// Hands over to `target`, or to the member with the most complete log, unless a transfer is
+    /// Hands over to `target`, or to a fast member with the most complete log, unless a transfer is
     /// already under way. Returns the target; `None` if no voter that could lead was heard.
     pub(crate) fn begin_transfer(
         &mut self,
@@ -59,7 +60,9 @@ impl Raft {
         let heard = voters.filter(|voter| self.is_heard(now, *voter));
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
-            progress.map(|progress| (progress.room == Room::Free, progress.match_index()))
+            // Its own vote has to be synced before it can win.
+            let is_fast = |it: &Progress| it.delay.at(now) < SLOW_TIME_MIN;
+            progress.map(|it| (it.room == Room::Free, is_fast(it), it.match_index()))
         })
     }
 

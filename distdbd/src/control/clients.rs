@@ -74,6 +74,7 @@ struct Waiting {
     /// `None` for a watch or a wait, which may take any amount of time.
     stopwatch: Option<Stopwatch>,
     is_watch: bool,
+    is_write: bool,
     /// Set if the answer may be long: whether this node answers alone.
     tells: Option<bool>,
     /// It had a place among the lists, and lost it because it took too long.
@@ -158,11 +159,19 @@ impl Clients {
             self.turns.push_back((Instant::now() + TURN_TIME_MAX, request));
         }
         let (id, resume, is_displaced) = (call.id.clone(), 0, false);
-        let waiting = Waiting { id, stopwatch, is_watch, tells, is_displaced, resume, taken };
+        let is_write = call.request.is_write();
+        let waiting =
+            Waiting { id, stopwatch, is_watch, is_write, tells, is_displaced, resume, taken };
         client.waiting.insert(request.sequence, waiting);
         client.watches += usize::from(is_watch);
         self.unanswered += usize::from(stopwatch.is_some());
         true
+    }
+
+    /// Whether this is a write that waits for its answer.
+    pub(crate) fn is_write(&self, request: RequestId) -> bool {
+        let client = self.clients.get(&request.connection);
+        client.and_then(|it| it.waiting.get(&request.sequence)).is_some_and(|it| it.is_write)
     }
 
     /// Whether all requests are answered, except those that may take any amount of time.

@@ -60,6 +60,7 @@ impl Driver {
     ) -> io::Result<()> {
         match synced {
             Synced::Group(group, took) => {
+                self.look_for_files(effects);
                 self.clients.meter.on_synced(took);
                 self.node.step(self.now(), Input::Durable(group), effects);
             }
@@ -113,6 +114,9 @@ impl Driver {
     }
 
     fn answer(&mut self, request: RequestId, mut answer: Answer) {
+        if self.loss.has_happened() && self.clients.is_write(request) {
+            self.loss.withhold(&mut answer);
+        }
         if let Some(asked) = self.backups.asked.remove(&request)
             && let Answer::Reply(_, outcome @ Ok(_)) = &mut answer
         {

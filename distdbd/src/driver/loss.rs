@@ -8,11 +8,11 @@ use std::io;
 
 use common::node::{Node, Record};
 use common::ops::cluster::{Explain, Fact};
-use common::ops::failure::{ErrorCode, Failure};
+use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::reply::Reply;
 use common::ops::request::{Kind, Request};
 use common::ops::status::{Check, Health};
-use common::protocol::{Effects, Input, Protocol};
+use common::protocol::{Answer, Effects, Input, Protocol};
 use common::storage::Save;
 
 use crate::driver::Driver;
@@ -30,6 +30,15 @@ pub(crate) struct Loss {
 impl Loss {
     pub(super) fn has_happened(&self) -> bool {
         self.what.is_some()
+    }
+
+    /// A write that was under way is not confirmed: its record may never have been written.
+    pub(super) fn withhold(&self, answer: &mut Answer) {
+        let (Some(what), Answer::Reply(_, outcome)) = (&self.what, answer) else { return };
+        if outcome.as_ref().err().is_none_or(|it| it.applied == Some(Applied::Yes)) {
+            let failure = Failure::new(ErrorCode::NotReady, what).with_hint(ADVICE);
+            *outcome = Err(Failure { applied: Some(Applied::Unknown), ..failure });
+        }
     }
 
     /// The outcome of a request that the loss decides.

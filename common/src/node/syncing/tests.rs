@@ -146,3 +146,27 @@ fn writes_wait_outside_the_log_while_the_backlog_is_full() {
     assert!(it.answers.iter().all(|(_, answer)| matches!(answer, Answer::Reply(_, Ok(_)))));
     assert_eq!(it.answered().len(), writes);
 }
+
+#[test]
+fn lists_that_wait_for_the_disk_are_limited_and_go_with_their_clients() {
+    let mut it = Driven::start(Mode::Causal);
+    it.put(1, "k", "v");
+    (2..200).for_each(|connection| it.ask(connection, r#"{"op":"list","prefix":""}"#));
+    it.step(Input::Abandoned(RequestId { connection: 2, sequence: 2 }));
+    it.ask(200, r#"{"op":"list","prefix":""}"#);
+    it.sync();
+    let pages =
+        it.answers.iter().filter(|(_, it)| matches!(it, Answer::Reply(_, Ok(Reply::List(_)))));
+    let pages: Vec<u64> = pages.map(|(connection, _)| *connection).collect();
+    assert_eq!(pages, (3..66).chain([200]).collect::<Vec<_>>());
+    assert_eq!(it.answered().len(), 199);
+}
+
+#[test]
+fn a_causal_read_does_not_wait_for_a_sync_of_the_other_log() {
+    let mut it = Driven::start(Mode::Causal);
+    it.ask(1, r#"{"op":"lease_grant","ttl_ms":60000}"#);
+    it.put(2, "k", "v");
+    it.ask(3, r#"{"op":"get","key":"other"}"#);
+    assert_eq!(it.answered(), [3]);
+}

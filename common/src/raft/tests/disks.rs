@@ -180,3 +180,17 @@ fn a_follower_whose_disk_was_put_back_gets_the_log_again() {
     assert!(cluster.events.contains(&(1, Event::FellBack { member: NodeId(2), acknowledged: 3 })));
     assert_eq!(cluster.log(2), cluster.log(1));
 }
+
+#[test]
+fn a_leader_that_retires_passes_over_a_voter_with_a_slow_disk() {
+    for (slow, fast) in [(2, 3), (3, 2)] {
+        let mut cluster = led_with_slow(&[slow]);
+        cluster.propose(1);
+        cluster.live_all(3);
+        cluster.sync(slow);
+        cluster.settle();
+        cluster.step(1, Input::Retire);
+        cluster.settle();
+        assert!(cluster.raft(fast).leads());
+    }
+}

@@ -11,7 +11,7 @@ use crate::boottime::{Alarm, BootTime};
 use crate::client::Client;
 use crate::client::retry::{self, Patience};
 use crate::cmd::hold::holder;
-use crate::cmd::hold::tenure::Tenure;
+use crate::cmd::hold::tenure::{Tenure, not_renewed};
 use crate::decode;
 use crate::output::Output;
 use crate::problem::{Code, Problem};
@@ -67,7 +67,7 @@ impl<'a> Claim<'a> {
     /// Waits until the lock is granted and enough of the lease is left to start a command.
     pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, Problem> {
         let alarm = Alarm::new()?;
-        let mut token = None;
+        let (mut token, mut renew_by) = (None, None);
         let is_watched = !self.no_wait && output.has_spectator();
         let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
         loop {
@@ -88,6 +88,12 @@ impl<'a> Claim<'a> {
             }
             if let Some(token) = token.filter(|_| self.tenure.is_fresh()) {
                 return Ok(Outcome::Held(token));
+            }
+            // Keep-alives that commit too late to count would keep the lock for ever.
+            if token.is_some()
+                && renew_by.get_or_insert_with(|| self.tenure.patience()).remaining().is_zero()
+            {
+                return Err(not_renewed());
             }
             if token.is_none() && note_at.take_if(|at| BootTime::now() >= *at).is_some() {
                 self.note_holder(output);

@@ -77,8 +77,7 @@ impl Tenure {
         let deadline = self.client.deadline();
         while self.turn().map(|_| !self.is_fresh())? {
             if deadline.remaining().is_zero() {
-                let message = "the lease could not be renewed in time; the command was not started";
-                return Err(Failure::new(ErrorCode::LeaseLost, message).into());
+                return Err(not_renewed());
             }
             let wake_at = Instant::now() + self.wake_at().remaining();
             waiting::until_readable_by(self.as_fd(), Some(wake_at));
@@ -88,9 +87,13 @@ impl Tenure {
 
     /// Stores the result of the work. This is tried for a TTL at least, or the work is done twice.
     pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, Problem> {
-        let deadline = Deadline::after(self.ttl.max(self.client.timeout()));
-        let reply = self.client.another().ask_until(request, deadline)?;
+        let reply = self.client.another().ask_until(request, self.patience())?;
         Ok(reply.result.expect("it is good news"))
+    }
+
+    /// The timeout from now on, or a TTL if that is longer.
+    pub(crate) fn patience(&self) -> Deadline {
+        Deadline::after(self.ttl.max(self.client.timeout()))
     }
 
     /// When there is something to do, even if nothing has come.
@@ -206,6 +209,13 @@ pub(crate) fn lost(name: &Key, why: &str) -> Problem {
     let message = format!("{} was lost: {why}", name.as_str());
     Problem::from(Failure::new(ErrorCode::LeaseLost, message))
         .with_hint("another client may already hold it")
+}
+
+/// No keep-alive was confirmed within a third of the TTL.
+pub(super) fn not_renewed() -> Problem {
+    let message = "the lease could not be renewed in time; the command was not started";
+    let hint = "choose a longer --ttl; distdbctl explain names slow disks and links";
+    Failure::new(ErrorCode::LeaseLost, message).with_hint(hint).into()
 }
 
 #[cfg(test)]
