@@ -15,7 +15,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::fault::Faults;
+use crate::fault::{Faults, Rate};
 use crate::peers::backlog::{Backlog, Lane, Parcel};
 use crate::tls::Tls;
 
@@ -163,7 +163,7 @@ impl Outgoing {
             return Ok(());
         }
         let rate = self.faults.rate(&self.peer);
-        let length = rate.map_or(usize::MAX, |rate| rate.slice_bytes()).min(state.sealed.len());
+        let length = rate.map_or(usize::MAX, Rate::slice_bytes).min(state.sealed.len());
         match self.stream.try_write(&state.sealed[..length]) {
             Ok(sent) if sent == state.sealed.len() && rate.is_none() => state.sealed = Bytes::new(),
             Ok(sent) => {
