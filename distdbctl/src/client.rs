@@ -239,8 +239,8 @@ impl Client {
         self.applied = Applied::No;
         let connection = self.connect(Awaits::Nobody, deadline)?;
         connection.set_probing(is_long);
-        // With an id, the node answers probes meanwhile. A watch gets its first answer at once.
-        if is_long && connection.is_remote() && call.id.is_none() && !call.request.is_watch() {
+        // With an id, the node answers probes meanwhile.
+        if is_long && connection.is_remote() && call.id.is_none() {
             let call = Call { id: Some(Id::Unsigned(0)), ..call.clone() };
             return self.send_line(&call.to_line(), may_change, deadline);
         }

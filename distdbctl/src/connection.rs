@@ -182,7 +182,6 @@ impl Connection {
 
     /// The same, for as long as somebody reads our output.
     pub(crate) fn receive_for_reader(&mut self) -> Result<Vec<u8>, Lost> {
-        self.set_probing(true);
         self.receive_while(None, true)
     }
 

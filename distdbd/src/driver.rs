@@ -169,6 +169,7 @@ impl Driver {
             if let Ok(synced) = self.synced.try_recv() {
                 self.on_synced(synced, &mut effects)?;
             }
+            self.refuse_late(&mut effects);
             self.feed(&mut effects);
             // Under load the loop never waits for the alarm, but heartbeats are still due.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());

@@ -69,13 +69,26 @@ explains() {
     eventually is_syncing
     rm -r data-node1
     # The listing that finds the loss comes before this write's sync at the latest.
-    refute ctl put second 2
-    grep -q 'refuses writes' node1.log
+    refute ctl --timeout 5s put second 2
+    eventually grep -q 'refuses writes' node1.log
 }
 
-@test "a lock whose keep-alives take longer than a third of its TTL gives up" {
+@test "a lock whose keep-alives take longer than a third of its TTL does not hang" {
     start_single --enable-faults
     ctl fault disk 700ms
-    expect 6 ctl --timeout 3s lock name --ttl 2s -- touch ran
-    [ ! -e ran ]
+    # Either the command is not started, or the lease is lost while it runs.
+    expect 6 timeout 60 "$bin/distdbctl" --timeout 3s lock name --ttl 2s -- tail -f /dev/null
+}
+
+@test "a write that waits for a thin link ends at its timeout" {
+    start_cluster 2 --enable-faults --election-timeout 10s
+    eventually has_voters node1 2
+    head -c 500000 /dev/zero | tr '\0' v >value
+    ctl --node node2 fault rate node1 10K
+    for key in a b; do
+        refute ctl --node node2 --timeout 200ms put "$key" <value
+    done
+    ctl --node node2 call put "{\"key\":\"late\",\"value\":\"$(head -c 70000 value)\",\"timeout_ms\":300}" >answer || true
+    jq -e '.error | .code == "timeout" and .applied == "no"' answer
+    ctl --node node2 live
 }

@@ -53,6 +53,12 @@ impl Desk {
         if self.is_at_holder(id, &pending.work) {
             return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
         }
+        let has_reason = self.raft.room().is_full() || self.raft.is_disk_stalled(self.clock.now);
+        if pending.index.is_some() && self.raft.leader().is_some() && !has_reason {
+            let message = format!("{} has not caught up with the leader in time", self.config.name);
+            let hint = "try another node; distdbctl explain names slow links";
+            return Failure::new(ErrorCode::Behind, message).with_hint(hint);
+        }
         match pending.session {
             Some(revision) => self.behind(revision),
             None => self.unavailable(),

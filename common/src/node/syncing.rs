@@ -31,7 +31,7 @@ use crate::time::Time;
 const HANG_TIME: Duration = Duration::from_secs(5);
 
 /// An older sync says nothing about the disk.
-const RECENT: Duration = Duration::from_secs(60);
+const RECENT: Duration = Duration::from_secs(10);
 
 /// The result of [`Node::submit`].
 #[derive(Debug)]

@@ -96,8 +96,8 @@ pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
 pub struct Pulse {
     /// The sender's time, from an origin of its own.
     pub sent_us: u64,
-    /// The receiver's last `sent_us`, plus the time since that has arrived.
-    pub echo_us: Option<u64>,
+    /// The receiver's last `sent_us`, and the time since that has arrived.
+    pub echo_us: Option<(u64, u64)>,
     /// How long the sender's disk takes to sync.
     pub sync_ms: u64,
 }

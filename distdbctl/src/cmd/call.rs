@@ -22,7 +22,8 @@ struct Outline {
 }
 
 pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Result<Exit, Problem> {
-    let mut line = serde_json::to_vec(&members(call)?).expect("it came from JSON");
+    let members = members(call)?;
+    let mut line = serde_json::to_vec(&members).expect("it came from JSON");
     line.push(b'\n');
     let deadline = client.deadline();
     client.connect(Awaits::Known, deadline)?;
@@ -44,7 +45,10 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
         if call.op != "watch" || outline.ok == Some(false) || outline.end == Some(true) {
             return Ok(Exit::DONE);
         }
-        let next = client.connect(Awaits::Nobody, deadline)?.receive_for_reader();
+        let connection = client.connect(Awaits::Nobody, deadline)?;
+        // A node reads nothing after a watch without an id, so it would answer no probe.
+        connection.set_probing(members.get("id").is_some_and(|id| !id.is_null()));
+        let next = connection.receive_for_reader();
         reply = next.map_err(|lost| client.lose(lost))?;
     }
 }

@@ -68,7 +68,14 @@ pub(crate) struct Taken {
     /// Its part of the user's turn.
     pub(crate) turn: Option<OwnedSemaphorePermit>,
     /// When it began to wait for all this.
-    pub(super) read_at: Option<std::time::Instant>,
+    pub(crate) read_at: Option<std::time::Instant>,
+}
+
+impl Taken {
+    /// The request has to wait for long: gives back what other requests need to be read at all.
+    pub(crate) fn let_others_pass(&mut self) {
+        (self.turn, self.list) = (None, None);
+    }
 }
 
 impl Room {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
 use common::node::files::RECORD;
@@ -43,6 +44,9 @@ pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Resul
 /// Writes all bytes again. `io::copy` would let the file system share the blocks.
 fn copy(file: File, directory: &Path, name: &str, sync: bool) -> io::Result<Temporary> {
     let mut temporary = Temporary::create(directory, name, sync)?;
+    // Root may start a node on the files of its service's user. Others can't give files away.
+    let owner = file.metadata()?;
+    let _ = fchown(temporary.file(), Some(owner.uid()), Some(owner.gid()));
     let mut input = BufReader::with_capacity(READ_BYTES, file);
     while !input.fill_buf()?.is_empty() {
         temporary.write(input.buffer())?;

@@ -102,6 +102,7 @@ impl Driver {
                 self.on_client(input, &mut effects);
             }
         }
+        self.refuse_held(&mut effects);
         self.node.step(self.now(), Input::Stop, &mut effects);
         self.commit(effects)?;
         let begun = Instant::now();

@@ -4,11 +4,14 @@
 //! broadcast mode and forwarded writes have no such limit, so they wait here while too many of their
 //! kind wait for a link. So do the later requests of their connections. Other clients are served.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
 
 use common::modes::Mode;
 use common::node::Node;
+use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::request::Request;
+use common::protocol::{Answer, Effects, RequestId};
 use common::raft::Raft;
 
 use crate::control::ClientInput;
@@ -25,6 +28,9 @@ const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 
 /// A request that takes more room than this is long.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
+
+/// How long a request without a timeout waits here, as it would in the core.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What an input waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +49,8 @@ enum Gate {
 pub(crate) struct Held {
     inputs: BTreeMap<u64, VecDeque<(Gate, ClientInput)>>,
     turns: BTreeMap<Gate, VecDeque<u64>>,
+    /// When each request is refused, unless it waits for a condition.
+    deadlines: BTreeSet<(Instant, RequestId)>,
 }
 
 impl Held {
@@ -50,7 +58,11 @@ impl Held {
         self.inputs.is_empty()
     }
 
-    fn hold(&mut self, connection: u64, gate: Gate, input: ClientInput) {
+    fn hold(&mut self, connection: u64, gate: Gate, mut input: ClientInput) {
+        if let ClientInput::Request { taken, .. } = &mut input {
+            taken.let_others_pass();
+        }
+        self.deadlines.extend(deadline_of(&input));
         let inputs = self.inputs.entry(connection).or_default();
         if inputs.is_empty() {
             self.turns.entry(gate).or_default().push_back(connection);
@@ -61,16 +73,78 @@ impl Held {
     fn release(&mut self, gate: Gate) -> Option<ClientInput> {
         let connection = self.turns.get_mut(&gate)?.pop_front()?;
         let inputs = self.inputs.get_mut(&connection).expect("it has a turn");
-        let (_, input) = inputs.pop_front().expect("it has a turn");
+        let (_, mut input) = inputs.pop_front().expect("it has a turn");
         match inputs.front() {
             Some((next, _)) => self.turns.entry(*next).or_default().push_back(connection),
             None => drop(self.inputs.remove(&connection)),
+        }
+        if let Some(due) = deadline_of(&input) {
+            self.deadlines.remove(&due);
+            if let ClientInput::Request { call, .. } = &mut input {
+                call.timeout =
+                    call.timeout.map(|_| due.0.saturating_duration_since(Instant::now()));
+            }
+        }
+        Some(input)
+    }
+
+    /// When the next request has to be refused.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// Removes a request whose time is over.
+    fn take_late(&mut self, now: Instant) -> Option<ClientInput> {
+        self.deadline().filter(|deadline| *deadline <= now)?;
+        let (_, late) = self.deadlines.pop_first()?;
+        let connection = late.connection;
+        let mut inputs = self.inputs.remove(&connection).expect("it has a deadline");
+        self.turns.entry(inputs[0].0).or_default().retain(|other| *other != connection);
+        let is_it = |input: &_| matches!(input, ClientInput::Request { id, .. } if *id == late);
+        let at = inputs.iter().position(|(_, input)| is_it(input)).expect("it has a deadline");
+        let (_, input) = inputs.remove(at)?;
+        if let Some((gate, _)) = inputs.front() {
+            self.turns.entry(*gate).or_default().push_front(connection);
+            self.inputs.insert(connection, inputs);
         }
         Some(input)
     }
 }
 
+fn deadline_of(input: &ClientInput) -> Option<(Instant, RequestId)> {
+    let ClientInput::Request { id, call, taken } = input else { return None };
+    let timeout = call.timeout.or((!call.request.is_long()).then_some(TIMEOUT))?;
+    Some((taken.read_at?.checked_add(timeout)?, *id))
+}
+
 impl Driver {
+    /// Refuses the requests that have waited for their whole timeout.
+    pub(super) fn refuse_late(&mut self, effects: &mut Effects<Node>) {
+        while !self.held.is_empty()
+            && let Some(input) = self.held.take_late(Instant::now())
+        {
+            let failure = Failure::new(ErrorCode::Timeout, "timed out waiting for a slow link");
+            self.refuse(input, failure.with_hint("distdbctl explain names it"), effects);
+        }
+    }
+
+    /// The node stops: refuses all requests that still wait.
+    pub(super) fn refuse_held(&mut self, effects: &mut Effects<Node>) {
+        for (_, input) in std::mem::take(&mut self.held).inputs.into_values().flatten() {
+            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
+            self.refuse(input, failure, effects);
+        }
+    }
+
+    fn refuse(&mut self, input: ClientInput, failure: Failure, effects: &mut Effects<Node>) {
+        if let ClientInput::Request { id, call, taken } = input
+            && self.clients.expect(id, &call, taken)
+        {
+            let failure = Failure { applied: Some(Applied::No), ..failure };
+            effects.answer(id, Answer::Reply(self.node.header(), Err(failure)));
+        }
+    }
+
     /// The next input of a client that need not wait.
     pub(super) fn next_client_input(&mut self) -> Option<ClientInput> {
         if let Some(gate) = self.opened_gate() {
@@ -114,11 +188,14 @@ impl Driver {
     fn is_open(&self, gate: Gate) -> bool {
         let leader = self.node.raft().and_then(Raft::leader);
         let forwarded = || leader.map_or(0, |leader| self.peers.bytes_for(leader, Lane::Asks));
+        let is_long_waiting =
+            self.held.turns.get(&Gate::ForwardLong).is_some_and(|it| !it.is_empty());
         match gate {
             Gate::Open => true,
             Gate::Broadcast => self.peers.most_bytes_in(Lane::Broadcast) <= QUEUED_BYTES_MAX,
-            Gate::Forward => forwarded() <= QUEUED_BYTES_MAX,
-            Gate::ForwardLong => forwarded() <= QUEUED_LONG_BYTES_MAX,
+            // Steady short writes must not keep a long one out.
+            Gate::Forward if !is_long_waiting => forwarded() <= QUEUED_BYTES_MAX,
+            Gate::Forward | Gate::ForwardLong => forwarded() <= QUEUED_LONG_BYTES_MAX,
         }
     }
 }

@@ -21,6 +21,9 @@ const HUNGER_INTERVAL: Duration = Duration::from_millis(5);
 /// How long a busy node polls before it sleeps: being woken takes about as long.
 const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
 
+/// The same while a sync runs. A fast disk is done by then, and its end need not wake the loop.
+const SYNC_AWAKE_TIME_MAX: Duration = Duration::from_micros(500);
+
 /// A node is busy after so many waits in a row that were shorter than this. A heartbeat causes
 /// fewer, so a quiet node does not poll.
 const SHORT_WAITS: u32 = 16;
@@ -75,7 +78,8 @@ impl Driver {
     pub(super) async fn wait(&mut self, signals: &mut EndSignals, waiting: &mut Waiting) -> Wake {
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
         let room = self.full_since.map(|since| since + ROOM_INTERVAL);
-        let turn = self.clients.deadline().map(Instant::from_std);
+        let turn = self.clients.deadline().into_iter().chain(self.held.deadline()).min();
+        let turn = turn.map(Instant::from_std);
         let (is_hungry, has_room) = self.hunger();
         let look = (is_hungry && !has_room).then(|| Instant::now() + HUNGER_INTERVAL);
         let round = waiting.wait_max.map(|wait| Instant::now() + wait);
@@ -88,7 +92,8 @@ impl Driver {
         let (begun, has_work) = (Instant::now(), has_room || self.clients.has_more());
         let has_work = has_work || self.can_release();
         if *short == SHORT_WAITS && !has_work {
-            self.stay_awake(begun + AWAKE_TIME_MAX).await;
+            let awake = if self.node.is_syncing() { SYNC_AWAKE_TIME_MAX } else { AWAKE_TIME_MAX };
+            self.stay_awake(begun + awake).await;
         }
         let wake = tokio::select! {
             biased;

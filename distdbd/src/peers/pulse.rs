@@ -1,7 +1,7 @@
 //! Measures the round trip of a link, and learns how slow the peer's disk is.
 //!
 //! Twice a second, a pulse rides with the messages to a peer. It has the sender's time, and echoes
-//! the receiver's last one, plus the time that the sender has held it. No clocks are compared.
+//! the receiver's last one, with the time that the sender has held it. No clocks are compared.
 
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub(crate) struct Timing {
 pub(super) struct Pulses {
     origin: Instant,
     sent: Option<Instant>,
+    /// The time of a pulse that the peer has not echoed yet.
+    unanswered: Option<u64>,
     /// The peer's last time, and when it arrived.
     heard: Option<(u64, Instant)>,
     /// The last two: a single late one is more likely a busy machine than a slow link.
@@ -34,7 +36,14 @@ pub(super) struct Pulses {
 
 impl Pulses {
     pub(super) fn new(now: Instant) -> Self {
-        Self { origin: now, sent: None, heard: None, round_trips: [None; 2], sync: None }
+        Self {
+            origin: now,
+            sent: None,
+            unanswered: None,
+            heard: None,
+            round_trips: [None; 2],
+            sync: None,
+        }
     }
 
     /// The next pulse, if it is due.
@@ -43,17 +52,21 @@ impl Pulses {
             return None;
         }
         self.sent = Some(now);
-        let echo_us = self.heard.map(|(us, at)| us.saturating_add(micros(now - at)));
-        Some(Pulse { sent_us: micros(now - self.origin), echo_us, sync_ms: millis(sync) })
+        let echo_us = self.heard.map(|(us, at)| (us, micros(now - at)));
+        let sent_us = micros(now - self.origin);
+        self.unanswered.get_or_insert(sent_us);
+        Some(Pulse { sent_us, echo_us, sync_ms: millis(sync) })
     }
 
     pub(super) fn hear(&mut self, now: Instant, pulse: Pulse) {
         self.heard = Some((pulse.sent_us, now));
         self.sync = Some(Duration::from_millis(pulse.sync_ms));
-        if let Some(echo) = pulse.echo_us.map(Duration::from_micros) {
-            self.round_trips =
-                [self.round_trips[1], Some((now - self.origin).saturating_sub(echo))];
-        }
+        let Some((echoed, held)) = pulse.echo_us else { return };
+        self.unanswered.take_if(|sent| *sent <= echoed);
+        // A pulse that still waits behind other messages takes at least this long.
+        let since = echoed.saturating_add(held).min(self.unanswered.unwrap_or(u64::MAX));
+        let took = (now - self.origin).saturating_sub(Duration::from_micros(since));
+        self.round_trips = [self.round_trips[1], Some(took)];
     }
 
     pub(super) fn timing(&self) -> Timing {
@@ -78,5 +91,11 @@ mod tests {
         }
         assert_eq!(near.timing().round_trip, Some(Duration::from_millis(90)));
         assert_eq!(near.timing().sync, Some(sync));
+        // The next pulse does not get through.
+        assert!(near.next(at(3_000), Duration::ZERO).is_some());
+        for ms in [4_000, 5_000] {
+            near.hear(at(ms), far.next(at(ms), sync).expect("it is due"));
+        }
+        assert_eq!(near.timing().round_trip, Some(Duration::from_secs(1)));
     }
 }

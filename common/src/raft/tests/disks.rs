@@ -186,6 +186,7 @@ fn a_leader_that_retires_passes_over_a_voter_with_a_slow_disk() {
     for (slow, fast) in [(2, 3), (3, 2)] {
         let mut cluster = led_with_slow(&[slow]);
         cluster.propose(1);
+        cluster.settle();
         cluster.live_all(3);
         cluster.sync(slow);
         cluster.settle();

@@ -98,7 +98,7 @@ impl Tenure {
 
     /// When there is something to do, even if nothing has come.
     pub(crate) fn wake_at(&self) -> BootTime {
-        self.pending.map_or(self.next_at, |(_, sent)| sent + self.ttl / 3)
+        self.pending.map_or(self.next_at, |(_, sent)| sent + self.timeout_of(sent))
     }
 
     /// Readable once there is something to do.
@@ -122,7 +122,7 @@ impl Tenure {
         if let Err(problem) = self.read() {
             self.pass_over(problem)?;
         }
-        if self.pending.is_some_and(|(_, sent)| BootTime::now() - sent >= self.ttl / 3) {
+        if self.pending.is_some_and(|(_, sent)| BootTime::now() - sent >= self.timeout_of(sent)) {
             // It is the connection that is doubted; the lease may be whole.
             self.leave(Duration::ZERO);
         }
@@ -132,10 +132,16 @@ impl Tenure {
         Ok(self.confirmed > confirmed)
     }
 
+    /// How long a keep-alive may take. If none was confirmed for a whole TTL, haste saves nothing,
+    /// and the cluster may only be slow.
+    fn timeout_of(&self, sent: BootTime) -> Duration {
+        if sent >= self.confirmed + self.ttl { self.ttl } else { self.ttl / 3 }
+    }
+
     fn ask(&mut self) {
         self.count += 1;
         let id = Some(Id::Unsigned(self.count));
-        let timeout = Some(self.ttl / 3);
+        let timeout = Some(self.timeout_of(BootTime::now()));
         let call = Call {
             id,
             timeout,
