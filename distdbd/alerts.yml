@@ -71,7 +71,7 @@ groups:
           summary: "{{ $labels.peer }} has lost entries that it had acknowledged. Check whether its disk was restored from an image."
 
       - alert: DistdbDiskHangs
-        expr: distdb_disk_sync_running_seconds > 5
+        expr: distdb_delay_seconds{part="running_sync"} > 5
         for: 1m
         labels: {severity: critical}
         annotations:

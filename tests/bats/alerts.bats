@@ -148,9 +148,9 @@ only() {
 # slow.bats shows that the nodes report both.
 @test "the disk hangs, or that of a peer has lost entries" {
     begin 2
-    sed 's/^distdb_disk_sync_running_seconds .*/distdb_disk_sync_running_seconds 6/' before >after
+    sed '/running_sync/s/ .*/ 6/' before >after
     only DistdbDiskHangs
-    sed '/^distdb_peer_lost_entries/s/ 0$/ 1/' before >after
+    sed '$a distdb_peer_lost_entries{peer="node2"} 1' before >after
     only DistdbEntriesLost
 }
 

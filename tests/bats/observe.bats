@@ -86,7 +86,7 @@ is_fed() {
     eventually refute ctl live --timeout 300ms
     expect 7 ctl live
     expect 7 ctl health
-    ctl metrics | grep -E '^distdb_disk_sync_running_seconds ([5-9]|[0-9]{2})'
+    ctl metrics | grep -E '^distdb_delay_seconds.*running_sync.. ([5-9]|[0-9]{2})'
     eventually is_fed $(($(grep -o WATCHDOG=1 told | wc -l) + 10))
 }
 

@@ -20,7 +20,7 @@ explains() {
     [ "$output" = 1 ]
     eventually explains node3 'slow disk +a sync on node3 takes [0-9]+ ms'
     eventually explains node2 'slow disk +a sync on node3 takes [0-9]+ ms'
-    ctl --node node1 metrics | grep -E '^distdb_peer_disk_sync_seconds\{peer="node3"\} [0-9.]*[1-9]'
+    ctl --node node1 metrics | grep -E '^distdb_delay_seconds\{part="disk",peer="node3"\} [0-9.]*[1-9]'
     ctl --node node1 top -d 100ms | grep '^! slow disk: a sync on node3'
 }
 
@@ -65,7 +65,7 @@ explains() {
     start_single --enable-faults
     ctl fault disk 2s
     background ctl put first 1
-    is_syncing() { ctl metrics | grep -qE '^distdb_disk_sync_running_seconds [0-9.]*[1-9]'; }
+    is_syncing() { ctl metrics | grep -qE '^distdb_delay_seconds.*running_sync.. [0-9.]*[1-9]'; }
     eventually is_syncing
     rm -r data-node1
     # The listing that finds the loss comes before this write's sync at the latest.

@@ -39,7 +39,7 @@ impl Driver {
         page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
         self.of_cluster(&status, &mut page);
-        self.of_links(&mut page);
+        self.of_delays(&mut page);
         self.of_data(&status, &mut page);
         self.of_requests(&mut page);
         self.of_machine(&status, &mut page);
@@ -74,23 +74,27 @@ impl Driver {
         of_peers("distdb_peer_lag_writes", help, PeerStatus::behind);
     }
 
-    fn of_links(&self, page: &mut Page) {
-        let measured = self.measured();
-        let mut of_peers = |name, help, value: fn(&Measured) -> Option<f64>| {
-            page.family(name, "gauge", help);
-            for (peer, value) in measured.iter().filter_map(|it| Some((&it.name, value(it)?))) {
-                page.sample(format_args!("{{peer=\"{peer}\"}}"), value);
+    fn of_delays(&self, page: &mut Page) {
+        let help = "This node's running sync, and each peer's disk and round trip. If high, run \
+                    distdbctl explain.";
+        page.family("distdb_delay_seconds", "gauge", help);
+        page.sample("{part=\"running_sync\"}", self.node.syncing_for(self.now()).as_secs_f64());
+        let mut measured = self.measured();
+        for Measured { name, timing, .. } in &measured {
+            let parts = [("disk", timing.sync), ("link", timing.round_trip)];
+            for (part, took) in parts.into_iter().filter_map(|(part, it)| Some((part, it?))) {
+                page.sample(
+                    format_args!("{{part=\"{part}\",peer=\"{name}\"}}"),
+                    took.as_secs_f64(),
+                );
             }
-        };
-        let help = "The round trip to a peer, with queueing. If high, check the link and its load.";
-        of_peers("distdb_peer_round_trip_seconds", help, |it| {
-            Some(it.timing.round_trip?.as_secs_f64())
-        });
-        let help = "A peer's last sync, or its running one. If high, give it a faster disk.";
-        of_peers("distdb_peer_disk_sync_seconds", help, |it| Some(it.timing.sync?.as_secs_f64()));
-        let help =
-            "Whether a peer lost entries that it had acknowledged. If 1, run distdbctl explain.";
-        of_peers("distdb_peer_lost_entries", help, |it| Some(f64::from(it.has_fallen_back)));
+        }
+        measured.retain(|it| it.has_fallen_back);
+        if !measured.is_empty() {
+            let help = "Peers that have lost acknowledged entries. If any, run distdbctl explain.";
+            page.family("distdb_peer_lost_entries", "gauge", help);
+            measured.iter().for_each(|it| page.sample(format_args!("{{peer=\"{}\"}}", it.name), 1));
+        }
     }
 
     fn of_data(&self, status: &Status, page: &mut Page) {
@@ -142,9 +146,6 @@ impl Driver {
     fn of_machine(&self, status: &Status, page: &mut Page) {
         let help = "Time to write and sync the log. If high, give the node a faster disk.";
         page.histogram("distdb_disk_sync_duration_seconds", help, &self.clients.meter.syncs);
-        let help = "How long the running sync has taken. If it keeps growing, the disk hangs.";
-        let waited = self.node.syncing_for(self.now());
-        page.gauge("distdb_disk_sync_running_seconds", help, waited.as_secs_f64());
         let help = "The free part of the data's disk. If low, free space or delete keys.";
         page.gauge("distdb_disk_free_ratio", help, self.disk_free());
         let help = "Whether writes are refused for lack of space. If 1, free space or delete keys.";

@@ -56,6 +56,8 @@ fn of_raft(name: &str, line: &Value) -> Option<&'static str> {
         "LoseQuorum" => "lost contact with the majority",
         "Follow" => "follows {leader} in term {term}",
         "Transfer" => "hands the leadership to {to}",
+        "SlowDisk" => "takes {ms} ms to store an entry, and a majority {majority_ms} ms",
+        "FellBack" => "found that {member} has lost entries that it had acknowledged",
         "Propose" => "proposed entry {entry}",
         "ProposeConfiguration" => "proposed the members {members}, with the voters {voters}",
         "Members" => "committed a change of the members; voters: {voters}",
