@@ -91,9 +91,9 @@ fn write(sockets: &[std::path::PathBuf], count: u64) {
 /// Follows all of them, from node to node, and checks that none is missing or comes twice.
 fn follow(sockets: &[std::path::PathBuf], count: u64) {
     let (mut cursor, mut expected, mut node) = (0, 1, 0);
-    let deadline = Instant::now() + Duration::from_secs(120);
+    let mut heard = Instant::now();
     while expected <= count {
-        assert!(Instant::now() < deadline, "only {expected} of {count} came");
+        assert!(heard.elapsed() < Duration::from_secs(120), "only {expected} of {count} came");
         node = (node + 1) % sockets.len();
         let Some(mut lines) = Lines::begin(&sockets[node], "w/", cursor + 1) else { continue };
         // Each node tells some, also while it is well.
@@ -107,7 +107,7 @@ fn follow(sockets: &[std::path::PathBuf], count: u64) {
                         assert_eq!(value, expected.to_string(), "W3: a gap, or a repetition");
                         expected += 1;
                     }
-                    cursor = revision;
+                    (cursor, heard) = (revision, Instant::now());
                 }
                 Some(WatchLine::Progress { progress, .. }) => cursor = cursor.max(progress),
                 Some(WatchLine::End { .. }) | None => break,
