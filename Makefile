@@ -70,8 +70,9 @@ test: ## run the Rust tests and the shell tests; PART=all plays every seed of th
 	@# The Rust tests are built and run while the shell tests wait. Their output comes afterwards.
 	@status=0; \
 	export DISTDB_BIN=$(BUILT)/debug TEST_PART=$(PART); \
+	: >$(BUILT)/rust-tests.log; \
 	{ $(BUILD_DEV) && $(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS); } \
-	    >$(BUILT)/rust-tests.log 2>&1 & \
+	    >>$(BUILT)/rust-tests.log 2>&1 & \
 	rust=$$!; \
 	$(BATS) tests/bats || status=$$?; \
 	echo "The long random tests play the seeds of PART=$(PART)."; \
