@@ -158,6 +158,7 @@ IsAnswerDurable ==
 IsHoldAnswer ==
     /\ Is("HoldAnswer") /\ IsWritten(Line.i)
     /\ SetOf(Line.holders) \subseteq Holders(Line.n, Line.i) \cap roster[Line.n]
+    /\ Cardinality(SetOf(Line.holders)) >= Line.needed
     /\ UNCHANGED <<vars, traceVars>>
 
 \* A client is told who has its write.  It may have asked another node before,
