@@ -12,6 +12,7 @@ mod advice;
 mod backup;
 mod explain;
 pub mod files;
+mod gathering;
 mod guard;
 mod inviting;
 mod joining;
@@ -196,7 +197,8 @@ impl Protocol for Node {
     fn deadline(&self) -> Option<Time> {
         let desk = self.desk.as_ref().and_then(Desk::deadline);
         let causal = self.causal.as_ref().and_then(Causal::deadline);
-        let own = [self.watches.deadline(), self.waits.deadline()];
+        let own =
+            [self.watches.deadline(), self.waits.deadline(), self.syncing.gathering.deadline()];
         own.into_iter().chain([desk, causal, self.broadcast.deadline()]).flatten().min()
     }
 }
@@ -430,6 +432,7 @@ impl Node {
     }
 
     fn on_stop(&mut self, now: Time, effects: &mut Effects<Self>) {
+        self.syncing.gathering.stop();
         let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
         for watch in self.watches.requests() {
             self.end_watch(watch, Some(failure.clone()), effects);

@@ -19,11 +19,13 @@ use std::io;
 use std::time::Duration;
 
 use crate::causal::Causal;
+use crate::node::gathering::Gathering;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;
 use crate::protocol::held::{Held, Needs, Saving, Wait};
 use crate::protocol::{Effects, Group, Input, Outbox, Protocol};
+use crate::raft::Raft;
 use crate::storage::Save;
 use crate::time::Time;
 
@@ -49,6 +51,7 @@ pub struct Submitted {
 #[derive(Debug, Default)]
 pub(super) struct Syncing {
     pub(super) held: Held<Node>,
+    pub(super) gathering: Gathering,
     running: Option<Running>,
     /// The number of groups so far.
     groups: u64,
@@ -76,10 +79,17 @@ impl Node {
         mut effects: Effects<Self>,
         storage: &mut impl Save<Record>,
     ) -> io::Result<Submitted> {
-        let is_busy = self.syncing.running.is_some();
+        let is_gathering = self.is_gathering(now);
+        let mut is_busy = is_gathering || self.syncing.running.is_some();
         effects.saving = if is_busy { Saving::Postponed } else { Saving::Begun };
         self.end_held_watches(&mut effects);
         self.flush(now, &mut effects);
+        if is_gathering && !self.is_gathering(now) {
+            // The flush has added what ends the pause.
+            (is_busy, effects.saving) = (false, Saving::Begun);
+            self.flush(now, &mut effects);
+        }
+        self.syncing.gathering.on_uncommitted(self.raft().map_or(0, Raft::uncommitted_entries));
         let mut group = None;
         if is_busy {
             assert!(effects.records().is_empty(), "one group at a time");
@@ -106,11 +116,20 @@ impl Node {
         Ok(Submitted { outbox, group })
     }
 
+    /// Whether the next sync waits for more entries of Raft's log. Nothing else waits for company.
+    fn is_gathering(&mut self, now: Time) -> bool {
+        let causal = self.causal.as_ref().map_or(Wait::Over, Causal::wait);
+        let is_only_raft = causal == Wait::Over && self.broadcast.wait() == Wait::Over;
+        let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_entries);
+        self.syncing.gathering.goes_on(now, unsaved)
+    }
+
     pub(super) fn on_durable(&mut self, now: Time, group: Group, effects: &mut Effects<Self>) {
         let Some(running) = self.syncing.running.take_if(|running| running.group == group) else {
             return;
         };
         self.syncing.last = (now, now.since(running.since));
+        self.syncing.gathering.on_synced(now, now.since(running.since));
         self.syncing.held.release();
         self.step_all(now, &Input::Durable(group), effects);
     }
@@ -132,6 +151,11 @@ impl Node {
     /// Whether a group of records is being synced.
     pub fn is_syncing(&self) -> bool {
         self.syncing.running.is_some()
+    }
+
+    /// Whether no group is being synced, and none is waiting for more entries.
+    pub fn is_disk_idle(&self) -> bool {
+        !self.is_syncing() && self.syncing.gathering.deadline().is_none()
     }
 
     /// How long the running sync has taken so far.

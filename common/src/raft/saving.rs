@@ -60,6 +60,17 @@ impl Raft {
         self.unsaved.from.map_or(0, |from| self.log.bytes_behind(from.previous()))
     }
 
+    /// The number of entries in the next frames; `None` if they have a new term or vote.
+    pub(crate) fn unsaved_entries(&self) -> Option<u64> {
+        let count = |from: Index| self.log.last().index.next().0.saturating_sub(from.0);
+        self.is_vote_durable().then(|| self.unsaved.from.map_or(0, count))
+    }
+
+    /// The number of entries that are not known to be committed.
+    pub(crate) fn uncommitted_entries(&self) -> u64 {
+        self.log.last().index.0.saturating_sub(self.commit_index.0)
+    }
+
     /// The size of the entries that are not applied yet.
     pub(crate) fn unapplied_bytes(&self) -> u64 {
         self.log.bytes_behind(self.last_applied)

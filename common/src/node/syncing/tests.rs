@@ -10,6 +10,7 @@ use crate::sizes::{UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
 struct Driven {
     node: Node,
     group: Option<Group>,
+    now: Time,
     requests: u64,
     /// By connection.
     answers: Vec<(u64, Answer)>,
@@ -17,14 +18,15 @@ struct Driven {
 
 impl Driven {
     fn start(mode: Mode) -> Self {
-        let mut it = Self { node: founder(mode), group: None, requests: 0, answers: Vec::new() };
+        let (node, now) = (founder(mode), Time::default());
+        let mut it = Self { node, group: None, now, requests: 0, answers: Vec::new() };
         it.step(Input::Start);
         it.sync_all();
         it
     }
 
     fn step(&mut self, input: crate::node::Input) {
-        let (now, mut effects) = (Time::default(), Effects::default());
+        let (now, mut effects) = (self.now, Effects::default());
         self.node.step(now, input, &mut effects);
         let submitted = self.node.submit(now, effects, &mut Void).expect("nothing can fail");
         self.group = submitted.group.or(self.group);
@@ -45,6 +47,15 @@ impl Driven {
     fn sync(&mut self) {
         let group = self.group.take().expect("a sync is running");
         self.step(Input::Durable(group));
+    }
+
+    /// Ends the running sync after 10 ms, and lets the answered clients write again.
+    fn sync_slowly_and_write_again(&mut self) -> Vec<u64> {
+        self.now = self.now + Duration::from_millis(10);
+        self.sync();
+        let answered = self.answered();
+        answered.iter().for_each(|connection| self.put(*connection, "k", "v"));
+        answered
     }
 
     fn sync_all(&mut self) {
@@ -70,6 +81,53 @@ fn writes_during_a_sync_share_the_next_one() {
         it.sync();
         assert_eq!(it.answered(), [2, 3], "{mode:?}");
     }
+}
+
+#[test]
+fn clients_that_write_again_share_one_slow_sync() {
+    let mut it = Driven::start(Mode::Raft);
+    (1..=4).for_each(|connection| it.put(connection, "k", "v"));
+    assert_eq!(it.sync_slowly_and_write_again(), [1]);
+    assert_eq!(it.sync_slowly_and_write_again(), [2, 3, 4, 1]);
+    assert_eq!(it.sync_slowly_and_write_again(), [2, 3, 4, 1]);
+}
+
+#[test]
+fn a_single_client_never_waits_for_company() {
+    let mut it = Driven::start(Mode::Raft);
+    it.put(1, "k", "v");
+    (0..3).for_each(|_| assert_eq!(it.sync_slowly_and_write_again(), [1]));
+}
+
+#[test]
+fn a_pause_that_brings_no_writes_ends_and_is_not_repeated() {
+    let mut it = Driven::start(Mode::Raft);
+    (1..=2).for_each(|connection| it.put(connection, "k", "v"));
+    it.now = it.now + Duration::from_millis(10);
+    it.sync();
+    assert!(it.group.is_none());
+    it.now = it.now + Duration::from_millis(5);
+    assert!(it.node.deadline().is_some_and(|deadline| deadline <= it.now));
+    it.step(Input::Tick);
+    it.put(3, "k", "v");
+    it.now = it.now + Duration::from_millis(10);
+    it.sync();
+    it.sync();
+    assert_eq!(it.answered(), [1, 2, 3]);
+}
+
+#[test]
+fn a_causal_write_ends_a_pause() {
+    let mut it = Driven::start(Mode::Causal);
+    (1..=2).for_each(|connection| it.ask(connection, r#"{"op":"lease_grant","ttl_ms":60000}"#));
+    it.now = it.now + Duration::from_millis(10);
+    it.sync();
+    assert!(it.group.is_none());
+    it.put(3, "k", "v");
+    it.sync();
+    let mut answered = it.answered();
+    answered.sort_unstable();
+    assert_eq!(answered, [1, 2, 3]);
 }
 
 #[test]

@@ -79,7 +79,7 @@ impl Answers {
             *unsettled = 3;
         }
         let is_settled = *unsettled == 0;
-        if !state.is_syncing() {
+        if state.is_disk_idle() {
             *unsettled = 0;
         }
         for (id, answer) in answers {
