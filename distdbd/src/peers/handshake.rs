@@ -17,7 +17,7 @@ use crate::peers::{View, address};
 use crate::tls::Tls;
 
 /// How long each step of a handshake may take.
-pub(super) const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How long a long frame may stall once it has begun: a lossy link needs seconds to recover.
 const STALL_TIME_MAX: Duration = Duration::from_secs(10);
@@ -155,12 +155,31 @@ impl Channel {
         &mut self,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
-        in_time(self.hear_up_to(HELLO_BYTES_MAX, decode)).await
+        self.hear_within(HANDSHAKE_TIME_MAX, decode).await
     }
 
     /// The same from a member, which may say more, and may take as long as bytes keep arriving.
     pub(super) async fn hear_up_to<T>(
         &mut self,
+        bytes_max: usize,
+        decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
+    ) -> Result<T, HandshakeError> {
+        self.hear_frame(HANDSHAKE_TIME_MAX, bytes_max, decode).await
+    }
+
+    /// The same as [`Self::hear`] for a frame that may take up to `patience`.
+    pub(super) async fn hear_within<T>(
+        &mut self,
+        patience: Duration,
+        decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
+    ) -> Result<T, HandshakeError> {
+        within(patience, self.hear_frame(patience, HELLO_BYTES_MAX, decode)).await
+    }
+
+    /// A peer that does not begin the frame within `patience` is silent.
+    async fn hear_frame<T>(
+        &mut self,
+        patience: Duration,
         bytes_max: usize,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
     ) -> Result<T, HandshakeError> {
@@ -174,9 +193,7 @@ impl Channel {
                 self.rest.advance(length);
                 return Ok(what);
             }
-            // A member that does not begin to answer is silent.
-            let time_max =
-                if budget == 2 * bytes_max { HANDSHAKE_TIME_MAX } else { STALL_TIME_MAX };
+            let time_max = if budget == 2 * bytes_max { patience } else { STALL_TIME_MAX };
             let sealed = within(time_max, read(&mut self.stream, &mut budget)).await?;
             self.tls.open(&sealed, &mut self.rest)?;
         }

@@ -13,15 +13,19 @@ use common::peer::frame::Kind;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::peers::handshake::{Channel, HANDSHAKE_TIME_MAX, HandshakeError};
+use crate::peers::handshake::{Channel, HandshakeError};
 use crate::peers::{PeerInput, Shared, View, survey};
 use crate::proof;
 
 /// The pause before asking again.
 const ASK_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long to ask at one address before trying another one.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long to ask at one address before trying another one. An admission takes several syncs.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// How long each side waits for a disk: a decision is saved before it is sent, and before it is
+/// used. That takes up to two syncs.
+const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Where a node asks to join, and with what.
 #[derive(Default)]
@@ -72,7 +76,7 @@ pub(super) async fn ask(
         if is_welcome {
             // The hello to the next address must name this cluster.
             let (mut views, has_joined) = (shared.views(), |it: &View| it.hello.cluster.is_some());
-            let _ = tokio::time::timeout(HANDSHAKE_TIME_MAX, views.wait_for(has_joined)).await;
+            let _ = tokio::time::timeout(SAVING_TIME_MAX, views.wait_for(has_joined)).await;
         }
         return Ok(());
     }
@@ -127,7 +131,8 @@ async fn apply(address: &str, seeds: &Seeds, ours: &View) -> Result<Reception, H
         proof: proof::of_newcomer(&secret, &binding),
     });
     channel.say(Kind::Application, &Application { hello: ours.hello.clone(), claim }).await?;
-    let Decision { reception, proof } = channel.hear(|it| it.json_of(Kind::Decision)).await?;
+    let Decision { reception, proof } =
+        channel.hear_within(SAVING_TIME_MAX, |it| it.json_of(Kind::Decision)).await?;
     let is_proven = token
         .zip(proof)
         .is_some_and(|(token, proof)| proof::is_of_member(&token.secret, &proof, &binding));
@@ -166,7 +171,7 @@ pub(super) async fn receive(
         (hello.name.clone(), hello.cluster.is_none(), oneshot::channel());
     let _ =
         shared.inputs.send(PeerInput::Newcomer { hello: Box::new(hello), ticket, answer }).await;
-    let reception = tokio::time::timeout(HANDSHAKE_TIME_MAX, answered).await;
+    let reception = tokio::time::timeout(SAVING_TIME_MAX, answered).await;
     let reception = reception.ok().and_then(Result::ok).ok_or(HandshakeError::Silent)?;
     let decision = Decision { reception, proof };
     channel.say(Kind::Decision, &decision).await?;
