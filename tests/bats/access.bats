@@ -218,6 +218,18 @@ allow() {
     [ "$(cat victim)" = precious ]
 }
 
+@test "a user's writes that wait for a thin link do not hold up its reads" {
+    start_cluster 2 --enable-faults --election-timeout 10s
+    eventually has_voters node1 2
+    head -c 500000 /dev/zero | tr '\0' v >value
+    ctl --node node2 fault rate node1 10K
+    # The first fills the link, and the others wait for it.
+    refute as nobody --node node2 --timeout 200ms put a <value
+    background run_as nobody distdbctl --node node2 --timeout 60s put b "$(head -c 100000 value)"
+    refute as nobody --node node2 --timeout 200ms put c <value
+    as nobody --node node2 --timeout 10s live
+}
+
 @test "--host runs over ssh, with the rights of the user there" {
     start_single
     allow nobody read,write,lock far/

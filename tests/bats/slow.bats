@@ -92,3 +92,36 @@ explains() {
     jq -e '.error | .code == "timeout" and .applied == "no"' answer
     ctl --node node2 live
 }
+
+@test "steady short writes do not keep a long one from a thin link" {
+    start_cluster 2 --enable-faults --election-timeout 10s
+    eventually has_voters node1 2
+    ctl --node node2 fault rate node1 500K
+    background "$bin/distdbctl" --node node2 bench --clients 64 --value-size 3500 --duration 60s
+    has_writes() { [ -n "$(ctl --node node1 list --limit 1)" ]; }
+    eventually has_writes
+    ctl --node node2 --timeout 20s put long "$(printf 'v%.0s' {1..5000})"
+}
+
+@test "a node joins a member with a slow disk without a warning" {
+    start_single --enable-faults
+    token=$(invite node1)
+    ctl fault disk 2100ms
+    spawn_node node2 --join "$token"
+    eventually grep -q 'a node has joined' node1.log
+    refute grep -E "can't join|refused a connection" node1.log node2.log
+}
+
+@test "a watch with --host reconnects when the other machine is gone without a word" {
+    start_single
+    mkdir bin
+    printf '%s\n' '#!/bin/sh' 'echo $$ >>logins' 'exec sh -c "exec $4"' >bin/ssh
+    chmod +x bin/ssh
+    ctl put k before
+    PATH=$PWD/bin:$bin:$PATH background distdbctl --node node1 -H web1 watch k --initial >seen
+    eventually grep -q before seen
+    kill -STOP "$(head -n 1 logins)"
+    ctl put k after
+    eventually grep -q after seen
+    [ "$(wc -l <logins)" = 2 ]
+}
