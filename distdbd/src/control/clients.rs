@@ -158,7 +158,8 @@ impl Clients {
         if taken.turn.is_some() {
             self.turns.push_back((Instant::now() + TURN_TIME_MAX, request));
         }
-        let (id, resume, is_displaced) = (call.id.clone(), 0, false);
+        let (id, resume) = (call.id.clone(), 0);
+        let is_displaced = call.request.lists() && taken.list.is_none();
         let is_write = call.request.is_write();
         let waiting =
             Waiting { id, stopwatch, is_watch, is_write, tells, is_displaced, resume, taken };

@@ -73,8 +73,10 @@ pub(crate) struct Taken {
 
 impl Taken {
     /// The request has to wait for long: gives back what other requests need to be read at all.
-    pub(crate) fn let_others_pass(&mut self) {
-        (self.turn, self.list) = (None, None);
+    /// A write keeps its place among the lists, since its answer can't be refused afterwards.
+    pub(crate) fn let_others_pass(&mut self, is_write: bool) {
+        self.turn = None;
+        self.list.take_if(|_| !is_write);
     }
 }
 

@@ -59,8 +59,8 @@ impl Held {
     }
 
     fn hold(&mut self, connection: u64, gate: Gate, mut input: ClientInput) {
-        if let ClientInput::Request { taken, .. } = &mut input {
-            taken.let_others_pass();
+        if let ClientInput::Request { call, taken, .. } = &mut input {
+            taken.let_others_pass(call.request.is_write());
         }
         self.deadlines.extend(deadline_of(&input));
         let inputs = self.inputs.entry(connection).or_default();
@@ -81,8 +81,7 @@ impl Held {
         if let Some(due) = deadline_of(&input) {
             self.deadlines.remove(&due);
             if let ClientInput::Request { call, .. } = &mut input {
-                call.timeout =
-                    call.timeout.map(|_| due.0.saturating_duration_since(Instant::now()));
+                call.timeout = Some(due.0.saturating_duration_since(Instant::now()));
             }
         }
         Some(input)
