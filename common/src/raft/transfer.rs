@@ -60,8 +60,10 @@ impl Raft {
         let heard = voters.filter(|voter| self.is_heard(now, *voter));
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
-            // Its own vote has to be synced before it can win.
-            let is_fast = |it: &Progress| it.delay.at(now) < SLOW_TIME_MIN;
+            // Its own vote has to be synced before it can win, and it must catch up first.
+            let is_fast = |it: &Progress| {
+                it.delay.at(now) < SLOW_TIME_MIN && it.match_index() >= self.commit_index
+            };
             progress.map(|it| (it.room == Room::Free, is_fast(it), it.match_index()))
         })
     }
