@@ -24,6 +24,8 @@ pub(super) struct Snapshots {
     pub(super) written_bytes: u64,
     /// The number of Raft's snapshots since then.
     passed: u32,
+    /// Whether this process has written one.
+    has_written: bool,
 }
 
 /// The steps for the next record.
@@ -189,7 +191,8 @@ impl Causal {
 
     /// A snapshot of Raft is on the disk.
     pub(super) fn on_raft_written(&mut self) {
-        self.snapshots.passed += 1;
+        // The count is not stored, and a node may restart between any two snapshots.
+        self.snapshots.passed += if self.snapshots.has_written { 1 } else { PASSED_MAX };
     }
 
     /// There was no room for the snapshot. The next one is of a later state, which may be smaller.
@@ -199,7 +202,7 @@ impl Causal {
 
     pub(super) fn on_snapshot_written(&mut self, position: u64, effects: &mut Effects) {
         (self.snapshots.position, self.snapshots.is_writing) = (position, false);
-        self.snapshots.passed = 0;
+        (self.snapshots.passed, self.snapshots.has_written) = (0, true);
         effects.task(Task::Release(Kind::Causal, position));
     }
 }
