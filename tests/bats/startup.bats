@@ -280,3 +280,26 @@ files_of() {
     ctl --node node1 put a b
     [ "$(ctl --node node1 get a)" = b ]
 }
+
+@test "members that keep their names and change their addresses meet again" {
+    unshare --mount true 2>/dev/null || skip "only root can replace /etc/hosts"
+    mkdir named
+    cat >named/distdbd <<END
+#!/bin/sh
+exec unshare --mount sh -c 'mount --bind "$PWD/hosts" /etc/hosts && exec "\$@"' - "$bin/distdbd" "\$@"
+END
+    chmod +x named/distdbd
+    ln -s "$bin/distdbctl" named
+    local bin=$PWD/named mode=raft net=127.$((RANDOM % 200 + 1)).$((RANDOM % 200))
+    printf '%s\n' "$net.1 one.test" "$net.2 two.test" >hosts
+    listen=one.test:7101 start_single
+    listen=two.test:7101 start_node node2 --join "$(invite node1)"
+    eventually has_voters node1 2
+    grep "one.test:7101 means $net.1:7101 here, which other machines can't reach" node1.log
+    kill_node node1
+    kill_node node2
+    printf '%s\n' "$net.3 one.test" "$net.4 two.test" >hosts
+    listen=one.test:7101 start_node node1
+    listen=two.test:7101 start_node node2
+    eventually ctl --node node2 put k v
+}

@@ -33,6 +33,27 @@ fn a_long_value_crosses_a_thin_link_in_broadcast_mode() {
     a_newcomer_gets_a_long_value(Mode::Broadcast);
 }
 
+/// After a restart, the log begins at the snapshot. The leader sends it to the newcomer's relay.
+#[test]
+fn a_snapshot_crosses_a_thin_link() {
+    let mut cluster =
+        LocalCluster::empty(Mode::Raft, &[FLAGS, &["--snapshot-every", "4"]].concat());
+    let (first, value) = (cluster.add(), "v".repeat(VALUE_BYTES));
+    eventually("it is stored", || cluster.client(first).put("k", &value).is_ok());
+    let snapshots = || cluster.logged(first).matches("writing a snapshot index").count();
+    let before = snapshots();
+    eventually("a snapshot has it", || {
+        cluster.client(first).put("other", "v").is_ok() && snapshots() > before + 1
+    });
+    cluster.kill(first);
+    cluster.restart(first);
+    let second = add_behind_thin_link(&mut cluster);
+    eventually("it has arrived", || {
+        cluster.client(second).get("k").is_ok_and(|got| got.as_ref() == Some(&value))
+    });
+    assert!(cluster.logged(second).contains("installed a snapshot"));
+}
+
 /// Both voters are needed. The follower forwards the value, and gets it back as an entry.
 #[test]
 fn a_long_put_keeps_its_leader() {
