@@ -186,7 +186,7 @@ mutants: ## plant bugs one by one, and see that the checks named for each catch 
 	$(BUILD_DEV) --quiet
 	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
 
-bench: build ## measure a cluster of three on this machine, beside etcd if it is installed; 4 minutes
+bench: build ## measure a cluster of three on this machine, beside etcd if it is installed, or the binaries in BASE=DIR; 4 minutes
 	@.ci/tools jq
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs

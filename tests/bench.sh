@@ -3,6 +3,7 @@
 # a table of medians. Clients are spread over the nodes; a single one asks the leader.
 #   tests/bench.sh [ROW...]   only the rows whose names contain one of these texts
 # DISTDB_BIN is where the binaries are. RUNS (3) and BENCH_SECONDS (3) say how long it takes.
+# With BASE=DIR, the binaries in DIR, such as those of a release, take the place of etcd.
 set -euo pipefail
 shopt -s inherit_errexit
 
@@ -14,6 +15,7 @@ BENCH_SECONDS=${BENCH_SECONDS:-3}
 # A range begins at any of the 10,000 keys, so those near the end have fewer than 1,000.
 RANGE_KEYS=950
 COMMANDS=100
+BASE=${BASE:-}
 
 dir=$(mktemp -d "${TMPDIR:-/tmp}/distdb-bench-XXXXXX")
 export DISTDB_RUN=$dir DISTDB_RUNTIME_DIR=$dir
@@ -24,8 +26,19 @@ members=()
 
 clean() {
     "$root/tests/cluster.sh" stop >/dev/null
+    [ -z "$BASE" ] || at_base "$root/tests/cluster.sh" stop >/dev/null
     [ ${#etcds[@]} = 0 ] || kill -KILL "${etcds[@]}"
     rm -rf "$dir"
+}
+
+start_distdb() {
+    local mode
+    "$root/tests/cluster.sh" start 3 >/dev/null
+    for mode in causal broadcast; do distdbctl --node node1 mode set $mode/ $mode >/dev/null; done
+}
+
+at_base() {
+    DISTDB_BIN=$BASE PATH=$BASE:$PATH DISTDB_RUN=$dir/base DISTDB_RUNTIME_DIR=$dir/base "$@"
 }
 
 # On a loopback address of its own, where ports are free.
@@ -70,6 +83,7 @@ ours() {
 }
 
 theirs() {
+    [ -z "$BASE" ] || at_base ours "$@"
     [ ${#members[@]} -gt 0 ] || return 0
     case $1 in
         true | causal | broadcast) ;;
@@ -88,19 +102,22 @@ row() {
     done | jq -rs --argjson each "$each" '
         def median(f): map(f) | sort | .[length / 2 | floor];
         (median(.[0]) * $each | round),
-        if .[0][1] then (median(.[1]) * $each | round), (median(.[0] / .[1]) * 10 | round / 10)
+        if .[0][1] then (median(.[1]) * $each | round), (median(.[0] / .[1]) * 100 | round / 100)
         else "-", "-" end' | xargs printf "$format" "$name"
 }
 
 trap clean EXIT
 trap 'exit 130' INT TERM
 ulimit -n "$(ulimit -Hn)"
-"$root/tests/cluster.sh" start 3 >/dev/null
-for mode in causal broadcast; do distdbctl --node node1 mode set $mode/ $mode >/dev/null; done
-! hash etcd 2>/dev/null || start_etcd
+start_distdb
+if [ -n "$BASE" ]; then
+    at_base start_distdb
+elif hash etcd 2>/dev/null; then
+    start_etcd
+fi
 format='| %-30s | %9s | %9s | %5s |\n'
 echo "$(nproc) cores, 10,000 keys of 256 B, synced; medians of $RUNS runs of $BENCH_SECONDS s"
-xargs printf "$format" <<<"'per second' distdb etcd ratio --- --: --: --:"
+xargs printf "$format" <<<"'per second' distdb $([ -n "$BASE" ] && echo base || echo etcd) ratio --- --: --: --:"
 row 'puts, 1 client' put 1
 row 'puts, 64 clients' put 64
 row 'puts, 1000 clients' put 1000
