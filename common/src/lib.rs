@@ -23,7 +23,7 @@
 //! clock, modes, history: which writes were seen; the mode of each key; what clients did
 //! access, invitation: who may do what; who may join
 //! key, value, term, time: basic types
-//! identity, sizes: names and ids; all limits in bytes
+//! identity, sizes, text: names and ids; all limits in bytes; the encodings of text files
 //! ```
 //!
 //! # Where to begin
@@ -72,5 +72,6 @@ mod sample;
 pub mod sizes;
 pub mod storage;
 pub mod term;
+pub mod text;
 pub mod time;
 pub mod value;

@@ -12,6 +12,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::Failure;
+use common::text::Decoder;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -84,8 +85,11 @@ impl Kept {
             return Err(self.foreign("it is not a regular file"));
         }
         let mut bytes = Vec::new();
-        let read = file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
-        read.map_err(|error| self.unreadable(&error))?;
+        let read = Decoder::new(file).take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
+        read.map_err(|error| {
+            let is_foreign = error.kind() == ErrorKind::InvalidData;
+            if is_foreign { self.foreign(&error.to_string()) } else { self.unreadable(&error) }
+        })?;
         if bytes.is_empty() {
             return Ok(None);
         }

@@ -1,6 +1,6 @@
 //! What a node starts with: its files and its key, or the way into a cluster.
 
-use std::fs;
+use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
@@ -10,6 +10,7 @@ use common::identity::{ClusterId, PublicKey};
 use common::node::Identity;
 use common::node::files::{RECORD, Scanned, Storage};
 use common::sizes::SEGMENT_BYTES_MIN;
+use common::text::{self, unquoted};
 
 use crate::args::{Args, Fsync};
 use crate::disk::keyring::Keyring;
@@ -49,15 +50,29 @@ pub(crate) fn seeds(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> {
     Ok(seeds)
 }
 
+/// Far more than a token and the addresses of all members.
+const JOIN_FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The words of `--join` or its file, without comments, quotes and the name of the variable.
+fn join_words(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().flat_map(|line| {
+        let words = line.split(',').flat_map(str::split_whitespace);
+        words.take_while(|word| !word.starts_with('#'))
+    });
+    let words = lines.map(|word| unquoted(unquoted(word).trim_start_matches("DISTDB_JOIN=")));
+    words.filter(|word| !word.is_empty())
+}
+
 fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
     let mut text = args.join.join(",");
     if let Some(path) = &args.join_file {
-        let file = fs::read_to_string(path);
-        text += ",";
-        text += &file.with_context(|| format!("can't read --join-file {}", path.display()))?;
+        let file = File::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));
+        let file = file.with_context(|| format!("can't read --join-file {}", path.display()))?;
+        text += "\n";
+        text += &String::from_utf8_lossy(&file);
     }
     let mut seeds = Seeds::default();
-    for word in text.split(',').flat_map(str::split_whitespace) {
+    for word in join_words(&text) {
         if let Some((member, address)) = word.split_once('@') {
             let member = serde_json::from_value(serde_json::json!(member.split_once('.')));
             let is_key = |key: &String| key.len() == PublicKey::default().to_string().len();

@@ -2,6 +2,7 @@
 
 use common::ops::failure::Failure;
 use common::ops::request as requests;
+use common::text;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -59,7 +60,8 @@ pub(super) fn may_change(line: &[u8]) -> bool {
 }
 
 fn members(call: &Call) -> Result<Map<String, Value>, Problem> {
-    let mut members = match call.json.as_deref().map(serde_json::from_str) {
+    let json = call.json.as_deref().map(|json| text::unmarked(json.as_bytes()));
+    let mut members = match json.map(serde_json::from_slice) {
         None => Map::new(),
         Some(Ok(Value::Object(members))) => members,
         Some(Ok(_)) => return Err(Problem::usage("the JSON argument must be an object")),

@@ -87,8 +87,8 @@ pub(super) fn render(globals: &Globals, asked: &Render, output: &Output) -> Resu
 /// The template, and the mode of its file.
 fn load(asked: &Render) -> Result<(Template, u32), Problem> {
     let name = asked.template.display();
-    let read =
-        asked.template.metadata().and_then(|it| Ok((fs::read_to_string(&asked.template)?, it)));
+    let read = File::open(&asked.template)
+        .and_then(|file| Ok((common::text::read(&file, u64::MAX)?, file.metadata()?)));
     let (text, file) =
         read.map_err(|error| Problem::new(OwnCode::Input, format!("can't read {name}: {error}")))?;
     if let Ok(old) = asked.file.metadata() {

@@ -5,7 +5,7 @@ mod diagram;
 pub(super) mod event;
 mod words;
 
-use std::fs;
+use std::fs::File;
 use std::path::PathBuf;
 
 use common::ops::admin::Recent;
@@ -111,10 +111,11 @@ fn of_files(files: &[PathBuf]) -> Result<Vec<Event>, Problem> {
     for file in files {
         let name = file.display();
         let wrong = |what| Problem::new(OwnCode::Input, format!("{name}: {what}"));
-        let text = fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;
+        let text = File::open(file).and_then(|file| common::text::read_to_string(file, u64::MAX));
+        let text = text.map_err(|error| wrong(error.to_string()))?;
         // A process that was killed may have left half a line.
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-        for (number, line) in whole.lines().enumerate() {
+        for (number, line) in whole.lines().enumerate().filter(|(_, it)| !it.trim().is_empty()) {
             let event = serde_json::from_str::<Value>(line).ok();
             let event = event.and_then(|line| Event::read(line, None));
             events.push(event.ok_or_else(|| wrong(format!("line {} is no event", number + 1)))?);

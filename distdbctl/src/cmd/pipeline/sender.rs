@@ -1,7 +1,7 @@
 //! Reads the input, and sends what is in it.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -13,6 +13,7 @@ use common::ops::Id;
 use common::ops::failure::Failure;
 use common::ops::request::Call;
 use common::sizes::LINE_BYTES_MAX;
+use common::text::Decoder;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::cmd::pipeline::written::Written;
@@ -27,7 +28,7 @@ const WRITE_BYTES: usize = 64 * 1024;
 struct Stop;
 
 /// Where the lines come from.
-type Input = BufReader<Box<dyn Read + Send>>;
+type Input = Decoder<Box<dyn Read + Send>>;
 
 /// The sending half.
 pub(super) struct Sender<T, P> {
@@ -60,7 +61,7 @@ pub(super) fn open(path: Option<&Path>) -> Result<Input, Problem> {
         }
         Some(_) | None => Box::new(io::stdin()),
     };
-    Ok(BufReader::with_capacity(WRITE_BYTES, source))
+    Ok(Decoder::new(source))
 }
 
 pub(super) fn unreadable(error: &io::Error) -> Problem {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::key::{Key, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
+use common::text::CONVERT_HINT;
 
 use crate::problem::Problem;
 
@@ -18,7 +19,7 @@ pub(super) struct Template(Vec<(Option<String>, Vec<Part>)>);
 
 #[derive(Debug)]
 enum Part {
-    Text(String),
+    Text(Vec<u8>),
     Value(Key),
     /// Of the key whose turn it is: what follows the prefix.
     OwnName,
@@ -26,27 +27,29 @@ enum Part {
 }
 
 impl Template {
-    /// The error names the line.
-    pub(super) fn parse(source: &str) -> Result<Self, String> {
+    /// The error names the line. Only the tags must be UTF-8.
+    pub(super) fn parse(source: &[u8]) -> Result<Self, String> {
         let (mut template, mut rest) = (Self(vec![(None, Vec::new())]), source);
-        while let Some((text, after)) = rest.split_once("{{") {
-            if let Some(text) = text.strip_suffix('\\') {
-                template.push(Part::Text(format!("{text}{{{{")));
+        while let Some((text, after)) = split_once(rest, "{{") {
+            if let Some(text) = text.strip_suffix(b"\\") {
+                template.push(Part::Text([text, b"{{"].concat()));
                 rest = after;
                 continue;
             }
             let before = &source[..source.len() - after.len() - "{{".len()];
-            let wrong = |why: &str| format!("line {}: {why}", before.matches('\n').count() + 1);
-            let tag = after.split_once("}}").filter(|(tag, _)| !tag.contains('\n'));
+            let lines = || before.rsplit(|byte| *byte == b'\n');
+            let wrong = |why: &str| format!("line {}: {why}", lines().count());
+            let tag = split_once(after, "}}").filter(|(tag, _)| !tag.contains(&b'\n'));
             let (tag, after) =
                 tag.ok_or_else(|| wrong(r"{{ without }}; \{{ stands for the signs"))?;
+            let tag = str::from_utf8(tag)
+                .map_err(|_| wrong(&format!("the tag is not UTF-8; {CONVERT_HINT}")))?;
             // A line with nothing but the beginning or the end of a block leaves no line behind.
             let is_block = tag.trim().starts_with('#') || tag.trim() == "/each";
-            let (line_end, next_line) = after.split_once('\n').unwrap_or((after, ""));
-            let is_alone =
-                is_block && is_blank(before.rsplit('\n').next()) && is_blank(Some(line_end));
-            let text = if is_alone { text.trim_end_matches([' ', '\t']) } else { text };
-            template.push(Part::Text(text.to_owned()));
+            let (line_end, next_line) = split_once(after, "\n").unwrap_or((after, b""));
+            let is_alone = is_block && lines().next().is_none_or(is_blank) && is_blank(line_end);
+            let indent = text.iter().rev().take_while(|it| is_alone && b" \t".contains(it)).count();
+            template.push(Part::Text(text[..text.len() - indent].to_owned()));
             template.add(tag.trim()).map_err(|why| wrong(&why))?;
             rest = if is_alone { next_line } else { after };
         }
@@ -66,12 +69,17 @@ impl Template {
             ("/each" | "@key" | ".", false) => {
                 return Err(format!("{{{{{tag}}}}} without {{{{#each PREFIX}}}}"));
             }
+            ("else", true) => return Err("{{else}} is not supported; remove it".to_owned()),
+            _ if tag.starts_with("! ") || tag.starts_with("!--") => {
+                return Err("comment tags are not supported; remove it".to_owned());
+            }
             (_, true) if tag.starts_with('#') => {
                 return Err("a block can't be in another".to_owned());
             }
             _ if tag.starts_with('#') => {
                 let prefix =
                     tag.strip_prefix("#each ").ok_or("the only block is {{#each PREFIX}}")?.trim();
+                check_plain(prefix)?;
                 check_prefix(prefix).map_err(|error| error.to_string())?;
                 self.0.push((Some(prefix.to_owned()), Vec::new()));
             }
@@ -112,7 +120,7 @@ impl Template {
             for (own_name, own_value) in turns {
                 for part in parts {
                     match part {
-                        Part::Text(part) => text.extend(part.as_bytes()),
+                        Part::Text(part) => text.extend(part),
                         Part::OwnName => text.extend(own_name.as_bytes()),
                         Part::OwnValue => text.extend(own_value),
                         Part::Value(key) if values.contains_key(key) => text.extend(&values[key]),
@@ -130,8 +138,24 @@ impl Template {
     }
 }
 
-fn is_blank(text: Option<&str>) -> bool {
-    text.is_none_or(|text| text.trim().is_empty())
+/// Refuses what Handlebars allows after `#each`. As a prefix, it would silently match no key.
+fn check_plain(prefix: &str) -> Result<(), String> {
+    if prefix.starts_with(['"', '\'']) {
+        Err("write the prefix without quotes: {{#each PREFIX}}".to_owned())
+    } else if prefix.contains(" as |") {
+        Err("`as` is not supported; write {{#each PREFIX}}, with {{key}} and {{value}}".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+fn split_once<'a>(text: &'a [u8], sign: &str) -> Option<(&'a [u8], &'a [u8])> {
+    let at = memchr::memmem::find(text, sign.as_bytes())?;
+    Some((&text[..at], &text[at + sign.len()..]))
+}
+
+fn is_blank(text: &[u8]) -> bool {
+    str::from_utf8(text).is_ok_and(|text| text.trim().is_empty())
 }
 
 #[cfg(test)]
@@ -141,7 +165,7 @@ mod tests {
     fn filled(source: &str) -> Result<String, String> {
         let values = [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3")];
         let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into()));
-        let text = Template::parse(source)?.fill(&values.into()).map_err(|it| it.message)?;
+        let text = Template::parse(source.as_bytes())?.fill(&values.into()).map_err(|it| it.message)?;
         Ok(String::from_utf8(text).unwrap())
     }
 
@@ -168,6 +192,10 @@ mod tests {
             ("{{#each a}}{{#each b}}", "line 1: a block can't be in another"),
             ("{{#if a}}", "line 1: the only block is"),
             ("{{}}", "line 1: "),
+            ("{{#each \"web/\"}}{{/each}}", "line 1: write the prefix without quotes"),
+            ("{{#each web/ as |s|}}{{/each}}", "line 1: `as` is not supported"),
+            ("{{#each web/}}\n{{else}}{{/each}}", "line 2: {{else}} is not supported"),
+            ("{{! note }}", "line 1: comment tags are not supported"),
         ] {
             assert!(filled(source).is_err_and(|it| it.starts_with(error)), "{source}");
         }
