@@ -160,12 +160,12 @@ impl CommandReader {
         Self { definition: Command::augment_subcommands(definition) }
     }
 
-    pub(crate) fn read(&mut self, words: Vec<String>) -> Result<Command, Problem> {
+    pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, Problem> {
         // Most lines are a put without a flag, and clap takes longer for one than all else does.
         if let [name, key, value] = words.as_slice()
             && name == "put"
-            && !key.starts_with('-')
-            && !value.starts_with('-')
+            && !key.as_encoded_bytes().starts_with(b"-")
+            && !value.as_encoded_bytes().starts_with(b"-")
         {
             return Ok(Command::Put(Put::plain(key, value)));
         }
@@ -180,7 +180,7 @@ impl CommandReader {
         if is_missing { Err(Problem::usage("VALUE is missing")) } else { Ok(command) }
     }
 
-    fn read_any(&mut self, words: Vec<String>) -> Result<Command, Problem> {
+    fn read_any(&mut self, words: Vec<OsString>) -> Result<Command, Problem> {
         let matches = self.definition.try_get_matches_from_mut(words);
         let command = matches.and_then(|mut all| Command::from_arg_matches_mut(&mut all));
         command.map_err(|error| problem(&error))

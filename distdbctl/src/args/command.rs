@@ -66,7 +66,7 @@ pub(crate) enum Command {
     Backup(Backup),
     /// Print keys and values as JSON
     Export(Export),
-    /// Store the output of export
+    /// Store an export, also of etcd or Consul, or a .env or JSON file
     Import(Import),
     /// Add elements to a set (causal mode)
     Add(Elements),

@@ -150,7 +150,7 @@ fn a_clock_may_be_fast_or_slow() {
 #[test]
 fn a_plain_put_is_read_as_any_other() {
     let mut reader = CommandReader::new();
-    let words = || ["put", "k", "v w"].map(str::to_owned).to_vec();
+    let words = || ["put", "k", "v w"].map(OsString::from).to_vec();
     let (short, long) = (reader.read(words()).unwrap(), reader.read_any(words()).unwrap());
     assert_eq!(format!("{short:?}"), format!("{long:?}"));
 }

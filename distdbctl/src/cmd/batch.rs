@@ -1,12 +1,15 @@
 //! `batch`: a command or a request a line, over one connection.
 
 mod line;
+mod script;
+mod words;
 
 use serde::de::IgnoredAny;
 
+use crate::args::Globals;
 use crate::args::command::Batch;
-use crate::args::{CommandReader, Globals};
-use crate::cmd::pipeline::{self, Outcome};
+use crate::cmd::batch::script::Script;
+use crate::cmd::pipeline::{self, Outcome, Refused};
 use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
@@ -17,9 +20,9 @@ pub(crate) fn batch(
     batch: &Batch,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
-    let (mut reader, mut first_failure, mut warning) = (CommandReader::new(), None, None);
-    let parse = move |text: &[u8], number| line::parse(&mut reader, text, number);
-    pipeline::run(globals, batch.file.as_deref(), parse, output, |outcome, output| {
+    let (mut first_failure, mut warning) = (None, None);
+    let script = Script::new(pipeline::open(batch.file.as_deref())?);
+    pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
             Outcome::Answered(told, reply) => {
                 let exit = line::Told::print(told, &reply, output)?;
@@ -30,7 +33,15 @@ pub(crate) fn batch(
                 }
                 exit
             }
-            Outcome::Refused { problem, is_json } => line::print_refusal(problem, is_json, output)?,
+            Outcome::Refused(Refused { problem, is_json, is_last }) => {
+                let note = is_last.then(|| format!("{problem}; no later line was run"));
+                let exit = line::print_refusal(problem, is_json, output)?;
+                if let Some(note) = note {
+                    output.flush()?;
+                    output.note(&note);
+                }
+                exit
+            }
         };
         if exit != Exit::DONE {
             first_failure.get_or_insert(exit);

@@ -6,8 +6,9 @@ use common::identity::LeaseId;
 use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
 use common::ops::bytes::{Base64Bytes, TextBytes};
+use common::ops::conflict::Conflicts;
 use common::ops::failure::ErrorCode;
-use common::ops::keys::{Range, Read};
+use common::ops::keys::{self, Range, Read};
 use common::ops::locks::LeaseList;
 use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
@@ -25,25 +26,23 @@ use crate::problem::{Code, Problem};
 /// The TTL of a key whose lease is about to end.
 const TTL_MS_MIN: u64 = 1_000;
 
-/// A key with its value in one of two ways; or one element of a set. The lines of `list -o json`
-/// have more members.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Line {
-    pub(super) key: Key,
-    /// Only `export` writes it, so it tells that there must be a last line.
-    #[serde(default)]
-    pub(super) mode: Option<Mode>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) element: bool,
+/// A key with its value in one of two ways; or one element of a set.
+#[derive(Debug, Serialize)]
+struct Line {
+    key: Key,
+    /// Only `export` writes it, so it tells `import` that there must be a last line.
+    mode: Mode,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    element: bool,
     /// What was left of its lease.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) ttl_ms: Option<u64>,
-    #[serde(default, skip_serializing)]
-    pub(super) lease: Option<LeaseId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) value: Option<TextBytes>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) value_b64: Option<Base64Bytes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<u64>,
+    #[serde(skip)]
+    lease: Option<LeaseId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<TextBytes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_b64: Option<Base64Bytes>,
 }
 
 /// The last line.
@@ -62,15 +61,16 @@ pub(crate) fn export(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let (prefix, read) = (kv::prefix(export.prefix.as_deref())?, export.freshness.read());
-    let range = Range { prefix, read, ..Range::new() };
+    let range = Range { prefix: prefix.clone(), read, ..Range::new() };
     let mut lookup = Lookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
-    let (mut lines, mut without_ttl, mut is_torn) = (0, 0_u64, false);
+    let (mut lines, mut without_ttl, mut is_torn, mut is_causal) = (0, 0_u64, false, false);
     client.pages(Request::List(range), |header, page: List| {
         is_torn |= page.more && header.mode != Some(Mode::Raft);
         lookup.find_ttls(&page.items)?;
         for item in page.items {
             for line in lookup.lines(item)? {
                 without_ttl += u64::from(line.lease.is_some() && line.ttl_ms.is_none());
+                is_causal |= line.mode == Mode::Causal;
                 output.json(&line)?;
                 lines += 1;
             }
@@ -86,11 +86,33 @@ pub(crate) fn export(
     if without_ttl > 0 {
         output.note(&format!("{without_ttl} keys have leases of other users, and lose their TTLs"));
     }
+    if is_causal && let Some(warning) = lost_siblings(client, prefix) {
+        output.note(&warning);
+    }
     if output.is_verbose() || output.has_spectator() {
         output
             .note("not exported: modes, rules, locks, siblings, history; distdbctl backup has all");
     }
     Ok(Exit::DONE)
+}
+
+/// The warning about keys of which only one value was exported, if there are any.
+fn lost_siblings(client: &mut Client, prefix: String) -> Option<String> {
+    let (mut count, mut first) = (0, None);
+    let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
+    let listed = client.pages(request, |_, page: Conflicts| {
+        count += page.items.len();
+        first = first.take().or(page.items.into_iter().next());
+        Ok(())
+    });
+    if let Err(problem) = listed {
+        return Some(format!("siblings are not exported, and can't be counted: {problem}"));
+    }
+    Some(format!(
+        "keys with siblings, of which only the latest value is exported: {count} (first: {}); see \
+         distdbctl conflicts list, or keep all with distdbctl backup",
+        first?.key
+    ))
 }
 
 /// The mode table of a node that serves.
@@ -141,7 +163,7 @@ impl Lookup {
             None => modes(&mut self.client)?,
         };
         let rule = self.modes.insert(table).rule_of(item.key.as_str());
-        let (mode, element) = (Some(rule.mode()), rule.resolver() == Some(Resolver::Set));
+        let (mode, element) = (rule.mode(), rule.resolver() == Some(Resolver::Set));
         let values = if element {
             let set: Get = self.client.ask(&Request::get(item.key.clone(), self.read))?;
             set.siblings.into_iter().map(|it| (it.value, it.value_b64)).collect()

@@ -1,27 +1,40 @@
-//! `import`: stores what `export` has printed, many lines at a time over one connection.
+//! `import`: stores an export or a file of settings, many keys at a time over one connection.
+//!
+//! ```text
+//!  input ─▶ documents ─▶ reader (json, env) ─▶ entries ─▶ target ─▶ requests
+//! ```
+//!
+//! A document is a JSON object or array, or all of a .env file. It is checked as a whole before any
+//! of its keys is stored. What is lost on the way is counted in [`remarks`].
 
-use std::collections::BTreeSet;
+mod documents;
+mod entries;
+mod env;
+mod object;
+mod reader;
+mod record;
+mod remarks;
+mod target;
+
 use std::fs;
 use std::sync::{Arc, Mutex};
 
-use common::key::Key;
-use common::modes::{Mode, ModeTable, Resolver};
-use common::ops::compare::Conditions;
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Element, Range};
 use common::ops::reply;
-use common::ops::request::{Call, Request};
-use common::value::Value;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
 use crate::answer::{Answer, Text};
 use crate::args::Globals;
-use crate::args::command::data::{Import, OnConflict};
-use crate::arrival::Awaits;
+use crate::args::command::data::{Import, OnConflict, Origin};
 use crate::client::Client;
-use crate::cmd::export::{Line, Trailer, modes};
-use crate::cmd::pipeline::{self, Asked, Outcome, WINDOW};
+use crate::cmd::import::documents::{Documents, Piece};
+use crate::cmd::import::entries::Entries;
+use crate::cmd::import::reader::Reader;
+use crate::cmd::import::remarks::{Remark, Remarks};
+use crate::cmd::import::target::{Place, Target};
+use crate::cmd::kv;
+use crate::cmd::pipeline::{self, Next, Outcome, Refused, Source, WINDOW};
 use crate::decode;
 use crate::exit::Exit;
 use crate::output::Output;
@@ -37,6 +50,8 @@ struct Done {
     /// Why the first was refused.
     #[serde(skip)]
     refusal: Option<Problem>,
+    #[serde(skip)]
+    remarks: Remarks,
 }
 
 impl Answer for Done {
@@ -56,41 +71,33 @@ pub(crate) fn import(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let (file, on_conflict) = (import.file.as_deref(), import.on_conflict);
+    let entries = Entries::new(kv::prefix(import.prefix.as_deref())?, import.partial);
+    let target = Target::new(Client::new(globals)?, on_conflict)?;
+    let documents = Documents::new(pipeline::open(file)?, import.from == Some(Origin::Env));
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress(bytes, output);
-    let read = bar.clone();
-    let mut is_over = false;
-    let input = Arc::new(Mutex::new(Input::new(Client::new(globals)?, on_conflict)?));
-    let shared = Arc::clone(&input);
-    let parse = move |text: &[u8], number| {
-        if is_over {
-            return Ok(None); // Nothing behind a bad line is stored.
-        }
-        read.inc(text.len() as u64);
-        let parsed = shared.lock().expect("no holder panics").parse(text, number);
-        is_over = parsed.is_err();
-        parsed
-    };
+    let shared = Arc::new(Mutex::new((Reader::new(import.from, entries), target)));
+    let source = Importer { documents, shared: shared.clone(), bar: bar.clone(), is_over: false };
     let mut done = Done::default();
-    let outcome = pipeline::run(globals, file, parse, output, |outcome, _| match outcome {
+    let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
         Outcome::Answered(place, reply) => done.take(&place, &reply, on_conflict),
-        Outcome::Refused { problem, .. } => Err(problem),
+        Outcome::Refused(Refused { problem, .. }) => {
+            let message = format!("{problem}; keys stored before: {}", done.stored);
+            Err(Problem { message, ..problem })
+        }
     });
     bar.finish_and_clear();
+    let (reader, target) = &*shared.lock().expect("no holder panics");
+    if outcome.is_ok() || done.stored > 0 {
+        reader.warnings().chain(done.remarks.warnings()).for_each(|it| output.note(&it));
+    }
     outcome?;
-    let Input { skipped, without_ttl, unfinished, .. } = *input.lock().expect("no holder panics");
-    done.skipped += skipped;
-    if unfinished > 0 && !import.partial {
-        let message = format!(
-            "the export is not whole: it is cut off, or lines are missing; {} keys were stored",
-            done.stored
-        );
+    done.skipped += target.skipped();
+    if let Some(why) = reader.incomplete().filter(|_| !import.partial) {
+        let message = format!("the export is not whole: {why}; {} keys were stored", done.stored);
         return Err(Failure::bad_request(message)
             .with_hint("if that is intended, add --partial")
             .into());
-    }
-    if without_ttl > 0 {
-        output.note(&format!("{without_ttl} keys had leases, but no ttl_ms: they won't expire"));
     }
     output.answer(&done)?;
     done.refusal.map_or(Ok(Exit::DONE), |refusal| {
@@ -99,101 +106,67 @@ pub(crate) fn import(
     })
 }
 
-/// The line number and key of a put.
-type Place = (u64, Key);
-
-/// Turns lines into requests.
-struct Input {
-    client: Client,
-    on_conflict: OnConflict,
-    modes: ModeTable,
-    /// The keys that are there in causal and broadcast mode, which have no conditions.
-    there: BTreeSet<Key>,
-    /// The lines of an export whose last line has not come yet.
-    unfinished: u64,
-    skipped: u64,
-    without_ttl: u64,
+/// The steps from the input to requests.
+struct Importer {
+    documents: Documents,
+    /// Reported on at the end, when the sender may still wait for input. It holds no lock then.
+    shared: Arc<Mutex<(Reader, Target)>>,
+    bar: ProgressBar,
+    is_over: bool,
 }
 
-impl Input {
-    fn new(mut client: Client, on_conflict: OnConflict) -> Result<Self, Problem> {
-        client.connect(Awaits::Known, client.deadline())?;
-        let (modes, mut there) = (modes(&mut client)?, BTreeSet::new());
-        let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
-        for (prefix, _) in rows.filter(|_| on_conflict != OnConflict::Overwrite) {
-            let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
-            let listed = client.pages(Request::List(range), |_, page: reply::List| {
-                there.extend(page.items.into_iter().map(|item| item.key));
-                Ok(())
-            });
-            listed.or_else(|it| {
-                if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
-            })?;
-        }
-        Ok(Self { client, on_conflict, modes, there, unfinished: 0, skipped: 0, without_ttl: 0 })
+impl Source for Importer {
+    type Known = Place;
+
+    fn is_ready(&self) -> bool {
+        self.documents.is_ready() || self.shared.lock().expect("no holder panics").0.has_entries()
     }
 
-    fn parse(&mut self, text: &[u8], number: u64) -> Result<Option<(Asked, Place)>, Problem> {
-        if text.trim_ascii().is_empty() {
-            return Ok(None);
+    fn next(&mut self, _: u64) -> Next<Place> {
+        // Nothing behind a bad entry is stored.
+        let last = |problem| Next::Refused(Refused { problem, is_json: false, is_last: true });
+        self.advance().unwrap_or_else(last)
+    }
+}
+
+impl Importer {
+    fn advance(&mut self) -> Result<Next<Place>, Problem> {
+        let shared = || self.shared.lock().expect("no holder panics");
+        let entry = shared().0.next_entry();
+        if let Some(entry) = entry {
+            let request = shared().1.request(entry)?;
+            return Ok(request.map_or(Next::Nothing, |(asked, place)| Next::Ask(asked, place)));
         }
-        let wrong =
-            |why: String| Problem::from(Failure::bad_request(format!("line {number} {why}")));
-        let Line { key, mode, element, ttl_ms, lease, value, value_b64 } =
-            match serde_json::from_slice(text) {
-                Ok(line) => line,
-                Err(error) => {
-                    let Trailer { lines, .. } = serde_json::from_slice(text).map_err(|_| {
-                        wrong(format!("is not a JSON object with a key and a value: {error}"))
-                    })?;
-                    if self.unfinished == lines {
-                        self.unfinished = 0;
-                    }
-                    return Ok(None);
-                }
-            };
-        let value = common::ops::bytes::join(value, value_b64)?;
-        let value = value.ok_or_else(|| wrong("has a key but no value".to_owned()))?;
-        self.unfinished += u64::from(mode.is_some());
-        self.without_ttl += u64::from(lease.is_some() && ttl_ms.is_none());
-        let rule = self.modes.rule_of(key.as_str());
-        let request = if element {
-            Request::Add(Element::new(key.clone(), value))
-        } else if rule.resolver() == Some(Resolver::Set) {
-            // `list` shows a set as lines. The pipeline takes one request for each key.
-            let part = |line: &[u8]| Value::try_from(line.to_vec()).expect("it is a part of one");
-            let add = |line| Request::Add(Element::new(key.clone(), part(line)));
-            let mut lines = value.as_bytes().split(|byte| *byte == b'\n');
-            let last = lines.next_back().unwrap_or_default();
-            lines.try_for_each(|line| self.client.ask::<reply::Written>(&add(line)).map(drop))?;
-            add(last)
-        } else if rule.mode() == Mode::Raft || !self.there.contains(&key) {
-            let if_absent = rule.mode() == Mode::Raft && self.on_conflict != OnConflict::Overwrite;
-            let conditions = Conditions { if_absent, ..Conditions::default() };
-            Request::Put(keys::Put { conditions, ttl_ms, ..keys::Put::new(key.clone(), value) })
-        } else if self.on_conflict == OnConflict::Skip {
-            self.skipped += 1;
-            return Ok(None);
-        } else {
-            let message = format!("line {number}, key {key}: it exists; earlier lines were stored");
-            let failure = Failure::new(ErrorCode::ConditionFailed, message);
-            return Err(failure
-                .with_hint("import again with --on-conflict skip or overwrite")
-                .into());
-        };
-        Ok(Some((Asked::Command(Box::new(Call::new(request))), (number, key))))
+        if self.is_over {
+            return Ok(Next::End);
+        }
+        match self.documents.next()? {
+            Piece::Document(document) => {
+                self.bar.inc(document.text.len() as u64);
+                shared().0.read(&document)?;
+            }
+            Piece::Nothing => {}
+            Piece::End => {
+                shared().0.finish();
+                self.is_over = true;
+            }
+        }
+        Ok(Next::Nothing)
     }
 }
 
 impl Done {
     fn take(
         &mut self,
-        (number, key): &Place,
+        Place { line: number, key, moved }: &Place,
         reply: &[u8],
         on_conflict: OnConflict,
     ) -> Result<(), Problem> {
         let Err(problem) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
+            if let Some((from, to)) = *moved {
+                self.remarks.add(Remark::Moved { from, to }, key.as_str());
+            }
             return Ok(());
         };
         let is_there = problem.code == Code::Node(ErrorCode::ConditionFailed);
@@ -209,8 +182,9 @@ impl Done {
             return Ok(());
         }
         Err(problem.with_hint(format!(
-            "earlier lines were stored, and up to {WINDOW} later lines may have been; import \
-             again with --on-conflict skip or overwrite"
+            "{} earlier keys were stored, and up to {WINDOW} later ones may have been; import \
+             again with --on-conflict skip or overwrite",
+            self.stored
         )))
     }
 }

@@ -14,6 +14,8 @@ mod sender;
 mod written;
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, TryRecvError, sync_channel};
@@ -24,6 +26,7 @@ use common::key::Key;
 use common::ops::Id;
 use common::ops::failure::{Applied, Failure};
 use common::ops::request::{Call, Request};
+use common::text::Decoder;
 use serde::Deserialize;
 
 use crate::args::Globals;
@@ -74,20 +77,56 @@ impl Asked {
     }
 }
 
+/// A file or stdin.
+pub(super) type Input = Decoder<Box<dyn Read + Send>>;
+
+/// Where the requests come from.
+pub(super) trait Source: Send + 'static {
+    /// What the caller needs to know of a request when its answer comes.
+    type Known: Send + 'static;
+
+    /// Whether `next` would not wait for the input. Before it does, all requests are sent.
+    fn is_ready(&self) -> bool;
+
+    /// Reads a little further. A request is sent with this id.
+    fn next(&mut self, id: u64) -> Next<Self::Known>;
+}
+
+/// What a step through the input has brought.
+pub(super) enum Next<T> {
+    Ask(Asked, T),
+    /// A comment, or a part of something longer.
+    Nothing,
+    Refused(Refused),
+    /// The input can't be read any further.
+    Broken(Problem),
+    End,
+}
+
+/// A line that is not a valid request.
+pub(super) struct Refused {
+    pub(super) problem: Problem,
+    pub(super) is_json: bool,
+    /// Whether the rest of the input is left out.
+    pub(super) is_last: bool,
+}
+
 /// The outcome of a line. `T` is the caller's data about it.
 pub(super) enum Outcome<T> {
     /// The node's reply, success or failure.
     Answered(T, Vec<u8>),
-    /// The line is not a valid request.
-    Refused { problem: Problem, is_json: bool },
+    Refused(Refused),
 }
 
 /// A line of input, on its way from the sender to the receiver.
 enum Pending<T> {
     /// It was sent, and will be answered.
-    Sent { id: u64, known: T, may_change: bool },
-    /// The line is not a valid request.
-    Refused { problem: Problem, is_json: bool },
+    Sent {
+        id: u64,
+        known: T,
+        may_change: bool,
+    },
+    Refused(Refused),
     /// The input can't be read any further.
     Unreadable(Problem),
 }
@@ -98,25 +137,41 @@ impl<T> Pending<T> {
     }
 }
 
-/// Sends the request that `parse` makes of each line and its number, from a file or stdin. `take`
-/// gets the outcomes in input order.
-pub(super) fn run<T: Send + 'static>(
+/// Opens the file, or stdin.
+pub(super) fn open(path: Option<&Path>) -> Result<Input, Problem> {
+    let source: Box<dyn Read + Send> = match path {
+        Some(path) if path != Path::new("-") => {
+            let file = File::open(path);
+            Box::new(file.map_err(|error| {
+                let message = format!("can't read {}: {error}", path.display());
+                Problem::new(OwnCode::Input, message)
+            })?)
+        }
+        Some(_) | None => Box::new(io::stdin()),
+    };
+    Ok(Decoder::new(source))
+}
+
+pub(super) fn unreadable(error: &io::Error) -> Problem {
+    Problem::new(OwnCode::Input, format!("can't read the input: {error}"))
+}
+
+/// Sends the requests of `source`. `take` gets the outcomes in input order.
+pub(super) fn run<S: Source>(
     globals: &Globals,
-    file: Option<&Path>,
-    parse: impl FnMut(&[u8], u64) -> Result<Option<(Asked, T)>, Problem> + Send + 'static,
+    source: S,
     output: &mut Output,
-    mut take: impl FnMut(Outcome<T>, &mut Output) -> Result<(), Problem>,
+    mut take: impl FnMut(Outcome<S::Known>, &mut Output) -> Result<(), Problem>,
 ) -> Result<(), Problem> {
-    let input = sender::open(file)?;
     let mut client = Client::new(globals)?;
     let session = client.session()?.map(Running::begin).map(Arc::new);
     let writer = client.connect(Awaits::Known, client.deadline())?.writer();
-    let writer = writer.map_err(|error| sender::unreadable(&error))?;
+    let writer = writer.map_err(|error| unreadable(&error))?;
     let (queue, pending) = sync_channel(WINDOW);
     let (answered, taken) = mpsc::channel();
-    let sender = Sender::new(writer, (queue, taken), globals.timeout, session.clone(), parse);
+    let sender = Sender::new(writer, (queue, taken), globals.timeout, session.clone());
     // Not joined: it may be waiting for input that nobody needs any more.
-    thread::spawn(move || sender.run(input));
+    thread::spawn(move || sender.run(source));
     let answers = Answers { client, answered, early: BTreeMap::new(), session: session.clone() };
     let outcome = take_all(&pending, answers, output, &mut take);
     let outcome = outcome.map_err(|problem| match problem.code {
@@ -138,7 +193,7 @@ fn take_all<T>(
 ) -> Result<(), Problem> {
     while let Some(next) = answers.next(pending, output)? {
         let outcome = match next {
-            Pending::Refused { problem, is_json } => Outcome::Refused { problem, is_json },
+            Pending::Refused(refused) => Outcome::Refused(refused),
             Pending::Unreadable(problem) => return Err(problem),
             Pending::Sent { id, known, may_change } => {
                 let reply = answers.answer(id, output);

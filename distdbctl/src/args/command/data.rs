@@ -200,6 +200,29 @@ pub(crate) struct Import {
     /// Accept an export that is not whole, such as some of its lines
     #[arg(long)]
     pub(crate) partial: bool,
+    /// The format of the input; default: recognise it
+    #[arg(long, value_enum, value_name = "FORMAT", ignore_case = true)]
+    pub(crate) from: Option<Origin>,
+    /// Put this before each key, such as app/
+    #[arg(long)]
+    pub(crate) prefix: Option<OsString>,
+}
+
+/// The formats that `import` reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Origin {
+    /// The output of etcdctl get -w json
+    Etcd,
+    /// The output of consul kv export
+    Consul,
+    /// Lines of NAME=VALUE
+    #[value(alias = "dotenv")]
+    Env,
+    /// Objects with key and value, or flat ones; nothing is base64 but value_b64
+    #[value(alias = "ndjson")]
+    Json,
+    /// Objects in which each field is a key; nested ones are stored as JSON
+    Flat,
 }
 
 /// What `import` does with a key that exists.

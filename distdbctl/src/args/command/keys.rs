@@ -1,6 +1,6 @@
 //! The flags of what reads and changes keys.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::{Args as ClapArgs, Subcommand};
 use common::clock::Dot;
@@ -57,7 +57,7 @@ pub(crate) struct Put {
 
 impl Put {
     /// One without a flag.
-    pub(crate) fn plain(key: &str, value: &str) -> Self {
+    pub(crate) fn plain(key: &OsStr, value: &OsStr) -> Self {
         let source = Source { value: Some(value.into()), is_literal: false };
         let (guard, put_guard, writing) = Default::default();
         Self { key: key.into(), source, guard, put_guard, writing }

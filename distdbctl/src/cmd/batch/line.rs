@@ -1,5 +1,8 @@
 //! A line of input: its request, and how the answer is printed.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
 use common::ops::Id;
 use common::ops::failure::Failure;
 use common::ops::reply::ReplyLine;
@@ -25,21 +28,8 @@ pub(super) enum Told {
     Line(Option<Id>),
 }
 
-/// Reads a line of input; `None` if there is nothing to do for it.
-pub(super) fn parse(
-    reader: &mut CommandReader,
-    line: &[u8],
-    id: u64,
-) -> Result<Option<(Asked, Told)>, Problem> {
-    let line = line.trim_ascii();
-    match line.first() {
-        None | Some(b'#') => Ok(None),
-        Some(b'{') => request(line, id).map(Some),
-        Some(_) => command(reader, line).map(Some),
-    }
-}
-
-fn request(line: &[u8], id: u64) -> Result<(Asked, Told), Problem> {
+/// A request of the protocol, with our id in place of its own.
+pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), Problem> {
     let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
     let mut members = members.map_err(|error| wrong(format!("not a JSON object: {error}")))?;
     let own_id = members.insert("id".to_owned(), Value::from(id));
@@ -55,9 +45,11 @@ fn request(line: &[u8], id: u64) -> Result<(Asked, Told), Problem> {
     Ok((Asked::Line { line, may_change }, Told::Line(own_id)))
 }
 
-fn command(reader: &mut CommandReader, line: &[u8]) -> Result<(Asked, Told), Problem> {
-    let text = std::str::from_utf8(line).map_err(|error| wrong(error.to_string()))?;
-    let words = shell_words::split(text).map_err(|error| wrong(error.to_string()))?;
+pub(super) fn command(
+    reader: &mut CommandReader,
+    words: Vec<Vec<u8>>,
+) -> Result<(Asked, Told), Problem> {
+    let words = words.into_iter().map(OsString::from_vec).collect();
     let Ask { request, once, view } = Ask::of(reader.read(words)?)?;
     Ok((Asked::Command(Box::new(Call { once, ..Call::new(request) })), Told::Command(view)))
 }
@@ -141,9 +133,12 @@ mod tests {
     use common::ops::acks::Acks;
 
     use super::*;
+    use crate::cmd::batch::words::Words;
 
     fn read(line: &str) -> Result<Call, Problem> {
-        match parse(&mut CommandReader::new(), line.as_bytes(), 1)?.expect(line).0 {
+        let mut words = Words::default();
+        assert_eq!(words.read(line.as_bytes()), Ok(true));
+        match command(&mut CommandReader::new(), words.finish(false))?.0 {
             Asked::Command(call) => Ok(*call),
             Asked::Line { .. } => panic!("{line} is a command"),
         }

@@ -1,24 +1,18 @@
 //! Reads the input, and sends what is in it.
 
-use std::fs::File;
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
 use std::time::Duration;
 
 use common::ops::Id;
-use common::ops::failure::Failure;
 use common::ops::request::Call;
-use common::sizes::LINE_BYTES_MAX;
-use common::text::Decoder;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::cmd::pipeline::written::Written;
-use crate::cmd::pipeline::{Asked, Pending};
-use crate::problem::{OwnCode, Problem};
+use crate::cmd::pipeline::{Asked, Next, Pending, Source};
 use crate::session::running::Running;
 
 /// The size of the write buffer.
@@ -27,11 +21,8 @@ const WRITE_BYTES: usize = 64 * 1024;
 /// Why the sender stops early: nobody takes what it sends.
 struct Stop;
 
-/// Where the lines come from.
-type Input = Decoder<Box<dyn Read + Send>>;
-
 /// The sending half.
-pub(super) struct Sender<T, P> {
+pub(super) struct Sender<T> {
     stream: UnixStream,
     unsent: Vec<u8>,
     queue: SyncSender<Pending<T>>,
@@ -45,36 +36,15 @@ pub(super) struct Sender<T, P> {
     session: Option<Arc<Running>>,
     /// Keys that were written without an answer yet, where a session cares.
     written: Written,
-    parse: P,
     id: u64,
 }
 
-/// Opens the file, or stdin.
-pub(super) fn open(path: Option<&Path>) -> Result<Input, Problem> {
-    let source: Box<dyn Read + Send> = match path {
-        Some(path) if path != Path::new("-") => {
-            let file = File::open(path);
-            Box::new(file.map_err(|error| {
-                let message = format!("can't read {}: {error}", path.display());
-                Problem::new(OwnCode::Input, message)
-            })?)
-        }
-        Some(_) | None => Box::new(io::stdin()),
-    };
-    Ok(Decoder::new(source))
-}
-
-pub(super) fn unreadable(error: &io::Error) -> Problem {
-    Problem::new(OwnCode::Input, format!("can't read the input: {error}"))
-}
-
-impl<T, P: FnMut(&[u8], u64) -> Result<Option<(Asked, T)>, Problem>> Sender<T, P> {
+impl<T> Sender<T> {
     pub(super) fn new(
         stream: UnixStream,
         (queue, answered): (SyncSender<Pending<T>>, Receiver<()>),
         timeout: Duration,
         session: Option<Arc<Running>>,
-        parse: P,
     ) -> Self {
         Self {
             stream,
@@ -86,53 +56,40 @@ impl<T, P: FnMut(&[u8], u64) -> Result<Option<(Asked, T)>, Problem>> Sender<T, P
             timeout,
             session,
             written: Written::default(),
-            parse,
             id: 0,
         }
     }
 
-    /// Sends all lines. Once it returns, the queue has an end.
-    pub(super) fn run(mut self, mut input: Input) {
+    /// Sends all requests. Once it returns, the queue has an end.
+    pub(super) fn run(mut self, mut source: impl Source<Known = T>) {
         // Nobody takes what is left: then nobody needs to know.
-        let _ = self.send_all(&mut input);
+        let _ = self.send_all(&mut source).and_then(|()| self.flush());
     }
 
-    fn send_all(&mut self, input: &mut Input) -> Result<(), Stop> {
-        let mut line = Vec::new();
+    fn send_all(&mut self, source: &mut impl Source<Known = T>) -> Result<(), Stop> {
         loop {
-            if memchr::memchr(b'\n', input.buffer()).is_none() {
+            if !source.is_ready() {
                 self.flush()?; // The next line may be long in coming.
             }
-            line.clear();
-            match input.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut line) {
-                Ok(0) => return self.flush(),
-                Ok(_) if line.len() > LINE_BYTES_MAX => {
-                    let message = "an input line is longer than the limit of 4,194,304 bytes";
-                    return self.queue(Pending::Unreadable(Failure::bad_request(message).into()));
-                }
-                Ok(_) => self.send_line(&line)?,
-                Err(error) => return self.queue(Pending::Unreadable(unreadable(&error))),
+            self.id += 1;
+            match source.next(self.id) {
+                Next::Ask(asked, known) => self.send(asked, known)?,
+                Next::Nothing => {}
+                Next::Refused(last) if last.is_last => return self.queue(Pending::Refused(last)),
+                Next::Refused(refused) => self.queue(Pending::Refused(refused))?,
+                Next::Broken(problem) => return self.queue(Pending::Unreadable(problem)),
+                Next::End => return Ok(()),
             }
         }
     }
 
-    fn send_line(&mut self, text: &[u8]) -> Result<(), Stop> {
-        self.id += 1;
-        match (self.parse)(text, self.id) {
-            Ok(None) => Ok(()),
-            Ok(Some((asked, known))) => {
-                self.keep_order(&asked)?;
-                let may_change = asked.may_change();
-                self.queue(Pending::Sent { id: self.id, known, may_change })?;
-                let line = self.line(asked);
-                self.unsent.extend(line);
-                if self.unsent.len() < WRITE_BYTES { Ok(()) } else { self.flush() }
-            }
-            Err(problem) => {
-                let is_json = text.trim_ascii().starts_with(b"{");
-                self.queue(Pending::Refused { problem, is_json })
-            }
-        }
+    fn send(&mut self, asked: Asked, known: T) -> Result<(), Stop> {
+        self.keep_order(&asked)?;
+        let may_change = asked.may_change();
+        self.queue(Pending::Sent { id: self.id, known, may_change })?;
+        let line = self.line(asked);
+        self.unsent.extend(line);
+        if self.unsent.len() < WRITE_BYTES { Ok(()) } else { self.flush() }
     }
 
     /// The node may do reads before writes that were sent earlier, and the other way round. So

@@ -165,7 +165,8 @@ mod tests {
     fn filled(source: &str) -> Result<String, String> {
         let values = [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3")];
         let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into()));
-        let text = Template::parse(source.as_bytes())?.fill(&values.into()).map_err(|it| it.message)?;
+        let text =
+            Template::parse(source.as_bytes())?.fill(&values.into()).map_err(|it| it.message)?;
         Ok(String::from_utf8(text).unwrap())
     }
 

@@ -1,0 +1,113 @@
+//! The keys and values of a document, whatever its format, checked and ready to be stored.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::failure::{ErrorCode, Failure};
+use common::value::Value;
+
+use crate::cmd::import::remarks::{Remark, Remarks, shown};
+use crate::problem::Problem;
+
+/// A key with its value, or with one element of its set.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) line: u64,
+    pub(super) key: Key,
+    pub(super) value: Value,
+    /// In which it was exported.
+    pub(super) mode: Option<Mode>,
+    pub(super) element: bool,
+    pub(super) ttl_ms: Option<u64>,
+}
+
+/// The entries that wait for their requests.
+#[derive(Debug)]
+pub(super) struct Entries {
+    prefix: String,
+    /// Whether what another store holds, and distdb can't, is left out.
+    is_partial: bool,
+    waiting: VecDeque<Entry>,
+    has_had_any: bool,
+    pub(super) remarks: Remarks,
+}
+
+impl Entries {
+    pub(super) fn new(prefix: String, is_partial: bool) -> Self {
+        let (waiting, remarks) = Default::default();
+        Self { prefix, is_partial, waiting, has_had_any: false, remarks }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        line: u64,
+        key: &str,
+        value: Vec<u8>,
+    ) -> Result<&mut Entry, Problem> {
+        let wrong = |code, why: String| {
+            Problem::from(Failure::new(code, format!("line {line}, key {}: {why}", shown(key))))
+        };
+        let value =
+            Value::try_from(value).map_err(|it| wrong(ErrorCode::TooLarge, it.to_string()))?;
+        let whole = if self.prefix.is_empty() || key.is_empty() {
+            Key::try_from(key)
+        } else {
+            Key::try_from(format!("{}{key}", self.prefix).as_str())
+        };
+        let whole = whole.map_err(|it| wrong(ErrorCode::BadRequest, it.to_string()))?;
+        let is_glued = |it: fn(char) -> bool| self.prefix.ends_with(it) && key.starts_with(it);
+        if is_glued(char::is_alphanumeric) || is_glued(|it| it == '/') {
+            self.remarks.add(Remark::Glued, whole.as_str());
+        }
+        self.has_had_any = true;
+        let entry = Entry { line, key: whole, value, mode: None, element: false, ttl_ms: None };
+        self.waiting.push_back(entry);
+        Ok(self.waiting.back_mut().expect("it was just added"))
+    }
+
+    /// Adds a key of etcd or Consul, whose limits are not ours.
+    pub(super) fn add_foreign(
+        &mut self,
+        line: u64,
+        key: &[u8],
+        value: Vec<u8>,
+    ) -> Result<(), Problem> {
+        let added = match str::from_utf8(key) {
+            Ok(key) => self.add(line, key, value).map(drop),
+            Err(_) => Err(wrong(line, &format!("the key {} is not UTF-8", key.escape_ascii()))),
+        };
+        if added.is_err() && self.is_partial {
+            self.remarks.add(Remark::Unfit, &String::from_utf8_lossy(key));
+            return Ok(());
+        }
+        added.map_err(|problem| problem.with_hint("--partial leaves out such keys"))
+    }
+
+    /// Of several values for a key among the last `count` entries, keeps the last, as shells and
+    /// JSON parsers do.
+    pub(super) fn keep_last(&mut self, count: usize) {
+        let mut seen = BTreeSet::new();
+        let newest = self.waiting.split_off(self.waiting.len() - count).into_iter().rev();
+        let (kept, replaced): (Vec<_>, Vec<_>) = newest.partition(|it| seen.insert(it.key.clone()));
+        self.waiting.extend(kept.into_iter().rev());
+        replaced.iter().rev().for_each(|it| self.remarks.add(Remark::Repeated, it.key.as_str()));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(super) fn has_had_any(&self) -> bool {
+        self.has_had_any
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Entry> {
+        self.waiting.pop_front()
+    }
+}
+
+/// A fault of the input.
+pub(super) fn wrong(line: u64, why: &str) -> Problem {
+    Failure::bad_request(format!("line {line}: {why}")).into()
+}

@@ -1,0 +1,94 @@
+//! The request that stores an entry, which depends on the mode of its key.
+
+use std::collections::BTreeSet;
+
+use common::key::Key;
+use common::modes::{Mode, ModeTable, Resolver};
+use common::ops::compare::Conditions;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{self, Element, Range};
+use common::ops::reply;
+use common::ops::request::{Call, Request};
+use common::value::Value;
+
+use crate::args::command::data::OnConflict;
+use crate::arrival::Awaits;
+use crate::client::Client;
+use crate::cmd::export::modes;
+use crate::cmd::import::entries::Entry;
+use crate::cmd::pipeline::Asked;
+use crate::problem::{Code, Problem};
+
+/// The cluster that takes the keys.
+pub(super) struct Target {
+    client: Client,
+    on_conflict: OnConflict,
+    modes: ModeTable,
+    /// The keys that are there in causal and broadcast mode, which have no conditions.
+    there: BTreeSet<Key>,
+    skipped: u64,
+}
+
+/// What a request is about.
+pub(super) struct Place {
+    pub(super) line: u64,
+    pub(super) key: Key,
+    /// The mode in which it was exported, and the mode here, if they differ.
+    pub(super) moved: Option<(Mode, Mode)>,
+}
+
+impl Target {
+    pub(super) fn new(mut client: Client, on_conflict: OnConflict) -> Result<Self, Problem> {
+        client.connect(Awaits::Known, client.deadline())?;
+        let (modes, mut there) = (modes(&mut client)?, BTreeSet::new());
+        let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
+        for (prefix, _) in rows.filter(|_| on_conflict != OnConflict::Overwrite) {
+            let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
+            let listed = client.pages(Request::List(range), |_, page: reply::List| {
+                there.extend(page.items.into_iter().map(|item| item.key));
+                Ok(())
+            });
+            listed.or_else(|it| {
+                if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
+            })?;
+        }
+        Ok(Self { client, on_conflict, modes, there, skipped: 0 })
+    }
+
+    /// The number of entries that took no request.
+    pub(super) fn skipped(&self) -> u64 {
+        self.skipped
+    }
+
+    /// `None` if the entry is skipped.
+    pub(super) fn request(&mut self, entry: Entry) -> Result<Option<(Asked, Place)>, Problem> {
+        let Entry { line, key, value, mode, element, ttl_ms } = entry;
+        let rule = self.modes.rule_of(key.as_str());
+        let request = if element {
+            Request::Add(Element::new(key.clone(), value))
+        } else if rule.resolver() == Some(Resolver::Set) {
+            // `list` shows a set as lines. The pipeline takes one request for each key.
+            let part = |line: &[u8]| Value::try_from(line.to_vec()).expect("it is a part of one");
+            let add = |line| Request::Add(Element::new(key.clone(), part(line)));
+            let mut lines = value.as_bytes().split(|byte| *byte == b'\n');
+            let last = lines.next_back().unwrap_or_default();
+            lines.try_for_each(|line| self.client.ask::<reply::Written>(&add(line)).map(drop))?;
+            add(last)
+        } else if rule.mode() == Mode::Raft || !self.there.contains(&key) {
+            let if_absent = rule.mode() == Mode::Raft && self.on_conflict != OnConflict::Overwrite;
+            let conditions = Conditions { if_absent, ..Conditions::default() };
+            Request::Put(keys::Put { conditions, ttl_ms, ..keys::Put::new(key.clone(), value) })
+        } else if self.on_conflict == OnConflict::Skip {
+            self.skipped += 1;
+            return Ok(None);
+        } else {
+            let message = format!("line {line}, key {key}: it exists");
+            let failure = Failure::new(ErrorCode::ConditionFailed, message);
+            return Err(failure
+                .with_hint("import again with --on-conflict skip or overwrite")
+                .into());
+        };
+        let moved = mode.map(|from| (from, rule.mode())).filter(|(from, to)| from != to);
+        Ok(Some((Asked::Command(Box::new(Call::new(request))), Place { line, key, moved })))
+    }
+}
