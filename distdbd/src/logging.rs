@@ -37,6 +37,26 @@ pub(crate) fn last_words(text: &str) {
     }
 }
 
+/// A line without control characters or those of bidirectional text, which any user can put into
+/// a key or a rule. A log reaches a terminal sooner or later, so this holds for files, too. The
+/// escapes are those of JSON, and a line of JSON keeps its meaning.
+fn visible(line: &[u8]) -> String {
+    let line = String::from_utf8_lossy(line);
+    let (text, end) = line.strip_suffix('\n').map_or((&*line, ""), |text| (text, "\n"));
+    let mut shown = String::with_capacity(line.len());
+    for sign in text.chars() {
+        let is_unsafe = sign.is_control()
+            || matches!(sign, '\u{61c}' | '\u{200e}' | '\u{200f}')
+            || matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if is_unsafe && sign != '\t' {
+            shown.push_str(&format!(r"\u{:04x}", u32::from(sign)));
+        } else {
+            shown.push(sign);
+        }
+    }
+    shown + end
+}
+
 /// Writes lines of one level. Each write is one line.
 #[derive(Clone, Copy)]
 struct Stderr(Level);
@@ -50,7 +70,7 @@ impl Write for Stderr {
             Level::INFO => "<6>",
             _ => "<7>",
         };
-        io::stderr().write_all(&[priority.as_bytes(), line].concat()).map(|()| line.len())
+        io::stderr().write_all([priority, &visible(line)].concat().as_bytes()).map(|()| line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
