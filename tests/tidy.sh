@@ -93,13 +93,20 @@ sleeping_tests() {
         report ': a test waits for what becomes true, not for a time'
 }
 
+# Output escapes users' text for a terminal. top.rs writes only its own control sequences.
+printing_past_output() {
+    find distdbctl/src -name '*.rs' -not -name output.rs -not -name top.rs | sort |
+        xargs grep -nE 'write(ln)?!\([a-z:]*std(out|err)\(\)|std(out|err)\(\)\.(write|lock)' |
+        cut -d: -f 1,2 | report ': print through Output, which escapes for a terminal'
+}
+
 strangers_at_the_top() {
     find . -mindepth 1 -maxdepth 1 -not -name '.*' -printf '%f\n' |
         { grep -vxE "$TOP|$TOP_IGNORED" || true; } | report ': not one of the entries at the top'
 }
 
 for check in long_files long_functions leftovers undocumented trailing_space sleeping_tests \
-    strangers_at_the_top; do
+    printing_past_output strangers_at_the_top; do
     # A grep that finds nothing is what is hoped for.
     "$check" || true
 done

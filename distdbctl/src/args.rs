@@ -20,6 +20,7 @@ macro_rules! words {
 }
 
 pub(crate) mod command;
+pub(crate) mod habits;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -116,6 +117,31 @@ pub(crate) enum Format {
     Raw,
 }
 
+/// Why a command line is not run.
+#[derive(Debug)]
+pub(crate) enum Refusal {
+    /// What clap has to say: a mistake, or the version.
+    Parser(clap::Error),
+    /// It is that of another tool, and this says what to type instead.
+    Habit(Problem),
+}
+
+/// Reads a command line of ours, or else one of another tool: `words` then become its translation.
+pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<Args, Refusal> {
+    let own = parse(words);
+    let is_understood = match &own {
+        Ok(Args { command: Command::Help(_), .. }) => !habits::has_false_help(words),
+        Ok(_) => true,
+        Err(error) => error.kind() == ErrorKind::DisplayVersion,
+    };
+    let typed = words.get(1..).filter(|_| !is_understood);
+    let Some(translation) = typed.and_then(habits::translate) else {
+        return own.map_err(Refusal::Parser);
+    };
+    words.splice(1.., translation.map_err(Refusal::Habit)?);
+    parse(words).map_err(Refusal::Parser)
+}
+
 /// Reads a command line; `Err` is what clap has to say: a mistake, or the version.
 pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
     let read = |definition| without_variables(definition, words).try_get_matches_from(words);
@@ -181,7 +207,15 @@ impl CommandReader {
     }
 
     fn read_any(&mut self, words: Vec<OsString>) -> Result<Command, Problem> {
-        let matches = self.definition.try_get_matches_from_mut(words);
+        let mut matches = self.definition.try_get_matches_from_mut(&words);
+        if matches.is_err()
+            && let Some(translation) = habits::translate(&words)
+        {
+            // A batch prints no hints.
+            let whole =
+                |it: Problem| Problem::usage(format!("{it}; {}", it.hint.as_deref().unwrap_or("")));
+            matches = self.definition.try_get_matches_from_mut(translation.map_err(whole)?);
+        }
         let command = matches.and_then(|mut all| Command::from_arg_matches_mut(&mut all));
         command.map_err(|error| problem(&error))
     }

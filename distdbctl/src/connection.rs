@@ -387,9 +387,15 @@ fn no_answer(path: &Path, errno: Errno) -> Problem {
     let is_known = has_place || neighbours.is_empty();
     let code = if is_known { OwnCode::NoDaemon } else { OwnCode::UnknownNode };
     let problem = Problem::new(code, message).applied(Applied::No);
-    if neighbours.is_empty() {
-        return problem.with_hint("is distdbd running?");
+    let mut hint = "is distdbd running?".to_owned();
+    if !neighbours.is_empty() {
+        let names: Vec<_> = neighbours.iter().map(common::identity::NodeName::as_str).collect();
+        hint += &format!(" other sockets there: {}", names.join(", "));
     }
-    let names: Vec<_> = neighbours.iter().map(common::identity::NodeName::as_str).collect();
-    problem.with_hint(format!("is distdbd running? other sockets there: {}", names.join(", ")))
+    let named = FLAGS.get().and_then(|globals| place::node_of(globals, path));
+    if let Some(node) = named.filter(|_| !has_place) {
+        hint += if neighbours.is_empty() { " " } else { "; " };
+        hint += &place::elsewhere(node);
+    }
+    problem.with_hint(hint)
 }

@@ -2,6 +2,10 @@
 //!
 //! `\t`, `\n`, `\r` and `\\` stand for themselves escaped, `\xNN` for a byte that is not part of
 //! UTF-8. Everything else is as it is. Each text has one meaning, so no two values look alike.
+//!
+//! On its way to a terminal, all output is also made [`visible`].
+
+use std::borrow::Cow;
 
 /// Appends `bytes` to `line` as a cell.
 pub(crate) fn escape(bytes: &[u8], line: &mut Vec<u8>) {
@@ -19,6 +23,36 @@ pub(crate) fn escape(bytes: &[u8], line: &mut Vec<u8>) {
             line.extend(format!("\\x{byte:02x}").bytes());
         }
     }
+}
+
+/// Whether a character could steer a terminal, or change the order in which a line is read: the
+/// controls C0, DEL and C1, those of bidirectional text (Unicode UAX #9), and Unicode's line breaks.
+pub(crate) fn is_unsafe(sign: char) -> bool {
+    sign.is_control()
+        || matches!(sign, '\u{61c}' | '\u{200e}' | '\u{200f}')
+        || matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Text for a terminal: only tabs and newlines stay control characters. Those that JSON may have
+/// unescaped become `\uNNNN`, so JSON keeps its meaning.
+pub(crate) fn visible(bytes: &[u8]) -> Cow<'_, str> {
+    let must_go = |sign| is_unsafe(sign) && sign != '\t' && sign != '\n';
+    if let Some(text) = str::from_utf8(bytes).ok().filter(|text| !text.contains(must_go)) {
+        return text.into();
+    }
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for sign in chunk.valid().chars() {
+            match sign {
+                _ if !must_go(sign) => text.push(sign),
+                '\r' => text.push_str(r"\r"),
+                ..' ' => text.push_str(&format!(r"\x{:02x}", u32::from(sign))),
+                _ => text.push_str(&format!(r"\u{:04x}", u32::from(sign))),
+            }
+        }
+        text.extend(chunk.invalid().iter().map(|byte| format!(r"\x{byte:02x}")));
+    }
+    text.into()
 }
 
 #[cfg(test)]
@@ -68,7 +102,23 @@ mod tests {
         assert_eq!(escaped(b"\xff\xc3(\xe2\x82"), r"\xff\xc3(\xe2\x82");
     }
 
+    #[test]
+    fn a_terminal_gets_no_control_characters_but_tabs_and_newlines() {
+        let plain = "a\tключ\n👩\u{200d}💻 \\";
+        assert_eq!(visible(plain.as_bytes()), plain);
+        assert_eq!(visible(b"\x1b[2J\x07\0\r\x9b\xff"), r"\x1b[2J\x07\x00\r\x9b\xff");
+        assert_eq!(visible("\x7f\u{9b}\u{202e}\u{2066}".as_bytes()), r"\u007f\u009b\u202e\u2066");
+    }
+
     proptest! {
+        #[test]
+        fn json_on_a_terminal_keeps_its_meaning(text in "[\0-\u{a0}\u{2020}-\u{2070}]{0,40}") {
+            let json = serde_json::to_vec(&text).unwrap();
+            let shown = visible(&json);
+            prop_assert!(!shown.contains(is_unsafe));
+            prop_assert_eq!(serde_json::from_str::<String>(&shown).unwrap(), text);
+        }
+
         /// C6: a value with newlines and tabs is told apart from several values.
         #[test]
         fn escaping_is_reversible_and_leaves_one_cell(bytes: Vec<u8>) {

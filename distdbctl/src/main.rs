@@ -4,7 +4,8 @@
 //! [`client`] over a [`connection`], with another [`client::retry`] where that is safe, reads the
 //! answer by [`decode`], notes what it has seen in a [`session`], and prints by [`output`]. What goes
 //! wrong is a [`problem`], which has one [`exit`] code. There is a file for each group of
-//! commands in [`cmd`], and a page for each command in the [`manual`].
+//! commands in [`cmd`], and a page for each command in the [`manual`]. A [`guess`] warns of an
+//! argument that was probably meant as something else.
 //!
 //! Programs are started and guarded by a helper process, a [`stage`].
 
@@ -18,12 +19,14 @@ mod connection;
 mod decode;
 mod escape;
 mod exit;
+mod guess;
 mod kept;
 mod manual;
 mod output;
 mod pages;
 mod place;
 mod problem;
+mod quoting;
 mod replacement;
 mod session;
 mod signals;
@@ -32,26 +35,33 @@ mod waiting;
 
 use std::process::ExitCode;
 
+use crate::guess::Guesses;
 use crate::output::Output;
 use crate::problem::{Code, OwnCode};
 
 fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args_os().collect();
+    let mut words: Vec<_> = std::env::args_os().collect();
     if let Some(exit) = stage::run(&words) {
         return exit.into();
     }
-    let args = match args::parse(&words) {
+    let args = match args::read_or_translate(&mut words) {
         Ok(args) => args,
         Err(_) if words.len() == 1 && !args::wants_json(&words) => {
             return output::overview().into();
         }
-        Err(error) => return output::usage(&error, args::wants_json(&words)).into(),
+        Err(refusal) => return output::usage(&refusal, args::wants_json(&words)).into(),
     };
     connection::configure(&args.globals);
     let mut output = Output::new(&args.globals);
+    let guesses = Guesses::new(&args, &words, &output);
+    guesses.warn_before(&output);
     let outcome = cmd::run(args, &mut output);
     connection::remote::give_up();
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));
+    if let Ok(exit) = outcome {
+        guesses.warn_after(exit, &output);
+        connection::remote::give_up();
+    }
     match outcome {
         Ok(exit) => exit.into(),
         Err(problem) => {

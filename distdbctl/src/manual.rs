@@ -9,7 +9,7 @@ mod usage;
 
 use clap::{Command, CommandFactory};
 
-use crate::args::Args;
+use crate::args::{Args, habits};
 use crate::manual::markdown::Block;
 
 macro_rules! files {
@@ -17,8 +17,16 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 7] =
-    files!["distdb", "distdbctl", "distdbd", "scripts", "security", "trouble", "protocol"];
+const TOPICS: [&str; 8] = files![
+    "distdb",
+    "distdbctl",
+    "distdbd",
+    "scripts",
+    "security",
+    "trouble",
+    "protocol",
+    "etcdctl"
+];
 
 /// Each file is a group of commands, with a section `## COMMAND` for each.
 const GROUPS: [&str; 8] = files![
@@ -77,6 +85,8 @@ pub(crate) fn page(word: &str) -> Option<Page> {
         "modes" => "distdb",
         "exit-codes" => "scripts",
         code if code.parse::<u8>().is_ok() => "scripts",
+        "etcd" | "consul" => habits::TOPIC,
+        name if habits::is_known(name) && root.find_subcommand(name).is_none() => habits::TOPIC,
         name => name,
     };
     let word = root.find_subcommand(word).map_or(word, Command::get_name);

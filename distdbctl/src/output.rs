@@ -1,6 +1,8 @@
 //! The only place that prints. stdout has data and nothing else; messages go to stderr, one line
-//! each.
+//! each. Whatever reaches a terminal is made [`visible`] here, because anybody may have written a
+//! key or a value. Pipes and files get the bytes unchanged.
 
+use std::borrow::Cow;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use clap::error::ErrorKind;
@@ -8,8 +10,8 @@ use common::identity::NodeName;
 use serde::{Deserialize, Serialize};
 
 use crate::answer::{Answer, Text};
-use crate::args::{self, Format, Globals};
-use crate::escape::escape;
+use crate::args::{self, Format, Globals, Refusal};
+use crate::escape::{escape, visible};
 use crate::exit::Exit;
 use crate::manual::{self, render::Terminal};
 use crate::problem::{Code, OwnCode, Problem};
@@ -23,6 +25,7 @@ pub(crate) struct Output {
     format: Format,
     is_quiet: bool,
     is_verbose: bool,
+    is_terminal: bool,
     stdout: BufWriter<Stdout>,
 }
 
@@ -49,6 +52,7 @@ impl Output {
             format: globals.output,
             is_quiet: globals.quiet,
             is_verbose: globals.verbose,
+            is_terminal: io::stdout().is_terminal(),
             stdout: BufWriter::with_capacity(WRITE_BYTES, io::stdout()),
         }
     }
@@ -70,17 +74,29 @@ impl Output {
         !self.is_quiet && !is_dumb() && io::stderr().is_terminal()
     }
 
-    /// Whether stdout is text on a terminal.
-    pub(crate) fn is_for_people(&self) -> bool {
-        self.format == Format::Text && io::stdout().is_terminal()
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.is_terminal
     }
 
-    /// Bytes as they are.
+    /// Whether stdout is text on a terminal.
+    pub(crate) fn is_for_people(&self) -> bool {
+        self.format == Format::Text && self.is_terminal
+    }
+
+    /// Bytes as they are, unless a terminal would obey them.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+        if self.is_terminal {
+            return self.styled(&visible(bytes));
+        }
         self.stdout.write_all(bytes).map_err(|error| unwritable(&error))
     }
 
-    /// Bytes as they are, and a newline.
+    /// Text with our own escape sequences. Any other text in it must be [`visible`] already.
+    pub(crate) fn styled(&mut self, text: &str) -> Result<(), Problem> {
+        self.stdout.write_all(text.as_bytes()).map_err(|error| unwritable(&error))
+    }
+
+    /// Like `bytes`, and a newline.
     pub(crate) fn line(&mut self, bytes: &[u8]) -> Result<(), Problem> {
         self.bytes(bytes)?;
         self.bytes(b"\n")
@@ -123,6 +139,7 @@ impl Output {
             Text::Prose(text) if self.is_for_people() => {
                 let options =
                     textwrap::Options::new(terminal().width).subsequent_indent("        ");
+                let text = visible(text.as_bytes());
                 let mut lines = text.lines().flat_map(|line| textwrap::wrap(line, &options));
                 lines.try_for_each(|line| self.line(line.as_bytes()))?;
             }
@@ -147,7 +164,10 @@ impl Output {
     fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), Problem> {
         if self.is_for_people() {
             let width = terminal_size::terminal_size().map(|(width, _)| width.0);
-            return self.line(drawn(header, rows, width).as_bytes());
+            // Escapes take room, so they come before the layout.
+            let shown = |cell: &String| visible(cell.replace('\n', r"\n").as_bytes()).into_owned();
+            let rows: Vec<_> = rows.iter().map(|row| row.iter().map(shown).collect()).collect();
+            return self.line(drawn(header, &rows, width).as_bytes());
         }
         self.cells(header)?;
         rows.iter().try_for_each(|row| self.cells(row))
@@ -211,17 +231,20 @@ pub(crate) fn is_dumb() -> bool {
 pub(crate) fn overview() -> Exit {
     let mut terminal = terminal();
     terminal.is_styled &= io::stderr().is_terminal();
-    write_line(terminal.blocks(&manual::short(&[])).trim_end());
+    write_styled_line(terminal.blocks(&manual::short(&[])).trim_end());
     Exit::USAGE
 }
 
-/// What clap has to say: a mistake, or the version.
-pub(crate) fn usage(error: &clap::Error, is_json: bool) -> Exit {
-    if error.kind() == ErrorKind::DisplayVersion {
-        let _ = error.print();
-        return Exit::DONE;
+/// Why the command line is not run: a mistake, or it asks for the version.
+pub(crate) fn usage(refusal: &Refusal, is_json: bool) -> Exit {
+    match refusal {
+        Refusal::Parser(error) if error.kind() == ErrorKind::DisplayVersion => {
+            let _ = error.print();
+            return Exit::DONE;
+        }
+        Refusal::Parser(error) => tell(&args::problem(error), is_json, false),
+        Refusal::Habit(problem) => tell(problem, is_json, false),
     }
-    tell(&args::problem(error), is_json, false);
     Exit::USAGE
 }
 
@@ -250,13 +273,22 @@ fn acknowledged(nodes: &[NodeName]) -> String {
 }
 
 fn say(message: &str) {
+    let message = for_stderr(message);
     // Control characters of a key or a path must not break the line.
     let line: String = message.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     write_line(&format!("distdbctl: {line}"));
 }
 
-/// `eprintln!` would panic where stderr is closed.
+fn for_stderr(text: &str) -> Cow<'_, str> {
+    if io::stderr().is_terminal() { visible(text.as_bytes()) } else { text.into() }
+}
+
 fn write_line(line: &str) {
+    write_styled_line(&for_stderr(line));
+}
+
+/// `eprintln!` would panic where stderr is closed.
+fn write_styled_line(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 

@@ -11,8 +11,9 @@ use std::path::{Path, PathBuf};
 use common::identity::NodeName;
 use common::ops::failure::{ErrorCode, Failure};
 
-use crate::args::Globals;
+use crate::args::{Globals, habits};
 use crate::problem::{OwnCode, Problem};
+use crate::quoting::quoted;
 
 pub(crate) const SOCKET: &str = "control.sock";
 
@@ -46,6 +47,10 @@ pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
     }
     let path_of = |name: &String| match name.parse::<NodeName>() {
         Ok(name) => Ok(runtime_dir.join(name.as_str()).join(SOCKET)),
+        // An address, or a login.
+        Err(error) if name.contains(['@', ':']) => {
+            Err(Problem::usage(error.to_string()).with_hint(elsewhere(habits::host_of(name))))
+        }
         Err(error) => Err(Problem::usage(error.to_string())),
     };
     names.into_iter().map(path_of).collect()
@@ -77,6 +82,19 @@ pub(crate) fn neighbours(socket: &Path) -> Vec<NodeName> {
     let Some(runtime_dir) = node_dir.and_then(Path::parent) else { return Vec::new() };
     let others = sockets_in(runtime_dir).into_iter().filter(|(_, path)| path != socket);
     others.map(|(name, _)| name).collect()
+}
+
+/// The `--node` that has led to a socket.
+pub(crate) fn node_of<'a>(globals: &'a Globals, socket: &Path) -> Option<&'a str> {
+    let name = socket.parent()?.file_name()?;
+    let by_name = globals.socket.iter().all(|path| path.is_empty());
+    globals.node.iter().map(String::as_str).find(|node| by_name && name == *node)
+}
+
+/// The hint for a `--node` that may be another machine.
+pub(crate) fn elsewhere(host: &str) -> String {
+    let host = quoted(host.as_ref());
+    format!("--node selects a node on this machine; for another machine, use --host {host}")
 }
 
 fn only(runtime_dir: &Path) -> Result<PathBuf, Problem> {

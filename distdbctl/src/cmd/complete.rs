@@ -16,7 +16,7 @@ use crate::client::{Client, Deadline};
 use crate::exit::Exit;
 use crate::output::Output;
 use crate::problem::Problem;
-use crate::{decode, manual, place};
+use crate::{decode, escape, manual, place};
 
 /// Somebody waits at the prompt.
 const TIME_MAX: Duration = Duration::from_millis(500);
@@ -78,8 +78,9 @@ pub(super) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
         Some("words") if is_waited_for => keys(&globals, typed),
         Some(_) | None => return Ok(Exit::NO),
     };
-    // A key that looks like a flag would be taken for one.
-    for word in found.iter().flatten().filter(|it| it.starts_with(typed) && !it.starts_with('-')) {
+    // A key that looks like a flag would be taken for one. The shell shows the others unescaped.
+    let is_fit = |it: &&String| !it.starts_with('-') && !it.contains(escape::is_unsafe);
+    for word in found.iter().flatten().filter(is_fit).filter(|it| it.starts_with(typed)) {
         output.line(format!("{flag}{word}").as_bytes())?;
     }
     Ok(Exit::DONE)

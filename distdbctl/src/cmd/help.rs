@@ -24,7 +24,7 @@ pub(crate) fn help(help: &Help, output: &mut Output) -> Result<Exit, Problem> {
         };
         output::terminal().page(&manual::page(topic).ok_or_else(unknown)?)
     };
-    output.bytes(text.as_bytes()).map(|()| Exit::DONE)
+    output.styled(&text).map(|()| Exit::DONE)
 }
 
 /// Writes each page to `directory/manSECTION/NAME.SECTION`.

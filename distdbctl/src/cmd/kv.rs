@@ -249,6 +249,8 @@ struct Count {
 pub(super) fn list(list: List) -> Result<Ask, Problem> {
     let request = Request::List(Range {
         prefix: prefix(list.prefix.as_deref())?,
+        start: list.start.as_deref().map(cmd::prefix).transpose()?,
+        end: list.end.as_deref().map(cmd::prefix).transpose()?,
         // As etcdctl has it, 0 is no limit.
         limit: list.limit.filter(|limit| *limit > 0),
         keys_only: list.keys,
@@ -262,8 +264,10 @@ pub(super) fn list(list: List) -> Result<Ask, Problem> {
             Said::new(Text::plain(reply.count), Count { count: reply.count })
         })
     } else {
-        Ask::trying(request, |reply: reply::List| {
-            let lines = reply.items.iter().map(cells).collect::<Result<_, _>>()?;
+        Ask::trying(request, move |reply: reply::List| {
+            let shown =
+                |it| if list.values { answer::of(it).map(|it| vec![it]) } else { cells(it) };
+            let lines = reply.items.iter().map(shown).collect::<Result<_, _>>()?;
             Ok(Said::each(Text::Cells(lines), reply.items))
         })
     })

@@ -25,6 +25,7 @@ use crate::answer::{Said, Text};
 use crate::args::Globals;
 use crate::args::command::Top;
 use crate::client::Client;
+use crate::escape::visible;
 use crate::exit::Exit;
 use crate::output::{self, Output};
 use crate::problem::Problem;
@@ -88,7 +89,7 @@ fn live(
         };
         let frame = frame(&cluster, &mut first, &last);
         if frame != drawn {
-            output.bytes(frame.as_bytes()).and_then(|()| output.flush())?;
+            output.styled(&frame).and_then(|()| output.flush())?;
             drawn = frame;
         }
         waiting::until_readable_by(
@@ -122,8 +123,8 @@ fn frame(cluster: &Cluster, first: &mut usize, last: &str) -> String {
     let (lines, room) = (page::lines(cluster, (width, height)), height.saturating_sub(1));
     *first = lines.len().saturating_sub(room).min(*first);
     let shown = lines[*first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(room);
-    let last = page::cut(last, width);
-    let shown: Vec<_> = shown.chain([&*last]).map(|line| erased(line, width)).collect();
+    let drawn = |line: &str| erased(&page::cut(&visible(line.as_bytes()), width), width);
+    let shown: Vec<_> = shown.chain([last]).map(drawn).collect();
     format!("\x1b[H{}", shown.join("\r\n"))
 }
 

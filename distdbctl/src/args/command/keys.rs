@@ -133,9 +133,18 @@ pub(crate) struct List {
     /// Print only the keys
     #[arg(long)]
     pub(crate) keys: bool,
+    /// Print only the values
+    #[arg(long, conflicts_with_all = ["keys", "count"])]
+    pub(crate) values: bool,
     /// Print only their number
     #[arg(long, conflicts_with = "keys")]
     pub(crate) count: bool,
+    /// Only this key and those after it
+    #[arg(long, value_name = "KEY")]
+    pub(crate) start: Option<OsString>,
+    /// Only the keys before this one
+    #[arg(long, value_name = "KEY")]
+    pub(crate) end: Option<OsString>,
     /// The maximum number of keys; 0: no limit
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
