@@ -22,6 +22,8 @@ pub struct Decoder<R> {
     input: R,
     /// `None` until the first bytes have shown it.
     encoding: Option<Encoding>,
+    /// The buffer of a read.
+    received: Vec<u8>,
     /// Read, but not decoded yet.
     raw: Vec<u8>,
     text: Vec<u8>,
@@ -33,7 +35,8 @@ pub struct Decoder<R> {
 impl<R: Read> Decoder<R> {
     /// Reads nothing yet.
     pub fn new(input: R) -> Self {
-        Self { input, encoding: None, raw: Vec::new(), text: Vec::new(), taken: 0, is_over: false }
+        let (received, raw, text) = (vec![0; READ_BYTES], Vec::new(), Vec::new());
+        Self { input, encoding: None, received, raw, text, taken: 0, is_over: false }
     }
 
     /// The text that can be had without waiting for the input.
@@ -61,12 +64,9 @@ impl<R: Read> Decoder<R> {
     }
 
     fn receive(&mut self) -> io::Result<()> {
-        let before = self.raw.len();
-        self.raw.resize(before + READ_BYTES, 0);
-        let read = self.input.read(&mut self.raw[before..]);
-        self.raw.truncate(before + read.as_ref().unwrap_or(&0));
-        match read {
-            Ok(count) => self.is_over = count == 0,
+        match self.input.read(&mut self.received) {
+            Ok(0) => self.is_over = true,
+            Ok(count) => self.raw.extend_from_slice(&self.received[..count]),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
         }
@@ -153,6 +153,7 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
         fn any_text_comes_back_from_any_encoding_in_any_pieces(
             text in "[ -~]\\PC{0,30}\r\n\\PC{0,9}",

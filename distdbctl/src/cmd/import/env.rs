@@ -187,6 +187,8 @@ fn unknown_format(text: &[u8], line: u64) -> Problem {
         "this is a backup; distdbd --restore reads it"
     } else if text.starts_with(b"\x1f\x8b") {
         "it is compressed; run zcat FILE | distdbctl import"
+    } else if matches!(text, [b'{' | b'[', ..] | [b'/', b'/' | b'*', ..] | [b'`', b'`', ..]) {
+        "remove the comments or code fences around JSON; a .env file has no [sections]"
     } else if first_line(text).trim_ascii().contains(&b'\t') {
         "the text output of list can't be imported; use distdbctl list -o json, or export"
     } else {

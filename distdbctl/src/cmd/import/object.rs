@@ -76,10 +76,6 @@ pub(super) fn is_nested(value: &RawValue) -> bool {
     value.get().starts_with(['{', '['])
 }
 
-pub(super) fn is_number(value: &RawValue) -> bool {
-    value.get().bytes().all(|byte| byte.is_ascii_digit())
-}
-
 /// The bytes of a string in base64.
 pub(super) fn decoded(value: &RawValue) -> Option<Vec<u8>> {
     serde_json::from_str(value.get()).ok().map(|bytes: Base64Bytes| bytes.as_bytes().to_vec())

@@ -263,7 +263,10 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, Problem>
         let later = (error.line() as u64).saturating_sub(1 + u64::from(error.column() == 0));
         let begin =
             if later > 0 { format!(", in what begins in line {line}") } else { String::new() };
-        wrong(line + later, &format!("invalid JSON: {why}{begin}"))
+        wrong(
+            line + later,
+            &format!("invalid JSON near column {}: {why}{begin}", error.column().max(1)),
+        )
     })
 }
 

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
 use crate::cmd::import::entries::{Entries, wrong};
-use crate::cmd::import::object::{self, Object, decoded, is_number};
+use crate::cmd::import::object::{self, Object, decoded};
 use crate::cmd::import::remarks::{Remark, shown};
 use crate::problem::Problem;
 
@@ -61,7 +61,7 @@ impl<'a> Record<'a> {
     /// The dialect that its fields suggest. The values may still speak against it.
     pub(super) fn shape(&self) -> Dialect {
         let has_only = |known: &[&str]| self.object.names().all(|name| known.contains(&name));
-        if self.object.get("flags").is_some_and(is_number) && has_only(&CONSUL_FIELDS) {
+        if self.count("flags") > 0 && has_only(&CONSUL_FIELDS) {
             Dialect::Consul
         } else if self.object.get("mod_revision").is_some()
             && has_only(&ETCD_FIELDS)
@@ -152,7 +152,7 @@ impl<'a> Record<'a> {
                 ));
             }
         };
-        let (mode, ttl_ms) = (self.field("mode")?, self.field("ttl_ms")?);
+        let (mode, ttl_ms) = (self.field("mode")?, self.ttl_ms()?);
         let element = self.field("element")?.unwrap_or(false);
         let entry = entries.add(self.line, &key, value)?;
         (entry.mode, entry.element, entry.ttl_ms) = (mode, element, ttl_ms);
@@ -194,6 +194,13 @@ impl<'a> Record<'a> {
         })
     }
 
+    /// Spreadsheets and other programs also write "5000" and 5000.0.
+    fn ttl_ms(&self) -> Result<Option<u64>, Problem> {
+        let text = self.object.get("ttl_ms").and_then(|value| object::text(value).ok());
+        let whole = text.and_then(|text| text.strip_suffix(".0").unwrap_or(&text).parse().ok());
+        if whole.is_some() { Ok(whole) } else { self.field("ttl_ms") }
+    }
+
     fn field<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Problem> {
         let Some(value) = self.object.get(name) else { return Ok(None) };
         serde_json::from_str(value.get()).map_err(|error| {
@@ -205,7 +212,8 @@ impl<'a> Record<'a> {
 
     /// Whether the field is there, and not at its default.
     fn is_set(&self, name: &str) -> bool {
-        let is_default = |it: &RawValue| matches!(it.get().trim_matches('"'), "" | "0" | "default");
+        let is_default =
+            |it: &RawValue| matches!(it.get().trim_matches('"'), "" | "0" | "0.0" | "default");
         self.object.get(name).is_some_and(|value| !is_default(value))
     }
 

@@ -97,6 +97,7 @@ fn assert_puts(text: &[u8], values: &[Vec<u8>]) {
 }
 
 /// Values of up to twelve pieces. `SEED=n` draws others.
+#[expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 fn samples(mut piece: impl FnMut(&mut StdRng) -> Vec<u8>) -> Vec<Vec<u8>> {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().expect("SEED is a number"));
     println!("SEED={seed}");

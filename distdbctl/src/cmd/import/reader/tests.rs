@@ -13,7 +13,7 @@ fn json_is_read_in_any_layout() {
         "{\"key\":\"a\",\"value\":\"1\"}\r\n\r\n\u{feff}{\"value\":\"}\\\"\",\"key\":\"b\"}",
         "\n{\n \"key\": \"a\",\n \"value\": 1\n}\n{\n \"key\": \"b\",\n \"value\": \"}\\\"\"\n}\n",
         r#"[{"key":"a","value":"1","mode":"raft"},{"key":"b","value_b64":"fSI="},{"end":true,"lines":1}]"#,
-        r#"[{"Key":"a","Value":1}] [{"Key":"b","Value":"}\""}]"#,
+        r#"[{"Key":"a","Value":1,"ttl_ms":"5000.0"}] [{"Key":"b","Value":"}\""}]"#,
         r#"{"a":1,"b":"}\""}"#,
     ] {
         for from in [None, Some(Origin::Json)] {
@@ -46,7 +46,7 @@ fn the_entries_of_consul_are_decoded() {
         r#"{"key":"app/","flags":0,"value":""}"#,
         r#"{"key":"app/host","flags":7,"value":"ZGIx","namespace":"team"}"#,
         r#"{"LockIndex":0,"Key":"app/none","Flags":0,"Value":null,"ModifyIndex":9}"#,
-        r#"{"key":"app/zero","flags":0,"value":"AA=="}"#,
+        r#"{"key":"app/zero","flags":"0","value":"AA=="}"#,
     ];
     for input in [format!("[{}]", entries.join(",")), entries.join("\n")] {
         for from in [None, Some(Origin::Consul)] {
@@ -90,7 +90,10 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
             "[\n{\"key\":\"a\",\"value\":1},\n{\"key\":\"\",\"value\":1}]",
             "line 3, key : key is empty",
         ),
-        ("[\n{\"key\":\"a\",\"value\":1},\n]", "line 3: invalid JSON: trailing comma"),
+        (
+            "[\n{\"key\":\"a\",\"value\":1},\n]",
+            "line 3: invalid JSON near column 1: trailing comma",
+        ),
         ("\n[{\"key\":\"a\",\"value\":1}", "line 2: the JSON that begins here is cut off"),
         ("{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\n{}", "a=1|line 2: invalid JSON"),
         ("{\"key\":\"a\",\"value\":1}\nB=2", "a=1|line 2: expected a JSON object"),
@@ -111,6 +114,7 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
         assert!(read.starts_with(refusal), "{input}: {read}");
     }
     assert!(read("a\tb=1\n", None).contains("list -o json"));
+    assert!(read("// note\n{}", None).contains("remove the comments"));
 }
 
 #[test]
