@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
-# Rolls three nodes to the next version and back, under load. `make upgrade` runs it: until there are
-# two releases, the next version is this tree with next-version.patch, built into DISTDB_NEXT.
+# Rolls three nodes to the next version and back, under load. `make upgrade` runs it. The next
+# version is this tree with next-version.patch, built into DISTDB_NEXT.
 
 load bats/common
 
@@ -56,5 +56,5 @@ write() {
     kill -TERM "${pids[node3]}"
     reap node3
     refused --node node3 --listen 127.0.0.1:0 --data-dir data-node3
-    [[ $stderr == *'version 2'* ]]
+    [[ $stderr == *'version 3'* ]]
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context, anyhow};
 use common::backup::directory::Chain;
 use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
+use common::desk;
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::ops::keys::Moment;
@@ -14,7 +15,6 @@ use common::raft::configuration::Configuration;
 use common::storage::{Owner, Save};
 use common::term::{EntryId, Index, Term};
 use common::time::show_unix_ms;
-use common::{broadcast, desk};
 
 use crate::args::{Args, Fsync};
 use crate::disk::keyring::Keyring;
@@ -106,8 +106,7 @@ fn write(
         snapshot::write(path, owner, &std::mem::take(&mut contents.causal), sync)
             .map_err(failed)?;
     }
-    let broadcast = broadcast::Record::bootstrap(owner.node, args.node.clone(), owner.cluster);
-    let identity = Identity { broadcast, mode: contents.mode, founder: true };
+    let identity = Identity::bootstrap(owner.node, args.node.clone(), owner.cluster, contents.mode);
     storage.save(&[Record::Identity(Box::new(identity))]).map_err(failed)?;
     Ok(contents)
 }

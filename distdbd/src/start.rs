@@ -4,7 +4,6 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use common::broadcast;
 use common::cluster::hello::is_address;
 use common::identity::{ClusterId, PublicKey};
 use common::node::Identity;
@@ -140,8 +139,8 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
     let keyring = Keyring::open(path, own.map(|member| member.keys))?;
     if known.is_none() && args.bootstrap {
         let cluster = ClusterId(rand::random());
-        let broadcast = broadcast::Record::bootstrap(keyring.first_id(), node.clone(), cluster);
-        found.identity = Some(Identity { broadcast, mode: args.mode.into(), founder: true });
+        let (id, mode) = (keyring.first_id(), args.mode.into());
+        found.identity = Some(Identity::bootstrap(id, node.clone(), cluster, mode));
     }
     Ok(Start { storage, found, keyring })
 }

@@ -91,6 +91,17 @@ open_data_directories() {
     works_off_the_queue node2
     [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
     holds node2 new/counter/key 4
+    compares_numbers_once_finalized
+}
+
+compares_numbers_once_finalized() {
+    local node txn='if number(none) < 1 then'
+    for node in node1 node2; do
+        expect 76 ctl --node $node txn "$txn"
+        [[ $stderr == *'distdbctl upgrade finalize'* ]]
+    done
+    [ "$(ctl --node node1 upgrade finalize)" = 'the cluster is now at version 2' ]
+    for node in node1 node2; do ctl --node $node txn "$txn"; done
 }
 
 @test "the released data directories open with the same content, and take writes" {
@@ -100,6 +111,11 @@ open_data_directories() {
 open_broadcast_directory() {
     data_dir=$PWD/data-lone start_node lone --moved
     answers_as_recorded lone lone
+    [[ $(of lone status reason) == *'at version 1 until distdbctl upgrade finalize' ]]
+    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is now at version 2' ]
+    kill_node lone
+    data_dir=$PWD/data-lone start_node lone
+    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is already at version 2' ]
 }
 
 @test "the released data directory of a cluster in broadcast mode keeps its identity" {
@@ -116,6 +132,8 @@ restore_one_off() {
     restore whole one-off.backup
     answers_as_recorded whole durable broadcast
     works_off_the_queue whole
+    # It is a new cluster.
+    [ "$(of whole status raft.cluster_version)" = 2 ]
 }
 
 @test "the released one-off backups restore with the same content" {

@@ -160,6 +160,14 @@ has_role() {
     refute grep secret-value with-keys
 }
 
+@test "a new cluster in broadcast mode has the newest version, and so has a node that joins it" {
+    mode=broadcast
+    start_cluster 2
+    for node in node1 node2; do
+        [ "$(ctl --node $node upgrade finalize)" = 'the cluster is already at version 2' ]
+    done
+}
+
 @test "finalize changes nothing while all run the cluster's version" {
     start_cluster 2
     expect 0 ctl --node node2 upgrade finalize

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the shell tests of a released commit, unchanged, against the programs in DISTDB_BIN. Only those
-# in the release's wording.txt may fail.
+# in the release's wording.txt may fail, and its manual.sed relaxes single lines of the examples.
 #   released-tests.sh COMMIT [NAME...]    NAME is a file of tests/bats without .bats; default: all
 set -euo pipefail
 
@@ -10,6 +10,11 @@ source "$(dirname "${BASH_SOURCE[0]}")/history.bash"
 commit=$1
 shift
 check_out "$commit"
+# Excusing a test of the manual would excuse a sixth of all examples.
+if [ -f "$compat/releases/$commit/manual.sed" ]; then
+    find "$cache/$commit/tree/distdbctl/manual" -name '*.md' \
+        -exec sed -i -f "$compat/releases/$commit/manual.sed" {} +
+fi
 cd "$cache/$commit/tree/tests/bats"
 files=("${@/%/.bats}")
 [ $# -gt 0 ] || files=(*.bats)

@@ -93,14 +93,49 @@ is_finalized() {
     [ "$(of "$1" status 'raft | .cluster_version == .node_version')" = true ]
 }
 
+NUMERIC='if number(count) > 0 then'
+
+is_too_early_at() {
+    local node
+    for node; do
+        expect 76 ctl --node "$node" txn "$NUMERIC"
+        [[ $stderr == *'distdbctl upgrade finalize'* ]]
+    done
+}
+
+# The released daemon neither joins, nor starts on a member's data, and says why.
+release_is_refused() {
+    local token
+    token=$(invite node1)
+    bin=$released refused --node late --listen 127.0.0.1:0 --data-dir data-late --join "$token"
+    [[ $stderr == *'the cluster is at version 2'*'install the newer distdbd'* ]]
+    kill -TERM "${pids[node3]}"
+    reap node3
+    bin=$released refused --node node3 --listen 127.0.0.1:0 --data-dir data-node3
+    [[ $stderr == *version* ]]
+    # Neither the data nor the invitation has suffered.
+    start_node node3
+    wait_for node3 members=3
+    data_dir=$dir/data-late start_node late --join "$token"
+    wait_for late synced
+}
+
 @test "three nodes roll forward, back and forward under load, finalize, and lose no write" {
     bin=$released start_cluster 3 "${FLAGS[@]}"
     set_modes
     start_writers raft causal broadcast
     roll "$today" node1 node2 node3
     roll "$released" node3 node2 node1
-    roll "$today" node2 node3 node1
+    roll "$today" node2 node3
+    for leader in node1 node2; do
+        ctl --node node1 member transfer $leader
+        is_too_early_at node1 node2 node3
+        expect 3 ctl --node node3 upgrade finalize
+    done
+    roll "$today" node1
+    is_too_early_at node1 node2 node3
     expect 0 ctl --node node2 upgrade finalize
+    for node in node1 node2 node3; do ctl --node $node txn "$NUMERIC"; done
     for node in node1 node2 node3; do eventually is_finalized $node; done
     roll "$today" node1
     stop_writers
@@ -109,16 +144,29 @@ is_finalized() {
     no_key_is_lost causal
     no_key_is_lost broadcast
     eventually have_one_state node1 node2 node3
+    # A backup is the way back.
+    ctl --node node1 backup after.backup
+    bin=$released start_node back --restore after.backup
+    eventually holds back count "$(ctl --node node1 get count)"
+    release_is_refused
 }
 
-@test "three nodes in broadcast mode roll forward and back under load, and lose no write" {
+@test "three nodes in broadcast mode roll forward, back and forward under load, finalize, and lose no write" {
     mode=broadcast
     bin=$released start_cluster 3
     start_writers broadcast
     roll "$today" node1 node2 node3
     roll "$released" node3 node2 node1
+    roll "$today" node2 node3
+    expect 3 ctl --node node2 upgrade finalize
+    [[ $stderr == *'held back by node1'* ]]
+    roll "$today" node1
+    wait_for node2 members=3
+    [ "$("$released/distdbctl" --node node2 upgrade finalize)" = 'the cluster is now at version 2' ]
+    roll "$today" node1
     stop_writers
     no_key_is_lost broadcast
+    release_is_refused
 }
 
 @test "nodes of each version join with an invitation of the other, and get the data" {

@@ -134,6 +134,7 @@ impl Names {
             }
             message::Message::SyncChunk(chunk) => self.chunk(chunk),
             message::Message::RotateKey => "RotateKey".to_owned(),
+            message::Message::Version(version) => format!("Version {version}"),
             message::Message::SyncRefused { session } => format!("SyncRefused {session}"),
         }
     }
@@ -251,6 +252,7 @@ impl Names {
             Reply::Fault(_) => "faults".to_owned(),
             Reply::Trace(told) => format!("{} events", told.events.len()),
             Reply::MemberChanged(told) => told.summary.clone(),
+            Reply::Settings(told) => format!("version {}, changed: {}", told.version, told.changed),
             Reply::Transferred(told) => format!("{} leads", told.leader),
             Reply::Modes(told) => {
                 let rows = told.modes.iter();

@@ -129,6 +129,12 @@ fn a_refusal_keeps_its_bytes() {
     assert_wire(message::Message::SyncRefused { session: 300 }, "0a000000 447129ea 0102 0005 ac02");
 }
 
+#[test]
+fn a_version_keeps_its_bytes() {
+    let bytes = postcard::to_stdvec(&message::Message::Version(2)).expect("two numbers");
+    assert_eq!(to_hex(&bytes), "0702");
+}
+
 /// The hello is JSON, for it must be understood before versions are agreed upon.
 #[test]
 fn a_hello_keeps_its_text() {

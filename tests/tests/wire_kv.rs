@@ -98,6 +98,16 @@ fn operations_in_the_log_keep_their_bytes() {
 }
 
 #[test]
+fn the_conditions_of_version_2_keep_their_bytes() {
+    let compare = |relation, target| Compare { key: key(), relation, target };
+    let number = Target::Number("-1.5".parse().expect("a number"));
+    let compares =
+        vec![compare(Relation::AtMost, number), compare(Relation::AtLeast, Target::Mod(3))];
+    let txn = Request::Txn(Txn { compares, ..Txn::new() });
+    assert_command(Command::Asked(txn), "00 03 02 016b 04 05 042d312e35 016b 05 0303 00 00");
+}
+
+#[test]
 fn commands_that_nobody_asks_for_keep_their_bytes() {
     for (command, expected) in [
         (Command::Tick, "01"),

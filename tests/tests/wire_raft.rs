@@ -43,7 +43,7 @@ fn name() -> NodeName {
 }
 
 fn entries() -> Vec<Entry> {
-    let configuration = Configuration::alone(NodeId(7), name(), Default::default());
+    let configuration = Configuration::alone(NodeId(7), name(), Default::default()).with_version(1);
     let payloads = [
         Payload::Noop,
         Payload::Configuration(Box::new(configuration)),

@@ -16,6 +16,8 @@ pub(super) struct Link {
     /// Where the peer can be dialled.
     pub(super) address: String,
     pub(super) incarnation: Incarnation,
+    /// The newest version that the peer knows.
+    pub(super) version: u32,
     /// How long the peer may be silent.
     pub(super) patience: Duration,
     /// By the peer's last heartbeat, like the fields below.
@@ -200,6 +202,7 @@ mod tests {
 
     fn link(incarnation: u64) -> Link {
         Link {
+            version: 1,
             name: "b".parse().expect("a name"),
             address: "b:7101".to_owned(),
             incarnation: Incarnation(incarnation),

@@ -16,7 +16,7 @@ impl Broadcast {
     /// How this node introduces itself to a peer.
     pub fn hello(&self) -> Hello {
         Hello {
-            protocol_min: hello::PROTOCOL_MIN,
+            protocol_min: hello::PROTOCOL_MIN.max(self.version().unwrap_or(0)),
             protocol_max: hello::PROTOCOL,
             cluster: self.cluster,
             node: self.config.node,
@@ -134,6 +134,7 @@ impl Broadcast {
             name,
             address: hello.address.clone(),
             incarnation,
+            version: hello.protocol_max,
             patience: hello.patience(self.config.election_timeout),
             ready: false,
             subscribed_at: None,
@@ -144,6 +145,7 @@ impl Broadcast {
             is_merged: false,
         };
         self.links.connect(now, peer, link);
+        self.tell_version(&hello, effects);
         self.admit(hello, effects);
         effects.send(peer, Message::Members(self.members.clone()));
         self.send_heartbeat(effects);

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::store::Write;
 use crate::clock::version::CLOCK_PEER_MAX;
+use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::Members;
 use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
@@ -44,6 +45,8 @@ pub enum Message {
     },
     /// An operator wants the receiver to replace its key.
     RotateKey,
+    /// A cluster without a log is at this version. Only for peers that know version 2.
+    Version(u32),
 }
 
 /// The state of the sender.
@@ -110,6 +113,7 @@ impl Message {
                     && chunk.entries.iter().all(is_plausible)
             }
             Self::Members(members) => members.is_plausible(),
+            Self::Version(version) => *version <= PROTOCOL,
             Self::SyncRequest { .. } | Self::SyncRefused { .. } | Self::RotateKey => true,
         }
     }

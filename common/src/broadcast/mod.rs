@@ -71,6 +71,7 @@ mod rotation;
 pub mod store;
 mod sync;
 mod traced;
+mod upgrade;
 mod write;
 
 use std::time::Duration;
@@ -319,6 +320,7 @@ impl Broadcast {
                 self.serve_sync(from, session, chunk, after.as_ref(), effects);
             }
             Message::RotateKey => self.on_rotate_key(effects),
+            Message::Version(version) => self.on_version(now, version, effects),
             Message::SyncChunk(chunk) => self.on_sync_chunk(now, from, chunk, effects),
             Message::SyncRefused { session } => {
                 self.on_sync_refused(now, from, session, effects);
@@ -341,6 +343,7 @@ impl Broadcast {
             Request::List(range) => Some(self.list(&range)),
             Request::MemberRemove(it) => Some(self.remove_member(&it.member, it.dry_run, effects)),
             Request::MemberRotateKey(it) => Some(self.rotate_key(it.member.as_deref(), effects)),
+            Request::UpgradeFinalize => Some(self.finalize(effects)),
             Request::Sync(_) => self.repair(now, id, effects),
             other => Some(Err(unknown(other.name()))),
         };

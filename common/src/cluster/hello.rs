@@ -8,8 +8,8 @@ use crate::identity::{ClusterId, Incarnation, Keys, NodeId, NodeName, PublicKey}
 use crate::modes::Mode;
 
 /// The newest version that this node knows: of entries, messages and files. It uses a version only
-/// once the cluster has agreed on it ([`crate::raft::configuration::Configuration::version`]).
-pub const PROTOCOL: u32 = 1;
+/// once the cluster has agreed on it ([`crate::node::Node::cluster_version`]).
+pub const PROTOCOL: u32 = 2;
 
 /// The oldest version that it can run beside: at most the one before the newest.
 pub const PROTOCOL_MIN: u32 = 1;

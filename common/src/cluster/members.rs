@@ -59,6 +59,10 @@ pub struct Members {
     removed: BTreeMap<NodeId, u64>,
     /// Only in a cluster without a log.
     pub invitations: Invitations,
+    /// Only in a cluster without a log: the version that all members know, if it is later than 1.
+    /// The bytes of this type are fixed, so it has its own message and its own place in the file.
+    #[serde(skip)]
+    version: Option<u32>,
     #[serde(skip)]
     hash: KnownHash,
 }
@@ -92,6 +96,18 @@ impl Members {
     /// The one of that name.
     pub fn named(&self, name: &NodeName) -> Option<&Member> {
         self.by_name.get(name)
+    }
+
+    /// The version of a cluster without a log.
+    pub fn version(&self) -> u32 {
+        self.version.unwrap_or(1)
+    }
+
+    /// Raises that version. Returns whether it was lower.
+    pub(crate) fn raise_version(&mut self, version: u32) -> bool {
+        let is_news = version > self.version();
+        self.version = is_news.then_some(version).or(self.version);
+        is_news
     }
 
     /// Whether its values are within bounds.

@@ -9,3 +9,4 @@ pub mod joining;
 pub mod members;
 pub mod recovery;
 pub mod survey;
+pub(crate) mod upgrade;

@@ -72,7 +72,10 @@ impl Desk {
                 self.requests.waiting.insert(id);
             }
             Some(leader) if leader == self.config.node => self.do_here(now, id, effects),
-            Some(leader) => self.ask(id, leader, effects),
+            Some(leader) => match pending.feature.map(|it| self.check_leader(leader, it)) {
+                Some(Err(failure)) => self.fail_try(id, failure, Way::Early, effects),
+                Some(Ok(())) | None => self.ask(id, leader, effects),
+            },
         }
     }
 

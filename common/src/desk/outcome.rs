@@ -1,13 +1,19 @@
 //! Answers writes by the outcomes of their commands.
 
+use std::collections::BTreeSet;
+
 use crate::desk::answer::{has_keys, lost};
 use crate::desk::query::Query;
 use crate::desk::request::RETRY_AFTER_MS;
+use crate::desk::work::Work;
 use crate::desk::{Desk, Effects};
+use crate::kv::command::{Command, Proposal};
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
+use crate::ops::compare::Target;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Reply, Unlocked};
+use crate::ops::request::Request;
 use crate::protocol::RequestId;
 use crate::raft::Way;
 
@@ -29,6 +35,11 @@ impl Desk {
             Outcome::ModeAwaited { change } => {
                 self.show(id, Query::ModesSet(Some(change)), Way::Late, effects);
             }
+            Outcome::Refused(why @ Refused::NotANumber) => {
+                let work = self.requests.pending.get(id).map(|pending| &pending.work);
+                let failure = work.and_then(incomparable).unwrap_or_else(|| refused(why));
+                self.fail(id, failure, way, effects);
+            }
             Outcome::Refused(why) => self.fail(id, refused(why), way, effects),
             Outcome::Claimed { token, is_granted } => {
                 self.on_claimed(id, (token, is_granted), way, effects);
@@ -44,6 +55,24 @@ impl Desk {
             },
         }
     }
+}
+
+/// If a transaction compares numbers: the failure for a value that is none, with the keys that may
+/// have it.
+fn incomparable(work: &Work) -> Option<Failure> {
+    const NAMED_MAX: usize = 8;
+    let Work::Write { command, .. } = work else { return None };
+    let Command::Asked(Request::Txn(txn)) = Proposal::read(command)?.command else { return None };
+    let compared = txn.compares.iter().filter(|it| matches!(it.target, Target::Number(_)));
+    let mut keys: BTreeSet<_> = compared.map(|it| &it.key).collect();
+    keys.first()?;
+    let counted = || txn.ops().filter(|op| matches!(op, Request::Incr(_)));
+    let integer = counted().next().map_or("", |_| " (for incr, a 64-bit integer)");
+    keys.extend(counted().filter_map(Request::key));
+    let mut names: Vec<_> = keys.iter().take(NAMED_MAX).map(|key| key.as_str()).collect();
+    names.extend((keys.len() > NAMED_MAX).then_some("another key"));
+    let message = format!("the value of {} is not a number{integer}", names.join(" or "));
+    Some(Failure::bad_request(message).with_hint("the transaction has changed nothing"))
 }
 
 /// The failure for a command that was refused.

@@ -46,7 +46,7 @@ impl Desk {
         status.stored_bytes += state.store.bytes();
         status.log_bytes = raft.log().bytes();
         status.disk_full = raft.room() != Room::Free;
-        let (_, held_back_by) = self.held_back();
+        let held_back_by = self.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),
             history_events: state.history.len() as u64,

@@ -30,6 +30,7 @@ use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Served;
 use crate::ops::request::{Call, Request};
+use crate::ops::version::Feature;
 use crate::protocol::waiting::Waiting;
 use crate::protocol::{Answer, RequestId};
 use crate::raft::Way;
@@ -93,6 +94,8 @@ pub(super) struct Pending {
     /// A cancelled claim is withdrawn as soon as it is in the log.
     pub(super) is_cancelled: bool,
     pub(super) work: Work,
+    /// What it uses that version 1 lacks.
+    pub(super) feature: Option<&'static Feature>,
     /// For a session's read: the revision that the state must reach.
     pub(super) session: Option<u64>,
     /// For a read: the entry that the state must have.
@@ -180,7 +183,7 @@ impl Desk {
         // Tags are no longer remembered then, and repeating a claim is harmless.
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
-        let name = call.id.clone();
+        let (name, feature) = (call.id.clone(), call.request.newest_feature());
         let (work, freshness) = Work::of(call, &self.state.rules);
         if let Err(failure) = work.check_size() {
             return self.refuse(id, failure, effects);
@@ -205,6 +208,7 @@ impl Desk {
             name,
             is_cancelled: false,
             work,
+            feature,
             session,
             index: None,
             lock,

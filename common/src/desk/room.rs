@@ -17,6 +17,7 @@ impl Desk {
     /// Checks whether this leader can accept a write.
     pub(super) fn check_proposal(&mut self, command: &Bytes) -> Result<(), Failure> {
         check_size(command)?;
+        self.check_command(command)?;
         let log = self.raft.log();
         let uncommitted = log.bytes_behind(Index(self.raft.commit_index()));
         if uncommitted + self.handover.held_bytes >= UNCOMMITTED_BYTES_MAX as u64 {

@@ -3,28 +3,41 @@
 //! Nodes of two neighbouring versions run side by side. The newer ones do nothing that the older
 //! ones don't know, until an operator raises the cluster's version, which needs all members.
 
+use bytes::Bytes;
+
 use crate::cluster::hello::PROTOCOL;
+use crate::cluster::upgrade::Upgrade;
 use crate::desk::apply::Origin;
 use crate::desk::message::Answered;
 use crate::desk::{Desk, Effects};
-use crate::identity::{NodeId, NodeName};
+use crate::identity::NodeId;
+use crate::kv::command::{Command, Proposal};
 use crate::ops::cluster::Settings;
-use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::failure::Failure;
 use crate::ops::request::Request;
+use crate::ops::version::Feature;
 use crate::raft::configuration::{Change, Configuration, MEMBERS_MAX};
 use crate::time::Time;
 
 impl Desk {
-    /// Checks that all members know an operation.
+    /// Checks that all members know a request. Writes are left to the leader: this node may not have
+    /// heard yet that the version was raised.
     pub(super) fn check_version(&self, request: &Request) -> Result<(), Failure> {
-        let (needed, version) = (request.version(), self.raft.version().max(1));
-        if needed <= version {
-            return Ok(());
-        }
-        let op = request.name();
-        let message = format!("{op} needs version {needed}, but the cluster is at {version}");
-        let hint = "upgrade all members, then run distdbctl upgrade finalize";
-        Err(Failure::new(ErrorCode::Version, message).with_hint(hint))
+        if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
+    }
+
+    /// Checks that the leader can read a request. It would take any bytes into its log.
+    pub(super) fn check_leader(&self, leader: NodeId, feature: &Feature) -> Result<(), Failure> {
+        self.version_of(leader).map_or(Ok(()), |version| feature.check(version))
+    }
+
+    /// At the leader: checks that all members know a write. The entry that raises the version need
+    /// not be committed, since the write can only be committed after it.
+    pub(super) fn check_command(&self, command: &Bytes) -> Result<(), Failure> {
+        let version = self.raft.configuration().version();
+        let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
+        let Some(Command::Asked(request)) = proposal.map(|it| it.command) else { return Ok(()) };
+        request.check_version(version)
     }
 
     /// The newest version that a member knows; `None` if it is not connected.
@@ -33,27 +46,14 @@ impl Desk {
         if member == self.config.node { Some(PROTOCOL) } else { theirs }
     }
 
-    /// The newest version that any member knows, and those that keep the cluster from it.
-    pub(super) fn held_back(&self) -> (u32, Vec<NodeName>) {
+    pub(super) fn upgrade(&self) -> Upgrade {
         let members = self.raft.configuration().members();
-        let newest = members.clone().filter_map(|(id, _)| self.version_of(id)).max();
-        let is_ahead = newest > Some(self.raft.version());
-        let behind = members.filter(|(id, _)| is_ahead && self.version_of(*id) < newest);
-        let mut names: Vec<_> = behind.map(|(_, member)| member.name.clone()).collect();
-        names.sort();
-        (newest.unwrap_or(PROTOCOL), names)
+        Upgrade::of(self.raft.version(), members.map(|(id, it)| (&it.name, self.version_of(id))))
     }
 
     /// The change to the newest version, if all members know it.
     pub(super) fn next_version(&self) -> Result<Change, Failure> {
-        let (newest, behind) = self.held_back();
-        if behind.is_empty() {
-            return Ok(Change::Version(newest));
-        }
-        let names: Vec<_> = behind.iter().map(NodeName::as_str).collect();
-        let message = format!("version {newest} is held back by {}", names.join(", "));
-        let hint = "upgrade these members, and start or remove those that are down";
-        Err(Failure::new(ErrorCode::ConditionFailed, message).with_hint(hint))
+        self.upgrade().target().map(Change::Version)
     }
 
     pub(super) fn next_seats(&self, seats: Option<usize>) -> Result<Change, Failure> {

@@ -103,6 +103,14 @@ impl Node {
         if self.relation(node) == Relation::Removed {
             return Ok(Reception::Removed);
         }
+        let (version, known) = (self.cluster_version(), hello.protocol_max);
+        if known < version {
+            let reason = format!(
+                "the cluster is at version {version}, but the distdbd of {name} knows only version \
+                 {known}; install the newer distdbd there"
+            );
+            return Err(Refusal { reason, is_final: true });
+        }
         self.check(&hello).map_err(Refusal::for_now)?;
         if self.is_connected(node) {
             return Err(Refusal::for_now("it is already connected"));

@@ -41,7 +41,7 @@ use crate::cluster;
 use crate::cluster::members::Member;
 use crate::config::Config;
 use crate::desk::{self, Desk};
-use crate::identity::{ClusterId, NodeId};
+use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
 use crate::node::guard::Guard;
@@ -108,6 +108,17 @@ pub struct Identity {
     pub mode: Mode,
     /// Whether this node has founded the cluster: its log begins with itself alone.
     pub founder: bool,
+}
+
+impl Identity {
+    /// That of the first node of a new cluster, which starts at the newest version.
+    pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId, mode: Mode) -> Self {
+        let mut broadcast = broadcast::Record::bootstrap(node, name, cluster);
+        if !mode.has_log() {
+            broadcast.members.raise_version(cluster::hello::PROTOCOL);
+        }
+        Self { broadcast, mode, founder: true }
+    }
 }
 
 /// What was found on a node's disk.
@@ -313,6 +324,12 @@ impl Node {
         let hello = self.broadcast.hello();
         let protocol_min = hello.protocol_min.max(self.raft().map_or(0, Raft::version));
         cluster::hello::Hello { mode: self.config.mode, protocol_min, ..hello }
+    }
+
+    /// The version that all members know, as far as this node has heard: it writes and sends nothing
+    /// of a later one.
+    pub fn cluster_version(&self) -> u32 {
+        self.raft().map(Raft::version).or(self.broadcast.version()).unwrap_or(0).max(1)
     }
 
     /// The Lamport clock (Lamport 1978). Every message carries it, so that the events of several

@@ -55,7 +55,12 @@ impl Node {
     /// The answer to `status`.
     pub fn status(&self, now: Time) -> Status {
         let mut status = self.broadcast.status(now);
-        let Some(desk) = &self.desk else { return status };
+        let Some(desk) = &self.desk else {
+            if let Some(advice) = self.broadcast.upgrade_advice() {
+                status.reason = format!("{}; {advice}", status.reason);
+            }
+            return status;
+        };
         desk.report(now, &mut status);
         // Without keys, the hash of broadcast mode is zero.
         let causal_hash = self.causal.as_ref().map_or(0, |causal| causal.store().hash());

@@ -48,8 +48,10 @@ impl Node {
             Request::ModeSet(set) => {
                 self.check_mode_set(&set.prefix, set.rule).map(|()| Mode::Raft)
             }
-            // Without a log, gossip tells who is a member.
-            Request::MemberRemove(_) if self.desk.is_none() && self.cluster().is_some() => {
+            // Without a log, gossip tells who is a member, and the version.
+            Request::MemberRemove(_) | Request::UpgradeFinalize
+                if self.desk.is_none() && self.cluster().is_some() =>
+            {
                 Ok(Mode::Broadcast)
             }
             Request::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
@@ -89,12 +91,21 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let target = target.and_then(|mode| check_once(mode, call.once.is_some()));
+        // Raft mode checks the version itself, since its leader knows it best.
+        let target = target.and_then(|mode| match mode {
+            Mode::Raft => Ok(mode),
+            Mode::Broadcast | Mode::Causal => self.check_version(&call.request).map(|()| mode),
+        });
         match target {
             Ok(Mode::Broadcast) => self.step_broadcast(now, Input::Request { id, call }, effects),
             Ok(Mode::Raft) => self.step_desk(now, Input::Request { id, call }, effects),
             Ok(Mode::Causal) => self.step_causal(now, Input::Request { id, call }, effects),
             Err(failure) => effects.answer(id, Answer::Reply(self.header(), Err(failure))),
         }
+    }
+
+    fn check_version(&self, request: &Request) -> Result<(), Failure> {
+        request.newest_feature().map_or(Ok(()), |feature| feature.check(self.cluster_version()))
     }
 
     /// The mode that answers a list. Keys in other modes are added later.
@@ -224,6 +235,9 @@ impl Node {
         call: Call,
         effects: &mut Effects<Self>,
     ) -> Option<Result<Reply, Failure>> {
+        if let Err(failure) = self.check_version(&call.request) {
+            return Some(Err(failure));
+        }
         Some(match call.request {
             Request::Hello => Ok(self.greet()),
             Request::MemberInvite(invite) => self.invite(now, &invite, effects),

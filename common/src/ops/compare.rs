@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::members::members;
+use crate::ops::number::Number;
 use crate::value::Value;
 
 members! {
@@ -45,6 +46,12 @@ pub enum Relation {
     /// The key's is greater than the given one.
     #[serde(rename = ">")]
     Greater,
+    /// It needs cluster version 2.
+    #[serde(rename = "<=")]
+    AtMost,
+    /// It needs cluster version 2.
+    #[serde(rename = ">=")]
+    AtLeast,
 }
 
 impl Relation {
@@ -55,6 +62,8 @@ impl Relation {
             Self::NotEqual => left != right,
             Self::Less => left < right,
             Self::Greater => left > right,
+            Self::AtMost => left <= right,
+            Self::AtLeast => left >= right,
         }
     }
 }
@@ -73,6 +82,8 @@ pub enum Target {
     Mod(u64),
     /// `None` is less than any lease.
     Lease(Option<LeaseId>),
+    /// The value as a number. If it is none, the transaction is refused. It needs cluster version 2.
+    Number(Number),
 }
 
 impl Conditions {

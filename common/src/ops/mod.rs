@@ -42,6 +42,7 @@ pub mod locks;
 mod members;
 pub mod metrics;
 pub mod needs;
+pub mod number;
 #[cfg(test)]
 mod recorded;
 pub mod reply;
@@ -51,6 +52,7 @@ pub mod status;
 pub mod trace;
 pub mod trust;
 pub mod txn;
+pub(crate) mod version;
 pub mod watching;
 mod word;
 

@@ -20,9 +20,6 @@ use crate::ops::members::key_failure;
 use crate::ops::request::{Kind, OPERATIONS, Request};
 use crate::value::Value;
 
-/// The operations that came after version 1, each with its version.
-const LATER: &[(&str, u32)] = &[];
-
 /// With a shorter interval, a quiet watch would cause constant traffic.
 const PROGRESS_MIN: Duration = Duration::from_millis(10);
 
@@ -41,11 +38,6 @@ impl Request {
     /// A delete without options.
     pub fn delete(selection: Selection) -> Self {
         Self::Delete(Delete::new(selection))
-    }
-
-    /// The version that all members must know before it is done.
-    pub fn version(&self) -> u32 {
-        LATER.iter().find(|(name, _)| *name == self.name()).map_or(1, |(_, version)| *version)
     }
 
     /// Whether it changes keys, leases, locks or modes.

@@ -10,6 +10,7 @@ use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Delete, Get, Incr, Put, Range, Selection};
 use crate::ops::members::{Group, Member, Members, Object, members};
+use crate::ops::number::Number;
 use crate::ops::request::Request;
 
 /// The most operations in both branches of a transaction together.
@@ -101,9 +102,9 @@ fn check_member(op: &Request) -> Result<(), Failure> {
 }
 
 /// - `key` (string): The key to look at.
-/// - `target` (string): `value`, `version`, `create`, `mod` or `lease`.
-/// - `is` (string): `=`, `!=`, `<` or `>`.
-/// - `to` (bytes or number): What to compare it with.
+/// - `target` (string): `value` (byte by byte), `number` (the value as a number; it needs cluster version 2), `version`, `create`, `mod` or `lease`.
+/// - `is` (string): `=`, `!=`, `<` or `>`; from cluster version 2 also `<=` or `>=`.
+/// - `to` (bytes or number): What to compare it with. For `number`, an integer or a string such as `"9.95"`.
 impl Group for Compare {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let key: Key = from.require("key")?;
@@ -115,8 +116,10 @@ impl Group for Compare {
             "create" => Target::Create(from.require("to")?),
             "mod" => Target::Mod(from.require("to")?),
             "lease" => Target::Lease(lease(from)?),
+            "number" => Target::Number(number(from)?),
             other => {
-                let why = format!("{other:?} is not one of: value, version, create, mod, lease");
+                let why =
+                    format!("{other:?} is not one of: value, number, version, create, mod, lease");
                 return Err(from.wrong("target", &why));
             }
         };
@@ -146,10 +149,31 @@ impl Group for Compare {
                 lease.map_or(String::new(), |lease| lease.to_string()).put("to", to);
                 "lease"
             }
+            Target::Number(number) => {
+                number.to_string().put("to", to);
+                "number"
+            }
         };
         name.to_owned().put("target", to);
         self.relation.put("is", to);
     }
+}
+
+/// The number to compare with. JSON numbers other than integers arrive rounded, so they are refused.
+fn number(from: &mut Members<'_>) -> Result<Number, Failure> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a 64-bit integer, or a string such as \"9.95\"")]
+    enum Operand {
+        Unsigned(u64),
+        Signed(i64),
+        Text(String),
+    }
+    let text = match from.read("to")?.ok_or_else(|| from.missing("to"))? {
+        Operand::Unsigned(number) => number.to_string(),
+        Operand::Signed(number) => number.to_string(),
+        Operand::Text(text) => text,
+    };
+    Number::try_from(text).map_err(|error| from.wrong("to", &error.to_string()))
 }
 
 /// The lease to compare with; the empty text or 0 means no lease.

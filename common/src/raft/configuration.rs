@@ -72,6 +72,12 @@ impl Configuration {
         Self { seats, ..self }
     }
 
+    /// The same at another version, as an earlier release would have made it.
+    #[must_use]
+    pub fn with_version(self, version: u32) -> Self {
+        Self { version, ..self }
+    }
+
     /// How many members should vote.
     pub fn seats(&self) -> usize {
         self.seats

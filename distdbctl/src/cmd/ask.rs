@@ -28,6 +28,8 @@ pub(crate) struct Ask {
     pub(crate) request: Request,
     pub(crate) once: Option<OnceId>,
     pub(crate) view: View,
+    /// What is doubtful about its input.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Ask {
@@ -45,7 +47,13 @@ impl Ask {
         see: impl Fn(R) -> Result<A, Problem> + Send + 'static,
     ) -> Self {
         let view: View = Box::new(move |line| Ok(Box::new(see(decode::result(line)?)?)));
-        Self { request, once: None, view }
+        Self { request, once: None, view, warnings: Vec::new() }
+    }
+
+    /// Passes the problems that its view finds through `explain`.
+    pub(crate) fn explaining(self, explain: impl Fn(Problem) -> Problem + Send + 'static) -> Self {
+        let view = self.view;
+        Self { view: Box::new(move |line| view(line).map_err(&explain)), ..self }
     }
 
     /// Makes it execute at most once under that id, across all clients.
@@ -103,6 +111,7 @@ impl Ask {
 
     /// Sends the request and prints the answer. Each page is printed before the next is fetched.
     pub(crate) fn run(mut self, client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
+        self.warnings.iter().for_each(|warning| output.note(warning));
         let mut exit = Exit::DONE;
         loop {
             let line = self.ask(client)?;
@@ -117,6 +126,7 @@ impl Ask {
     /// The answer, as it came.
     pub(crate) fn ask(&self, client: &mut Client) -> Result<Vec<u8>, Problem> {
         let asked = client.ask_line(&self.request, self.once.as_ref());
+        let asked = asked.map_err(|problem| txn::blame_version(&self.request, problem));
         let is_wait = matches!(self.request, Request::Wait(_));
         asked.map_err(|problem| if is_wait { cluster::in_vain(problem) } else { problem })
     }

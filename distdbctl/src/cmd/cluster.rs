@@ -147,8 +147,7 @@ pub(super) fn wait(wait: &Wait) -> Result<Ask, Problem> {
     let condition: Result<Condition, _> = wait.words.join(" ").parse();
     let condition = condition.map_err(|error| Problem::usage(error.to_string()))?;
     let see = |reply: Waited| Said::new(Text::plain(&reply.became), reply);
-    let Ask { request, once, view } = Ask::new(Request::Wait(condition), see);
-    Ok(Ask { request, once, view: Box::new(move |line| view(line).map_err(in_vain)) })
+    Ok(Ask::new(Request::Wait(condition), see).explaining(in_vain))
 }
 
 /// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.

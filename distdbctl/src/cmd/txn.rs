@@ -1,72 +1,100 @@
 //! `txn`: several things at once, or not at all.
 
+mod escapes;
 mod grammar;
+mod layout;
+#[cfg(test)]
+mod tests;
 mod words;
 
-use std::io::{IsTerminal, Read, stdin};
-use std::path::Path;
+use std::fs::File;
+use std::io::{IsTerminal, stdin};
 
-use common::ops::failure::Failure;
+use common::ops::compare::{Compare, Target};
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{OpDone, TxnDone};
 use common::ops::request::{Call, Request};
+use common::text;
 
 use crate::answer::{self, Said, Text};
 use crate::args::command::data::Txn;
 use crate::cmd::ask::Ask;
-use crate::cmd::{self, kv};
+use crate::cmd::{self, dollar_quote, kv};
 use crate::exit::Exit;
-use crate::problem::{OwnCode, Problem};
+use crate::problem::{Code, OwnCode, Problem};
 
-/// A transaction has no more bytes than a line of the protocol.
-const TEXT_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// A transaction has no more bytes than a line of the protocol, but its text may have escapes.
+const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
 pub(super) fn txn(txn: Txn) -> Result<Ask, Problem> {
-    let request = parse(&read(&txn)?)?;
+    let (request, warnings) = parse(&read(&txn)?)?;
     let ask = Ask::trying(request, |done: TxnDone| {
         let (lines, succeeded) = (done.results.iter().map(cells), done.succeeded);
         let text = Text::Cells(lines.collect::<Result<_, _>>()?);
         // C2: what was done else was done because the condition was false.
         Ok(Said::new(text, done).or(succeeded, Exit::CONDITION_FAILED))
     });
-    Ok(ask.once(txn.once))
+    let asked = ask.request.clone();
+    let ask = ask.explaining(move |problem| blame_version(&asked, problem));
+    Ok(Ask { warnings, ..ask.once(txn.once) })
 }
 
-/// The text form, or the JSON object of the protocol.
-fn parse(text: &str) -> Result<Request, Problem> {
+/// A daemon that knows only version 1 takes a later condition for a malformed one.
+pub(super) fn blame_version(request: &Request, problem: Problem) -> Problem {
+    let is_unread = problem.code == Code::Node(ErrorCode::BadRequest)
+        && problem.message.starts_with("field `if[");
+    match request.check_version(1) {
+        Err(failure) if is_unread => Problem { applied: problem.applied, ..failure.into() },
+        Ok(()) | Err(_) => problem,
+    }
+}
+
+/// A text form, or the JSON object of the protocol. Also returns warnings.
+fn parse(text: &str) -> Result<(Request, Vec<String>), Problem> {
     if !text.trim_start().starts_with('{') {
-        let txn = grammar::parse(text).map(Request::Txn);
-        return txn.map_err(|error| Failure::bad_request(error.to_string()).into());
+        let parsed = layout::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
+        let (txn, warnings) = parsed?;
+        let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
+        warnings.extend(text.trim().is_empty().then(|| "the transaction is empty".to_owned()));
+        return Ok((Request::Txn(txn), warnings));
     }
     let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
         .map_err(|error| Failure::bad_request(format!("the txn is not a JSON object: {error}")))?;
     members.insert("op".to_owned(), "txn".into());
     let line = serde_json::to_vec(&members).expect("it was just parsed");
-    Call::parse(&line).map(|call| call.request).map_err(|error| error.failure.into())
+    let request = Call::parse(&line).map_err(|error| error.failure)?.request;
+    let warning = warning_of_json(&request);
+    Ok((request, warning.into_iter().collect()))
+}
+
+fn warning_of_json(request: &Request) -> Option<String> {
+    let Request::Txn(txn) = request else { return None };
+    let at = txn.compares.iter().position(|Compare { relation, target, .. }| {
+        matches!(target, Target::Value(value) if grammar::orders_digits(*relation, value))
+    })?;
+    Some(format!(
+        "if[{at}] compares bytes, so 10 is less than 9; to compare numbers, write \
+         \"target\":\"number\""
+    ))
 }
 
 fn read(txn: &Txn) -> Result<String, Problem> {
-    let mut text = String::new();
-    match (&txn.text, &txn.file) {
-        _ if txn.is_from_stdin() => {
-            if txn.text.is_none() && txn.file.is_none() && stdin().is_terminal() {
-                return Err(Problem::usage("the transaction is missing, and stdin is a terminal")
-                    .with_hint("pass it as an argument, or with --file FILE"));
-            }
-            let read = stdin().lock().take(TEXT_BYTES_MAX).read_to_string(&mut text);
-            read.map_err(|error| {
-                Problem::new(OwnCode::Input, format!("can't read stdin: {error}"))
-            })?;
-            Ok(text)
+    let (name, read) = match (&txn.text, &txn.file) {
+        (None, None) if stdin().is_terminal() => {
+            return Err(Problem::usage("the transaction is missing, and stdin is a terminal")
+                .with_hint("pass it as an argument, or with --file FILE"));
         }
-        (Some(text), _) => Ok(cmd::utf8(text)?.to_owned()),
-        (None, path) => {
-            let path = path.as_deref().unwrap_or(Path::new("-"));
-            std::fs::read_to_string(path).map_err(|error| {
-                let message = format!("can't read {}: {error}", path.display());
-                Problem::new(OwnCode::Input, message)
-            })
+        // "$(cat FILE)" brings the file's byte order mark.
+        (Some(typed), _) if !txn.is_from_stdin() => {
+            return Ok(cmd::utf8(typed)?.trim_start_matches(text::MARK).to_owned());
         }
-    }
+        (_, Some(path)) if !txn.is_from_stdin() => {
+            let read = File::open(path).and_then(|file| text::read_to_string(file, TEXT_BYTES_MAX));
+            (path.display().to_string(), read)
+        }
+        (_, _) => ("stdin".to_owned(), text::read_to_string(stdin().lock(), TEXT_BYTES_MAX)),
+    };
+    read.map_err(|error| Problem::new(OwnCode::Input, format!("can't read {name}: {error}")))
 }
 
 /// An operation's name, and what the command of that name would print.

@@ -1,7 +1,13 @@
 //! Texts of transactions, read by the grammar of `distdbctl`.
 
+#[path = "../../../distdbctl/src/cmd/dollar_quote.rs"]
+mod dollar_quote;
+#[path = "../../../distdbctl/src/cmd/txn/escapes.rs"]
+mod escapes;
 #[path = "../../../distdbctl/src/cmd/txn/grammar.rs"]
 mod grammar;
+#[path = "../../../distdbctl/src/cmd/txn/layout.rs"]
+mod layout;
 #[path = "../../../distdbctl/src/cmd/txn/words.rs"]
 mod words;
 
@@ -13,10 +19,10 @@ use common::ops::txn::Txn;
 /// Reads `bytes`, and says what was read again, as text and as a line.
 pub fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    match grammar::parse(text) {
-        Ok(txn) => {
+    match layout::parse(text) {
+        Ok((txn, _)) => {
             let said = said(&txn);
-            let again = grammar::parse(&said);
+            let again = layout::parse(&said).map(|(txn, _)| txn);
             assert_eq!(again.as_ref().map_err(ToString::to_string), Ok(&txn), "{said}");
             let call = Call::new(Request::Txn(txn));
             let line = call.to_line();
@@ -24,7 +30,7 @@ pub fn run(bytes: &[u8]) {
         }
         Err(mistake) => {
             let last = text.chars().count() + 1;
-            assert!((1..=last).contains(&mistake.column), "{mistake}");
+            assert!((1..=last).contains(&(mistake.line + mistake.column - 1)), "{mistake}");
         }
     }
 }
@@ -47,13 +53,13 @@ fn condition(Compare { key, relation, target }: &Compare) -> String {
         Relation::NotEqual => "!=",
         Relation::Less => "<",
         Relation::Greater => ">",
+        Relation::AtMost => "<=",
+        Relation::AtLeast => ">=",
     };
     let key = quoted(key.as_str());
     match target {
-        Target::Value(value) => {
-            let value = std::str::from_utf8(value.as_bytes()).expect("it was text");
-            format!("{key} {sign} {}", quoted(value))
-        }
+        Target::Value(value) => format!("bytes({key}) {sign} {}", escaped(value.as_bytes())),
+        Target::Number(number) => format!("number({key}) {sign} '{number}'"),
         Target::Mod(revision) => format!("rev({key}) {sign} {revision}"),
         Target::Version(number) => format!("version({key}) {sign} {number}"),
         Target::Create(revision) => format!("create({key}) {sign} {revision}"),
@@ -66,10 +72,9 @@ fn condition(Compare { key, relation, target }: &Compare) -> String {
 fn op(op: &Request) -> String {
     match op {
         Request::Put(Put { key, value, lease, previous, .. }) => {
-            let value = std::str::from_utf8(value.as_bytes()).expect("it was text");
             let lease = lease.map(|lease| format!(" --lease {lease}")).unwrap_or_default();
             let previous = if *previous { " --previous" } else { "" };
-            format!("put {} {}{lease}{previous}", quoted(key.as_str()), quoted(value))
+            format!("put {} {}{lease}{previous}", quoted(key.as_str()), escaped(value.as_bytes()))
         }
         Request::Delete(Delete { selection: Selection::Prefix(prefix), .. }) => {
             format!("delete --prefix {}", quoted(prefix))
@@ -89,4 +94,8 @@ fn op(op: &Request) -> String {
 
 fn quoted(word: &str) -> String {
     format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+fn escaped(bytes: &[u8]) -> String {
+    format!("$'{}'", bytes.escape_ascii())
 }

@@ -104,6 +104,7 @@ impl Delivery {
                 None
             }
             message::Message::RotateKey
+            | message::Message::Version(_)
             | message::Message::Members(_)
             | message::Message::SyncRequest { .. }
             | message::Message::SyncRefused { .. } => None,

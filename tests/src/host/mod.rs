@@ -195,7 +195,8 @@ impl Host {
         }
     }
 
-    /// Lets the first start found a cluster, as `distdbd --bootstrap` does.
+    /// Lets the first start found a cluster, as `distdbd --bootstrap` does. One without a log begins
+    /// at version 1, so that it can be finalized.
     pub fn bootstrap(&mut self, id: NodeId, cluster: ClusterId) {
         let broadcast = broadcast::Record::bootstrap(id, self.name.clone(), cluster);
         self.founding = Some(Identity { broadcast, mode: self.setup.mode, founder: true });

@@ -147,7 +147,10 @@ impl Model {
         for compare in &txn.compares {
             self.check_mode(&compare.key)?;
         }
-        let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
+        let mut succeeded = true;
+        for compare in &txn.compares {
+            succeeded = succeeded && self.holds(compare)?;
+        }
         let (mut results, mut writes) = (Vec::new(), false);
         for op in if succeeded { &txn.then } else { &txn.otherwise } {
             let result = self.op(op)?;
@@ -205,18 +208,20 @@ impl Model {
         })
     }
 
-    fn holds(&self, compare: &Compare) -> bool {
+    fn holds(&self, compare: &Compare) -> Result<bool, Refused> {
         fn related<T: Ord>(relation: Relation, one: T, other: T) -> bool {
             match relation {
                 Relation::Equal => one == other,
                 Relation::NotEqual => one != other,
                 Relation::Less => one < other,
                 Relation::Greater => one > other,
+                Relation::AtMost => one <= other,
+                Relation::AtLeast => one >= other,
             }
         }
         let held = self.keys.get(&compare.key);
         let relation = compare.relation;
-        match &compare.target {
+        Ok(match &compare.target {
             Target::Value(value) => {
                 held.is_some_and(|item| related(relation, item.bytes(), value.as_bytes()))
             }
@@ -226,7 +231,12 @@ impl Model {
             }
             Target::Mod(to) => related(relation, held.map_or(0, |item| item.mod_revision), *to),
             Target::Lease(to) => related(relation, held.and_then(|item| item.lease), *to),
-        }
+            Target::Number(to) => {
+                let own = held.map_or(Some(0), |item| thousandths(item.bytes()));
+                let to = thousandths(to.to_string().as_bytes()).expect("the model's are short");
+                related(relation, own.ok_or(Refused::NotANumber)?, to)
+            }
+        })
     }
 
     fn check_fence(&self, conditions: &Conditions) -> Result<(), Refused> {
@@ -247,4 +257,12 @@ impl Model {
                 .is_some_and(|value| held.map(Item::bytes) != Some(value.as_bytes()));
         if is_false { Err(Refused::Condition { mod_revision }) } else { Ok(()) }
     }
+}
+
+/// A number with at most three decimals, in fixed point: another way than the state's.
+fn thousandths(value: &[u8]) -> Option<i128> {
+    let text = std::str::from_utf8(value).ok()?.trim();
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    whole.parse::<i128>().ok()?;
+    format!("{whole}{fraction:0<3}").parse().ok()
 }

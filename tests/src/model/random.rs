@@ -61,7 +61,8 @@ fn any_prefix() -> impl Strategy<Value = String> {
 }
 
 fn any_value() -> impl Strategy<Value = Value> {
-    let texts = select(&["", "x", "1", " 2 ", "-7", "9223372036854775807", "nine"]);
+    let texts =
+        select(&["", "x", "1", " 2 ", "-7", "9223372036854775807", "nine", "10\n", "-0.50"]);
     texts.prop_map(|text| Value::try_from(text.as_bytes().to_vec()).expect("short"))
 }
 
@@ -103,8 +104,11 @@ fn any_put() -> impl Strategy<Value = Put> {
 }
 
 fn any_compare() -> impl Strategy<Value = Compare> {
-    let relations = [Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
+    use Relation::{AtLeast, AtMost, Equal, Greater, Less, NotEqual};
+    let relations = [Equal, NotEqual, Less, Greater, AtMost, AtLeast];
+    let numbers = select(&["0", "1.0", "2", "9", "-7", "-0.5", "-0.25", "9223372036854775806"]);
     let target = prop_oneof![
+        numbers.prop_map(|text| Target::Number(text.parse().expect("a number"))),
         any_value().prop_map(Target::Value),
         (0_u64..4).prop_map(Target::Version),
         (0_u64..30).prop_map(Target::Create),

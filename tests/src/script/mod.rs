@@ -100,6 +100,8 @@ pub enum Command {
     Sync(String),
     /// `remove n1 n3`: at n1.
     Remove(String, String),
+    /// `finalize n1`: raises the version. The clusters of scripts begin at 1, as after an upgrade.
+    Finalize(String),
     /// `status n1`.
     Status(String),
     /// `members n1`: with their ids.
@@ -192,6 +194,7 @@ impl goldenscript::Runner for Runner {
             Command::Remove(node, member) => {
                 stage.ask(node, Request::MemberRemove(OfMember::new(member.clone())))
             }
+            Command::Finalize(node) => stage.ask(node, Request::UpgradeFinalize),
             Command::Status(node) => stage.ask(node, Request::Status),
         }
     }

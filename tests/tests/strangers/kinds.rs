@@ -73,7 +73,8 @@ fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {
         }),
         Broadcast::SyncChunk(_) => Broadcast::SyncRefused { session: 1 },
         Broadcast::SyncRefused { .. } => Broadcast::RotateKey,
-        Broadcast::RotateKey => return None,
+        Broadcast::RotateKey => Broadcast::Version(2),
+        Broadcast::Version(_) => return None,
     })
 }
 

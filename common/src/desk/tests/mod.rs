@@ -15,6 +15,7 @@ mod sizes;
 mod snapshots;
 mod states;
 mod upkeep;
+mod versions;
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Transactions: several commands that take effect together, at one revision, or not at all.
 
+use std::cmp::Ordering;
+
 use crate::key::Key;
 use crate::kv::history::Author;
 use crate::kv::outcome::{OpOutcome, Outcome, Refused};
@@ -26,7 +28,9 @@ impl State {
         for compare in &txn.compares {
             self.check_raft(compare.key.as_str())?;
         }
-        let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
+        // A false condition guards those after it, as with && elsewhere.
+        let mut verdicts = txn.compares.iter().map(|compare| self.holds(compare));
+        let succeeded = verdicts.find(|verdict| *verdict != Ok(true)).unwrap_or(Ok(true))?;
         let ops = if succeeded { &txn.then } else { &txn.otherwise };
         // A clone takes no time. If an operation is refused, the old state is restored.
         let before = (self.store.clone(), self.history.clone(), self.leases.clone());
@@ -117,11 +121,11 @@ impl State {
         OpOutcome::List { items, next: rows.next().map(|(key, _)| key.clone()) }
     }
 
-    fn holds(&self, compare: &Compare) -> bool {
+    fn holds(&self, compare: &Compare) -> Result<bool, Refused> {
         let held = self.store.get(&compare.key);
         let number = |of: fn(&Item) -> u64| held.map_or(0, of);
         let relation = compare.relation;
-        match &compare.target {
+        Ok(match &compare.target {
             Target::Value(value) => {
                 held.is_some_and(|item| relation.holds(item.bytes(), value.as_bytes()))
             }
@@ -129,6 +133,11 @@ impl State {
             Target::Create(at) => relation.holds(&number(|item| item.create_revision), at),
             Target::Mod(at) => relation.holds(&number(|item| item.mod_revision), at),
             Target::Lease(lease) => relation.holds(&held.and_then(|item| item.lease), lease),
-        }
+            Target::Number(number) => {
+                // A missing key counts as 0, as for `incr`.
+                let order = number.order_of(held.map_or(b"0", Item::bytes));
+                relation.holds(&order.ok_or(Refused::NotANumber)?, &Ordering::Equal)
+            }
+        })
     }
 }

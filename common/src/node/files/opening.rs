@@ -134,7 +134,10 @@ impl<D: Disk> Storage<D> {
     fn read_record(&self, files: &[String]) -> Result<Option<Held>, StorageError> {
         if files.iter().any(|file| file == RECORD) {
             let bytes = read(&self.disk, RECORD).map_err(StorageError::of(RECORD))?;
-            return record::read(&bytes).map(Some).map_err(|wrong| wrong.at(RECORD, 0));
+            let read = record::read::<Held>(&bytes);
+            let (version, mut held) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
+            held.identity.broadcast.members.raise_version(version);
+            return Ok(Some(held));
         }
         if files.iter().any(|file| wal::number_of(file).is_some()) {
             return Err(Wrong::Damaged("it is missing, although there is a log").at(RECORD, 0));

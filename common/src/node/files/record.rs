@@ -3,16 +3,21 @@
 //! It has two copies of the same record, which are overwritten one after the other. So an update
 //! needs no room, and a crash damages at most one of them. Nothing that depends on an update is
 //! promised before both are durable, so the first intact copy counts.
+//!
+//! Format 4 is format 3 with the cluster's version before the record. Only clusters without a log
+//! write it, from version 2 on; so the release that knows only version 1 refuses their files.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::{MEMBER_BYTES_MAX, MEMBERS_MAX, REMOVED_BYTES_MAX, REMOVED_MAX};
 use crate::invitation::{INVITATION_BYTES_MAX, INVITATIONS_MAX};
 use crate::storage::Wrong;
 
 const MAGIC: [u8; 7] = *b"distdb\0";
 const FORMAT: u8 = 3;
+const FORMAT_WITH_VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
 /// The room for a copy: the most members possible, with the longest names and addresses, and the
@@ -30,12 +35,16 @@ const _: () = assert!(
         <= COPY_BYTES
 );
 
-/// Encodes `record` as magic, format, CRC-32, length, postcard.
-pub(super) fn encode<R: Serialize>(record: &R) -> Vec<u8> {
-    let body = postcard::to_stdvec(record).expect("a record has no unsized part");
+/// Encodes `record` of a cluster at `version` as magic, format, CRC-32, length, postcard.
+pub(super) fn encode<R: Serialize>(record: &R, version: u32) -> Vec<u8> {
+    let (format, body) = match version {
+        1 => (FORMAT, postcard::to_stdvec(record)),
+        _ => (FORMAT_WITH_VERSION, postcard::to_stdvec(&(version, record))),
+    };
+    let body = body.expect("a record has no unsized part");
     let mut bytes = Vec::with_capacity(HEADER_BYTES + body.len());
     bytes.extend(MAGIC);
-    bytes.push(FORMAT);
+    bytes.push(format);
     bytes.extend(crc32fast::hash(&body).to_le_bytes());
     bytes.extend(u32::try_from(body.len()).expect("it is short").to_le_bytes());
     bytes.extend(body);
@@ -51,8 +60,8 @@ pub(super) fn file(copy: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Reads the first intact copy in a file.
-pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<R, Wrong> {
+/// Reads the version and the record of the first intact copy in a file.
+pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), Wrong> {
     match (decode(file), file.get(COPY_BYTES..)) {
         (Err(Wrong::Damaged(what)), Some(second)) => {
             decode(second).map_err(|_| Wrong::Damaged(what))
@@ -62,7 +71,7 @@ pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<R, Wrong> {
 }
 
 /// Decodes a copy. Damaged ones are refused, never repaired.
-fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<R, Wrong> {
+fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), Wrong> {
     let is_ours = bytes.starts_with(&MAGIC);
     let Some((format, rest)) = bytes.get(MAGIC.len()..).and_then(<[u8]>::split_first) else {
         return Err(Wrong::Damaged("it is too short"));
@@ -70,7 +79,7 @@ fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<R, Wrong> {
     if !is_ours {
         return Err(Wrong::Foreign("it is not a distdb node file"));
     }
-    if *format != FORMAT {
+    if ![FORMAT, FORMAT_WITH_VERSION].contains(format) {
         return Err(Wrong::Foreign("this version of distdbd can't read its format"));
     }
     let damaged = Wrong::Damaged("its checksum or its length is wrong");
@@ -80,7 +89,17 @@ fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<R, Wrong> {
     if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
         return Err(damaged);
     }
-    postcard::from_bytes(body).map_err(|_| damaged)
+    let (version, body) = match *format {
+        FORMAT => (1, body),
+        _ => postcard::take_from_bytes(body).map_err(|_| damaged)?,
+    };
+    if version > PROTOCOL {
+        return Err(Wrong::Foreign(
+            "the cluster was upgraded to a later version, and there is no way back; install the \
+             newer distdbd",
+        ));
+    }
+    Ok((version, postcard::from_bytes(body).map_err(|_| damaged)?))
 }
 
 #[cfg(test)]
@@ -90,15 +109,30 @@ mod tests {
     /// D8: every flipped bit and every missing byte is noticed.
     #[test]
     fn every_flipped_bit_is_noticed() {
-        let bytes = encode(&(7_u64, "node1"));
-        assert_eq!(decode::<(u64, String)>(&bytes), Ok((7, "node1".to_owned())));
-        for bit in 0..bytes.len() * 8 {
-            let mut damaged = bytes.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(decode::<(u64, String)>(&damaged).is_err(), "bit {bit}");
+        for version in [1, 2] {
+            let bytes = encode(&(7_u64, "node1"), version);
+            assert_eq!(decode::<(u64, String)>(&bytes), Ok((version, (7, "node1".to_owned()))));
+            for bit in 0..bytes.len() * 8 {
+                let mut damaged = bytes.clone();
+                damaged[bit / 8] ^= 1 << (bit % 8);
+                assert!(decode::<(u64, String)>(&damaged).is_err(), "bit {bit}");
+            }
+            for length in 0..bytes.len() {
+                assert!(decode::<(u64, String)>(&bytes[..length]).is_err(), "length {length}");
+            }
         }
-        for length in 0..bytes.len() {
-            assert!(decode::<(u64, String)>(&bytes[..length]).is_err(), "length {length}");
-        }
+    }
+
+    #[test]
+    fn only_version_1_has_the_released_format() {
+        let parts = |bytes: Vec<u8>| (bytes[MAGIC.len()], bytes[HEADER_BYTES..].to_vec());
+        assert_eq!(parts(encode(&7_u8, 1)), (3, vec![7]));
+        assert_eq!(parts(encode(&7_u8, 2)), (4, vec![2, 7]));
+    }
+
+    #[test]
+    fn a_later_version_is_refused_and_not_taken_for_damage() {
+        let read = read::<u8>(&file(&encode(&7_u8, PROTOCOL + 1)));
+        assert!(matches!(read, Err(Wrong::Foreign(why)) if why.contains("newer distdbd")));
     }
 }

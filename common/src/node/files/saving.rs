@@ -72,7 +72,7 @@ impl<D: Disk> Storage<D> {
 
     fn write_record(&mut self, identity: &Identity, has_log: bool) -> io::Result<()> {
         let held = Held { identity: identity.clone(), has_log };
-        let copy = record::encode(&held);
+        let copy = record::encode(&held, identity.broadcast.members.version());
         if !self.has_record {
             self.disk.replace(RECORD, &record::file(&copy))?;
             self.has_record = true;

@@ -70,7 +70,7 @@ fn snapshot(index: u64) -> Snapshot {
     let last = EntryId { term: Term(1), index: Index(index) };
     Snapshot {
         last,
-        configuration: Configuration::alone(NodeId(2), name(), Default::default()),
+        configuration: Configuration::alone(NodeId(2), name(), Default::default()).with_version(1),
         state,
     }
 }
@@ -116,7 +116,7 @@ fn a_node_in_broadcast_mode_has_no_log() {
 fn d1_an_interrupted_first_start_is_finished() {
     let whole = with_entries(0).disk;
     let Record::Identity(identity) = identity(Mode::Raft) else { unreachable!() };
-    let held = record::file(&record::encode(&Held { identity: *identity, has_log: false }));
+    let held = record::file(&record::encode(&Held { identity: *identity, has_log: false }, 1));
     let wal = whole.files().expect("names").into_iter().find(|file| file != RECORD);
     let wal = wal.expect("a segment");
     for state in 0..3 {

@@ -22,8 +22,8 @@ use crate::problem::Problem;
 
 /// How the answer is printed.
 pub(super) enum Told {
-    /// In the command's format.
-    Command(View),
+    /// In the command's format, after these warnings.
+    Command(View, Vec<String>),
     /// As it came, with the id that the line had.
     Line(Option<Id>),
 }
@@ -50,8 +50,9 @@ pub(super) fn command(
     words: Vec<Vec<u8>>,
 ) -> Result<(Asked, Told), Problem> {
     let words = words.into_iter().map(OsString::from_vec).collect();
-    let Ask { request, once, view } = Ask::of(reader.read(words)?)?;
-    Ok((Asked::Command(Box::new(Call { once, ..Call::new(request) })), Told::Command(view)))
+    let Ask { request, once, view, warnings } = Ask::of(reader.read(words)?)?;
+    let call = Call { once, ..Call::new(request) };
+    Ok((Asked::Command(Box::new(call)), Told::Command(view, warnings)))
 }
 
 fn wrong(message: String) -> Problem {
@@ -67,8 +68,11 @@ struct Verdict {
 impl Told {
     /// Prints the result of the line that `reply` answers.
     pub(super) fn print(self, reply: &[u8], output: &mut Output) -> Result<Exit, Problem> {
+        if let Self::Command(_, warnings) = &self {
+            warnings.iter().for_each(|warning| output.note(warning));
+        }
         let (exit, id) = match self {
-            Self::Command(view) => match view(reply) {
+            Self::Command(view, _) => match view(reply) {
                 Ok(answer) if output.format() != Format::Json => {
                     return print_text(&*answer, output);
                 }

@@ -2,329 +2,343 @@
 //!
 //! ```text
 //! txn        = [ "if" condition { "&&" condition } "then" ] ops [ "else" ops ] [ "end" ]
-//! condition  = operand ( "=" | "!=" | "<" | ">" ) WORD | "exists" KEY | "absent" KEY
-//! operand    = KEY | "rev(" KEY ")" | "version(" KEY ")" | "create(" KEY ")" | "lease(" KEY ")"
-//! ops        = [ op { ";" op } ]
+//! condition  = operand relation WORD | "exists" KEY | "absent" KEY
+//! relation   = "=" | "!=" | "<" | ">" | "<=" | ">="
+//! operand    = KEY | ( "number" | "bytes" | "rev" | "version" | "create" | "lease" ) "(" KEY ")"
+//! ops        = [ op { ( ";" | NEWLINE ) op } ]
 //! op         = "put" KEY VALUE [ "--lease" ID ] [ "--previous" ] | "get" KEY | "list" [ PREFIX ]
 //!            | "delete" ( KEY [ "--previous" ] | "--prefix" PREFIX | "--all" ) | "incr" KEY [ DELTA ]
 //! ```
 //!
-//! A word in quotes is never a keyword.
+//! A word in quotes is never a keyword. An operation may go on in the next line, unless that begins
+//! with a keyword. etcdctl's names for operands and flags are accepted, too.
+
+use std::str::FromStr;
 
 use common::identity::LeaseId;
 use common::key::{Key, check_prefix};
 use common::ops::compare::{Compare, Relation, Target};
 use common::ops::keys::{Delete, Incr, Put, Range, Selection};
+use common::ops::number::Number;
 use common::ops::request::Request;
 use common::ops::txn::Txn;
 use common::value::Value;
 
-use super::words::{Mistake, Word, split};
+use super::words::{Dialect, Remark, Word, Words};
 
-/// What is left of the text.
-struct Parser<'a> {
-    words: &'a [Word],
-    at: usize,
-    /// The column behind the last word.
-    end: usize,
+/// The words that begin a line without belonging to the operation before it.
+const KEYWORDS: [&str; 10] =
+    ["put", "get", "delete", "del", "list", "ls", "incr", "then", "else", "end"];
+
+const RELATIONS: [(&str, Relation); 7] = [
+    ("=", Relation::Equal),
+    ("==", Relation::Equal),
+    ("!=", Relation::NotEqual),
+    ("<", Relation::Less),
+    (">", Relation::Greater),
+    ("<=", Relation::AtMost),
+    (">=", Relation::AtLeast),
+];
+
+/// A transaction while it is read.
+#[derive(Debug)]
+pub(super) struct Parser<'a> {
+    pub(super) words: Words<'a>,
+    txn: Txn,
 }
 
-/// Reads a transaction.
-pub(super) fn parse(text: &str) -> Result<Txn, Mistake> {
-    let words = split(text)?;
-    let mut parser = Parser { words: &words, at: 0, end: text.chars().count() + 1 };
-    let txn = parser.txn()?;
-    match parser.peek() {
-        Some(_) => Err(parser.expected("';' or the end")),
-        None => Ok(txn),
-    }
+/// Where an operation belongs.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Branch {
+    Then,
+    Else,
 }
 
 impl<'a> Parser<'a> {
-    fn peek(&self) -> Option<&'a Word> {
-        self.words.get(self.at)
+    pub(super) fn new(text: &'a str) -> Self {
+        Self { words: Words::new(text), txn: Txn::default() }
     }
 
-    /// Whether the next word is this keyword or sign; then it is taken.
-    fn take(&mut self, keyword: &str) -> bool {
-        let is_it = self.peek().is_some_and(|word| !word.is_quoted && word.text == keyword);
-        self.at += usize::from(is_it);
-        is_it
+    /// The transaction, and the warnings.
+    pub(super) fn finish(self) -> (Txn, Vec<Remark>) {
+        (self.txn, self.words.into_warnings())
     }
 
-    fn expected(&self, what: &str) -> Mistake {
-        match self.peek() {
-            Some(word) => {
-                let what = format!("expected {what}, found {:?}", word.text);
-                Mistake { column: word.column, what }
+    /// Reads the whole text.
+    pub(super) fn txn(&mut self) -> Result<(), Remark> {
+        if self.words.take("if") {
+            self.add_condition()?;
+            while self.words.take("&&") {
+                self.add_condition()?;
             }
-            None => Mistake { column: self.end, what: format!("expected {what}, found the end") },
-        }
-    }
-
-    fn require(&mut self, keyword: &str) -> Result<(), Mistake> {
-        if self.take(keyword) { Ok(()) } else { Err(self.expected(&format!("'{keyword}'"))) }
-    }
-
-    /// A word that is no sign.
-    fn word(&mut self, what: &str) -> Result<&'a Word, Mistake> {
-        let is_sign = |word: &Word| {
-            !word.is_quoted && ["&&", "!=", "=", "<", ">", ";", "(", ")"].contains(&&*word.text)
-        };
-        match self.peek() {
-            Some(word) if !is_sign(word) => {
-                self.at += 1;
-                Ok(word)
-            }
-            Some(_) | None => Err(self.expected(what)),
-        }
-    }
-
-    fn key(&mut self) -> Result<Key, Mistake> {
-        let word = self.word("a key")?;
-        Key::try_from(word.text.as_str())
-            .map_err(|error| Mistake { column: word.column, what: error.to_string() })
-    }
-
-    fn prefix(&mut self) -> Result<String, Mistake> {
-        let word = self.word("a prefix")?;
-        let checked = check_prefix(&word.text);
-        checked.map_err(|error| Mistake { column: word.column, what: error.to_string() })?;
-        Ok(word.text.clone())
-    }
-
-    fn value(&mut self) -> Result<Value, Mistake> {
-        let word = self.word("a value")?;
-        Value::try_from(word.text.clone().into_bytes())
-            .map_err(|error| Mistake { column: word.column, what: error.to_string() })
-    }
-
-    fn number<T: std::str::FromStr>(&mut self, what: &str) -> Result<T, Mistake> {
-        let word = self.word(what)?;
-        let wrong = |_| Mistake {
-            column: word.column,
-            what: format!("expected {what}, found {:?}", word.text),
-        };
-        word.text.parse().map_err(wrong)
-    }
-
-    fn lease(&mut self) -> Result<Option<LeaseId>, Mistake> {
-        self.number("a lease: up to 16 hexadecimal digits").map(LeaseId::or_none)
-    }
-
-    fn txn(&mut self) -> Result<Txn, Mistake> {
-        let mut txn = Txn::default();
-        if self.take("if") {
-            txn.compares.push(self.condition()?);
-            while self.take("&&") {
-                txn.compares.push(self.condition()?);
-            }
+            self.words.take(";");
             self.require("then")?;
         }
-        txn.then = self.ops()?;
-        if self.take("else") {
-            txn.otherwise = self.ops()?;
+        self.ops(Branch::Then)?;
+        if self.words.take("else") {
+            self.ops(Branch::Else)?;
         }
-        self.take("end");
-        let column = 1;
-        txn.check().map_err(|failure| Mistake { column, what: failure.message })?;
-        Ok(txn)
+        if self.words.take("end") {
+            self.words.take(";");
+        }
+        if self.words.is_at_end() { Ok(()) } else { Err(self.words.expected("the end")) }
     }
 
-    fn condition(&mut self) -> Result<Compare, Mistake> {
+    pub(super) fn add_condition(&mut self) -> Result<(), Remark> {
+        self.words.skip_gap();
+        let start = self.words.next();
+        let compare = self.condition()?;
+        self.txn.compares.push(compare);
+        self.check(start)
+    }
+
+    pub(super) fn add_op(&mut self, branch: Branch) -> Result<(), Remark> {
+        let start = self.words.next();
+        let op = self.op()?;
+        match branch {
+            Branch::Then => self.txn.then.push(op),
+            Branch::Else => self.txn.otherwise.push(op),
+        }
+        self.check(start)
+    }
+
+    /// Blames the part at `start`, which was just added, if the transaction has become invalid.
+    fn check(&self, start: usize) -> Result<(), Remark> {
+        self.txn.check().map_err(|failure| self.words.remark(start, failure.message))
+    }
+
+    fn condition(&mut self) -> Result<Compare, Remark> {
+        let (start, (name, after)) = (self.words.next(), self.words.look_ahead());
         for (keyword, relation) in [("exists", Relation::NotEqual), ("absent", Relation::Equal)] {
-            if self.take(keyword) {
-                return Ok(Compare { key: self.key()?, relation, target: Target::Create(0) });
+            if !matches!(after, Some('=' | '!' | '<' | '>')) && self.words.take(keyword) {
+                let (key, _) = self.operand()?;
+                return Ok(Compare { key, relation, target: Target::Create(0) });
             }
         }
-        let function = ["rev", "version", "create", "lease"];
-        let is_called = self.words.get(self.at + 1).is_some_and(|w| !w.is_quoted && w.text == "(");
-        let named = self.peek().filter(|word| is_called && !word.is_quoted);
-        let Some(name) = named else {
-            let key = self.key()?;
-            let relation = self.relation()?;
-            return Ok(Compare { key, relation, target: Target::Value(self.value()?) });
-        };
-        if !function.contains(&&*name.text) {
-            return Err(self.expected("rev, version, create or lease"));
-        }
-        self.at += 2;
-        let key = self.key()?;
-        self.require(")")?;
-        let relation = self.relation()?;
-        let target = match &*name.text {
-            "rev" => Target::Mod(self.number("a revision")?),
-            "version" => Target::Version(self.number("a number")?),
-            "create" => Target::Create(self.number("a revision")?),
+        let is_called = after == Some('(') && self.words.take(name);
+        let function = if is_called { name.to_ascii_lowercase() } else { "value".to_owned() };
+        let (key, typed) = self.operand()?;
+        let (sign, relation) = self.relation()?;
+        let target = match &*function {
+            "value" | "val" => {
+                let value = self.value()?;
+                self.check_order(start, typed, (sign, relation), &value)?;
+                Target::Value(value)
+            }
+            "bytes" => Target::Value(self.value()?),
+            "number" => Target::Number(self.number("a number such as 10, -2.5 or 1e9")?),
+            "rev" | "mod" | "m" => Target::Mod(self.number("a revision")?),
+            "version" | "ver" => Target::Version(self.number("a number")?),
+            "create" | "c" => Target::Create(self.number("a revision")?),
+            "lease" => {
+                let word = self.argument(LEASE)?;
+                Target::Lease(if word.bytes.is_empty() { None } else { self.lease(&word)? })
+            }
             _ => {
-                let is_none = self.peek().is_some_and(|word| word.text.is_empty());
-                self.at += usize::from(is_none);
-                Target::Lease(if is_none { None } else { self.lease()? })
+                let known = "number, bytes, rev, version, create or lease";
+                return Err(self.words.expected_at(start, known));
             }
         };
         Ok(Compare { key, relation, target })
     }
 
-    fn relation(&mut self) -> Result<Relation, Mistake> {
-        for (sign, relation) in [
-            ("=", Relation::Equal),
-            ("!=", Relation::NotEqual),
-            ("<", Relation::Less),
-            (">", Relation::Greater),
-        ] {
-            if self.take(sign) {
-                return Ok(relation);
-            }
+    /// A key, in parentheses or not, and how it was typed.
+    fn operand(&mut self) -> Result<(Key, &'a str), Remark> {
+        let has_parentheses = self.words.take("(");
+        let word = self.words.word("a key")?;
+        if has_parentheses {
+            self.require(")")?;
         }
-        Err(self.expected("'=', '!=', '<' or '>'"))
+        Ok((self.key_of(&word)?, word.typed))
     }
 
-    fn ops(&mut self) -> Result<Vec<Request>, Mistake> {
-        let mut ops = Vec::new();
+    fn relation(&mut self) -> Result<(&'static str, Relation), Remark> {
+        let found = RELATIONS.into_iter().find(|(sign, _)| self.words.take(sign));
+        found.ok_or_else(|| self.words.expected("'=', '!=', '<', '>', '<=' or '>='"))
+    }
+
+    /// Objects to ordering the bytes of a key and a number. Released scripts use `<` and `>` for
+    /// that, so these only get a warning.
+    fn check_order(
+        &mut self,
+        start: usize,
+        key: &str,
+        (sign, relation): (&str, Relation),
+        value: &Value,
+    ) -> Result<(), Remark> {
+        if !orders_digits(relation, value) {
+            return Ok(());
+        }
+        let number = String::from_utf8_lossy(value.as_bytes().trim_ascii());
+        let what = format!(
+            "'{sign}' compares bytes, so 10 is less than 9; to compare numbers, write \
+             number({key}) {sign} {number}; if you mean bytes, bytes({key})"
+        );
+        if matches!(relation, Relation::AtMost | Relation::AtLeast) {
+            return Err(self.words.remark(start, what));
+        }
+        self.words.warn(start, what);
+        Ok(())
+    }
+
+    fn ops(&mut self, branch: Branch) -> Result<(), Remark> {
         loop {
-            while self.take(";") {}
-            let is_over = self
-                .peek()
-                .is_none_or(|word| !word.is_quoted && (word.text == "else" || word.text == "end"));
-            if is_over {
-                return Ok(ops);
+            while self.words.take(";") {}
+            if self.words.is_at_end() || self.words.is_at(&["else", "end"]) {
+                return Ok(());
             }
-            ops.push(self.op()?);
-            let is_next =
-                |word: &Word| word.is_quoted || !["else", "end", ";"].contains(&&*word.text);
-            if self.peek().is_some_and(is_next) {
-                return Err(self.expected("';', 'else' or 'end'"));
+            self.add_op(branch)?;
+            let is_over = self.words.is_at_end() || self.words.is_at(&[";", "else", "end"]);
+            if !is_over && !self.words.begins_line(self.words.next()) {
+                return Err(self.words.expected("';', a new line, 'else' or 'end'"));
             }
         }
     }
 
-    fn op(&mut self) -> Result<Request, Mistake> {
-        if self.take("put") {
-            let (key, value) = (self.key()?, self.value()?);
-            let lease = if self.take("--lease") { self.lease()? } else { None };
-            let previous = self.take("--previous");
-            return Ok(Request::Put(Put { lease, previous, ..Put::new(key, value) }));
+    fn op(&mut self) -> Result<Request, Remark> {
+        let (verb, _) = self.words.look_ahead();
+        if self.words.take("put") {
+            return self.put();
         }
-        if self.take("delete") || self.take("del") {
-            if self.take("--all") {
-                return Ok(Request::delete(Selection::Prefix(String::new())));
+        if self.words.take("delete") || self.words.take("del") {
+            return self.delete();
+        }
+        if self.words.take("get") {
+            let has_flag =
+                self.words.dialect() == Dialect::EtcdOperation && self.words.take("--prefix");
+            let word = self.argument("a key")?;
+            if has_flag || self.words.take("--prefix") {
+                return self.prefix_of(&word).map(list);
             }
-            if self.take("--prefix") {
-                // As the command has it: a variable that is empty must not mean all.
-                if self.peek().is_some_and(|word| word.text.is_empty()) {
-                    return Err(self.expected("a prefix, or --all in place of --prefix"));
-                }
-                return self.prefix().map(Selection::Prefix).map(Request::delete);
+            return Ok(Request::get(self.key_of(&word)?, None));
+        }
+        if self.words.take("list") || self.words.take("ls") {
+            if !self.has_argument(verb) {
+                return Ok(list(String::new()));
             }
-            let delete = Delete::new(Selection::Key(self.key()?));
-            return Ok(Request::Delete(Delete { previous: self.take("--previous"), ..delete }));
+            let word = self.argument("a prefix")?;
+            return self.prefix_of(&word).map(list);
         }
-        if self.take("get") {
-            return self.key().map(|key| Request::get(key, None));
-        }
-        if self.take("list") || self.take("ls") {
-            let has_prefix = self
-                .peek()
-                .is_some_and(|word| word.is_quoted || ![";", "else", "end"].contains(&&*word.text));
-            let prefix = if has_prefix { self.prefix()? } else { String::new() };
-            return Ok(Request::List(Range { prefix, ..Range::new() }));
-        }
-        if self.take("incr") {
+        if self.words.take("incr") {
             let key = self.key()?;
-            let has_delta = self
-                .peek()
-                .is_some_and(|word| word.is_quoted || ![";", "else", "end"].contains(&&*word.text));
-            let delta = if has_delta { self.number("a number")? } else { 1 };
+            let delta = if self.has_argument(verb) { self.number("a number")? } else { 1 };
             return Ok(Request::Incr(Incr { delta, ..Incr::new(key) }));
         }
-        Err(self.expected("put, get, delete, list or incr"))
+        Err(self.words.expected("put, get, delete, list or incr"))
+    }
+
+    fn put(&mut self) -> Result<Request, Remark> {
+        let (key, value) = (self.key()?, self.value()?);
+        let (mut lease, mut previous) = (None, self.previous());
+        if self.words.take("--lease") {
+            self.words.take("=");
+            let word = self.argument(LEASE)?;
+            lease = self.lease(&word)?;
+            previous = previous || self.previous();
+        }
+        Ok(Request::Put(Put { lease, previous, ..Put::new(key, value) }))
+    }
+
+    fn delete(&mut self) -> Result<Request, Remark> {
+        if self.words.take("--all") {
+            return Ok(Request::delete(Selection::Prefix(String::new())));
+        }
+        let has_flag = self.words.take("--prefix");
+        let word = self.argument(if has_flag { "a prefix" } else { "a key" })?;
+        if !has_flag && !self.words.take("--prefix") {
+            let delete = Delete::new(Selection::Key(self.key_of(&word)?));
+            return Ok(Request::Delete(Delete { previous: self.previous(), ..delete }));
+        }
+        // As the command has it: a variable that is empty must not mean all.
+        if word.bytes.is_empty() {
+            let what = "the prefix is empty; to delete all keys, write delete --all";
+            return Err(self.words.remark(word.start, what));
+        }
+        self.prefix_of(&word).map(Selection::Prefix).map(Request::delete)
+    }
+
+    fn previous(&mut self) -> bool {
+        self.words.take("--previous") || self.words.take("--prev-kv")
+    }
+
+    /// Whether the optional argument of an operation follows.
+    fn has_argument(&self, verb: &str) -> bool {
+        let (next, _) = self.words.look_ahead();
+        // In `list END`, END is a prefix.
+        let is_shouted = verb.contains(char::is_uppercase) && self.words.is_at(&["else", "end"]);
+        let is_over = self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_shouted;
+        !is_over && !self.begins_next_part(self.words.next())
+    }
+
+    fn begins_next_part(&self, offset: usize) -> bool {
+        let word = self.words.bare(offset);
+        self.words.begins_line(offset) && KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(word))
+    }
+
+    /// A word that is required. If it was forgotten, the next line does not stand in for it.
+    fn argument(&mut self, what: &str) -> Result<Word<'a>, Remark> {
+        let start = self.words.next_required();
+        if self.begins_next_part(start) {
+            return Err(self.words.missing(what));
+        }
+        let is_etcd = self.words.dialect() == Dialect::EtcdOperation;
+        if is_etcd && !self.words.take("--") && self.words.bare(start).starts_with("--") {
+            return Err(self.words.expected_at(start, &format!("{what} before any flag")));
+        }
+        self.words.word(what)
+    }
+
+    fn require(&mut self, keyword: &str) -> Result<(), Remark> {
+        let is_there = self.words.take(keyword);
+        if is_there { Ok(()) } else { Err(self.words.expected(&format!("'{keyword}'"))) }
+    }
+
+    fn key(&mut self) -> Result<Key, Remark> {
+        let word = self.argument("a key")?;
+        self.key_of(&word)
+    }
+
+    fn key_of(&self, word: &Word<'_>) -> Result<Key, Remark> {
+        Key::try_from(self.text_of(word)?).map_err(|error| self.words.remark(word.start, error))
+    }
+
+    fn prefix_of(&self, word: &Word<'_>) -> Result<String, Remark> {
+        let prefix = self.text_of(word)?;
+        check_prefix(prefix).map_err(|error| self.words.remark(word.start, error))?;
+        Ok(prefix.to_owned())
+    }
+
+    fn text_of<'w>(&self, word: &'w Word<'_>) -> Result<&'w str, Remark> {
+        let text = std::str::from_utf8(&word.bytes);
+        text.map_err(|_| self.words.remark(word.start, "only a value may be other than UTF-8"))
+    }
+
+    fn value(&mut self) -> Result<Value, Remark> {
+        let Word { start, bytes, .. } = self.argument("a value")?;
+        Value::try_from(bytes).map_err(|error| self.words.remark(start, error))
+    }
+
+    fn number<T: FromStr>(&mut self, what: &str) -> Result<T, Remark> {
+        let word = self.argument(what)?;
+        self.number_of(&word, what)
+    }
+
+    fn number_of<T: FromStr>(&self, word: &Word<'_>, what: &str) -> Result<T, Remark> {
+        self.text_of(word)?.parse().map_err(|_| self.words.expected_at(word.start, what))
+    }
+
+    fn lease(&self, word: &Word<'_>) -> Result<Option<LeaseId>, Remark> {
+        self.number_of(word, LEASE).map(LeaseId::or_none)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+const LEASE: &str = "a lease: up to 16 hexadecimal digits";
 
-    fn key(text: &str) -> Key {
-        Key::try_from(text).expect("a key")
-    }
+fn list(prefix: String) -> Request {
+    Request::List(Range { prefix, ..Range::new() })
+}
 
-    fn value(text: &str) -> Value {
-        Value::try_from(text.as_bytes().to_vec()).expect("short")
-    }
-
-    fn put(name: &str, text: &str) -> Request {
-        Request::put(key(name), value(text))
-    }
-
-    #[test]
-    fn a_transaction_reads_as_it_is_said() {
-        let text = r#"if name = "alice" && rev(cfg) < 10 then put name bob; delete tmp
-                      else get name end"#;
-        let name = Compare {
-            key: key("name"),
-            relation: Relation::Equal,
-            target: Target::Value(value("alice")),
-        };
-        let cfg = Compare { key: key("cfg"), relation: Relation::Less, target: Target::Mod(10) };
-        let delete = Request::delete(Selection::Key(key("tmp")));
-        let expected = Txn {
-            compares: vec![name, cfg],
-            then: vec![put("name", "bob"), delete],
-            otherwise: vec![Request::get(key("name"), None)],
-        };
-        assert_eq!(parse(text), Ok(expected));
-    }
-
-    #[test]
-    fn what_need_not_be_said_may_be_left_out() {
-        let txn = parse("put a 1; put b 2;").expect("two puts");
-        assert_eq!(txn.then, [put("a", "1"), put("b", "2")]);
-        let txn = parse("if absent a then else incr a -3").expect("a condition");
-        assert_eq!(txn.compares[0].target, Target::Create(0));
-        assert_eq!((txn.then.len(), txn.otherwise.len()), (0, 1));
-        let txn = parse("list; list a/; incr n").expect("three");
-        assert_eq!(txn.then[2], Request::Incr(Incr::new(key("n"))));
-        assert_eq!(parse(""), Ok(Txn::default()));
-    }
-
-    #[test]
-    fn lease_0_is_none() {
-        let txn = parse("if lease(k) = 0 then put k v --lease 0").expect("a condition");
-        assert_eq!(txn.compares[0].target, Target::Lease(None));
-        assert_eq!(txn.then, [put("k", "v")]);
-    }
-
-    #[test]
-    fn a_quoted_word_is_what_it_says() {
-        let txn = parse(r#"put "if" 'a "b" ; c'; put "x;y" "1\n\"2\"""#).expect("two puts");
-        assert_eq!(txn.then, [put("if", "a \"b\" ; c"), put("x;y", "1\n\"2\"")]);
-        let txn = parse("if key='' then").expect("a condition");
-        assert_eq!(txn.compares[0].target, Target::Value(value("")));
-    }
-
-    #[test]
-    fn a_mistake_says_where_it_is_and_what_was_expected() {
-        for (text, column, what) in [
-            ("if a", 5, "'='"),
-            ("if a = 1 put b 2", 10, "'then'"),
-            ("if rev(a) = x then", 13, "a revision"),
-            ("if age(a) = 1 then", 4, "rev, version"),
-            ("put a", 6, "a value"),
-            ("put a 1 put b 2", 9, "';'"),
-            ("jump a", 1, "put, get"),
-            ("put a \"1", 7, "missing closing"),
-            ("get a; end of it", 12, "the end"),
-            ("put a 1; put a 2", 1, "twice"),
-            (&"ls;".repeat(257), 1, "256"),
-            ("delete --prefix", 16, "a prefix"),
-            ("delete --prefix ''", 17, "--all"),
-            ("incr n much", 8, "a number"),
-            ("if a & b then", 6, "&"),
-        ] {
-            let mistake = parse(text).expect_err(text);
-            assert_eq!(mistake.column, column, "{text}: {mistake}");
-            assert!(mistake.what.contains(what), "{text}: {mistake}");
-        }
-    }
+/// Whether comparing bytes with this value is probably meant to compare numbers, and would differ.
+pub(super) fn orders_digits(relation: Relation, value: &Value) -> bool {
+    !matches!(relation, Relation::Equal | Relation::NotEqual) && Number::is_valid(value.as_bytes())
 }

@@ -1,76 +1,264 @@
-//! The words of a transaction's text, each with the column it begins in.
+//! The words of a transaction's text. The grammar asks for them one at a time, since it depends on
+//! the place whether `#` begins a comment.
 
 use std::fmt;
 
-/// A mistake in the text.
+use super::escapes;
+
+/// An error or a warning, and the place in the text that it is about. Both numbers begin at 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Mistake {
+pub(super) struct Remark {
+    pub(super) line: usize,
     pub(super) column: usize,
     pub(super) what: String,
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for Remark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "column {}: {}", self.column, self.what)
+        write!(f, "line {}, column {}: {}", self.line, self.column, self.what)
     }
 }
 
-/// A word or a sign.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Word {
-    pub(super) column: usize,
-    pub(super) text: String,
-    /// One that was quoted is no keyword and no sign.
-    pub(super) is_quoted: bool,
+/// A key, a value or a number.
+#[derive(Debug)]
+pub(super) struct Word<'a> {
+    /// Its offset in the text.
+    pub(super) start: usize,
+    /// With its quotes.
+    pub(super) typed: &'a str,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// How words are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Own,
+    /// The same, but `#` is an ordinary word.
+    Uncommented,
+    /// Double quotes have the escapes of Go.
+    EtcdCondition,
+    /// The same, and only white space ends a word.
+    EtcdOperation,
+}
+
+/// What is left of a text.
+#[derive(Debug)]
+pub(super) struct Words<'a> {
+    text: &'a str,
+    /// The offset after the last word that was taken.
+    at: usize,
+    dialect: Dialect,
+    /// Whether a line outside quotes is known to end with CRLF.
+    has_crlf: bool,
+    warnings: Vec<Remark>,
 }
 
 /// The signs, longer ones first.
-const SIGNS: [&str; 8] = ["&&", "!=", "=", "<", ">", ";", "(", ")"];
+const SIGNS: [&str; 11] = ["&&", "!=", "==", "<=", ">=", "=", "<", ">", ";", "(", ")"];
 
-/// Splits a text: at white space, and at signs. In double quotes `\"`, `\\`, `\n` and `\t` stand
-/// for what they do elsewhere; in single quotes all is as it is.
-pub(super) fn split(text: &str) -> Result<Vec<Word>, Mistake> {
-    let mut words = Vec::new();
-    let mut rest = text;
-    loop {
-        rest = rest.trim_start();
-        let column = text[..text.len() - rest.len()].chars().count() + 1;
-        let Some(first) = rest.chars().next() else { return Ok(words) };
-        if let Some(sign) = SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
-            words.push(Word { column, text: (*sign).to_owned(), is_quoted: false });
-            rest = &rest[sign.len()..];
-        } else if first == '"' || first == '\'' {
-            let (text, behind) = quoted(rest, first)
-                .ok_or_else(|| Mistake { column, what: format!("missing closing {first}") })?;
-            words.push(Word { column, text, is_quoted: true });
-            rest = behind;
+/// More would bury the output.
+const WARNINGS_MAX: usize = 8;
+
+/// The most characters of a word that an error repeats.
+const SHOWN_MAX: usize = 40;
+
+pub(super) const LINE_ENDS: [char; 2] = ['\n', '\r'];
+
+impl<'a> Words<'a> {
+    pub(super) fn new(text: &'a str) -> Self {
+        Self {
+            text,
+            at: 0,
+            dialect: Dialect::Own,
+            has_crlf: text.ends_with("\r\n"),
+            warnings: Vec::new(),
+        }
+    }
+
+    /// Goes on at the offset `start` of a longer text.
+    pub(super) fn resume(&mut self, text: &'a str, start: usize, dialect: Dialect) {
+        (self.text, self.at, self.dialect) = (text, start, dialect);
+    }
+
+    pub(super) fn dialect(&self) -> Dialect {
+        self.dialect
+    }
+
+    pub(super) fn into_warnings(self) -> Vec<Remark> {
+        self.warnings
+    }
+
+    /// The offset of the next word, where none is required.
+    pub(super) fn next(&self) -> usize {
+        self.skip(true)
+    }
+
+    /// The offset of a word that is required. It may be `#`, unless that begins a line.
+    pub(super) fn next_required(&self) -> usize {
+        self.skip(false)
+    }
+
+    pub(super) fn is_at_end(&self) -> bool {
+        self.next() == self.text.len()
+    }
+
+    pub(super) fn skip_gap(&mut self) {
+        self.go_to(self.next());
+    }
+
+    /// Whether only white space precedes an offset in its line.
+    pub(super) fn begins_line(&self, offset: usize) -> bool {
+        let is_blank = |c: char| c.is_whitespace() && !LINE_ENDS.contains(&c);
+        let before = self.text[..offset].trim_end_matches(is_blank);
+        before.is_empty() || before.ends_with(LINE_ENDS)
+    }
+
+    /// The sign or the unquoted word at an offset; empty if there is none.
+    pub(super) fn bare(&self, offset: usize) -> &'a str {
+        let rest = &self.text[offset..];
+        let is_end = |c: char| c.is_whitespace() || "&!=<>;()\"'".contains(c);
+        let sign = SIGNS.into_iter().find(|sign| rest.starts_with(sign));
+        sign.unwrap_or_else(|| &rest[..rest.find(is_end).unwrap_or(rest.len())])
+    }
+
+    /// The next word if it is not quoted, and the first character after it that is no white space.
+    pub(super) fn look_ahead(&self) -> (&'a str, Option<char>) {
+        let start = self.next();
+        let word = self.bare(start);
+        (word, self.text[start + word.len()..].trim_start().chars().next())
+    }
+
+    /// Whether the next word is one of these keywords, in any letter case, or signs or flags.
+    pub(super) fn is_at(&self, keywords: &[&str]) -> bool {
+        let word = self.bare(self.next());
+        // `--ALL` is a key.
+        let is_flag = word.starts_with('-');
+        keywords.iter().any(|it| *it == word || (!is_flag && it.eq_ignore_ascii_case(word)))
+    }
+
+    /// Takes the next word if it is this keyword, sign or flag.
+    pub(super) fn take(&mut self, keyword: &str) -> bool {
+        let is_it = self.is_at(&[keyword]);
+        if is_it {
+            self.skip_gap();
+            self.at += keyword.len();
+        }
+        is_it
+    }
+
+    /// Takes a word that is no sign. `what` is what the grammar expects.
+    pub(super) fn word(&mut self, what: &str) -> Result<Word<'a>, Remark> {
+        let start = self.next_required();
+        let rest = &self.text[start..];
+        let (length, bytes) = if rest.starts_with(['"', '\'']) || rest.starts_with("$'") {
+            self.quoted(start)?
         } else {
-            let is_end = |c: char| c.is_whitespace() || "&!=<>;()\"'".contains(c);
-            let end = rest.find(is_end).unwrap_or(rest.len());
-            if end == 0 {
-                let what = format!("unexpected {first}; quote it to use it literally");
-                return Err(Mistake { column, what });
+            let bare = match self.dialect {
+                Dialect::EtcdOperation => rest.split(char::is_whitespace).next().unwrap_or(rest),
+                _ if SIGNS.contains(&self.bare(start)) => "",
+                Dialect::Own | Dialect::Uncommented | Dialect::EtcdCondition => self.bare(start),
+            };
+            if bare.is_empty() {
+                return Err(self.expected_at(start, what));
             }
-            words.push(Word { column, text: rest[..end].to_owned(), is_quoted: false });
-            rest = &rest[end..];
-        }
+            (bare.len(), bare.into())
+        };
+        self.at = start + length;
+        Ok(Word { start, typed: &rest[..length], bytes })
     }
-}
 
-/// What is between the quotation marks, and what is behind them.
-fn quoted(text: &str, mark: char) -> Option<(String, &str)> {
-    let mut word = String::new();
-    let mut chars = text.char_indices().skip(1);
-    while let Some((at, c)) = chars.next() {
-        match c {
-            _ if c == mark => return Some((word, &text[at + 1..])),
-            '\\' if mark == '"' => match chars.next()?.1 {
-                'n' => word.push('\n'),
-                't' => word.push('\t'),
-                other => word.push(other),
-            },
-            _ => word.push(c),
+    /// The error if the next word is not what the grammar expects.
+    pub(super) fn expected(&self, what: &str) -> Remark {
+        self.expected_at(self.next(), what)
+    }
+
+    pub(super) fn expected_at(&self, offset: usize, what: &str) -> Remark {
+        let (rest, bare) = (&self.text[offset..], self.bare(offset));
+        let found = match rest.chars().next() {
+            None => return self.missing(what),
+            Some('"' | '\'') => {
+                rest.lines().next().unwrap_or(rest).chars().take(SHOWN_MAX).collect()
+            }
+            Some(sign) if bare.is_empty() => format!("{sign}; quote a word that contains it"),
+            Some(_) => format!("{:?}", bare.chars().take(SHOWN_MAX).collect::<String>()),
+        };
+        self.remark(offset, format!("expected {what}, found {found}"))
+    }
+
+    /// The error if something is missing after the last word.
+    pub(super) fn missing(&self, what: &str) -> Remark {
+        let is_all = self.dialect == Dialect::Own && self.is_at_end();
+        let end = if is_all { "the end" } else { "the end of the line" };
+        self.remark(self.at, format!("expected {what}, found {end}"))
+    }
+
+    pub(super) fn remark(&self, offset: usize, what: impl ToString) -> Remark {
+        let before = &self.text[..offset];
+        let line = 1 + before.matches(LINE_ENDS).count() - before.matches("\r\n").count();
+        let column = 1 + before.chars().rev().take_while(|c| !LINE_ENDS.contains(c)).count();
+        Remark { line, column, what: what.to_string() }
+    }
+
+    pub(super) fn warn(&mut self, offset: usize, what: String) {
+        if self.warnings.len() < WARNINGS_MAX {
+            self.warnings.push(self.remark(offset, what));
         }
     }
-    None
+
+    fn go_to(&mut self, word: usize) {
+        self.has_crlf |= self.text[self.at..word].contains("\r\n");
+        self.at = word;
+    }
+
+    /// The offset after white space and comments. A comment is a line that begins with `#`; and if
+    /// the line `may_end`, its rest after `# `.
+    fn skip(&self, may_end: bool) -> usize {
+        let mut rest = &self.text[self.at..];
+        loop {
+            rest = rest.trim_start();
+            let offset = self.text.len() - rest.len();
+            let is_comment = rest.strip_prefix('#').is_some_and(|after| {
+                self.begins_line(offset) || (may_end && after.starts_with([' ', '\t']))
+            });
+            if !is_comment || self.dialect == Dialect::Uncommented {
+                return offset;
+            }
+            rest = &rest[rest.find(LINE_ENDS).unwrap_or(rest.len())..];
+        }
+    }
+
+    /// The length and the bytes of the quoted word at `start`.
+    fn quoted(&mut self, start: usize) -> Result<(usize, Vec<u8>), Remark> {
+        self.go_to(start);
+        let rest = &self.text[start..];
+        let (opening, after) = rest.split_at(if rest.starts_with('$') { 2 } else { 1 });
+        let mark = if opening == "\"" { '"' } else { '\'' };
+        let mut is_escaped = false;
+        let end = after.find(|c: char| {
+            let is_end = c == mark && !is_escaped;
+            is_escaped = c == '\\' && !is_escaped && opening != "'";
+            is_end
+        });
+        let body = &after[..end.ok_or_else(|| {
+            let is_hidden = after.contains(&format!("\\{mark}"));
+            let why = if is_hidden { "; one after a backslash does not count" } else { "" };
+            self.remark(start, format!("missing closing {mark}{why}"))
+        })?];
+        // A file means the same with either line end.
+        let lines = if self.has_crlf { body.replace("\r\n", "\n") } else { body.to_owned() };
+        let bytes = match (opening, self.dialect) {
+            ("'", _) => lines.into_bytes(),
+            ("\"", Dialect::Own | Dialect::Uncommented) => {
+                let (text, warning) = escapes::double_quoted(&lines);
+                warning.into_iter().for_each(|what| self.warn(start, what));
+                text.into_bytes()
+            }
+            (_, _) => escapes::c_style(&lines).map_err(|_| {
+                let offset = escapes::c_style(body).err().unwrap_or(0);
+                let what = "unknown escape; write \\\\ for a backslash";
+                self.remark(start + opening.len() + offset, what)
+            })?,
+        };
+        Ok((opening.len() + body.len() + 1, bytes))
+    }
 }

@@ -128,8 +128,11 @@ fn any_conditions() -> impl Strategy<Value = Conditions> {
 }
 
 fn any_compare() -> impl Strategy<Value = Compare> {
-    let relations = vec![Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
+    use Relation::{AtLeast, AtMost, Equal, Greater, Less, NotEqual};
+    let relations = vec![Equal, NotEqual, Less, Greater, AtMost, AtLeast];
     let target = prop_oneof![
+        "-?[0-9]{1,30}(\\.[0-9]{1,30})?"
+            .prop_map(|it| Target::Number(it.parse().expect("a number"))),
         any_value().prop_map(Target::Value),
         any::<u64>().prop_map(Target::Version),
         any::<u64>().prop_map(Target::Create),

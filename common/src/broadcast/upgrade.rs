@@ -1,0 +1,82 @@
+//! The version of a cluster without a log.
+//!
+//! 1. The node that is asked to finalize checks that all members are connected to it, and know the
+//!    new version. It saves the version, and then tells them.
+//! 2. A member that hears of a later version saves it, and tells its own peers.
+//! 3. A hello has the sender's version as the oldest that it speaks. So a member that has missed the
+//!    change, or has just joined, is told when it connects, and an older program is refused.
+//!
+//! The version only grows, so no agreement is needed. Where Raft runs, its log has the version.
+
+use crate::broadcast::message::Message;
+use crate::broadcast::{Broadcast, Effects};
+use crate::cluster::hello::{Hello, PROTOCOL};
+use crate::cluster::upgrade::Upgrade;
+use crate::identity::NodeId;
+use crate::ops::cluster::Settings;
+use crate::ops::failure::Failure;
+use crate::ops::reply::Reply;
+use crate::time::Time;
+
+impl Broadcast {
+    /// The cluster's version; `None` if it has a log, or this node has not joined one.
+    pub(crate) fn version(&self) -> Option<u32> {
+        (self.cluster.is_some() && !self.config.mode.has_log()).then(|| self.members.version())
+    }
+
+    /// What is left to do of an upgrade, for people.
+    pub(crate) fn upgrade_advice(&self) -> Option<String> {
+        self.upgrade().advice(self.version()?)
+    }
+
+    fn upgrade(&self) -> Upgrade {
+        let version_of = |member| match member == self.config.node {
+            true => Some(PROTOCOL),
+            false => self.links.get(member).map(|link| link.version),
+        };
+        Upgrade::of(
+            self.members.version(),
+            self.members.iter().map(|it| (&it.name, version_of(it.id))),
+        )
+    }
+
+    pub(super) fn finalize(&mut self, effects: &mut Effects) -> Result<Reply, Failure> {
+        // Until then, it may not have heard of all members.
+        self.check_ready()?;
+        let version = self.upgrade().target()?;
+        let changed = self.members.raise_version(version);
+        self.is_unsaved |= changed;
+        self.spread_version(effects);
+        Ok(Reply::Settings(Settings { seats: 0, voters: 0, version, changed }))
+    }
+
+    pub(super) fn on_version(&mut self, now: Time, version: u32, effects: &mut Effects) {
+        if self.version().is_none() || !self.members.raise_version(version) {
+            return;
+        }
+        self.is_unsaved = true;
+        // An older program was started while the news was under way.
+        let outdated = self.links.iter().filter(|(_, link)| link.version < version);
+        for peer in outdated.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
+            effects.disconnect(peer);
+            self.on_peer_down(now, peer, "it does not know the cluster's version", effects);
+        }
+        self.spread_version(effects);
+    }
+
+    /// Tells a peer that has just connected the version, unless its hello shows that it has it.
+    pub(super) fn tell_version(&self, hello: &Hello, effects: &mut Effects) {
+        let is_news =
+            |version: &u32| hello.protocol_min < *version && *version <= hello.protocol_max;
+        if let Some(version) = self.version().filter(is_news) {
+            effects.send(hello.node, Message::Version(version));
+        }
+    }
+
+    fn spread_version(&self, effects: &mut Effects) {
+        let version = self.members.version();
+        for (peer, _) in self.links.iter().filter(|(_, link)| link.version >= version) {
+            effects.send(peer, Message::Version(version));
+        }
+    }
+}

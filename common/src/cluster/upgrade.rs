@@ -1,0 +1,53 @@
+//! Whether a cluster can go on to a later version: all members must be connected, and know it.
+
+use crate::cluster::hello::PROTOCOL;
+use crate::identity::NodeName;
+use crate::ops::failure::{ErrorCode, Failure};
+
+/// The state of an upgrade, as one member sees it.
+#[derive(Debug)]
+pub(crate) struct Upgrade {
+    /// The newest version that any member knows.
+    newest: u32,
+    /// If that is later than the cluster's: the members that don't know it, or are down, by name.
+    pub(crate) held_back_by: Vec<NodeName>,
+}
+
+impl Upgrade {
+    /// That of a cluster at `version`. Each member comes with the newest version that it knows, if
+    /// it is connected.
+    pub(crate) fn of<'a>(
+        version: u32,
+        members: impl Iterator<Item = (&'a NodeName, Option<u32>)>,
+    ) -> Self {
+        let members: Vec<_> = members.collect();
+        let newest = members.iter().filter_map(|(_, known)| *known).max();
+        let behind = members.iter().filter(|(_, known)| newest > Some(version) && *known < newest);
+        let mut held_back_by: Vec<_> = behind.map(|(name, _)| (*name).clone()).collect();
+        held_back_by.sort();
+        Self { newest: newest.unwrap_or(PROTOCOL), held_back_by }
+    }
+
+    /// The version to go on to; it may be the current one.
+    pub(crate) fn target(&self) -> Result<u32, Failure> {
+        if self.held_back_by.is_empty() {
+            return Ok(self.newest);
+        }
+        let message = format!("version {} is held back by {}", self.newest, self.names());
+        let hint = "upgrade these members, and start or remove those that are down";
+        Err(Failure::new(ErrorCode::ConditionFailed, message).with_hint(hint))
+    }
+
+    /// What is left to do in a cluster at `version`, for people.
+    pub(crate) fn advice(&self, version: u32) -> Option<String> {
+        if !self.held_back_by.is_empty() {
+            return Some(format!("held at version {version} by {}", self.names()));
+        }
+        (self.newest > version)
+            .then(|| format!("at version {version} until distdbctl upgrade finalize"))
+    }
+
+    fn names(&self) -> String {
+        self.held_back_by.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
+    }
+}

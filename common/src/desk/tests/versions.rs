@@ -1,0 +1,65 @@
+//! Requests that need cluster version 2, before, while and after it is reached.
+
+use super::*;
+use crate::ops::compare::{Compare, Relation, Target};
+use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::txn::Txn;
+
+#[test]
+fn a_numeric_comparison_stays_out_of_the_log_until_the_upgrade_is_finalized() {
+    let mut cluster = upgraded();
+    let length = cluster.log(1).len();
+    for node in [1, 2] {
+        let id = cluster.ask(node, comparison(), Some(node));
+        cluster.settle();
+        let failure = outcome(&cluster, id).expect_err("too early");
+        assert_eq!((failure.code, failure.applied), (ErrorCode::Version, Some(Applied::No)));
+        assert!(failure.hint.is_some_and(|hint| hint.contains("distdbctl upgrade finalize")));
+    }
+    assert_eq!(cluster.log(1).len(), length);
+}
+
+#[test]
+fn a_leader_that_knows_only_version_1_is_not_sent_one() {
+    let mut cluster = upgraded();
+    cluster.nodes.get_mut(&2).expect("it runs").versions.insert(NodeId(1), 1);
+    let id = cluster.ask(2, comparison(), None);
+    assert_eq!(cluster.take(2, 1), []);
+    assert_eq!(outcome(&cluster, id).map_err(|it| it.code), Err(ErrorCode::Version));
+}
+
+#[test]
+fn a_follower_that_has_not_heard_of_the_finalization_accepts_one() {
+    let mut cluster = upgraded();
+    let finalize = cluster.ask(1, Request::UpgradeFinalize, None);
+    cluster.settle_between(&[1, 2]);
+    assert!(outcome(&cluster, finalize).is_ok() && cluster.raft(3).version() == 1);
+    let id = cluster.ask(3, comparison(), None);
+    cluster.settle();
+    cluster.beat(1);
+    assert!(matches!(outcome(&cluster, id), Ok(Reply::Txn(done)) if done.succeeded));
+}
+
+/// Three members of this release at version 1, led by the first.
+fn upgraded() -> Cluster {
+    let mut cluster = Cluster::of(3);
+    for disk in cluster.disks.values_mut() {
+        let first = &mut disk.0[0].tail.as_mut().expect("the members").entries[0];
+        first.payload = Payload::Configuration(Box::new(voters_up_to(3).with_version(1)));
+    }
+    (1..=3).for_each(|node| cluster.restart(node));
+    cluster.elect(1);
+    cluster.beat(1);
+    cluster
+}
+
+fn comparison() -> Request {
+    let target = Target::Number("1".parse().expect("a number"));
+    let compares = vec![Compare { key: key(), relation: Relation::Less, target }];
+    Request::Txn(Txn { compares, ..Txn::new() })
+}
+
+fn outcome(cluster: &Cluster, id: RequestId) -> Result<Reply, Failure> {
+    let Some(Answer::Reply(_, outcome)) = cluster.answer(id) else { panic!("no answer") };
+    outcome.clone()
+}

@@ -1,0 +1,98 @@
+//! Which requests need which version of the cluster. Nothing else knows that.
+
+use crate::ops::compare::{Compare, Relation, Target};
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::request::Request;
+
+/// Something that a request may use only if all members know a later version than 1.
+#[derive(Debug)]
+pub(crate) struct Feature {
+    version: u32,
+    /// What a refusal calls it.
+    name: &'static str,
+    is_used_by: fn(&Request) -> bool,
+}
+
+/// All of them, the newest first.
+const FEATURES: &[Feature] = &[
+    Feature {
+        version: 2,
+        name: "a numeric comparison",
+        is_used_by: |it| compares(it).iter().any(|it| matches!(it.target, Target::Number(_))),
+    },
+    Feature {
+        version: 2,
+        name: "a comparison with <= or >=",
+        is_used_by: |it| {
+            let is_new = |it: &Compare| matches!(it.relation, Relation::AtMost | Relation::AtLeast);
+            compares(it).iter().any(is_new)
+        },
+    },
+];
+
+fn compares(request: &Request) -> &[Compare] {
+    if let Request::Txn(txn) = request { &txn.compares } else { &[] }
+}
+
+impl Feature {
+    /// Checks that a cluster at `version` has it.
+    pub(crate) fn check(&self, version: u32) -> Result<(), Failure> {
+        let Self { version: needed, name, .. } = *self;
+        if needed <= version {
+            return Ok(());
+        }
+        let message = format!("{name} needs version {needed}, but the cluster is at {version}");
+        let hint = "upgrade all members, then run distdbctl upgrade finalize";
+        Err(Failure::new(ErrorCode::Version, message).with_hint(hint))
+    }
+}
+
+impl Request {
+    /// The version that all members must know before it is done.
+    pub fn version(&self) -> u32 {
+        self.newest_feature().map_or(1, |feature| feature.version)
+    }
+
+    /// Checks that a cluster at `version` can do it.
+    ///
+    /// # Errors
+    ///
+    /// `version`, with a hint that names the command that raises it.
+    pub fn check_version(&self, version: u32) -> Result<(), Failure> {
+        self.newest_feature().map_or(Ok(()), |feature| feature.check(version))
+    }
+
+    /// `None` if version 1 has all that it uses.
+    pub(crate) fn newest_feature(&self) -> Option<&'static Feature> {
+        FEATURES.iter().find(|feature| (feature.is_used_by)(self))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::Key;
+    use crate::ops::txn::Txn;
+
+    #[test]
+    fn the_newest_features_come_first() {
+        assert!(FEATURES.is_sorted_by(|one, next| one.version >= next.version));
+    }
+
+    #[test]
+    fn a_transaction_needs_version_2_only_for_what_version_1_lacks() {
+        let number = Target::Number("1".parse().expect("a number"));
+        for (relation, target, version) in [
+            (Relation::Less, Target::Mod(1), 1),
+            (Relation::AtMost, Target::Mod(1), 2),
+            (Relation::AtLeast, Target::Mod(1), 2),
+            (Relation::Equal, number, 2),
+        ] {
+            let key = Key::try_from("k").expect("a key");
+            let compares = vec![Compare { key, relation, target }];
+            let request = Request::Txn(Txn { compares, ..Txn::new() });
+            assert_eq!(request.version(), version, "{request:?}");
+            assert_eq!(request.check_version(1).is_ok(), version == 1, "{request:?}");
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Backslashes in quoted words.
+
+use super::dollar_quote;
+
+/// The text between double quotes. `\n`, `\t`, `\\`, `\"` and `\'` are escapes; any other backslash
+/// stays, as regular expressions need it. Also returns a warning if more or less was probably meant.
+pub(super) fn double_quoted(body: &str) -> (String, Option<String>) {
+    let (mut text, mut rest) = (String::new(), body);
+    let (mut replaced, mut kept, mut foreign) = (None, None, None);
+    while let Some((before, after)) = rest.split_once('\\') {
+        text.push_str(before);
+        let next = after.chars().next().expect("the closing quote is not escaped");
+        rest = &after[next.len_utf8()..];
+        match next {
+            'n' => text.push('\n'),
+            't' => text.push('\t'),
+            '\\' | '"' | '\'' => text.push(next),
+            _ => {
+                text.extend(['\\', next]);
+                kept = kept.or(Some(next));
+                foreign = foreign.or(is_escape_elsewhere(after).then_some(next));
+            }
+        }
+        replaced = replaced.or(matches!(next, 'n' | 't' | '\\').then_some(next));
+    }
+    text.push_str(rest);
+    let is_path =
+        matches!(body.as_bytes(), [drive, b':', b'\\', ..] if drive.is_ascii_alphabetic());
+    let what = match (replaced, kept, foreign) {
+        (Some(one), Some(other), _) => {
+            format!("\\{one} is {}, but \\{other} stays as typed", meaning(one))
+        }
+        (Some(one @ ('n' | 't')), None, _) if is_path => format!("\\{one} is {}", meaning(one)),
+        (_, _, Some(other)) => format!("\\{other} stays as typed"),
+        (_, _, None) => return (text, None),
+    };
+    let advice = "use '...' to keep all backslashes, or $'...' for the escapes of C";
+    (text, Some(format!("in double quotes, {what}; {advice}")))
+}
+
+fn meaning(escape: char) -> &'static str {
+    match escape {
+        'n' => "a newline",
+        't' => "a tab",
+        _ => "one backslash",
+    }
+}
+
+/// Whether the text after a backslash is a common escape of C, JSON or a shell.
+fn is_escape_elsewhere(after: &str) -> bool {
+    let is_hex =
+        |count| after.get(1..=count).is_some_and(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
+    after.starts_with(['r', '0', '$', '`', '/', '\n', '\r'])
+        || after.starts_with("e[")
+        || (after.starts_with('x') && is_hex(2))
+        || (after.starts_with('u') && is_hex(4))
+}
+
+/// The bytes of a text with the escapes of C, as in a shell's `$'...'` and in Go's strings. Fails
+/// with the offset of a backslash that begins none.
+pub(super) fn c_style(body: &str) -> Result<Vec<u8>, usize> {
+    let (mut bytes, mut rest) = (Vec::new(), body.as_bytes());
+    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+        let after = &rest[at + 1..];
+        bytes.extend(&rest[..at]);
+        rest = dollar_quote::unescape(after, &mut bytes);
+        if rest.len() == after.len() {
+            return Err(body.len() - after.len() - 1);
+        }
+    }
+    bytes.extend(rest);
+    Ok(bytes)
+}

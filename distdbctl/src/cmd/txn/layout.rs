@@ -1,0 +1,91 @@
+//! Tells distdb's text form from the input of `etcdctl txn`, and reads the latter.
+//!
+//! That has three sections with an item on each line, and an empty line after each: the conditions,
+//! the operations if they hold, and the operations if not.
+
+use common::ops::txn::Txn;
+
+use super::grammar::{Branch, Parser};
+use super::words::{Dialect, LINE_ENDS, Remark, Words};
+
+/// How the prompts of `etcdctl txn -i` begin, which its documentation shows with the input.
+const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests ("];
+
+/// Reads a transaction in either form. Also returns warnings.
+pub(super) fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
+    let mut parser = Parser::new(text);
+    let (first, after) = parser.words.look_ahead();
+    let is_condition = after == Some('(') && !parser.words.is_at(&["if"]);
+    if is_condition || PROMPTS.contains(&first) {
+        return etcd(text, parser.words.next());
+    }
+    // A line such as `list # ; get a` is valid without comments, and keeps that meaning.
+    if text.contains('#') && !text.trim().contains(LINE_ENDS) {
+        let mut plain = Parser::new(text);
+        plain.words.resume(text, 0, Dialect::Uncommented);
+        if plain.txn().is_ok() {
+            return Ok(plain.finish());
+        }
+    }
+    parser.txn()?;
+    check_unambiguous(text)?;
+    Ok(parser.finish())
+}
+
+/// Reads etcdctl's form from the line that has the offset `first`.
+fn etcd(text: &str, first: usize) -> Result<(Txn, Vec<Remark>), Remark> {
+    let (mut parser, mut section) = (Parser::new(text), 0);
+    for (start, line) in lines(text).filter(|(start, line)| start + line.len() >= first) {
+        let dialect = if section == 0 { Dialect::EtcdCondition } else { Dialect::EtcdOperation };
+        parser.words.resume(&text[..start + line.len()], start, dialect);
+        section += usize::from(line.trim().is_empty());
+        if !parser.words.is_at_end() && !PROMPTS.iter().any(|it| line.trim().starts_with(it)) {
+            etcd_line(&mut parser, section)?;
+        }
+    }
+    Ok(parser.finish())
+}
+
+fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
+    let expected = match section {
+        0 if parser.words.look_ahead().1 != Some('(') => {
+            "a condition such as value(\"KEY\") = \"1\", or an empty line"
+        }
+        0 => {
+            parser.add_condition()?;
+            "a new line (or 'if' at the start of the text)"
+        }
+        1 | 2 => {
+            parser.add_op(if section == 1 { Branch::Then } else { Branch::Else })?;
+            "a new line (of etcdctl's options, only --prefix, --lease and --prev-kv work)"
+        }
+        _ => "nothing after the third empty line of etcdctl's form",
+    };
+    if parser.words.is_at_end() { Ok(()) } else { Err(parser.words.expected(expected)) }
+}
+
+/// Without conditions, etcdctl's form is an empty line and two groups of operations, of which only
+/// the first is done. In distdb's form both would be, so such a text is refused.
+fn check_unambiguous(text: &str) -> Result<(), Remark> {
+    let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
+    let (Some(0), Some(between), false) = (empty.next(), empty.next(), text.contains(';')) else {
+        return Ok(());
+    };
+    if !etcd(text, 0).is_ok_and(|(txn, _)| !txn.then.is_empty() && !txn.otherwise.is_empty()) {
+        return Ok(());
+    }
+    let what = "for etcdctl, the else branch begins here; to do all operations, remove the empty \
+                first line; to do only those above, write 'else' here";
+    Err(Words::new(text).remark(between, what))
+}
+
+/// Each line without its end, and its offset.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut next = 0;
+    std::iter::from_fn(move || {
+        let (start, rest) = (next, text.get(next..).filter(|rest| !rest.is_empty())?);
+        let (line, after) = rest.split_at(rest.find(LINE_ENDS).unwrap_or(rest.len()));
+        next += line.len() + if after.starts_with("\r\n") { 2 } else { 1 };
+        Some((start, line))
+    })
+}

@@ -1,0 +1,67 @@
+#!/usr/bin/env bats
+# Transactions as people type and save them. The grammar's own tests are in distdbctl/src/cmd/txn.
+
+load common
+
+mode=raft
+
+prepare() {
+    start_single
+}
+
+@test "a file may have an operation on each line, in any usual encoding" {
+    printf '%s\r\n' '# settings' 'put re "^\d+\.\d+$"' 'put city Köln' >plain
+    for encoding in UTF-8 UTF-16LE UTF-16BE; do
+        { printf '\xef\xbb\xbf' && cat plain; } | iconv -f UTF-8 -t $encoding >file
+        expect 0 ctl txn --file file
+        [ -z "$stderr" ]
+        holds node1 re '^\d+\.\d+$'
+        holds node1 city Köln
+        ctl delete re
+        expect 0 ctl txn <file
+        holds node1 re '^\d+\.\d+$'
+    done
+    expect 65 ctl txn $'if exists re\nthen\n  put a 1\n  put b 2 3\nend'
+    [[ $stderr == *'line 4, column 11'* ]]
+    lacks node1 a
+}
+
+@test "an input that is too long is refused, not cut off" {
+    { echo 'put a 1' && head -c 17000000 /dev/zero | tr '\0' ' ' && echo 'put b 2'; } >file
+    refute ctl txn <file 2>refusal
+    grep -q 'longer than the limit' refusal
+    lacks node1 a
+}
+
+@test "> compares bytes and says so, also in a batch; number() compares numbers" {
+    echo 10 | ctl put stock
+    expect 3 ctl txn 'if stock > 9 then put enough yes else put enough no end'
+    [[ $stderr == *'compares bytes'*'number(stock) > 9'* ]]
+    holds node1 enough no
+    expect 3 ctl batch <<<"txn 'if stock > 9 then'"
+    [[ $stderr == *'number(stock) > 9'* ]]
+    expect 0 ctl txn 'if number(stock) > 9 && number(stock) <= 1e1 && number(none) = 0 then put enough yes'
+    [ -z "$stderr" ]
+    holds node1 enough yes
+    for to in 10 '"10.0"'; do
+        expect 0 ctl txn '{"if":[{"key":"stock","target":"number","is":"=","to":'"$to"'}]}'
+    done
+    expect 65 ctl call txn '{"if":[{"key":"stock","target":"number","is":"=","to":0.1}]}'
+}
+
+@test "a value that is not a number refuses the transaction, unless an earlier condition is false" {
+    ctl put stock many
+    expect 65 ctl txn 'if number(stock) < 5 then put done then else put done else end'
+    [[ $stderr == *'stock is not a number'* ]]
+    lacks node1 'done'
+    expect 3 ctl txn 'if stock != many && number(stock) < 5 then'
+}
+
+@test "the input of etcdctl txn is carried out" {
+    printf '%s\n' 'value("stock") = "10"' '' 'put a 1' '' 'put a 2' '' >file
+    expect 3 ctl txn <file
+    holds node1 a 2
+    ctl put stock 10
+    expect 0 ctl txn <file
+    holds node1 a 1
+}
