@@ -33,7 +33,8 @@ impl Add<Duration> for Time {
     }
 }
 
-/// Reads a point in time as people write it. Returns milliseconds since 1970.
+/// Reads an age, seconds since 1970, or a time of RFC 3339, which is in UTC unless it has an offset.
+/// Returns milliseconds since 1970. The crate `distdb-input` knows time zones and many more forms.
 ///
 /// # Errors
 ///
@@ -53,11 +54,22 @@ pub fn read_unix_ms(text: &str, now: SystemTime) -> Result<u64, String> {
                 let age = humantime::parse_duration(age.trim()).map_err(|_| wrong())?;
                 now.checked_sub(age).ok_or_else(wrong)?
             }
-            None => humantime::parse_rfc3339_weak(text).map_err(|_| wrong())?,
+            None => read_rfc3339(text).ok_or_else(wrong)?,
         };
         time.duration_since(UNIX_EPOCH).map_err(|_| wrong())?
     };
     u64::try_from(since_epoch.as_millis()).map_err(|_| wrong())
+}
+
+/// `humantime` refuses an offset, or drops it after a fraction of a second.
+fn read_rfc3339(text: &str) -> Option<SystemTime> {
+    let read = |text: &str| humantime::parse_rfc3339_weak(text).ok();
+    let Some(at) = text.rfind(['+', '-']).filter(|at| *at > "2026-01-31".len()) else {
+        return read(text);
+    };
+    let (time, offset) = (read(&text[..at])?, &text[at + 1..]);
+    let offset = read(&format!("1970-01-01T{offset}:00"))?.duration_since(UNIX_EPOCH).ok()?;
+    if text[at..].starts_with('+') { time.checked_sub(offset) } else { time.checked_add(offset) }
 }
 
 /// Milliseconds since 1970, for people. Times after the year 9999 are shown as its end.
@@ -138,6 +150,15 @@ impl<T: Ord + Copy> Timers<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_offset_of_a_time_counts() {
+        let read = |text| read_unix_ms(text, UNIX_EPOCH).ok();
+        assert_eq!(read("1970-01-01 01:00:01.5+01:00"), Some(1_500));
+        assert_eq!(read("1970-01-01T00:00:00-00:30"), Some(1_800_000));
+        assert_eq!(read("1970-01-01T00:01:00Z"), Some(60_000));
+        assert_eq!(read("1970-01-01T02:00:00.5+1:000"), None);
+    }
 
     #[test]
     fn heartbeats_fall_due_together() {

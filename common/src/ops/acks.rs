@@ -42,7 +42,7 @@ impl FromStr for Acks {
     type Err = AcksError;
 
     fn from_str(text: &str) -> Result<Self, AcksError> {
-        match text {
+        match text.trim().to_ascii_lowercase().as_str() {
             "majority" => Ok(Self::Majority),
             "all" => Ok(Self::All),
             number => match number.parse() {
@@ -64,6 +64,7 @@ mod tests {
         {
             assert_eq!((text.parse(), acks.to_string()), (Ok(acks), text.to_owned()));
         }
+        assert_eq!(["Majority", "ALL"].map(str::parse), [Ok(Acks::Majority), Ok(Acks::All)]);
         for bad in ["0", "-1", "1.5", "4294967296", "some", "null", "[1]", ""] {
             assert!(bad.parse::<Acks>().is_err(), "{bad}");
         }

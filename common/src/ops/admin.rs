@@ -166,7 +166,7 @@ impl Member for Rule {
 impl Group for Condition {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let text: String = from.require("for")?;
-        if text == "key" {
+        if text.eq_ignore_ascii_case("key") {
             return from.require("key").map(Self::Key);
         }
         text.parse().map_err(|error| from.wrong("for", &format!("{error}")))

@@ -32,14 +32,18 @@ impl FromStr for Condition {
 
     fn from_str(text: &str) -> Result<Self, ConditionError> {
         let number = |digits: &str| digits.trim().parse::<u64>().ok();
-        let parsed = if let Some(digits) = text.strip_prefix("members=") {
+        let after = |word: &str| {
+            let (begin, rest) = text.split_at_checked(word.len())?;
+            begin.eq_ignore_ascii_case(word).then_some(rest)
+        };
+        let parsed = if let Some(digits) = after("members=") {
             number(digits).and_then(|n| usize::try_from(n).ok()).map(Self::Members)
-        } else if let Some(digits) = text.strip_prefix("revision>=") {
+        } else if let Some(digits) = after("revision>=") {
             number(digits).map(Self::Revision)
-        } else if let Some(key) = text.strip_prefix("key ").or(text.strip_prefix("key=")) {
+        } else if let Some(key) = after("key ").or(after("key=")) {
             Key::try_from(key).ok().map(Self::Key)
         } else {
-            match text {
+            match text.trim().to_ascii_lowercase().as_str() {
                 "leader" => Some(Self::Leader),
                 "synced" => Some(Self::Synced),
                 _ => None,
@@ -69,6 +73,10 @@ mod tests {
     fn a_condition_reads_as_it_prints() {
         for text in ["leader", "members=3", "synced", "key a b=c", "revision>=7"] {
             assert_eq!(text.parse::<Condition>().expect(text).to_string(), text);
+        }
+        for (text, plain) in [("Leader", "leader"), ("MEMBERS=3", "members=3"), ("KEY A", "key A")]
+        {
+            assert_eq!(text.parse::<Condition>().expect(text).to_string(), plain);
         }
         for bad in ["", "members=", "members=-1", "key ", "key", "revision=7", "leaders"] {
             assert!(bad.parse::<Condition>().is_err(), "{bad:?}");

@@ -38,7 +38,7 @@ mod saving;
 #[cfg(test)]
 mod tests;
 
-pub use opening::Scanned;
+pub use opening::{Scanned, name_in_record};
 
 use std::io;
 

@@ -28,6 +28,11 @@ pub struct Scanned {
     pub broadcast: Store,
 }
 
+/// The name of the node that wrote these bytes to [`RECORD`]; `None` if they are damaged.
+pub fn name_in_record(bytes: &[u8]) -> Option<NodeName> {
+    record::read::<Held>(bytes).ok().map(|(_, held)| held.identity.broadcast.name)
+}
+
 /// The content of a frame of the log.
 type Records = Commit<raft::record::Record, causal::record::Record>;
 

@@ -32,6 +32,18 @@ fn fail(line: &[u8]) -> LineError {
 }
 
 #[test]
+fn the_words_of_an_enumeration_ignore_case() {
+    for line in [
+        r#"{"op":"mode_set","prefix":"a/","mode":"CAUSAL","resolver":"Lww"}"#,
+        r#"{"op":"get","key":"k","read":"Stale"}"#,
+        r#"{"op":"put","key":"k","value":"v","acks":"ALL"}"#,
+        r#"{"op":"wait","for":"KEY","key":"k"}"#,
+    ] {
+        assert_eq!(parse(line), parse(&line.to_lowercase()), "{line}");
+    }
+}
+
+#[test]
 fn a_long_field_is_refused_without_being_quoted() {
     for fields in [r#""member":"?""#, r#""timeout_ms":"?""#, r#""request":{"seq":"?"}"#] {
         let fields = fields.replace('?', &"x".repeat(100_000));

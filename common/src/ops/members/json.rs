@@ -165,11 +165,15 @@ impl<'de> Deserializer<'de> for Json<'de> {
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        words: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, value::Error> {
         match self {
-            Self::Text(text) => visitor.visit_enum(text.into_deserializer()),
+            Self::Text(text) => {
+                let known = words.iter().find(|word| word.eq_ignore_ascii_case(&text));
+                visitor
+                    .visit_enum(known.map_or(text, |word| Cow::Borrowed(*word)).into_deserializer())
+            }
             _ => Err(value::Error::invalid_type(Unexpected::Other("non-string value"), &visitor)),
         }
     }

@@ -76,21 +76,20 @@ impl Member for Context {
 impl Member for Acks {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
         #[derive(Deserialize)]
-        #[serde(rename_all = "lowercase")]
-        enum Word {
-            Majority,
-            All,
-        }
-        #[derive(Deserialize)]
         #[serde(untagged, expecting = "expected a positive number, majority or all")]
         enum Told {
             Nodes(NonZeroU32),
-            Word(Word),
+            Word(String),
         }
-        Ok(from.read(name)?.map(|told| match told {
-            Told::Nodes(nodes) => Self::Nodes(nodes.get()),
-            Told::Word(Word::Majority) => Self::Majority,
-            Told::Word(Word::All) => Self::All,
+        Ok(Some(match from.read(name)? {
+            None => return Ok(None),
+            Some(Told::Nodes(nodes)) => Self::Nodes(nodes.get()),
+            Some(Told::Word(word)) => match word.parse() {
+                Ok(word @ (Self::Majority | Self::All)) => word,
+                Ok(Self::Nodes(_)) | Err(_) => {
+                    return Err(from.wrong(name, "expected a positive number, majority or all"));
+                }
+            },
         }))
     }
 
