@@ -20,6 +20,7 @@ macro_rules! words {
 }
 
 pub(crate) mod command;
+mod doubts;
 pub(crate) mod habits;
 
 use std::ffi::OsString;
@@ -28,11 +29,15 @@ use std::time::Duration;
 use clap::builder::{FalseyValueParser, NonEmptyStringValueParser};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{
+    ArgMatches, Args as ClapArgs, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum,
+};
 use common::clock::Dot;
 use common::clock::context::Context;
 use common::key::check_prefix;
 use common::sizes::VALUE_BYTES_MAX;
+use distdb_input::variables::Variables;
+use distdb_input::{duration, flags, size};
 use serde::{Deserialize, Serialize};
 
 use crate::args::command::jobs::{Push, Queue};
@@ -48,6 +53,11 @@ pub(crate) struct Args {
     pub(crate) globals: Globals,
     #[command(subcommand)]
     pub(crate) command: Command,
+    /// Warnings about what may be meant otherwise.
+    #[arg(skip)]
+    pub(crate) doubts: Vec<String>,
+    #[arg(skip)]
+    pub(crate) variables: Variables,
 }
 
 /// The flags of all commands, before or after the command.
@@ -144,16 +154,27 @@ pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<Args, Refus
 
 /// Reads a command line; `Err` is what clap has to say: a mistake, or the version.
 pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
-    let read = |definition| without_variables(definition, words).try_get_matches_from(words);
-    let matches = match read(narrowed(words)).or_else(|_| read(Args::command())) {
+    let definition = narrowed(words);
+    let variables = Variables::read(&definition, words, &[]);
+    let mut definition = variables.apply(definition);
+    let matches = definition.try_get_matches_from_mut(words).or_else(|_| {
+        definition = variables.apply(Args::command());
+        read_in_any_case(&mut definition, words)
+    });
+    let matches = match matches.map_err(|error| variables.blame(error)) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            return Ok(Args { globals: Globals::default(), command: Command::Help(help(words)) });
+            let (globals, doubts) = Default::default();
+            return Ok(Args { globals, command: Command::Help(help(words)), doubts, variables });
         }
         other => other?,
     };
     let mut args = Args::from_arg_matches(&matches)?;
     let is_default = matches.value_source("timeout") == Some(ValueSource::DefaultValue);
-    args.globals.is_timeout_given = !is_default;
+    args.globals.is_timeout_given = !is_default || variables.has("DISTDB_TIMEOUT");
+    if !matches!(args.command, Command::Complete { .. }) {
+        args.doubts = [variables.doubts(), doubts::of(&definition, &matches, &variables)].concat();
+    }
+    args.variables = variables;
     args.globals.host.take_if(|_| matches!(args.command, Command::Bridge));
     if let Some(source) = source(&mut args.command) {
         // Behind `--` nothing has a special meaning: `put KEY -- "$value"` must store a `-` too.
@@ -161,6 +182,22 @@ pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
         source.is_literal = source.value.is_some() && literals.last() == source.value.as_ref();
     }
     Ok(args)
+}
+
+/// Enumerations ignore case. That takes building the flags of all commands, so it is done only
+/// after a value was refused.
+fn read_in_any_case(
+    definition: &mut clap::Command,
+    words: &[OsString],
+) -> clap::error::Result<ArgMatches> {
+    match definition.try_get_matches_from_mut(words) {
+        Err(error) if error.kind() == ErrorKind::InvalidValue => {
+            definition.build();
+            *definition = flags::ignoring_case(std::mem::take(definition));
+            definition.try_get_matches_from_mut(words)
+        }
+        outcome => outcome,
+    }
 }
 
 /// What `-h` or `--help` asks about: the commands before it.
@@ -177,13 +214,28 @@ fn help(words: &[OsString]) -> Help {
 pub(crate) struct CommandReader {
     /// Kept, because it takes much longer to be made than a line to be read.
     definition: clap::Command,
+    /// The warnings so far, each once, and how many of them were taken.
+    doubts: Vec<String>,
+    doubts_taken: usize,
 }
+
+/// A script that makes one mistake makes it in each line.
+const DOUBTS_MAX: usize = 10;
 
 impl CommandReader {
     pub(crate) fn new() -> Self {
         let definition = clap::Command::new("batch").no_binary_name(true).disable_help_flag(true);
         let definition = definition.disable_help_subcommand(true).subcommand_required(true);
-        Self { definition: Command::augment_subcommands(definition) }
+        Self {
+            definition: Command::augment_subcommands(definition),
+            doubts: Vec::new(),
+            doubts_taken: 0,
+        }
+    }
+
+    /// The warnings that are new since the last call.
+    pub(crate) fn take_doubts(&mut self) -> &[String] {
+        &self.doubts[std::mem::replace(&mut self.doubts_taken, self.doubts.len())..]
     }
 
     pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, Problem> {
@@ -207,17 +259,22 @@ impl CommandReader {
     }
 
     fn read_any(&mut self, words: Vec<OsString>) -> Result<Command, Problem> {
-        let mut matches = self.definition.try_get_matches_from_mut(&words);
+        let mut matches = read_in_any_case(&mut self.definition, &words);
         if matches.is_err()
             && let Some(translation) = habits::translate(&words)
         {
             // A batch prints no hints.
             let whole =
                 |it: Problem| Problem::usage(format!("{it}; {}", it.hint.as_deref().unwrap_or("")));
-            matches = self.definition.try_get_matches_from_mut(translation.map_err(whole)?);
+            matches = read_in_any_case(&mut self.definition, &translation.map_err(whole)?);
         }
-        let command = matches.and_then(|mut all| Command::from_arg_matches_mut(&mut all));
-        command.map_err(|error| problem(&error))
+        let mut matches = matches.map_err(|error| problem(&error))?;
+        for doubt in doubts::of(&self.definition, &matches, &Variables::default()) {
+            if self.doubts.len() < DOUBTS_MAX && !self.doubts.contains(&doubt) {
+                self.doubts.push(doubt);
+            }
+        }
+        Command::from_arg_matches_mut(&mut matches).map_err(|error| problem(&error))
     }
 }
 
@@ -244,24 +301,6 @@ fn narrowed(words: &[OsString]) -> clap::Command {
     root.disable_help_subcommand(true).subcommand_required(true).subcommands(named)
 }
 
-/// The definition, without the variables of flags that are given: clap would refuse a bad
-/// variable although the flag beats it.
-fn without_variables(definition: clap::Command, words: &[OsString]) -> clap::Command {
-    let flags: Vec<_> = words.iter().take_while(|word| *word != "--").collect();
-    let is_given = |arg: &clap::Arg| {
-        let long = arg.get_long().map(|long| format!("--{long}"));
-        let short = arg.get_short().map(|short| format!("-{short}"));
-        let mut forms = [long, short].into_iter().flatten();
-        forms.any(|form| flags.iter().any(|flag| flag.to_string_lossy().starts_with(&form)))
-    };
-    // One that is empty is not set: scripts have many of these.
-    let is_blank = |arg: &clap::Arg| {
-        arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty())
-    };
-    let is_unused = |arg: &clap::Arg| is_given(arg) || is_blank(arg);
-    definition.mut_args(|arg| if is_unused(&arg) { arg.env(None) } else { arg })
-}
-
 /// What is wrong with a command line that clap refused, as one line.
 pub(crate) fn problem(error: &clap::Error) -> Problem {
     let is_missing =
@@ -283,27 +322,22 @@ pub(crate) fn problem(error: &clap::Error) -> Problem {
 
 /// Whether a command line that could not be read asks for JSON all the same.
 pub(crate) fn wants_json(words: &[OsString]) -> bool {
-    let is_json = |value: &OsString| value == "json";
+    let is_json = |value: &OsString| value.eq_ignore_ascii_case("json");
     let flags = words.iter().zip(words.iter().skip(1));
     let mut flags = flags.filter(|(flag, _)| *flag == "-o" || *flag == "--output");
     flags.any(|(_, value)| is_json(value))
-        || words.iter().any(|word| word == "-ojson" || word == "--output=json")
+        || words
+            .iter()
+            .any(|word| ["-ojson", "--output=json"].iter().any(|it| word.eq_ignore_ascii_case(it)))
         || std::env::var_os("DISTDB_OUTPUT").is_some_and(|value| is_json(&value))
 }
 
 /// Nobody waits longer than that; and clocks can be added to it.
 const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
-/// As timeout(1) and flock(1) have it, a number alone is of seconds.
 fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let duration = if is_number {
-        text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
-    } else {
-        humantime::parse_duration(text).ok()
-    };
-    let duration = duration.ok_or("expected a duration such as 5, 5s, 250ms, 2m or 1h")?;
-    if duration > DURATION_MAX { Err("must be at most one year".to_owned()) } else { Ok(duration) }
+    let duration = Some(duration::read(text)?).filter(|it| *it <= DURATION_MAX);
+    duration.ok_or_else(|| duration::refusal(text, "must be at most one year"))
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -323,12 +357,14 @@ fn ttl(text: &str) -> Result<Duration, String> {
 
 /// A duration that may be below zero, in milliseconds.
 fn offset(text: &str) -> Result<i64, String> {
+    let text = text.trim();
     let (is_negative, length) = match text.strip_prefix('-') {
         Some(length) => (true, length),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
     let wrong = "expected a duration with an optional sign, such as 1h, -1h or 0s";
-    let length = duration_or_zero(length).map_err(|_| wrong)?;
+    duration::read(length).map_err(|_| wrong)?;
+    let length = duration_or_zero(length)?;
     let ms = i64::try_from(length.as_millis()).map_err(|_| wrong)?;
     Ok(if is_negative { -ms } else { ms })
 }
@@ -357,22 +393,13 @@ fn key_prefix(text: &str) -> Result<String, String> {
 const KEY_PREFIX_BYTES_MAX: usize = 1_000;
 
 fn value_size(text: &str) -> Result<usize, String> {
-    let size = size(text)?;
-    if size > VALUE_BYTES_MAX { Err("must be at most 1M".to_owned()) } else { Ok(size) }
+    let size = usize::try_from(size::read(text)?).ok().filter(|size| *size <= VALUE_BYTES_MAX);
+    size.ok_or_else(|| "must be at most 1M".to_owned())
 }
 
 fn rate(text: &str) -> Result<u32, String> {
-    u32::try_from(size(text)?).map_err(|_| "must be below 4096M".to_owned())
-}
-
-fn size(text: &str) -> Result<usize, String> {
-    let (digits, unit) = match text.strip_suffix(['K', 'M']) {
-        Some(digits) if text.ends_with('K') => (digits, 1 << 10),
-        Some(digits) => (digits, 1 << 20),
-        None => (text, 1),
-    };
-    let size = digits.parse::<usize>().ok().and_then(|digits| digits.checked_mul(unit));
-    size.ok_or_else(|| "expected a size such as 256, 64K or 1M".to_owned())
+    u32::try_from(size::read(text.trim().trim_end_matches("/s"))?)
+        .map_err(|_| "must be below 4096M".to_owned())
 }
 
 #[cfg(test)]

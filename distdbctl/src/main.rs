@@ -44,7 +44,7 @@ fn main() -> ExitCode {
     if let Some(exit) = stage::run(&words) {
         return exit.into();
     }
-    let args = match args::read_or_translate(&mut words) {
+    let mut args = match args::read_or_translate(&mut words) {
         Ok(args) => args,
         Err(_) if words.len() == 1 && !args::wants_json(&words) => {
             return output::overview().into();
@@ -55,7 +55,9 @@ fn main() -> ExitCode {
     let mut output = Output::new(&args.globals);
     let guesses = Guesses::new(&args, &words, &output);
     guesses.warn_before(&output);
-    let outcome = cmd::run(args, &mut output);
+    args.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+    let variables = std::mem::take(&mut args.variables);
+    let outcome = cmd::run(args, &mut output).map_err(|problem| problem.naming(&variables));
     connection::remote::give_up();
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));
     if let Ok(exit) = outcome {

@@ -49,9 +49,10 @@ pub(crate) fn several(globals: &Globals) -> Result<Vec<PathBuf>, Problem> {
         Ok(name) => Ok(runtime_dir.join(name.as_str()).join(SOCKET)),
         // An address, or a login.
         Err(error) if name.contains(['@', ':']) => {
-            Err(Problem::usage(error.to_string()).with_hint(elsewhere(habits::host_of(name))))
+            Err(Problem::usage(format!("--node: {error}"))
+                .with_hint(elsewhere(habits::host_of(name))))
         }
-        Err(error) => Err(Problem::usage(error.to_string())),
+        Err(error) => Err(Problem::usage(format!("--node: {error}"))),
     };
     names.into_iter().map(path_of).collect()
 }

@@ -5,6 +5,7 @@ use std::num::NonZeroU64;
 
 use common::identity::NodeName;
 use common::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_input::variables::Variables;
 use serde::Serialize;
 
 use crate::exit::Exit;
@@ -121,6 +122,20 @@ impl Problem {
     #[must_use]
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into().into_boxed_str());
+        self
+    }
+
+    /// Adds the variables behind the flags and paths that the client's own message mentions.
+    #[must_use]
+    pub(crate) fn naming(mut self, variables: &Variables) -> Self {
+        use OwnCode::{Ambiguous, Configuration, Input, NoDaemon, Output, UnknownNode, Usage};
+        if let Code::Own(
+            Usage | NoDaemon | UnknownNode | Ambiguous | Configuration | Input | Output,
+        ) = self.code
+            && let Some(sources) = variables.sources(&self.message)
+        {
+            self.message += &format!(" ({sources})");
+        }
         self
     }
 

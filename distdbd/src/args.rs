@@ -1,20 +1,23 @@
 //! The command line, and the settings that follow from it.
 
+pub(crate) mod address;
+
 use std::env;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, ValueEnum};
-use common::cluster::hello::is_address;
 use common::config::Keeping;
 use common::identity::NodeName;
 use common::modes::Mode;
 use common::ops::keys::Moment;
 use common::sizes::SEGMENT_BYTES_MIN;
-use common::time::read_unix_ms;
+use distdb_input::time::Clock;
+use distdb_input::variables::Variables;
+use distdb_input::{duration, flags, size};
 
 /// The flags that `-h` shows.
 const EVERYDAY: [&str; 6] = ["node", "listen", "bootstrap", "join", "advertise", "data_dir"];
@@ -51,7 +54,7 @@ pub(crate) struct Args {
 
     /// The address to listen on for peers; port 0 takes the previous port or a free one, and writes it
     /// to RUNTIME/NAME/peer.addr
-    #[arg(long, env = "DISTDB_LISTEN", value_name = "HOST:PORT")]
+    #[arg(long, env = "DISTDB_LISTEN", value_name = "HOST:PORT", value_parser = address::listen)]
     pub(crate) listen: String,
 
     /// Found a new cluster of one node, if the data directory is empty
@@ -72,17 +75,17 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_RESTORE", value_name = "PATH")]
     pub(crate) restore: Option<PathBuf>,
 
-    /// The moment to restore: a revision, '10 min ago', 2026-01-31T12:00:00Z or @SECONDS [default: the
-    /// newest]
-    #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", requires = "restore", value_parser = moment)]
+    /// The moment to restore: a revision, '10 min ago', '2026-01-31 12:00 local', 2026-01-31T12:00:00Z
+    /// or @SECONDS; without a zone, UTC [default: the newest]
+    #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", allow_hyphen_values = true, value_parser = moment)]
     pub(crate) at: Option<Moment>,
 
     /// Exit when the backup is restored, and its hash was compared
-    #[arg(long, env = "DISTDB_RESTORE_ONLY", requires = "restore", value_parser = switch)]
+    #[arg(long, env = "DISTDB_RESTORE_ONLY", value_parser = switch)]
     pub(crate) restore_only: bool,
 
     /// The address that peers connect to, if it is not --listen
-    #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = reachable)]
+    #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = address::reachable)]
     pub(crate) advertise: Option<String>,
 
     /// The data directory of this node [default: $DISTDB_DATA_DIR/NAME, else /var/lib/distdb/NAME for
@@ -164,7 +167,7 @@ pub(crate) struct Args {
     pub(crate) log: LogFormat,
 
     /// The log level
-    #[arg(long, env = "DISTDB_LOG_LEVEL", value_name = "LEVEL", default_value = "info")]
+    #[arg(long, env = "DISTDB_LOG_LEVEL", value_name = "LEVEL", default_value = "info", value_parser = level)]
     pub(crate) log_level: tracing::Level,
 
     /// Log reads and writes that take longer, with the time of each stage; one line a second at most
@@ -172,7 +175,7 @@ pub(crate) struct Args {
     pub(crate) slow_request: Duration,
 
     /// Serve metrics for Prometheus at /metrics; only on 127.0.0.1, unless an IP address is given
-    #[arg(long, env = "DISTDB_METRICS", value_name = "[IP:]PORT", value_parser = local_address)]
+    #[arg(long, env = "DISTDB_METRICS", value_name = "[IP:]PORT", value_parser = address::local)]
     pub(crate) metrics: Option<SocketAddr>,
 
     /// Write all events to this file, one JSON object per line, to compare them with the specification.
@@ -184,7 +187,7 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_ENABLE_FAULTS", value_parser = switch)]
     pub(crate) enable_faults: bool,
 
-    /// Only check flags and environment, and exit with 0 or 78
+    /// Only check the settings and the files that they name, change nothing, and exit with 0 or 78
     #[arg(long)]
     pub(crate) check_config: bool,
 }
@@ -237,56 +240,46 @@ fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
-fn moment(text: &str) -> Result<Moment, String> {
-    let time = |_| read_unix_ms(text, SystemTime::now()).map_err(|it| it + ", or a revision");
-    text.parse().map(Moment::Revision).or_else(|error| time(error).map(Moment::UnixMs))
-}
-
-fn address(text: &str) -> Result<String, String> {
-    if is_address(text) { Ok(text.to_owned()) } else { Err("expected HOST:PORT".to_owned()) }
-}
-
-fn local_address(text: &str) -> Result<SocketAddr, String> {
-    let port = text.trim_start_matches("localhost:").trim_start_matches(':');
-    let address = text.parse().or_else(|_| format!("127.0.0.1:{port}").parse());
-    address.map_err(|_| "expected PORT or IP:PORT".to_owned())
-}
-
-/// Parses an address that others can dial.
-fn reachable(text: &str) -> Result<String, String> {
-    let address = address(text)?;
-    match address.parse::<SocketAddr>() {
-        Ok(every) if every.ip().is_unspecified() => {
-            Err("that is a wildcard address; use one that peers can reach".to_owned())
-        }
-        Ok(_) | Err(_) => Ok(address),
+fn level(text: &str) -> Result<tracing::Level, String> {
+    // These are the names of syslog and journalctl.
+    match text.to_ascii_lowercase().as_str() {
+        "warning" => Ok(tracing::Level::WARN),
+        "err" => Ok(tracing::Level::ERROR),
+        other => other.parse().map_err(|_| "expected error, warn, info, debug or trace".to_owned()),
     }
 }
 
-/// Parses a duration. A plain number means seconds, as in distdbctl.
-fn time_span(text: &str) -> Result<Duration, String> {
-    match text.parse::<u32>() {
-        Ok(seconds) => Ok(Duration::from_secs(seconds.into())),
-        Err(_) => humantime::parse_duration(text).map_err(|error| error.to_string()),
+fn moment(text: &str) -> Result<Moment, String> {
+    read_moment(text).map(|(moment, _)| moment)
+}
+
+/// A moment, and the warnings about it.
+fn read_moment(text: &str) -> Result<(Moment, Vec<String>), String> {
+    let clock = Clock::system();
+    match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
+        Some(revision) => {
+            Ok((Moment::Revision(revision), Vec::from_iter(clock.revision_doubt(revision))))
+        }
+        None => clock.read(text).map(|it| (Moment::UnixMs(it.unix_ms), it.doubts)),
     }
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let duration = time_span(text)?;
+    let duration = duration::read(text)?;
     if (Duration::from_millis(1)..=Duration::from_secs(3_600)).contains(&duration) {
         Ok(duration)
     } else {
-        Err("expected a duration from 1ms to 1h".to_owned())
+        Err(duration::refusal(text, "expected a duration from 1ms to 1h"))
     }
 }
 
 /// Parses how long history is kept.
 fn age(text: &str) -> Result<Duration, String> {
-    let age = time_span(text)?;
+    let age = duration::read(text)?;
     if (Duration::from_secs(1)..=AGE_MAX).contains(&age) {
         Ok(age)
     } else {
-        Err("expected a duration from 1s to 1y".to_owned())
+        Err(duration::refusal(text, "expected a duration from 1s to 1y"))
     }
 }
 
@@ -294,22 +287,15 @@ fn age(text: &str) -> Result<Duration, String> {
 const AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 fn segment_size(text: &str) -> Result<u64, String> {
-    match size(text) {
-        Ok(bytes) if (SEGMENT_BYTES_MIN..=1 << 30).contains(&bytes) => Ok(bytes),
-        Ok(_) | Err(_) => Err("expected a size from 64K to 1G, such as 16M".to_owned()),
+    match size::read(text)? {
+        bytes if (SEGMENT_BYTES_MIN..=1 << 30).contains(&bytes) => Ok(bytes),
+        _ => Err("expected a size from 64K to 1G, such as 16M".to_owned()),
     }
 }
 
-/// Parses a size: a number, optionally with `K`, `M` or `G` for a power of 1,024.
 fn size(text: &str) -> Result<u64, String> {
-    let (digits, unit) = match text.as_bytes().last() {
-        Some(b'K') => (&text[..text.len() - 1], 1 << 10),
-        Some(b'M') => (&text[..text.len() - 1], 1 << 20),
-        Some(b'G') => (&text[..text.len() - 1], 1 << 30),
-        Some(_) | None => (text, 1),
-    };
-    let bytes = digits.parse::<u64>().ok().and_then(|number| number.checked_mul(unit));
-    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "expected a size such as 256M".to_owned())
+    let bytes = size::read(text)?;
+    if bytes > 0 { Ok(bytes) } else { Err("expected a size above 0, such as 256M".to_owned()) }
 }
 
 fn octal(text: &str) -> Result<u32, String> {
@@ -333,6 +319,11 @@ impl Args {
 
     /// Checks the rules that involve more than one flag.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(self.restore.is_some() || self.at.is_none(), "--at needs --restore PATH");
+        anyhow::ensure!(
+            self.restore.is_some() || !self.restore_only,
+            "--restore-only needs --restore PATH"
+        );
         anyhow::ensure!(
             self.election_timeout >= self.heartbeat_interval * 3,
             "--election-timeout {} must be at least three times --heartbeat-interval {}",
@@ -340,35 +331,75 @@ impl Args {
             humantime::format_duration(self.heartbeat_interval),
         );
         // An address that can't be resolved yet may be when it is needed.
-        let bound = self.listen.to_socket_addrs();
-        let is_every = bound.is_ok_and(|mut all| all.any(|it| it.ip().is_unspecified()));
+        let bound: Vec<_> = self.listen.to_socket_addrs().into_iter().flatten().collect();
+        let is_every = bound.iter().any(|it| it.ip().is_unspecified());
         anyhow::ensure!(
             self.advertise.is_some() || !is_every,
             "--listen {} is a wildcard address; add --advertise HOST:PORT with one that \
              peers can reach",
             self.listen,
         );
+        let is_shared = |metrics: SocketAddr| {
+            let overlaps = |it: &SocketAddr| {
+                let is_any = it.ip().is_unspecified() || metrics.ip().is_unspecified();
+                *it == metrics
+                    || (is_any && it.is_ipv4() == metrics.is_ipv4() && it.port() == metrics.port())
+            };
+            metrics.port() != 0 && bound.first().is_some_and(overlaps)
+        };
+        anyhow::ensure!(
+            !self.metrics.is_some_and(is_shared),
+            "--listen and --metrics have the same port; give --metrics another, such as 9101"
+        );
         Ok(())
     }
 }
 
-/// Reads command line and environment. An empty variable counts as not set: unit files have many of
-/// these.
-pub(crate) fn read<A: FromArgMatches>(
-    command: clap::Command,
-    words: impl Iterator<Item = OsString>,
-) -> Result<A, clap::Error> {
-    let is_blank = |name: &OsStr| env::var_os(name).is_some_and(|value| value.is_empty());
-    let mut command = command.mut_args(|arg| {
+/// What the command line and the environment say.
+pub(crate) struct Settings<A> {
+    pub(crate) read: Result<A, clap::Error>,
+    /// Warnings about what may be meant otherwise.
+    pub(crate) doubts: Vec<String>,
+    pub(crate) variables: Variables,
+}
+
+/// Reads command line and environment.
+pub(crate) fn read<A: FromArgMatches>(command: clap::Command, words: &[OsString]) -> Settings<A> {
+    let variables = Variables::read(&command, words, &[("DISTDB_DATA_DIR", "data-dir")]);
+    let mut command = flags::ignoring_case(command).mut_args(|arg| {
         let is_rare = arg.get_env().is_some() || arg.get_id() == "check_config";
         let is_rare = is_rare && !EVERYDAY.contains(&arg.get_id().as_str());
-        let arg = if arg.get_env().is_some_and(is_blank) { arg.env(None) } else { arg };
         arg.hide_short_help(is_rare).hide_env_values(true)
     });
+    // The help names all variables.
+    if !words.iter().any(|word| word == "-h" || word == "--help") {
+        command = variables.apply(command);
+    }
     if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
         command = command.term_width(80);
     }
-    A::from_arg_matches(&command.try_get_matches_from(words)?)
+    let mut doubts = variables.doubts();
+    let matches = command.try_get_matches_from_mut(words).map_err(|it| variables.blame(it));
+    let read = matches.and_then(|matches| {
+        doubts.extend(flags::doubts(&command, &matches, &variables, &doubts_about));
+        A::from_arg_matches(&matches)
+    });
+    Settings { read, doubts, variables }
+}
+
+/// etcd counts its timeouts in milliseconds, and its history in hours.
+fn doubts_about(arg: &clap::Arg, text: &str) -> Vec<String> {
+    Vec::from_iter(match arg.get_id().as_str() {
+        "at" => return read_moment(text).map(|(_, doubts)| doubts).unwrap_or_default(),
+        "heartbeat_interval" | "slow_request" => duration::milliseconds_doubt(text, 10),
+        "election_timeout" => duration::milliseconds_doubt(text, 50),
+        "history_age" => {
+            let few = duration::bare_seconds(text).filter(|seconds| *seconds < 60);
+            few.map(|seconds| duration::unit_doubt(seconds, "h"))
+        }
+        "quota" | "history_size" => size::unit_doubt(text),
+        _ => None,
+    })
 }
 
 #[cfg(test)]

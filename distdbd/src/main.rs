@@ -6,7 +6,7 @@
 //! - [`control`] is the Unix socket for clients, [`peers`] the TCP port and the links.
 //! - [`tls`] encrypts the links and shows who is at their ends; [`proof`] shows who is invited.
 //! - [`start`] decides between resuming, founding and joining; [`restore`] founds from a backup, and
-//!   [`recover`] continues without the majority.
+//!   [`recover`] continues without the majority; [`preflight`] only checks whether a start would work.
 //! - [`disk`] has the files of a node, [`upkeep`] writes snapshots in the background, and [`place`]
 //!   finds the directories.
 //! - [`process`] and [`watchdog`] deal with systemd and shells, [`witness`] and [`logging`] with logs
@@ -26,6 +26,7 @@ mod logging;
 mod meter;
 mod peers;
 mod place;
+mod preflight;
 mod process;
 mod proof;
 mod recorder;
@@ -58,7 +59,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::args::{Args, Fsync};
+use crate::args::{Args, Fsync, Settings};
 use crate::control::clients::Clients;
 use crate::control::socket::{self, Access, Socket};
 use crate::control::{ClientInput, Control};
@@ -85,31 +86,31 @@ use crate::witness::Witness;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    EndSignals::defer_hangup();
     let mut words: Vec<_> = std::env::args_os().collect();
     let has_step = words.iter().any(|word| word == "--plan" || word == "--apply");
     let at = words.windows(2).position(|pair| pair[0] != "--node" && pair[1] == "recover");
     if let Some(at) = at.filter(|at| *at == 0 || has_step) {
         words.remove(at + 1);
-        let command = Recover::command()
-            .mut_arg("listen", |it| it.required(false).default_value("").hide(true));
-        return conclude(
-            args::read(command, words.into_iter()),
-            |it: &Recover| &it.args,
-            Recover::run,
-        );
+        let command = Recover::command().mut_arg("listen", |it| {
+            let any = clap::value_parser!(String);
+            it.required(false).default_value("").value_parser(any).hide(true)
+        });
+        return conclude(args::read(command, &words), |it: &Recover| &it.args, Recover::run);
     }
-    conclude(args::read(Args::command(), words.into_iter()), |args| args, run)
+    conclude(args::read(Args::command(), &words), |args| args, run)
 }
 
 /// Runs what the command line asks for, and says why it has failed.
 fn conclude<A>(
-    read: Result<A, clap::Error>,
+    Settings { read, doubts, variables }: Settings<A>,
     args_of: fn(&A) -> &Args,
     run: fn(&A) -> Result<(), Failure>,
 ) -> ExitCode {
     let asked = match read {
         Ok(asked) => asked,
         Err(error) if error.use_stderr() => {
+            doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
             logging::last_words(&error.to_string());
             return ExitCode::from(78);
         }
@@ -120,6 +121,7 @@ fn conclude<A>(
         }
     };
     logging::start(args_of(&asked));
+    doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&asked)));
     let failure = match outcome {
         Ok(Ok(())) => return ExitCode::SUCCESS,
@@ -128,7 +130,14 @@ fn conclude<A>(
             "this is a bug in distdbd; please report it with the panic message above"
         )),
     };
-    logging::last_words(&format!("distdbd: {:#}\n", failure.error()));
+    let mut message = format!("{:#}", failure.error());
+    if let Failure::Configuration(_) | Failure::Unready(_) = failure
+        && let Some(sources) = variables.sources(&message)
+    {
+        let gap = if message.contains('\n') { "\n  " } else { " " };
+        message += &format!("{gap}({sources})");
+    }
+    logging::last_words(&format!("distdbd: {message}\n"));
     failure.exit_code()
 }
 
@@ -144,7 +153,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let descriptors = Descriptors::take().map_err(Failure::Configuration)?;
     let seeds = start::seeds(args, &data_dir).map_err(Failure::Configuration)?;
     if args.check_config {
-        return disk::former::check(&data_dir);
+        return preflight::check(args, &data_dir, (&socket_path, &access), &seeds);
     }
     let start = restore::open(args, &data_dir, &seeds)?;
     if args.restore_only {
@@ -291,7 +300,7 @@ async fn serve(
     let disk_bytes = storage.disk().total_bytes();
     let mut node = core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
     let witness = Witness::new(args.node.clone(), node.hello().node, args.trace.as_deref())
-        .context("can't open the trace file")
+        .context("can't open the trace file of --trace")
         .map_err(Failure::at_start)?;
     node.hear(witness.clock());
     let faults = Faults::new(args.enable_faults);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use nix::libc::O_NOFOLLOW;
+use nix::unistd::{AccessFlags, eaccess};
 
 use crate::args::Args;
 use crate::control::users::is_privileged;
@@ -59,19 +60,50 @@ impl SocketDir {
         for directory in [path.parent().unwrap_or(&path), &path] {
             // It is created first, or somebody else could do that after the check.
             create(directory, 0o755)?;
-            for found in [directory.symlink_metadata()?, directory.metadata()?] {
-                ensure!(
-                    is_privileged(found.uid()),
-                    "{} belongs to uid {}, who could replace the socket; use a runtime directory \
-                     of root or of the daemon's user",
-                    directory.display(),
-                    found.uid(),
-                );
-            }
+            check_owner(directory)?;
         }
         let lock = take(&path, 0o755)?;
         Ok(Self { path, _lock: lock })
     }
+
+    /// Checks that [`Self::open`] would work, apart from the lock.
+    pub(crate) fn check(path: &Path) -> anyhow::Result<()> {
+        let directories = [path.parent().unwrap_or(path), path];
+        directories.into_iter().filter(|it| it.exists()).try_for_each(check_owner)?;
+        check_takeable(path)
+    }
+}
+
+fn check_owner(directory: &Path) -> anyhow::Result<()> {
+    for found in [directory.symlink_metadata()?, directory.metadata()?] {
+        ensure!(
+            is_privileged(found.uid()),
+            "{} belongs to uid {}, who could replace the socket; use a runtime directory of root \
+             or of the daemon's user",
+            directory.display(),
+            found.uid(),
+        );
+    }
+    Ok(())
+}
+
+/// Checks that [`take`] would work, apart from the lock.
+pub(crate) fn check_takeable(path: &Path) -> anyhow::Result<()> {
+    let mut existing = path.ancestors().filter(|it| it.symlink_metadata().is_ok());
+    let nearest = existing.next().unwrap_or(Path::new("."));
+    let failure = || format!("can't use {} as a directory", path.display());
+    check_writable(nearest).with_context(|| nearest.display().to_string()).with_context(failure)?;
+    check_lock_file(&path.join(LOCK))
+}
+
+/// Checks that this is a directory in which files can be created.
+pub(crate) fn check_writable(directory: &Path) -> io::Result<()> {
+    Ok(eaccess(&directory.join("."), AccessFlags::W_OK | AccessFlags::X_OK)?)
+}
+
+fn check_lock_file(file: &Path) -> anyhow::Result<()> {
+    ensure!(!file.is_symlink(), "{} is a symbolic link; remove it", file.display());
+    Ok(())
 }
 
 /// Gives a short file this content. A link in its place is replaced, not followed.
@@ -98,7 +130,7 @@ pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
     let shown = path.display();
     create(path, mode)?;
     let file = path.join(LOCK);
-    ensure!(!file.is_symlink(), "{} is a symbolic link; remove it", file.display());
+    check_lock_file(&file)?;
     let lock = OpenOptions::new()
         .create(true)
         .truncate(false)

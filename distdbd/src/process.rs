@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use common::storage::is_full;
+use nix::sys::signal::{SIGHUP, SigSet};
 use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -83,10 +84,18 @@ pub(crate) struct EndSignals {
 }
 
 impl EndSignals {
+    /// Keeps SIGHUP pending until [`Self::listen`], which the same thread must call. Before that,
+    /// a long recovery or restore may run.
+    pub(crate) fn defer_hangup() {
+        SigSet::from(SIGHUP).thread_block().expect("the arguments are valid");
+    }
+
     pub(crate) fn listen() -> std::io::Result<Self> {
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
-        Ok(Self { terminate, interrupt, hangup: signal(SignalKind::hangup())? })
+        let hangup = signal(SignalKind::hangup())?;
+        SigSet::from(SIGHUP).thread_unblock()?;
+        Ok(Self { terminate, interrupt, hangup })
     }
 
     /// Waits for the next signal, and returns its name. A node outlives the terminal that started it.

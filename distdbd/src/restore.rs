@@ -25,19 +25,9 @@ use crate::start::{self, Start};
 
 /// Opens the data directory. If it is empty and there is a backup to restore, fills it first.
 pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Failure> {
-    let Some(backup) = &args.restore else { return start::open(args, path, seeds) };
-    if path.join(RECORD).exists() {
-        former::check(path)?;
-        let why = format!("{} is not empty, so the backup is not restored", path.display());
-        if args.restore_only {
-            return Err(Failure::Configuration(anyhow!(why)));
-        }
-        tracing::warn!("--restore is ignored: {why}");
+    let Some((Restored { contents, reached, .. }, doubts)) = wanted(args, path)? else {
         return start::open(args, path, seeds);
-    }
-    let restored =
-        read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
-    let (Restored { contents, reached, .. }, doubts) = restored.map_err(Failure::Configuration)?;
+    };
     let (hash, revision) = (contents.hash(), contents.state.revision);
     let mut contents = write(args, path, contents, reached)?;
     // What counts is what the files hold.
@@ -62,6 +52,30 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
     }
     start.found.broadcast = contents.broadcast;
     Ok(start)
+}
+
+/// Restores the backup only in memory.
+pub(crate) fn check(args: &Args, path: &Path) -> Result<(), Failure> {
+    let doubts = wanted(args, path)?.map(|(_, doubts)| doubts);
+    doubts.iter().flatten().for_each(|doubt| tracing::warn!("{doubt}"));
+    Ok(())
+}
+
+/// Reads the backup, if there is one and the data directory is empty.
+fn wanted(args: &Args, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, Failure> {
+    let Some(backup) = &args.restore else { return Ok(None) };
+    if path.join(RECORD).exists() {
+        former::check(path)?;
+        let why = format!("{} is not empty, so the backup is not restored", path.display());
+        if args.restore_only {
+            return Err(Failure::Configuration(anyhow!(why)));
+        }
+        tracing::warn!("--restore is ignored: {why}");
+        return Ok(None);
+    }
+    let restored =
+        read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
+    restored.map(Some).map_err(Failure::Configuration)
 }
 
 fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {

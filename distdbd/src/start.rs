@@ -11,7 +11,7 @@ use common::node::files::{RECORD, Scanned, Storage};
 use common::sizes::SEGMENT_BYTES_MIN;
 use common::text::{self, unquoted};
 
-use crate::args::{Args, Fsync};
+use crate::args::{Args, Fsync, address};
 use crate::disk::keyring::Keyring;
 use crate::disk::{self, DataDir, in_place};
 use crate::peers::join::Seeds;
@@ -79,7 +79,8 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
             let wrong = || format!("--join: {word} is not ID.KEY@HOST:PORT");
             seeds.introduced.push(member.with_context(wrong)?);
             seeds.addresses.push(address.to_owned());
-        } else if is_address(word) {
+        } else if is_address(word) || word.contains("://") {
+            address::check(word).map_err(|why| anyhow!("--join: {word}: {why}"))?;
             seeds.addresses.push(word.to_owned());
         } else if word.len() < 40 && !word.starts_with("distdb") {
             bail!("--join: {word} is neither a token from distdbctl member invite nor HOST:PORT");
@@ -89,6 +90,20 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
     }
     seeds.addresses.extend(seeds.token.iter().flat_map(|token| token.addresses.clone()));
     Ok(seeds)
+}
+
+/// Checks that a node without data can create a cluster, or join one.
+pub(crate) fn check_way_in(args: &Args, seeds: &Seeds) -> Result<(), Failure> {
+    if args.bootstrap || seeds.token.is_some() {
+        return Ok(());
+    }
+    let (node, listen) = (&args.node, &args.listen);
+    Err(Failure::Configuration(anyhow!(
+        "the data directory is empty; create a cluster, or join one with a token from \
+         distdbctl member invite:\n  \
+         distdbd --node {node} --listen {listen} --bootstrap\n  \
+         distdbd --node {node} --listen {listen} --join TOKEN"
+    )))
 }
 
 /// Opens the data directory, and reads the node's files.
@@ -117,7 +132,6 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
         );
     }
     let (storage, mut found) = read(args, path)?;
-    let (node, listen) = (&args.node, &args.listen);
     let known = found.identity.as_ref().map(|identity| &identity.broadcast);
     match (known, &seeds.token) {
         (Some(known), Some(token)) if token.cluster != known.cluster => tracing::warn!(
@@ -125,22 +139,15 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
              it and start it with an empty data directory; its data stays in {}",
             path.display(),
         ),
-        (None, None) if !args.bootstrap => {
-            return Err(Failure::Configuration(anyhow!(
-                "the data directory is empty; create a cluster, or join one with a token from \
-                 distdbctl member invite:\n  \
-                 distdbd --node {node} --listen {listen} --bootstrap\n  \
-                 distdbd --node {node} --listen {listen} --join TOKEN"
-            )));
-        }
-        (_, _) => {}
+        (None, _) => check_way_in(args, seeds)?,
+        (Some(_), _) => {}
     }
     let own = known.and_then(|it| it.members.iter().find(|member| member.id == it.node));
     let keyring = Keyring::open(path, own.map(|member| member.keys))?;
     if known.is_none() && args.bootstrap {
         let cluster = ClusterId(rand::random());
         let (id, mode) = (keyring.first_id(), args.mode.into());
-        found.identity = Some(Identity::bootstrap(id, node.clone(), cluster, mode));
+        found.identity = Some(Identity::bootstrap(id, args.node.clone(), cluster, mode));
     }
     Ok(Start { storage, found, keyring })
 }

@@ -13,6 +13,8 @@ use common::observe::{Line, Observed};
 use common::time::micros;
 use serde::Deserialize;
 
+use crate::place;
+
 /// The beginning of every line.
 const BEGINNING: &[u8] = b"{\"v\":2,";
 
@@ -39,22 +41,20 @@ impl Trace {
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let mut file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        let length = file.seek(SeekFrom::End(0))?;
-        let tail_start = length.saturating_sub(2 * LINE_BYTES_MAX);
-        file.seek(SeekFrom::Start(tail_start))?;
-        let mut tail = Vec::new();
-        file.read_to_end(&mut tail)?;
-        let whole = tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-        // There is no complete line: either a process was killed while writing the first one, or
-        // the file is not ours.
-        if whole == 0 && !tail.iter().zip(BEGINNING).all(|(byte, ours)| byte == ours) {
-            return Err(no_trace());
-        }
-        let clock = clock_of(&tail[..whole])?;
-        let end = tail_start + whole as u64;
+        let (end, clock) = end_of(&mut file)?;
         file.set_len(end)?;
         file.seek(SeekFrom::Start(end))?;
         Ok(Self { file: BufWriter::new(file), seq: 0, clock })
+    }
+
+    /// Checks that [`Self::open`] would work.
+    pub(crate) fn check(path: &Path) -> io::Result<()> {
+        match OpenOptions::new().read(true).write(true).open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                place::check_writable(path.parent().unwrap_or(path))
+            }
+            opened => end_of(&mut opened?).map(drop),
+        }
     }
 
     pub(crate) fn write(
@@ -71,6 +71,22 @@ impl Trace {
         }
         self.file.flush()
     }
+}
+
+/// The end of the last complete line, and its Lamport clock.
+fn end_of(file: &mut File) -> io::Result<(u64, u64)> {
+    let length = file.seek(SeekFrom::End(0))?;
+    let tail_start = length.saturating_sub(2 * LINE_BYTES_MAX);
+    file.seek(SeekFrom::Start(tail_start))?;
+    let mut tail = Vec::new();
+    file.read_to_end(&mut tail)?;
+    let whole = tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+    // There is no complete line: either a process was killed while writing the first one, or the
+    // file is not ours.
+    if whole == 0 && !tail.iter().zip(BEGINNING).all(|(byte, ours)| byte == ours) {
+        return Err(no_trace());
+    }
+    Ok((tail_start + whole as u64, clock_of(&tail[..whole])?))
 }
 
 /// The Lamport clock in the last of these complete lines.

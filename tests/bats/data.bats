@@ -41,7 +41,8 @@ prepare() {
     expect 1 ctl get k --at '1h ago'
     expect 1 ctl get k --at '0s ago'
     expect 65 ctl get k --rev 99
-    expect 2 ctl get k --at yesterday
+    expect 1 ctl get k --at yesterday
+    expect 2 ctl get k --at soon
     expect 0 ctl list --rev 3
     [ "$output" = $'k\tsecond' ]
     expect 0 ctl revert k 3

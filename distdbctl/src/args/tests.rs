@@ -169,6 +169,42 @@ fn a_duration_without_a_unit_is_of_seconds() {
 }
 
 #[test]
+fn units_and_enumerations_ignore_case() {
+    for line in [
+        "get k -o JSON --read Stale --timeout 1H30M",
+        "mode set a/ CAUSAL --resolver Lww",
+        "access allow bob Read,WRITE",
+        "put k v --acks ALL",
+        "bench --op GET --value-size 1KiB",
+        "backup --follow d --keep 24H:1H,30D:1D",
+    ] {
+        assert_eq!(format!("{:?}", read(line)), format!("{:?}", read(&line.to_lowercase())));
+    }
+    let line = ["get", "k", "--read", "STALE"].map(OsString::from).to_vec();
+    let Ok(Command::Get(get)) = CommandReader::new().read(line) else { panic!("it is a get") };
+    assert_eq!(get.freshness.read(), Some(Read::Stale));
+}
+
+#[test]
+fn what_may_be_meant_otherwise_is_doubted_once() {
+    for (line, spelling) in [
+        ("put k v --ttl 5M", "5m for minutes"),
+        ("--timeout 5M lease renew 1", "5months"),
+        ("lease grant 5M", "5months"),
+        ("fault clock -5M", "5months"),
+        ("backup --follow d --keep 24h:1h,6M:1d", "6months"),
+        ("fault delay node2 150", "150ms"),
+        ("render a b --settle 300", "300ms"),
+        ("list --at 2999-01-01T00:00Z", "future"),
+    ] {
+        let doubts = read(line).doubts;
+        assert!(doubts.len() == 1 && doubts[0].contains(spelling), "{line}: {doubts:?}");
+    }
+    assert_eq!(read("put 5M 5M --ttl 300").doubts, [""; 0]);
+    assert!(parse(&words("backup --follow d --keep 30:1")).is_err());
+}
+
+#[test]
 fn numbers_may_be_negative() {
     let Command::Incr(incr) = read("incr k -5").command else { panic!("it is an incr") };
     assert_eq!(incr.delta, -5);
@@ -195,7 +231,9 @@ fn sizes_have_units() {
     assert_eq!(value_size("0"), Ok(0));
     assert_eq!(value_size("64K"), Ok(65_536));
     assert_eq!(value_size("1M"), Ok(1_048_576));
-    for bad in ["", "K", "-1", "1.5K", "1k", "99999999999999999999M"] {
+    assert_eq!(value_size("1.5 kB"), Ok(1_536));
+    assert_eq!(rate("250KB/s"), Ok(256_000));
+    for bad in ["", "K", "-1", "1,5K", "2g", "99999999999999999999M"] {
         assert!(value_size(bad).is_err(), "{bad:?}");
     }
 }

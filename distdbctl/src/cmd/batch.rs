@@ -21,7 +21,7 @@ pub(crate) fn batch(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let (mut first_failure, mut warning) = (None, None);
-    let script = Script::new(pipeline::open(batch.file.as_deref())?);
+    let script = Script::new(pipeline::open(batch.file.as_deref())?, output.voice());
     pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
             Outcome::Answered(told, reply) => {

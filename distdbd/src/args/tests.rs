@@ -77,11 +77,40 @@ fn what_can_not_be_meant_is_refused() {
         &["--snapshot-every=0"],
         &["--segment-size=63K"],
         &["--segment-size=2G"],
-        &["--segment-size=64 M"],
+        &["--segment-size=64 X"],
+        &["--advertise=http://web1:7101"],
+        &["--quota=0"],
         &["--fsync=sometimes"],
     ] {
         assert!(parse(flags).is_err(), "{flags:?}");
     }
-    let args = parse(&["--election-timeout=200ms"]).expect("the flag alone is fine");
-    assert!(args.check().is_err());
+    for flag in ["--election-timeout=200ms", "--at=5", "--restore-only"] {
+        assert!(parse(&[flag]).expect("the flag alone is fine").check().is_err(), "{flag}");
+    }
+}
+
+fn settings(flags: &str) -> (Args, String) {
+    let words = format!("distdbd --node n --listen 127.0.0.1:0 {flags}");
+    let words: Vec<_> = words.split(' ').map(OsString::from).collect();
+    let Settings { read, doubts, .. } = read(Args::command(), &words);
+    (read.expect(flags), doubts.concat())
+}
+
+#[test]
+fn ordinary_spellings_give_the_same_settings() {
+    let plain = "--mode causal --fsync never --log json --log-level warn --quota 1536M \
+                 --election-timeout 1500ms --at 2026-01-31T11:00:00Z";
+    let typed = "--mode Causal --fsync NEVER --log JSON --log-level Warning --quota 1.5gb \
+                 --election-timeout 1.5 --at 2026-01-31T12:00+01:00";
+    assert_eq!(format!("{:?}", settings(typed)), format!("{:?}", settings(plain)));
+}
+
+#[test]
+fn a_number_that_may_be_in_another_unit_keeps_its_meaning_and_is_doubted() {
+    let (args, doubts) =
+        settings("--election-timeout 1000 --quota 2048 --history-age 24 --seat-after 5M");
+    assert_eq!((args.election_timeout.as_secs(), args.quota), (1_000, 2_048));
+    for spelling in ["1000ms", "2048M", "24h", "5m for minutes"] {
+        assert!(doubts.contains(spelling), "{spelling}: {doubts}");
+    }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{Gid, Group};
+use nix::unistd::{Gid, Group, getegid, geteuid, getgroups};
 use tokio::net::UnixListener;
 
 /// The longest path in the address of a Unix socket.
@@ -39,6 +39,16 @@ impl Access {
         let found = found.with_context(|| format!("there is no group {group}"))?;
         Ok(Self { mode, group: Some(found.gid) })
     }
+
+    /// Checks that this process may give a file to the group.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        let Some(group) = self.group else { return Ok(()) };
+        ensure!(
+            geteuid().is_root() || getegid() == group || getgroups()?.contains(&group),
+            "--socket-group: this user is not in the group {group}; add it to that group"
+        );
+        Ok(())
+    }
 }
 
 /// Checks that `path` fits into a socket address.
@@ -53,18 +63,23 @@ pub(crate) fn check_path(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Checks that nothing but a socket is in the way. Connecting to a normal file fails like
+/// connecting to a stale socket, and it must not be replaced.
+pub(crate) fn check_vacant(path: &Path) -> anyhow::Result<()> {
+    for place in [path, &path.with_extension("new")] {
+        let found = fs::symlink_metadata(place);
+        let is_strange = found.is_ok_and(|found| !found.file_type().is_socket());
+        ensure!(!is_strange, "{} exists and is not a socket; move it away", place.display());
+    }
+    Ok(())
+}
+
 impl Socket {
     /// Listens at `path`. A socket left behind by a dead daemon is replaced, one in use is not.
     pub(crate) fn bind(path: PathBuf, access: &Access) -> anyhow::Result<(Self, UnixListener)> {
         let shown = path.display().to_string();
         let temporary = path.with_extension("new");
-        for place in [&path, &temporary] {
-            // Connecting to a normal file fails like connecting to a stale socket, and it must not
-            // be replaced.
-            let found = fs::symlink_metadata(place);
-            let is_strange = found.is_ok_and(|found| !found.file_type().is_socket());
-            ensure!(!is_strange, "{} exists and is not a socket; move it away", place.display());
-        }
+        check_vacant(&path)?;
         match UnixStream::connect(&path) {
             Ok(_) => bail!("another daemon is already listening on {shown}"),
             Err(error) if error.kind() == ErrorKind::NotFound => {}

@@ -102,10 +102,14 @@ impl Subvolume {
     }
 }
 
-/// Refuses a directory that is a copy, unless `is_moved` says that it has replaced the original.
-pub(super) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), Failure> {
-    let shown = || directory.display().to_string();
-    let failed = |error: io::Error| Failure::at_start(anyhow!(error).context(shown()));
+/// The mark that the lock file needs, unless it has it. Refuses a directory that is a copy, unless
+/// `is_moved` says that it has replaced the original.
+pub(super) fn needed_mark(
+    directory: &Path,
+    lock: &mut File,
+    is_moved: bool,
+) -> Result<Option<String>, Failure> {
+    let failed = |error| failure(directory, error);
     let present = Mark::of(lock).map_err(failed)?;
     let mut noted = String::new();
     lock.read_to_string(&mut noted).map_err(failed)?;
@@ -115,17 +119,27 @@ pub(super) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result
     };
     match Mark::read(&noted) {
         Some(noted) if noted.is_of_same(present) && noted.subvolume == present.subvolume => {
-            return Ok(());
+            return Ok(None);
         }
         Some(noted) if noted.is_of_same(present) || is_of_directory(noted) => {}
         Some(_) if !is_moved => return Err(refusal(directory)),
         Some(_) | None => {}
     }
-    match lock.write_all_at(present.line().as_bytes(), 0).and_then(|()| lock.sync_all()) {
+    Ok(Some(present.line()))
+}
+
+/// The same, and writes the mark.
+pub(super) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), Failure> {
+    let Some(mark) = needed_mark(directory, lock, is_moved)? else { return Ok(()) };
+    match lock.write_all_at(mark.as_bytes(), 0).and_then(|()| lock.sync_all()) {
         // The next start can write it: a full disk is no reason not to start.
         Err(error) if is_full(&error) => Ok(()),
-        outcome => outcome.map_err(failed),
+        outcome => outcome.map_err(|error| failure(directory, error)),
     }
+}
+
+fn failure(directory: &Path, error: io::Error) -> Failure {
+    Failure::at_start(anyhow!(error).context(directory.display().to_string()))
 }
 
 fn refusal(directory: &Path) -> Failure {

@@ -25,7 +25,7 @@ use std::thread;
 
 use anyhow::{Context, anyhow};
 use common::identity::NodeName;
-use common::node::files::RECORD;
+use common::node::files::{RECORD, name_in_record};
 use common::storage::{Disk, StorageError, is_full};
 use nix::sys::statvfs::statvfs;
 
@@ -180,6 +180,22 @@ pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
     let disk = statvfs(path)?;
     let bytes = |blocks| if disk.blocks() == 0 { u64::MAX } else { blocks * disk.fragment_size() };
     Ok((bytes(disk.blocks_available()), bytes(disk.blocks())))
+}
+
+/// Checks that the node could open this data directory, without locking or changing it.
+pub(crate) fn check(path: &Path, name: &NodeName, is_moved: bool) -> Result<(), Failure> {
+    former::check(path)?;
+    place::check_takeable(path).map_err(Failure::Configuration)?;
+    let lock = path.join(place::LOCK);
+    if lock.exists() {
+        let opened = OpenOptions::new().read(true).write(true).open(&lock);
+        let opened = opened.with_context(|| format!("can't open {}", lock.display()));
+        copied::needed_mark(path, &mut opened.map_err(Failure::Configuration)?, is_moved)?;
+    }
+    match fs::read(path.join(RECORD)).ok().and_then(|bytes| name_in_record(&bytes)) {
+        Some(owner) if owner != *name => Err(failure(path, name, StorageError::OtherName(owner))),
+        Some(_) | None => Ok(()),
+    }
 }
 
 /// The failure of a process that can't start from the files in `path`.

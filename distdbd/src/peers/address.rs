@@ -53,7 +53,7 @@ pub(crate) fn seen_from(own: &str, address: &str) -> String {
 }
 
 /// The addresses of `HOST:PORT`.
-pub(super) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     // The standard library reads only numbers after the `%` of a link-local address. The system's
     // resolver also reads the name of an interface, but no brackets.
     let zoned = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"));

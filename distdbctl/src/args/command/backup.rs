@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Subcommand};
 use common::backup::directory::Keep;
+use distdb_input::duration;
 
 use crate::args::command::keys::Freshness;
 
@@ -18,7 +19,7 @@ pub(crate) struct Backup {
     #[arg(long, value_name = "DIR", conflicts_with = "file")]
     pub(crate) follow: Option<PathBuf>,
     /// With --follow: up to each AGE, keep the state as of each STEP
-    #[arg(long, value_name = "AGE:STEP,...", default_value = "24h:1h,30d:1d", requires = "follow")]
+    #[arg(long, value_name = "AGE:STEP,...", default_value = "24h:1h,30d:1d", requires = "follow", value_parser = keep)]
     pub(crate) keep: Keep,
     /// Leave out old values
     #[arg(long)]
@@ -28,6 +29,20 @@ pub(crate) struct Backup {
     pub(crate) lock: Vec<OsString>,
     #[command(flatten)]
     pub(crate) freshness: Freshness,
+}
+
+/// A number alone is refused: backups would be deleted after as many seconds.
+fn keep(text: &str) -> Result<Keep, String> {
+    let plain = |part: &str| {
+        if part.trim().parse::<f64>().is_ok() {
+            return Err(format!("{part} needs a unit, as in 24h:1h,30d:1d"));
+        }
+        Ok(format!("{}ms", duration::read(part)?.as_millis()))
+    };
+    let span =
+        |span: &str| Ok(span.split(':').map(plain).collect::<Result<Vec<_>, _>>()?.join(":"));
+    let spans = text.split(',').map(span).collect::<Result<Vec<_>, String>>()?;
+    Ok(spans.join(",").parse::<Keep>()?)
 }
 
 // What is done with a backup that exists. A doc comment would replace the help of `backup`.

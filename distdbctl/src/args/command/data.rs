@@ -2,12 +2,13 @@
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand, ValueEnum};
 use common::identity::LeaseId;
 use common::ops::keys::Moment;
 use common::ops::request::OnceId;
+use distdb_input::time::Clock;
 
 use crate::args::command::keys::Freshness;
 use crate::args::duration;
@@ -64,8 +65,9 @@ pub(crate) struct When {
     /// As of this revision (raft mode)
     #[arg(long, value_name = "N", conflicts_with = "at")]
     pub(crate) rev: Option<u64>,
-    /// As of this time: '10 min ago', 2026-01-31T12:00:00Z or @SECONDS since 1970 (raft mode)
-    #[arg(long, value_name = "WHEN", value_parser = unix_ms)]
+    /// As of this time: '10 min ago', '2026-01-31 12:00 local', 2026-01-31T12:00:00Z or @SECONDS;
+    /// without a zone, UTC (raft mode)
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, value_parser = unix_ms)]
     pub(crate) at: Option<u64>,
 }
 
@@ -77,7 +79,10 @@ impl When {
 
 /// A point in time, in milliseconds since 1970.
 fn unix_ms(text: &str) -> Result<u64, String> {
-    common::time::read_unix_ms(text, SystemTime::now())
+    let is_revision = text.parse::<u64>().is_ok();
+    let explain =
+        |why| if is_revision { format!("{why}, or --rev {text} for a revision") } else { why };
+    Clock::system().read(text).map(|it| it.unix_ms).map_err(explain)
 }
 
 #[derive(Debug, ClapArgs)]
@@ -248,7 +253,7 @@ mod tests {
         let now = unix_ms("0s ago").expect("a time");
         let then = unix_ms("10 min ago").expect("a time");
         assert!((599_000..=601_000).contains(&(now - then)));
-        for wrong in ["", "yesterday", "@", "@-1", "ago", "10 min", "1960-01-01T00:00:00Z"] {
+        for wrong in ["", "soon", "@", "@-1", "ago", "10 min", "1960-01-01T00:00:00Z"] {
             assert!(unix_ms(wrong).is_err(), "{wrong:?}");
         }
     }

@@ -14,6 +14,7 @@ use crate::cmd::batch::line::{self, Told};
 use crate::cmd::batch::words::Words;
 use crate::cmd::nesting::Nesting;
 use crate::cmd::pipeline::{self, Asked, Input, Next, Refused, Source};
+use crate::output::{Output, Voice};
 use crate::problem::Problem;
 
 /// A value and its `--if-value`, where quoting takes up to five bytes for one, and room for more.
@@ -23,6 +24,7 @@ const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 pub(super) struct Script {
     input: Input,
     reader: CommandReader,
+    voice: Voice,
     /// The number of lines that were read.
     lines: u64,
     /// Whether the last command ended with CRLF.
@@ -68,8 +70,8 @@ impl Source for Script {
 }
 
 impl Script {
-    pub(super) fn new(input: Input) -> Self {
-        Self { input, reader: CommandReader::new(), lines: 0, is_crlf: false, open: None }
+    pub(super) fn new(input: Input, voice: Voice) -> Self {
+        Self { input, reader: CommandReader::new(), voice, lines: 0, is_crlf: false, open: None }
     }
 
     fn take(&mut self, line: &[u8], id: u64) -> Next<Told> {
@@ -114,6 +116,10 @@ impl Script {
                 }
             }
         };
+        for doubt in self.reader.take_doubts() {
+            let line = open.first_line;
+            Output::speaking(self.voice).note(&format!("warning: line {line}: {doubt}"));
+        }
         match parsed {
             // Quotes and JSON make a request at most six times as long.
             Ok((asked, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&asked) => {

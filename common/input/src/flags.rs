@@ -1,0 +1,59 @@
+//! What all flags of a command line have in common.
+
+use std::any::TypeId;
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+
+use crate::duration;
+use crate::variables::Variables;
+
+/// Lets the enumerations of a command and of its subcommands ignore case. Subcommands whose flags
+/// are deferred must have been built.
+pub fn ignoring_case(command: Command) -> Command {
+    let relax = |arg: Arg| {
+        let takes_values = arg.get_action().takes_values();
+        arg.ignore_case(takes_values)
+    };
+    command.mut_args(relax).mut_subcommands(ignoring_case)
+}
+
+/// The warnings about the values that `command` has read, each with its flag or variable. `more`
+/// adds those that only the program knows.
+pub fn doubts(
+    command: &Command,
+    matches: &ArgMatches,
+    variables: &Variables,
+    more: &dyn Fn(&Arg, &str) -> Vec<String>,
+) -> Vec<String> {
+    let mut found = Vec::new();
+    for arg in command.get_arguments() {
+        let id = arg.get_id().as_str();
+        let Ok(Some(values)) = matches.try_get_raw(id) else { continue };
+        let variable = variables.name_of(arg);
+        if variable.is_none() && matches.value_source(id) == Some(ValueSource::DefaultValue) {
+            continue;
+        }
+        let is_duration = arg.get_value_parser().type_id() == TypeId::of::<Duration>();
+        for text in values.filter_map(|value| value.to_str()) {
+            let months = is_duration.then(|| duration::months_doubt(text)).flatten();
+            for doubt in months.into_iter().chain(more(arg, text)) {
+                found.push(match (variable, arg.get_long()) {
+                    (Some(variable), _) => format!("{variable}={text}: {doubt}"),
+                    (None, Some(flag)) => format!("--{flag} '{text}': {doubt}"),
+                    (None, None) => format!("'{text}': {doubt}"),
+                });
+            }
+        }
+    }
+    if let Some((name, inner)) = matches.subcommand()
+        && let Some(subcommand) = command.find_subcommand(name)
+    {
+        // Global flags are found at each level.
+        let mut inner = doubts(subcommand, inner, variables, more);
+        inner.retain(|doubt| !found.contains(doubt));
+        found.append(&mut inner);
+    }
+    found
+}

@@ -1,0 +1,229 @@
+//! Points in time, as people type them and as distdb, date(1), journalctl and logs print them.
+//!
+//! A time without a zone is in UTC, because released scripts rely on that. Where the local zone
+//! differs, it has a doubt. A local time that occurs twice or never is refused.
+
+mod fields;
+mod zone;
+
+use std::time::Duration;
+
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan};
+
+use crate::duration;
+use crate::time::fields::{Fields, Zone};
+
+const EXPECTED: &str = "expected a time such as '10 min ago', '2026-01-31 12:00 local', \
+                        2026-01-31T12:00:00Z, @SECONDS or the output of date -Is";
+
+/// A time that a node has printed may be ahead of this machine's clock by so much.
+const CLOCK_SKEW_MS: u64 = 2_000;
+
+const DAY_MS: u64 = 24 * 3_600 * 1_000;
+
+/// A point in time, and the warnings about how it was read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reading {
+    pub unix_ms: u64,
+    pub doubts: Vec<String>,
+}
+
+/// What a time is read by.
+#[derive(Debug, Clone)]
+pub struct Clock {
+    now: Timestamp,
+    /// The local zone, or why it is unknown.
+    local: Result<TimeZone, String>,
+}
+
+impl Clock {
+    /// This machine's time, and the zone of `TZ` or `/etc/localtime`.
+    pub fn system() -> Self {
+        Self { now: Timestamp::now(), local: zone::local() }
+    }
+
+    /// Reads a point in time. Parts of a millisecond are dropped.
+    ///
+    /// # Errors
+    ///
+    /// What is wrong, and what to type instead.
+    pub fn read(&self, text: &str) -> Result<Reading, String> {
+        let text = text.trim().trim_matches(['"', '\'']).trim().replace('\u{2212}', "-");
+        let mut doubts = Vec::new();
+        let unix_ms = if let Some(seconds) = text.strip_prefix('@') {
+            since_epoch(seconds).ok_or(EXPECTED)?
+        } else if let Some(unix_ms) = self.bare_milliseconds(&text) {
+            unix_ms
+        } else if let Some(unix_ms) = self.relative(&text.to_lowercase(), &mut doubts) {
+            unix_ms
+        } else if let Some(age) = age(&text) {
+            doubts.extend(duration::months_doubt(&age));
+            self.before(duration::read(&age).map_err(|_| EXPECTED)?).ok_or(BEFORE_1970)?
+        } else {
+            let fields = Fields::read(without_file_name(&text));
+            let fields = fields.map_err(|why| why.unwrap_or_else(|| expected(&text)))?;
+            let instant = self.instant(&fields, &mut doubts)?;
+            u64::try_from(instant.as_millisecond()).map_err(|_| BEFORE_1970)?
+        };
+        doubts.extend(self.future_doubt(unix_ms));
+        Ok(Reading { unix_ms, doubts })
+    }
+
+    /// The time of a field such as `unix_ms`: a number of 13 digits, which no revision reaches.
+    pub fn bare_milliseconds(&self, text: &str) -> Option<u64> {
+        let plausible = 10_u64.pow(12)..self.now_ms() + 366 * DAY_MS;
+        text.trim().parse().ok().filter(|ms| plausible.contains(ms))
+    }
+
+    /// A warning if a revision looks like the output of `date +%s`.
+    pub fn revision_doubt(&self, revision: u64) -> Option<String> {
+        let unix_ms = self.bare_milliseconds(&format!("{revision}000"))?;
+        let time = shown(unix_ms)?;
+        Some(format!("a number alone is a revision; write @{revision} for the time {time}"))
+    }
+
+    /// A word that is a time by itself. date(1) and journalctl disagree about the days.
+    fn relative(&self, word: &str, doubts: &mut Vec<String>) -> Option<u64> {
+        let unix_ms = match word {
+            "now" => return Some(self.now_ms()),
+            "yesterday" => self.now_ms().checked_sub(DAY_MS)?,
+            _ => return None,
+        };
+        doubts.push(format!(
+            "this is read as 24 hours ago, {}; write '1 day ago' for that, or \
+             'yesterday 00:00 local' for the start of that day",
+            shown(unix_ms)?
+        ));
+        Some(unix_ms)
+    }
+
+    fn instant(&self, fields: &Fields, doubts: &mut Vec<String>) -> Result<Timestamp, String> {
+        let Some(given) = &fields.zone else {
+            let typed = self.civil(fields, &TimeZone::UTC)?;
+            let instant = zone::place(typed, &TimeZone::UTC)?;
+            doubts.extend(self.zone_doubt(fields, instant));
+            return Ok(instant);
+        };
+        let zone = match given {
+            Zone::Offset(offset) => TimeZone::fixed(*offset),
+            Zone::Local => self.local.clone()?,
+            Zone::Named(name) => {
+                let local = self.local.as_ref().ok();
+                zone::named(name, self.civil(fields, local.unwrap_or(&TimeZone::UTC))?, local)?
+            }
+        };
+        zone::place(self.civil(fields, &zone)?, &zone)
+    }
+
+    /// The date and the time of day. What is missing of the date is that of today in the zone.
+    fn civil(&self, fields: &Fields, zone: &TimeZone) -> Result<DateTime, String> {
+        let today = zone.to_datetime(self.now).date();
+        let date = match (fields.year, fields.month.zip(fields.day)) {
+            (Some(year), Some((month, day))) => Date::new(year, month, day).ok(),
+            // journalctl prints no year. The 29th of February may be eight years back.
+            (None, Some((month, day))) => (0..=8)
+                .filter_map(|back| Date::new(today.year() - back, month, day).ok())
+                .find(|date| *date <= today.saturating_add(1.day())),
+            (_, None) => today.checked_add(fields.days_ahead.unwrap_or(0).days()).ok(),
+        };
+        let date = date.ok_or("there is no such date")?;
+        if fields.weekday.is_some_and(|weekday| weekday != date.weekday()) {
+            return Err(format!("{date} is a {:?}; correct the date or the day", date.weekday()));
+        }
+        Ok(date.to_datetime(fields.time.unwrap_or(Time::midnight())))
+    }
+
+    /// Both readings of a time without a zone, if they differ.
+    fn zone_doubt(&self, fields: &Fields, as_utc: Timestamp) -> Option<String> {
+        let as_local = |local: &TimeZone| {
+            let instant = zone::place(self.civil(fields, local)?, local)?;
+            Ok((instant, zone::spelling(instant, local)))
+        };
+        let other = match self.local.as_ref().map_err(Clone::clone).and_then(as_local) {
+            Ok((instant, _)) if instant == as_utc => return None,
+            Ok((instant, spelling)) => {
+                format!("for local time, which is {instant}, write {spelling} or add ' local'")
+            }
+            Err(why) => format!("as for local time, {why}"),
+        };
+        Some(format!("a time without a zone is read as UTC; write {as_utc} for that; {other}"))
+    }
+
+    fn future_doubt(&self, unix_ms: u64) -> Option<String> {
+        let ahead_ms = unix_ms.checked_sub(self.now_ms()).filter(|ms| *ms > CLOCK_SKEW_MS)?;
+        let seconds = unix_ms / 1_000;
+        if self.bare_milliseconds(&seconds.to_string()).is_some() {
+            return Some(format!(
+                "this is far in the future, because @ counts seconds; write @{}.{:03} for \
+                 milliseconds",
+                seconds / 1_000,
+                seconds % 1_000,
+            ));
+        }
+        let ahead = humantime::format_duration(Duration::from_secs(ahead_ms / 1_000));
+        let now = shown(self.now_ms() / 1_000 * 1_000)?;
+        Some(format!("this is {ahead} in the future; it is {now} now"))
+    }
+
+    fn before(&self, age: Duration) -> Option<u64> {
+        self.now_ms().checked_sub(u64::try_from(age.as_millis()).ok()?)
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.now.as_millisecond()).unwrap_or(0)
+    }
+}
+
+const BEFORE_1970: &str = "that is before 1970";
+
+/// `SECONDS[.FRACTION]`, in milliseconds.
+fn since_epoch(text: &str) -> Option<u64> {
+    let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
+    let fraction = format!("{fraction:0<3}");
+    let ms = fraction.bytes().all(|byte| byte.is_ascii_digit()).then(|| &fraction[..3])?;
+    whole.parse::<u64>().ok()?.checked_mul(1_000)?.checked_add(ms.parse().ok()?)
+}
+
+/// The duration of `10 min ago`, `an hour ago`, git's `2.hours.ago` or journalctl's `-10m`.
+fn age(text: &str) -> Option<String> {
+    let before_ago = || {
+        let (age, ago) = text.split_at_checked(text.len().checked_sub(3)?)?;
+        ago.eq_ignore_ascii_case("ago").then_some(age)
+    };
+    let age = text.strip_prefix('-').or_else(before_ago)?.trim();
+    let age = age.strip_suffix('.').map_or_else(|| age.to_owned(), |it| it.replace('.', " "));
+    let age = match age.split_once(' ') {
+        Some(("a" | "an" | "A" | "An", unit)) => format!("1 {unit}"),
+        Some(_) | None => age,
+    };
+    // Nobody means seconds by `5 ago`. Zones may end with these letters, too: America/Chicago.
+    let has_unit = age == "0" || age.contains(char::is_alphabetic);
+    (has_unit && !age.contains('/')).then_some(age)
+}
+
+/// The time in the name of a file of `backup --follow`, or else the text.
+fn without_file_name(text: &str) -> &str {
+    let stem = [".backup", ".changes", ".followed"].iter().find_map(|it| text.strip_suffix(it));
+    let time = stem.and_then(|stem| stem.rsplit('/').next()?.split('_').next());
+    time.unwrap_or(text)
+}
+
+fn expected(text: &str) -> String {
+    if text.parse::<u64>().is_ok() {
+        format!("expected a time; write @{text} for seconds since 1970")
+    } else if duration::read(text).is_ok() {
+        format!("expected a time; write '{text} ago'")
+    } else {
+        EXPECTED.to_owned()
+    }
+}
+
+fn shown(unix_ms: u64) -> Option<Timestamp> {
+    Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests;

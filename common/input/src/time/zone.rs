@@ -1,0 +1,133 @@
+//! From the name of a zone and the time on its clocks to an instant.
+
+use jiff::civil::DateTime;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::{Timestamp, ToSpan};
+
+/// The abbreviations of the time zone database, with the minutes that each is ahead of UTC. One
+/// with several offsets is read only where it is that of the local zone.
+#[rustfmt::skip]
+const ABBREVIATIONS: &[(&str, &[i32])] = &[
+    ("UTC", &[0]), ("UT", &[0]), ("UCT", &[0]), ("GMT", &[0]), ("WET", &[0]), ("WEST", &[60]),
+    ("BST", &[60]), ("CET", &[60]), ("CEST", &[120]), ("MET", &[60]), ("MEST", &[120]),
+    ("MEZ", &[60]), ("MESZ", &[120]), ("EET", &[120]), ("EEST", &[180]), ("MSK", &[180]),
+    ("WAT", &[60]), ("CAT", &[120]), ("SAST", &[120]), ("EAT", &[180]), ("IDT", &[180]),
+    ("IST", &[330, 60, 120]), ("PKT", &[300]), ("WIB", &[420]), ("WITA", &[480]), ("WIT", &[540]),
+    ("HKT", &[480]), ("JST", &[540]), ("KST", &[540]), ("ChST", &[600]), ("AWST", &[480]),
+    ("ACST", &[570]), ("ACDT", &[630]), ("AEST", &[600]), ("AEDT", &[660]), ("NZST", &[720]),
+    ("NZDT", &[780]), ("NST", &[-210]), ("NDT", &[-150]), ("AST", &[-240]), ("ADT", &[-180]),
+    ("EST", &[-300]), ("EDT", &[-240]), ("CST", &[-360, 480, -300]), ("CDT", &[-300, -240]),
+    ("MST", &[-420]), ("MDT", &[-360]), ("PST", &[-480, 480]), ("PDT", &[-420]),
+    ("AKST", &[-540]), ("AKDT", &[-480]), ("HST", &[-600]), ("HDT", &[-540]), ("SST", &[-660]),
+];
+
+/// The zone of this process. A machine that has none set is in UTC, as for the C library.
+pub(super) fn local() -> Result<TimeZone, String> {
+    TimeZone::try_system().or_else(|_| {
+        let name = std::env::var("TZ").unwrap_or_default();
+        if name.is_empty() || is_utc(name.trim_start_matches(':')) {
+            return Ok(TimeZone::UTC);
+        }
+        Err(format!("the zone TZ={name} is unknown; {NO_DATABASE}"))
+    })
+}
+
+const NO_DATABASE: &str = "write an offset such as +01:00, or install tzdata if it is missing";
+
+pub(super) fn is_utc(name: &str) -> bool {
+    let name = name.to_ascii_uppercase();
+    ["UTC", "GMT", "UT"].contains(&name.strip_prefix("ETC/").unwrap_or(&name))
+}
+
+/// Whether a word is the name of a zone, as far as that shows without a database.
+pub(super) fn is_name(word: &str) -> bool {
+    word.contains('/') || offsets_of(word).is_some()
+}
+
+/// The zone of an abbreviation such as `CEST`, or of a name such as `Europe/Berlin`.
+pub(super) fn named(
+    name: &str,
+    typed: DateTime,
+    local: Option<&TimeZone>,
+) -> Result<TimeZone, String> {
+    if is_utc(name) {
+        return Ok(TimeZone::UTC);
+    }
+    if let Some(local) = local {
+        let is_named = |at| local.to_offset_info(at).abbreviation().eq_ignore_ascii_case(name);
+        let instants = instants(typed, local);
+        match instants.iter().filter(|at| is_named(**at)).collect::<Vec<_>>()[..] {
+            [] => {}
+            [at] => return Ok(TimeZone::fixed(local.to_offset(*at))),
+            [..] => return Ok(local.clone()),
+        }
+        // `CET` in July may mean the clocks of that region, or their offset in winter.
+        let seasons =
+            [-6, -3, 3, 6].map(|it| local.to_timestamp(typed.saturating_add(it.months())));
+        if seasons.into_iter().flatten().any(is_named) {
+            let spelling = spelling(place(typed, local)?, local);
+            return Err(format!(
+                "{name} is not in effect here at that time; write {spelling} for local time, or \
+                 another offset"
+            ));
+        }
+    }
+    let offset = |minutes: &i32| Offset::from_seconds(minutes * 60).expect("it is below a day");
+    match offsets_of(name) {
+        Some([minutes]) => Ok(TimeZone::fixed(offset(minutes))),
+        Some(several) => {
+            let offsets: Vec<_> = several.iter().map(|it| shown(offset(it))).collect();
+            Err(format!("several zones are called {name}; write {} instead", offsets.join(" or ")))
+        }
+        None => {
+            TimeZone::get(name).map_err(|_| format!("the zone {name} is unknown; {NO_DATABASE}"))
+        }
+    }
+}
+
+/// The one instant at which the clocks of a zone show this time.
+pub(super) fn place(typed: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
+    let written = |offset| format!("{typed}{}", shown(offset));
+    match zone.to_ambiguous_timestamp(typed).offset() {
+        AmbiguousOffset::Unambiguous { offset } => {
+            offset.to_timestamp(typed).map_err(|_| "that is too far in the future".to_owned())
+        }
+        AmbiguousOffset::Fold { before, after } => Err(format!(
+            "that time occurs twice, because the clocks go back; write {} for the first, or {} \
+             for the second",
+            written(before),
+            written(after),
+        )),
+        AmbiguousOffset::Gap { before, after } => Err(format!(
+            "that time never occurs, because the clocks go forward; write {} or {}",
+            written(before),
+            written(after),
+        )),
+    }
+}
+
+/// An instant as the clocks of a zone show it, with their offset.
+pub(super) fn spelling(instant: Timestamp, zone: &TimeZone) -> String {
+    format!("{}{}", zone.to_datetime(instant), shown(zone.to_offset(instant)))
+}
+
+/// The instants at which the clocks of a zone show this time: none, one or two.
+fn instants(typed: DateTime, zone: &TimeZone) -> Vec<Timestamp> {
+    let offsets = match zone.to_ambiguous_timestamp(typed).offset() {
+        AmbiguousOffset::Unambiguous { offset } => vec![offset],
+        AmbiguousOffset::Fold { before, after } => vec![before, after],
+        AmbiguousOffset::Gap { .. } => Vec::new(),
+    };
+    offsets.into_iter().filter_map(|offset| offset.to_timestamp(typed).ok()).collect()
+}
+
+fn offsets_of(abbreviation: &str) -> Option<&'static [i32]> {
+    let found = ABBREVIATIONS.iter().find(|(it, _)| it.eq_ignore_ascii_case(abbreviation));
+    found.map(|(_, minutes)| *minutes)
+}
+
+/// `+01:00`; jiff leaves out the minutes of a whole hour.
+fn shown(offset: Offset) -> String {
+    let text = offset.to_string();
+    if text.contains(':') { text } else { text + ":00" }
+}

@@ -1,0 +1,89 @@
+//! `--check-config`: finds what a start would refuse, and changes nothing.
+//!
+//! The node may be running, so a directory or a port that is in use is no fault. Logs and snapshots
+//! are not read.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow};
+use common::node::files::RECORD;
+use socket2::{Domain, Type};
+
+use crate::args::Args;
+use crate::control::socket::{self, Access};
+use crate::peers::address;
+use crate::peers::join::Seeds;
+use crate::process::Failure;
+use crate::trace::Trace;
+use crate::{disk, place, restore, start};
+
+/// Every refusal is a [`Failure::Configuration`].
+pub(crate) fn check(
+    args: &Args,
+    data_dir: &Path,
+    (socket_path, access): (&Path, &Access),
+    seeds: &Seeds,
+) -> Result<(), Failure> {
+    disk::check(data_dir, &args.node, args.moved)?;
+    restore::check(args, data_dir)?;
+    if !data_dir.join(RECORD).exists() && args.restore.is_none() {
+        start::check_way_in(args, seeds)?;
+    }
+    if args.restore_only {
+        return Ok(());
+    }
+    check_serving(args, data_dir, socket_path, access).map_err(Failure::Configuration)
+}
+
+fn check_serving(
+    args: &Args,
+    data_dir: &Path,
+    socket_path: &Path,
+    access: &Access,
+) -> anyhow::Result<()> {
+    place::SocketDir::check(socket_path.parent().unwrap_or(socket_path))?;
+    socket::check_vacant(socket_path)?;
+    access.check()?;
+    // The start creates these directories before it opens the trace.
+    let is_created = |path: &&PathBuf| {
+        let parent = path.parent().filter(|it| !it.as_os_str().is_empty() && !it.exists());
+        parent.is_some_and(|it| data_dir.starts_with(it) || socket_path.starts_with(it))
+    };
+    if let Some(path) = args.trace.as_ref().filter(|path| !is_created(path)) {
+        let checked = Trace::check(path);
+        checked.with_context(|| format!("can't open the trace file {}", path.display()))?;
+    }
+    if let Some(address) = args.metrics {
+        check_port(Ok(vec![address]), &format!("can't serve metrics on {address}"))?;
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+    let addresses = runtime.block_on(address::look_up(&args.listen));
+    runtime.shutdown_background();
+    check_port(addresses, &format!("can't listen for peers on {}", args.listen))
+}
+
+/// What a start would wait for is only logged: the network may come up later.
+fn check_port(addresses: io::Result<Vec<SocketAddr>>, failure: &str) -> anyhow::Result<()> {
+    let bound = addresses.and_then(|all| all.iter().map(bind).reduce(Result::or).unwrap_or(Ok(())));
+    let Some(error) = bound.err().filter(|it| it.kind() != ErrorKind::AddrInUse) else {
+        return Ok(());
+    };
+    match Failure::at_start(anyhow!(error).context(failure.to_owned())) {
+        Failure::Unready(error) => {
+            tracing::warn!("{error:#}; until that changes, a start exits with 71");
+            Ok(())
+        }
+        Failure::Configuration(error) | Failure::Unwise(error) | Failure::Broken(error) => {
+            Err(error)
+        }
+    }
+}
+
+/// A socket that does not listen keeps no starting node from its port.
+fn bind(address: &SocketAddr) -> io::Result<()> {
+    let socket = socket2::Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&(*address).into())
+}
