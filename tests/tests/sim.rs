@@ -10,6 +10,12 @@ use tests::sim::{self, report};
 /// Of each mode. Together they take a minute in a debug build.
 const SEEDS: u64 = 50;
 
+/// Seeds with rare faults, such as the removal of a member. They only shorten the search.
+const EVENTFUL: [u64; 5] = [29, 17, 84, 22, 45];
+
+/// The search gives up after this seed. The rarest fault is in about one seed of fifty.
+const SEED_MAX: u64 = 500;
+
 /// Tells the seed of a core that panics: an assertion of its own is a finding as well.
 struct Running(Lab, u64);
 
@@ -26,7 +32,9 @@ impl Drop for Running {
 fn try_all(lab: Lab) {
     let mut all = Statistics::default();
     let sample = tests::seeds(SEEDS);
-    for seed in sample.clone().chain(sample.end..=SEEDS).chain(1..sample.start) {
+    let others = (1..=SEED_MAX).filter(|seed| !EVENTFUL.contains(seed));
+    let further = EVENTFUL.into_iter().chain(others).filter(|seed| !sample.contains(seed));
+    for seed in sample.clone().chain(further) {
         if !sample.contains(&seed) && has_every_kind_of_fault(lab, &all) {
             break;
         }
