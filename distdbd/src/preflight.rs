@@ -28,8 +28,13 @@ pub(crate) fn check(
 ) -> Result<(), Failure> {
     disk::check(data_dir, &args.node, args.moved)?;
     restore::check(args, data_dir)?;
-    if !data_dir.join(RECORD).exists() && args.restore.is_none() {
-        start::check_way_in(args, seeds)?;
+    // Settings are often checked before the data is there, or on another machine.
+    let is_empty = !data_dir.join(RECORD).exists() && args.restore.is_none();
+    if is_empty && start::check_way_in(args, seeds).is_err() {
+        tracing::warn!(
+            "{} has no data; until it has, a start needs --bootstrap, --join or --restore",
+            data_dir.display()
+        );
     }
     if args.restore_only {
         return Ok(());

@@ -88,6 +88,11 @@ check_new() {
     [[ $stderr == *DISTDB_NODE* ]]
 }
 
+@test "--check-config only warns of a data directory that is still empty" {
+    expect 0 check --listen 127.0.0.1:0
+    [[ $stderr == *'a start needs --bootstrap, --join or --restore'* ]]
+}
+
 @test "--check-config refuses what the start refuses" {
     start_single
     # The node may be running.
@@ -108,7 +113,6 @@ $new 127.0.0.1:7101 --metrics 7101
 $new 127.0.0.1:0 --advertise http://localhost:7101
 $new 127.0.0.1:0 --trace file
 $new 127.0.0.1:0 --runtime-dir file
---node n --listen 127.0.0.1:0 --data-dir data
 --node n --listen 127.0.0.1:0 --data-dir data --restore file
 --node n --listen 127.0.0.1:0 --data-dir data --join $NOWHERE,http://localhost:1
 --node n --listen 127.0.0.1:0 --data-dir file/data --bootstrap
