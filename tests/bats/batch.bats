@@ -31,6 +31,7 @@ prepare() {
 
 @test "the rest of a value that can't be read never runs" {
     for start in "put k 'open" 'put k "open' "put k \$'open" "put k 'it's here" 'put k <<END' \
+        "put k 'the users' files:" 'put k "a 5" disk' 'put k<<END' '{"op":"put","key":"k","value":"5" disk' \
         $'put k it\'s\nput l \'one' '{"op":"put","key":"k","value":"open'; do
         run --separate-stderr ctl batch <<<$'put before 1\n'"$start"$'\ndelete keep\nend'
         [[ $status != 0 && ${#lines[@]} = 2 && $stderr == *'line 2: '*'no later line was run'* ]]

@@ -100,7 +100,12 @@ impl Script {
     fn finish(&mut self, open: Open, id: u64) -> Next<Told> {
         let is_json = matches!(open.form, Form::Request(..));
         let (parsed, is_in_doubt) = match open.form {
-            Form::Request(json, _) => (line::request(&json, id), false),
+            Form::Request(json, nesting) => {
+                // A quote within the value has ended it, and the rest of the line is its text.
+                let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
+                let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
+                (line::request(&json, id), has_value && is_cut)
+            }
             Form::Command(words) => {
                 let is_in_doubt = words.has_odd_quote();
                 let words = words.finish(self.is_crlf);

@@ -15,7 +15,10 @@ pub(super) struct Words {
     /// The word and the offset of each CR that is part of a quoted line end.
     returns: Vec<(usize, usize)>,
     has_odd_quote: bool,
-    has_apostrophe: bool,
+    /// Whether the open quote is more likely a sign of the text.
+    is_stray: bool,
+    /// Whether the last word is a quoted value.
+    is_after_value: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +33,8 @@ enum Quote {
 pub(super) enum Unclear {
     #[error("an apostrophe opens a quote; write \\' or put the word in double quotes")]
     Apostrophe,
+    #[error("a double quote is not closed; if it is text, put the word in single quotes")]
+    DoubleQuote,
     #[error("here-documents are not supported; put the value in quotes, which may span lines")]
     HereDocument,
     #[error("lines end with CR alone; convert them: tr '\\r' '\\n'")]
@@ -62,8 +67,12 @@ impl Words {
         if self.quote.is_none() {
             return Ok(true);
         }
-        if self.has_apostrophe {
-            return Err(Unclear::Apostrophe);
+        // The backslash at the end of "C:\dir\" hides its quote.
+        let is_path = matches!(self.word()[..], [b'A'..=b'Z', b':', b'\\', .., b'"']);
+        match self.quote {
+            Some(Quote::Double) if self.is_stray || is_path => return Err(Unclear::DoubleQuote),
+            Some(_) if self.is_stray => return Err(Unclear::Apostrophe),
+            Some(_) | None => {}
         }
         if end == b"\r\n" {
             let offset = self.word().len();
@@ -78,7 +87,8 @@ impl Words {
         self.quote.map(|quote| if quote == Quote::Double { '"' } else { '\'' })
     }
 
-    /// Whether a quote stands within a word, as when one in a value was not escaped.
+    /// Whether a quote stands within a word, or text follows a quoted value, as when a quote in the
+    /// value was not escaped.
     pub(super) fn has_odd_quote(&self) -> bool {
         self.has_odd_quote
     }
@@ -112,8 +122,13 @@ impl Words {
                 self.is_in_word = false;
                 return Ok(tail);
             }
-            (b'<', [b'<', rest @ ..]) if !self.is_in_word && is_delimiter(rest) => {
-                return Err(Unclear::HereDocument);
+            (b'<', [b'<', rest @ ..]) if is_delimiter(rest) => {
+                if !self.is_in_word {
+                    return Err(Unclear::HereDocument);
+                }
+                self.has_odd_quote = true;
+                self.word().push(byte);
+                return Ok(tail);
             }
             (b'$', [b'$', rest @ ..]) => {
                 self.word().extend(b"$$");
@@ -124,13 +139,15 @@ impl Words {
                 return Ok(rest);
             }
             _ => {
+                let is_flag = byte == b'-' && !self.is_in_word;
+                self.has_odd_quote |= std::mem::take(&mut self.is_after_value) && !is_flag;
                 self.word().push(byte);
                 return Ok(tail);
             }
         };
-        let letter = before.filter(u8::is_ascii_alphanumeric);
-        self.has_odd_quote |= letter.is_some();
-        self.has_apostrophe = byte == b'\'' && letter.is_some_and(|it| is_apostrophe(it, rest));
+        let is_in_text = before.is_some_and(|it| it.is_ascii_alphanumeric() || !it.is_ascii());
+        self.has_odd_quote |= is_in_text;
+        self.is_stray = is_in_text && is_stray(self.word(), byte, rest);
         self.quote = Some(quote);
         self.word();
         Ok(rest)
@@ -139,7 +156,7 @@ impl Words {
     fn quoted<'a>(&mut self, quote: Quote, byte: u8, tail: &'a [u8]) -> &'a [u8] {
         match (quote, byte, tail) {
             (Quote::Single | Quote::Dollar, b'\'', _) | (Quote::Double, b'"', _) => {
-                self.quote = None;
+                (self.quote, self.is_after_value) = (None, self.words.len() > 2);
                 self.has_odd_quote |= tail.first().is_some_and(u8::is_ascii_alphanumeric);
                 tail
             }
@@ -164,19 +181,22 @@ impl Words {
     }
 }
 
-/// Whether a quote between these is that of "it's" or "O'Brien". If it stayed open, the next
-/// quoted value would be read inside out, and its lines would run.
-fn is_apostrophe(before: u8, after: &[u8]) -> bool {
+/// Whether a quote between these is that of `it's`, `users'`, `O'Brien`, `l'eau` or `5"`. If it
+/// stayed open, the next quoted value would be read inside out, and its lines would run.
+fn is_stray(before: &[u8], quote: u8, after: &[u8]) -> bool {
     let ending = after.split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
-    matches!(ending, b"s" | b"t" | b"d" | b"m" | b"re" | b"ll" | b"ve")
-        || matches!((before, ending), (b'O' | b'D', [b'A'..=b'Z', b'a'..=b'z', ..]))
+    let is_elided = matches!(before, [.., b'O' | b'D'] | [b'l' | b'd' | b'L']);
+    after.first().is_none_or(u8::is_ascii_whitespace)
+        || quote == b'\''
+            && (matches!(ending, b"s" | b"t" | b"d" | b"m" | b"re" | b"ll" | b"ve")
+                || is_elided && !ending.is_empty())
 }
 
 /// Whether this follows the `<<` of a here-document: one name, perhaps quoted.
 fn is_delimiter(text: &[u8]) -> bool {
     let name = text.strip_prefix(b"-").unwrap_or(text).trim_ascii_start();
     let name = name.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-    !name.is_empty() && name.iter().all(|it| it.is_ascii_alphanumeric() || b"_'\"\\".contains(it))
+    !name.is_empty() && name.iter().all(|it| it.is_ascii_alphanumeric() || b"_-.'\"\\".contains(it))
 }
 
 #[cfg(test)]

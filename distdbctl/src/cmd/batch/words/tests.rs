@@ -69,6 +69,12 @@ fn a_command_without_a_known_end_is_refused() {
     for (text, unclear) in [
         ("put a it's\n", Unclear::Apostrophe),
         ("put a O'Brien\n", Unclear::Apostrophe),
+        ("put a José's\n", Unclear::Apostrophe),
+        ("put a users'\n", Unclear::Apostrophe),
+        ("put a l'eau\n", Unclear::Apostrophe),
+        ("put a 5\"\n", Unclear::DoubleQuote),
+        ("put a \"C:\\tmp\\\"\n", Unclear::DoubleQuote),
+        ("put a <<END-OF\n", Unclear::HereDocument),
         ("put a <<EOF\n", Unclear::HereDocument),
         ("put a <<- 'END'\n", Unclear::HereDocument),
         ("put a 1\rput b 2\r", Unclear::CarriageReturns),
