@@ -46,6 +46,10 @@ fn assignment(rest: &mut &[u8], line: u64, entries: &mut Entries) -> Result<bool
     let raw = match skip_blanks(after) {
         [b'=', raw @ ..] if !name.is_empty() => raw,
         after if exported.is_some() && is_over(after) => return Ok(false),
+        after if is_over(after) && is_variable_name(name) => {
+            let why = format!("{} has no value", String::from_utf8_lossy(name));
+            return Err(wrong(line, &why).with_hint("write NAME=VALUE, or remove the line"));
+        }
         _ => return Err(unknown_format(rest, line)),
     };
     let foreign = || wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT);
@@ -102,8 +106,12 @@ impl<'a> Value<'a> {
         let value = raw.trim_ascii();
         let has = |part: &str| memchr::memmem::find(raw, part.as_bytes()).is_some();
         let mut later_words = value.split(u8::is_ascii_whitespace).skip(1);
-        if value.ends_with(b"\\") || has("\\ ") {
+        // A regular expression has other signs after its backslashes.
+        let is_escape = |it: &[u8]| it[0] == b'\\' && b" &;'\"`!#<>".contains(&it[1]);
+        if value.ends_with(b"\\") || value.windows(2).any(is_escape) {
             return Err(("has a backslash that only a shell would remove", SINGLE_QUOTES));
+        } else if is_exported && value.ends_with(b";") {
+            return Err(("ends with a semicolon that only a shell would remove", SINGLE_QUOTES));
         } else if value.starts_with(b"`") {
             return Err(("is in backticks, which may be quotes or a command", SINGLE_QUOTES));
         } else if has("; export ") || (is_exported && later_words.any(|it| it.contains(&b'='))) {
@@ -134,7 +142,11 @@ impl<'a> Value<'a> {
 
     fn double_quoted(&mut self, mut text: &'a [u8]) -> Result<(), Fault> {
         // Beside a drive letter or an unknown escape, as in C:\temp, a backslash may be just that.
-        let mut is_path = matches!(text, [b'A'..=b'Z' | b'a'..=b'z', b':', b'\\', b'a'..=b'z', ..]);
+        let mut is_path = matches!(
+            text,
+            [b'A'..=b'Z' | b'a'..=b'z', b':', b'\\', b'a'..=b'z', ..]
+                | [b'.' | b'\\', b'\\', b'a'..=b'z', ..]
+        );
         let mut has_control = false;
         self.rest = loop {
             text = match text {
@@ -218,6 +230,11 @@ fn skip_blanks(text: &[u8]) -> &[u8] {
 /// Whether the line has nothing more but a comment.
 fn is_over(text: &[u8]) -> bool {
     matches!(text, [] | [b'\n' | b'#', ..])
+}
+
+fn is_variable_name(name: &[u8]) -> bool {
+    name.first().is_some_and(u8::is_ascii_uppercase)
+        && name.iter().all(|it| matches!(it, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
 }
 
 fn is_variable(text: &[u8]) -> bool {

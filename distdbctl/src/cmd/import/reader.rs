@@ -149,7 +149,15 @@ impl Reader {
             (Some(Origin::Etcd), _) => (Dialect::Etcd, None),
             (Some(Origin::Consul), _) => (Dialect::Consul, None),
             (Some(_), _) | (None, Dialect::Plain) => (Dialect::Plain, None),
-            (None, Dialect::Consul) if is_in_array => (Dialect::Consul, None),
+            (None, Dialect::Consul) if is_in_array => {
+                // Until a value has decoded to text, they may all be plain.
+                let is_encoded = record.is_encoded(Dialect::Consul);
+                if matches!(is_encoded, Ok(Some(true))) {
+                    self.is_encoded = Some(true);
+                }
+                let is_guess = is_encoded.is_err() && self.is_encoded.is_none();
+                (Dialect::Consul, is_guess.then_some(Remark::Decoded("consul")))
+            }
             (None, shape) => {
                 if self.is_encoded.is_none() {
                     self.is_encoded = record.is_encoded(shape)?;

@@ -126,11 +126,14 @@ impl<'a> Record<'a> {
         Ok(key)
     }
 
-    /// Whether key and value are both text in base64, as in an entry of etcd that jq has trimmed.
+    /// Whether the value is text in base64, as in an entry of etcd or Consul that jq has trimmed.
     pub(super) fn looks_encoded(&self) -> bool {
-        let bytes = |name| self.object.get(name).and_then(decoded);
-        !self.is_exported()
-            && ["key", "value"].map(bytes).iter().all(|it| it.as_deref().is_some_and(is_text))
+        let is_listed = self.is_set("version") && !self.is_base64("key");
+        !self.is_exported() && !is_listed && self.is_base64("value")
+    }
+
+    fn is_base64(&self, name: &str) -> bool {
+        self.object.get(name).and_then(decoded).as_deref().is_some_and(is_text)
     }
 
     pub(super) fn has_value(&self) -> bool {

@@ -66,15 +66,15 @@ impl Remark {
                 "decoded {keys} from base64, as with --from {store}; --from json decodes nothing"
             ),
             Self::Moved { from, to } => format!(
-                "{keys} of {from} mode went into {to} mode; to keep the mode, run distdbctl mode \
-                 set PREFIX {from} before the import",
+                "{keys} of {from} mode went into {to} mode; to keep the mode, delete them, run \
+                 distdbctl mode set PREFIX {from}, and import again",
                 from = from.as_str(),
                 to = to.as_str()
             ),
             Self::Unfit => format!("left out {keys} that distdb can't store"),
             Self::Lease => format!("{keys} had leases, but no ttl_ms: they won't expire"),
             Self::NoValue => {
-                format!("all values are empty, of {keys}; export again without --keys-only")
+                format!("all values are empty, of {keys}; if you used --keys-only, omit it")
             }
             Self::Folder => format!("left out Consul's folders, which have no value: {keys}"),
             Self::Flags => format!("Consul's flags are lost, of {keys}"),
@@ -86,8 +86,8 @@ impl Remark {
                 format!("variables are not expanded: $NAME stays text, in the value of {keys}")
             }
             Self::Encoded => format!(
-                "key and value look like base64, and were not decoded, of {keys}; if they are \
-                 from etcd, add --from etcd"
+                "the values of {keys} look like base64, and were not decoded; to decode them, add \
+                 --from consul, or with the keys, --from etcd"
             ),
             Self::Glued => format!(
                 "--prefix and key are joined as they are, with no slash or with two, in {keys}"

@@ -32,7 +32,11 @@ fn numbers_keep_their_text() {
 fn lines_of_list_are_not_decoded() {
     let listed =
         r#"{"key":"YWJj","value":"ZGIx","create_revision":2,"mod_revision":2,"version":1}"#;
-    assert!(read(listed, None).starts_with("YWJj=ZGIx|key and value look like base64"));
+    assert!(
+        read(listed, None).starts_with("YWJj=ZGIx|the values of 1 key (YWJj) look like base64")
+    );
+    assert!(read(r#"{"key":"app/host","value":"ZGIx"}"#, None).contains("--from consul"));
+    assert!(read(r#"[{"key":"port","flags":0,"value":"5432"}]"#, None).contains("--from json"));
     let sorted =
         r#"{"create_revision":2,"key":"name","mod_revision":2,"value":"ZGIx","version":1}"#;
     assert_eq!(read(sorted, None), "name=ZGIx");
@@ -102,7 +106,11 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
         (r#"{"key":"a","value":[1]}"#, "line 1: key a has a value that is an array"),
         ("{\"a\":1,\n\"b\":null}", "line 2: the value of b is null"),
         ("[1]", "line 1: expected an object"),
-        ("A=1\n\nB\n", "line 3: expected NAME=VALUE"),
+        ("A=1\n\nB\n", "line 3: B has no value"),
+        ("A=1\n\nb c\n", "line 3: expected NAME=VALUE"),
+        (r"A=p\&ss", "line 1: the value of A has a backslash"),
+        ("export A=1;", "line 1: the value of A ends with a semicolon"),
+        (r#"A=".\temp\new""#, "line 1: the value of A has \\n, \\r or \\t"),
         ("A='1\n2'\nB=\"x\nC=\"y\"\n", "line 3: the value of B goes on after its closing quote"),
         ("A='1\nB=2\n", "line 1: the value of A has no closing quote"),
         (r#"A="C:\temp""#, "line 1: the value of A has \\n, \\r or \\t"),
