@@ -50,7 +50,7 @@ fn meaning(escape: char) -> &'static str {
 fn is_escape_elsewhere(after: &str) -> bool {
     let is_hex =
         |count| after.get(1..=count).is_some_and(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
-    after.starts_with(['r', '0', '$', '`', '/', '\n', '\r'])
+    after.starts_with(['r', '0', '$', '`', '/', '!', ';', ' ', '\n', '\r'])
         || after.starts_with("e[")
         || (after.starts_with('x') && is_hex(2))
         || (after.starts_with('u') && is_hex(4))

@@ -45,6 +45,8 @@ const RELATIONS: [(&str, Relation); 7] = [
 pub(super) struct Parser<'a> {
     pub(super) words: Words<'a>,
     txn: Txn,
+    /// The most line ends that separate two operations, without a `;`.
+    line_ends_max: usize,
 }
 
 /// Where an operation belongs.
@@ -56,12 +58,19 @@ pub(super) enum Branch {
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        Self { words: Words::new(text), txn: Txn::default() }
+        Self { words: Words::new(text), txn: Txn::default(), line_ends_max: 0 }
     }
 
     /// The transaction, and the warnings.
     pub(super) fn finish(self) -> (Txn, Vec<Remark>) {
         (self.txn, self.words.into_warnings())
+    }
+
+    /// Of a text without conditions and without an else branch: the most line ends that alone
+    /// separate two operations.
+    pub(super) fn plain_line_ends(&self) -> Option<usize> {
+        let is_plain = self.txn.compares.is_empty() && self.txn.otherwise.is_empty();
+        is_plain.then_some(self.line_ends_max)
     }
 
     /// Reads the whole text.
@@ -192,6 +201,25 @@ impl<'a> Parser<'a> {
             if !is_over && !self.words.begins_line(self.words.next()) {
                 return Err(self.words.expected("';', a new line, 'else' or 'end'"));
             }
+            let gap = self.words.gap();
+            if !is_over {
+                let blank = gap.lines().skip(1).filter(|line| line.trim().is_empty()).count();
+                let is_indented = !gap.ends_with('\n');
+                let line_ends = 1 + blank.saturating_sub(usize::from(is_indented));
+                self.line_ends_max = self.line_ends_max.max(line_ends);
+            }
+            self.check_comment(gap);
+        }
+    }
+
+    /// Warns if the comment behind an operation has further ones.
+    fn check_comment(&mut self, gap: &str) {
+        let comment = gap.lines().next().unwrap_or_default();
+        let mut verbs = comment.split(';').skip(1).filter_map(|it| it.split_whitespace().next());
+        if verbs.any(|verb| KEYWORDS.contains(&verb)) {
+            let what =
+                "# begins a comment, so the rest of the line is not done; quote a word with #";
+            self.words.warn(self.words.next() - gap.trim_start().len(), what.to_owned());
         }
     }
 
@@ -278,7 +306,10 @@ impl<'a> Parser<'a> {
     /// A word that is required. If it was forgotten, the next line does not stand in for it.
     fn argument(&mut self, what: &str) -> Result<Word<'a>, Remark> {
         let start = self.words.next_required();
-        if self.begins_next_part(start) {
+        // `GET` is a value, too.
+        let word = self.words.bare(start);
+        let is_keyword = KEYWORDS.contains(&word) || ["ELSE", "END"].contains(&word);
+        if is_keyword && self.words.begins_line(start) {
             return Err(self.words.missing(what));
         }
         let is_etcd = self.words.dialect() == Dialect::EtcdOperation;

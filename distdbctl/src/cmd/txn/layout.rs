@@ -6,7 +6,7 @@
 use common::ops::txn::Txn;
 
 use super::grammar::{Branch, Parser};
-use super::words::{Dialect, LINE_ENDS, Remark, Words};
+use super::words::{Dialect, LINE_ENDS, Remark};
 
 /// How the prompts of `etcdctl txn -i` begin, which its documentation shows with the input.
 const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests ("];
@@ -19,16 +19,14 @@ pub(super) fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
     if is_condition || PROMPTS.contains(&first) {
         return etcd(text, parser.words.next());
     }
-    // A line such as `list # ; get a` is valid without comments, and keeps that meaning.
-    if text.contains('#') && !text.trim().contains(LINE_ENDS) {
-        let mut plain = Parser::new(text);
-        plain.words.resume(text, 0, Dialect::Uncommented);
-        if plain.txn().is_ok() {
-            return Ok(plain.finish());
-        }
+    // A text such as `list # ; get a` is valid without comments, and keeps that meaning.
+    let mut plain = Parser::new(text);
+    plain.words.resume(text, 0, Dialect::Uncommented);
+    if text.contains('#') && plain.txn().is_ok() && plain.plain_line_ends().unwrap_or(0) == 0 {
+        return Ok(plain.finish());
     }
     parser.txn()?;
-    check_unambiguous(text)?;
+    check_unambiguous(text, &mut parser)?;
     Ok(parser.finish())
 }
 
@@ -66,17 +64,24 @@ fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
 
 /// Without conditions, etcdctl's form is an empty line and two groups of operations, of which only
 /// the first is done. In distdb's form both would be, so such a text is refused.
-fn check_unambiguous(text: &str) -> Result<(), Remark> {
+fn check_unambiguous(text: &str, parser: &mut Parser<'_>) -> Result<(), Remark> {
     let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
-    let (Some(0), Some(between), false) = (empty.next(), empty.next(), text.contains(';')) else {
+    let (Some(0), Some(between), Some(line_ends)) =
+        (empty.next(), empty.next(), parser.plain_line_ends())
+    else {
         return Ok(());
     };
-    if !etcd(text, 0).is_ok_and(|(txn, _)| !txn.then.is_empty() && !txn.otherwise.is_empty()) {
-        return Ok(());
-    }
     let what = "for etcdctl, the else branch begins here; to do all operations, remove the empty \
                 first line; to do only those above, write 'else' here";
-    Err(Words::new(text).remark(between, what))
+    let is_all_else = text[..between].trim().is_empty();
+    if line_ends > usize::from(!is_all_else) {
+        return Err(parser.words.remark(between, what));
+    }
+    // Released scripts may begin with two empty lines.
+    if is_all_else && !text.contains(';') {
+        parser.words.warn(between, what.to_owned());
+    }
+    Ok(())
 }
 
 /// Each line without its end, and its offset.

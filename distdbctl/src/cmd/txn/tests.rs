@@ -202,11 +202,31 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
         ("value(a) = 1\n\nput a --ignore-value", (3, 7), "a value"),
         ("value(a) = 1\n\nget a\n\nget b\n\nget c", (7, 1), "third"),
         ("\nput a 1\n\ndel b\n\n", (3, 1), "else branch"),
+        ("\nput a \"k=1; j=2\"\n\n  del b\n\n", (3, 1), "else branch"),
+        ("\nput a \"^\\d\"\n\ndel b\n\n", (3, 1), "else branch"),
+        ("\n\ndel a\nput b 1\n\n", (2, 1), "else branch"),
+        ("number(s) > 5\n\nput a 1;", (3, 8), "part of the word"),
     ] {
         let mistake = parse(text).expect_err(text);
         assert_eq!((mistake.line, mistake.column), place, "{text}: {mistake}");
         assert!(mistake.what.contains(what), "{text}: {mistake}");
     }
+}
+
+#[test]
+fn operations_that_may_be_lost_or_unwanted_get_a_warning() {
+    for (text, what) in [("put a x # y; put z 1", "comment"), ("\n\ndel s\n", "else branch")] {
+        let (txn, warnings) = parse(text).expect(text);
+        assert!(txn.then.len() == 1 && warnings[0].what.contains(what), "{text}: {warnings:?}");
+    }
+}
+
+#[test]
+fn released_texts_of_several_lines_keep_their_meaning() {
+    assert_eq!(quiet("if a = 1 &&\n #c = 1 &&\n b = 2 then get a end").compares.len(), 3);
+    assert_eq!(quiet("put method\n  GET").then, [put("method", "GET")]);
+    assert_eq!(quiet("\n  put a 1;\n\n  put b 2\n").then.len(), 2);
+    assert_eq!(quiet("\n  put a 1\n  put b 2\n\n").then.len(), 2);
 }
 
 /// The transaction of a text that deserves no warning.

@@ -70,7 +70,7 @@ impl<'a> Words<'a> {
             text,
             at: 0,
             dialect: Dialect::Own,
-            has_crlf: text.ends_with("\r\n"),
+            has_crlf: text.ends_with("\r\n") || text.ends_with('\r'),
             warnings: Vec::new(),
         }
     }
@@ -100,6 +100,11 @@ impl<'a> Words<'a> {
 
     pub(super) fn is_at_end(&self) -> bool {
         self.next() == self.text.len()
+    }
+
+    /// The white space and the comments before the next word.
+    pub(super) fn gap(&self) -> &'a str {
+        &self.text[self.at..self.next()]
     }
 
     pub(super) fn skip_gap(&mut self) {
@@ -160,6 +165,11 @@ impl<'a> Words<'a> {
             };
             if bare.is_empty() {
                 return Err(self.expected_at(start, what));
+            }
+            if bare.ends_with(';') {
+                let what =
+                    "in etcdctl's form, ';' is part of the word; remove it, or quote the word";
+                return Err(self.remark(start + bare.len() - 1, what));
             }
             (bare.len(), bare.into())
         };
