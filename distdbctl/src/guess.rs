@@ -83,7 +83,7 @@ impl<'a> Guesses<'a> {
     }
 
     fn warn(&self, moments: &[Moment], output: &Output) {
-        let mut probe = Probe { globals: &self.globals, client: None };
+        let mut probe = Probe { globals: &self.globals, client: None, has_failed: false };
         let mut due = self.all.iter().filter(|guess| moments.contains(&guess.moment));
         let is_true = |guess: &&Guess| guess.facts.iter().all(|it| probe.check(it) == Some(true));
         let Some(Guess { message, meant, .. }) = due.find(is_true) else { return };
@@ -113,6 +113,8 @@ impl Guess {
 struct Probe<'a> {
     globals: &'a Globals,
     client: Option<Client>,
+    /// A node that is silent is asked only once.
+    has_failed: bool,
 }
 
 impl Probe<'_> {
@@ -139,9 +141,13 @@ impl Probe<'_> {
     fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Option<R> {
         let Globals { timeout, host, .. } = self.globals;
         let timeout = if host.is_some() { *timeout } else { PROBE_TIME_MAX.min(*timeout) };
+        if std::mem::replace(&mut self.has_failed, true) {
+            return None;
+        }
         let client = self.client.take().or_else(|| Client::of_any(self.globals).ok())?;
         let answer =
             self.client.insert(client).ask_once(&Call::new(request), Deadline::after(timeout));
+        self.has_failed = answer.is_err();
         decode::result(&answer.ok()?).ok()
     }
 }

@@ -114,7 +114,7 @@ warns() {
 }
 
 @test "suggestions for locks and for the cluster do what the other tool would" {
-    instead lock l echo -n held --ttl 5
+    instead lock --ttl 5 l echo -n held
     [ "$output" = held ]
     instead lock -n 2 l distdbctl leader l
     instead member add node2 --peer-urls=http://node2:2380

@@ -94,7 +94,7 @@ const HABITS: &[Habit] = &[
     ("check datascale", "bench", cluster::measure),
     ("member add", "member invite", cluster::add_member),
     ("member update", "members", cluster::update_member),
-    ("move-leader", "member transfer", same),
+    ("move-leader", "member transfer", one_operand),
     ("operator raft list-peers", "members", same),
     ("snapshot save", "backup", cluster::save),
     ("snapshot status", "backup show", same),
@@ -110,6 +110,10 @@ const HABITS: &[Habit] = &[
 
 fn same(_: &mut Line) -> Translated {
     Ok(())
+}
+
+fn one_operand(line: &mut Line) -> Translated {
+    if line.operands.len() == 1 { Ok(()) } else { Err(Untranslated::Unknown) }
 }
 
 /// Whether it is the first word of a command in the table.
@@ -141,11 +145,23 @@ pub(super) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, Prob
     if line.is_foreign() && line.switch(&["-h", "--help"]) {
         return Some(Ok(vec!["help".into(), TOPIC.into()]));
     }
-    match common_flags::translate(&mut line).and_then(|()| change(&mut line)) {
+    let translated = common_flags::translate(&mut line).and_then(|()| change(&mut line));
+    match translated.and_then(|()| check_value(&line)) {
         Ok(()) if line.is_foreign() => Some(conclude(&line)),
         Err(Untranslated::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
         Ok(()) | Err(Untranslated::Unknown) => None,
         Err(Untranslated::Lacking(problem)) => Some(Err(problem)),
+    }
+}
+
+/// A flag that was taken out may have been meant as the value, which would then come from stdin.
+fn check_value(line: &Line) -> Translated {
+    let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
+    let is_run = line.is_changed() && line.reason().is_none();
+    if takes_value && is_run && line.operands.len() < 2 {
+        Err(Untranslated::Unknown)
+    } else {
+        Ok(())
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::args::command::Command;
 use crate::args::command::access::Access;
-use crate::args::command::backup::Backup;
+use crate::args::command::backup::{BACKUP_VERBS, Backup};
 use crate::args::command::cluster::Mode;
 use crate::args::command::data::{Diff, Txn};
 use crate::args::command::jobs::{Push, Queue};
@@ -19,9 +19,6 @@ use crate::quoting::quoted;
 /// Files whose contents are more likely to be a value than their names.
 const CONTENTS: &str = "json ndjson jsonl yaml yml toml conf cfg ini env properties xml txt csv \
     tsv pem crt hcl";
-
-/// What people try behind `backup`, which takes it for the name of the file.
-const BACKUP_VERBS: &str = "list ls status restore save create now start help";
 
 /// Where the command runs.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +42,12 @@ impl Setting {
             {
                 let message = "--rev 0 is not the latest revision, as it is in etcdctl".to_owned();
                 vec![Guess::new(Moment::Start, message).meaning(|line| line.without_flag("--rev"))]
+            }
+            // A probe would see the present.
+            Command::Get(Get { when, .. }) | Command::List(List { when, .. })
+                if when.rev.is_some() || when.at.is_some() =>
+            {
+                Vec::new()
             }
             Command::Get(get) => self.get(&get.key, list),
             Command::History(history) => self.key(&history.key, Moment::End, list),
@@ -70,7 +73,8 @@ impl Setting {
             Command::List(list) => {
                 let mut guesses = self.prefix(list.prefix.as_deref(), Moment::End);
                 let name = list.prefix.as_deref().and_then(OsStr::to_str);
-                guesses.extend(name.filter(|name| has_contents(name)).map(output_file));
+                guesses
+                    .extend(name.filter(|name| has_contents(name) && !list.count).map(output_file));
                 guesses
             }
             Command::Diff(Diff { prefix, .. }) | Command::Conflicts(Conflicts::List { prefix }) => {
@@ -192,7 +196,12 @@ fn no_key_begins(prefix: &str, moment: Moment, detail: &str) -> Guess {
 fn output_file(prefix: &str) -> Guess {
     let file = OsString::from(prefix);
     let detail = ", so the output is empty: the argument is a prefix, not a file";
-    no_key_begins(prefix, Moment::End, detail).meaning(move |line| {
+    let guess = no_key_begins(prefix, Moment::End, detail);
+    // No suggestion overwrites a file.
+    if Path::new(prefix).exists() {
+        return guess;
+    }
+    guess.meaning(move |line| {
         let all = line.without_last_operand();
         if file == "-" { all } else { all.with_redirection('>', &file) }
     })

@@ -3,6 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
+use crate::args::command::backup::BACKUP_VERBS;
 use crate::args::habits::common_flags::host_of;
 use crate::args::habits::line::Line;
 use crate::args::habits::{TOPIC, Translated, Untranslated, lacking};
@@ -169,7 +170,7 @@ pub(super) fn update_member(_: &mut Line) -> Translated {
 pub(super) fn save(line: &mut Line) -> Translated {
     line.rename(&["-stale"], "--stale");
     let [file] = line.operands.as_mut_slice() else { return Err(Untranslated::Unknown) };
-    if file == "show" || file == "verify" {
+    if ["show", "verify"].into_iter().chain(BACKUP_VERBS.split(' ')).any(|verb| file == verb) {
         *file = [OsStr::new("."), file].join(OsStr::new("/"));
     }
     Ok(())

@@ -4,11 +4,13 @@ use std::ffi::OsStr;
 use std::net::IpAddr;
 
 use crate::args::habits::line::Line;
-use crate::args::habits::{Translated, lacking};
+use crate::args::habits::{Translated, Untranslated, lacking};
 
-/// They tune the connection or the log, and change no result.
-const WITHOUT_EFFECT: &[&str] =
-    &["--dial-timeout", "--keepalive-time", "--keepalive-timeout", "--debug", "--no-sync"];
+/// They tune the connection, and change no result.
+const TIMES_WITHOUT_EFFECT: &[&str] =
+    &["--dial-timeout", "--keepalive-time", "--keepalive-timeout"];
+
+const ENDPOINTS: &[&str] = &["--endpoints", "--endpoint", "--peers", "-C", "-http-addr"];
 
 const CREDENTIALS: &[&str] = &[
     "--cacert",
@@ -34,7 +36,16 @@ const DISCOVERY: &[&str] =
     &["-d", "-D", "--discovery-srv", "--discovery-srv-name", "--insecure-discovery", "-datacenter"];
 
 pub(super) fn translate(line: &mut Line) -> Translated {
-    line.discard(WITHOUT_EFFECT);
+    // Without its value, such a flag has taken the next one.
+    let lacks_value = |name: &&str| {
+        line.has(&[name])
+            && line.peek(&[name]).is_none_or(|it| it.as_encoded_bytes().starts_with(b"-"))
+    };
+    if TIMES_WITHOUT_EFFECT.iter().any(lacks_value) {
+        return Err(Untranslated::Unknown);
+    }
+    line.discard(TIMES_WITHOUT_EFFECT);
+    line.discard(&["--debug", "--no-sync"]);
     line.rename_with_value(&["--command-timeout", "--total-timeout"], "--timeout");
     endpoints(line);
     format(line);
@@ -56,10 +67,15 @@ pub(super) fn translate(line: &mut Line) -> Translated {
     Ok(())
 }
 
+/// Whether a long flag tells etcdctl how to reach its cluster.
+pub(super) fn is_of_connection(name: &str) -> bool {
+    let lists = [ENDPOINTS, CREDENTIALS, TIMES_WITHOUT_EFFECT, &["--command-timeout"]];
+    name.starts_with("--") && lists.iter().any(|names| names.contains(&name))
+}
+
 /// They are never ignored: the command might change another cluster than the one that was meant.
 fn endpoints(line: &mut Line) {
-    let names = ["--endpoints", "--endpoint", "--peers", "-C", "-http-addr"];
-    let Some(endpoints) = line.value(&names) else { return };
+    let Some(endpoints) = line.value(ENDPOINTS) else { return };
     let endpoints = endpoints.to_string_lossy();
     let hosts: Option<Vec<_>> = endpoints.split(',').map(remote_host).collect();
     let is_chosen = line.has(&["--host", "-H", "--socket"]);

@@ -137,6 +137,7 @@ fn list_flags(line: &mut Line) -> Translated {
         Some(_) => return Err(Untranslated::Unknown),
     };
     match order.as_deref() {
+        _ if line.has(&["--count"]) => {}
         None | Some("" | "ASCEND") if field == "key" => {}
         None | Some("" | "ASCEND") => sort(line, &format!("sort_by(.{field})")),
         Some("DESCEND") => sort(line, &format!("sort_by(.{field}) | reverse")),
@@ -219,6 +220,9 @@ pub(super) fn consul_put(line: &mut Line) -> Translated {
     if let Some(file) = line.operands.get(1).and_then::<OsString, _>(file) {
         line.operands.remove(1);
         line.add("--file", Some(&file));
+    } else if line.operands.len() == 1 {
+        // Consul reads stdin only for `-`.
+        line.operands.push(OsString::new());
     }
     if line.has(&["-base64", "-flags"]) {
         return lacking(
@@ -267,16 +271,17 @@ pub(super) fn delete(line: &mut Line) -> Translated {
     line.rename(&["--prev-kv"], "--previous");
     line.switch(&["--dir"]);
     conditions(line);
-    let is_directory = directory(line);
+    let (is_directory, is_forced) = (directory(line), line.switch(&["-f"]));
     if is_directory {
-        line.switch(&["-f"]);
         line.suggest("distdb has no directories; it deletes the keys with a prefix");
+    } else if is_forced {
+        line.suggest("delete has no -f, and exits with 1 if the key is missing");
     }
     let (is_prefix, is_open) = (line.prefix() | is_directory, line.switch(&["--from-key"]));
     let value = line.value(&["--with-value"]);
     // Some suggestions have the remaining flags in a second command, which is not checked later.
     let mut one = line.clone();
-    one.operands = vec!["KEY".into()];
+    one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
     if line.is_foreign() || line.operands.len() > 1 {
         check(&one).map_err(Untranslated::Lacking)?;
     }
@@ -293,18 +298,11 @@ pub(super) fn delete(line: &mut Line) -> Translated {
             line.suggest("delete takes a key or a prefix, not a range");
             delete_prefix(line, start);
         }
-        ([start, end], false, false) if start < end && !line.is_renamed() => {
-            delete_range(line, start, Some(end));
-        }
-        ([start], false, true) => delete_range(line, start, None),
+        ([start], false, true) => delete_from(line, start),
         ([first, others @ ..], false, false) if others.len() < KEYS_MAX => {
-            line.operands.clear();
-            let each: Vec<_> =
-                others.iter().map(|key| format!("&& {}", line.clone().with_operand(key))).collect();
-            line.operands.push(first.clone());
-            line.append(&each.join(" "));
-            line.suggest("delete takes one key, or a prefix with --prefix");
+            delete_each(line, first, others);
         }
+        ([], false, false) if line.has(&["--all"]) => {}
         _ => return Err(Untranslated::Unknown),
     }
     Ok(())
@@ -322,11 +320,28 @@ fn delete_prefix(line: &mut Line, prefix: &OsStr) {
     }
 }
 
-fn delete_range(line: &mut Line, start: &OsStr, end: Option<&OsStr>) {
+/// Two keys may be etcdctl's range. The suggestion deletes only the keys that were named.
+fn delete_each(line: &mut Line, first: &OsStr, others: &[OsString]) {
+    line.operands.clear();
+    let each = others.iter().map(|key| format!("; {}", line.clone().with_operand(key)));
+    line.append(&each.collect::<String>());
+    line.operands.push(first.into());
+    line.suggest("delete takes one key, or a prefix with --prefix");
+    if let [end] = others
+        && first < end.as_os_str()
+        && !line.is_renamed()
+    {
+        let mut list = line.another("list");
+        range(&mut list, first, Some(end));
+        line.suggest(format!("to etcdctl, two keys are a range, which {list} shows"));
+    }
+}
+
+fn delete_from(line: &mut Line, start: &OsStr) {
     line.operands.clear();
     let each = format!("| xargs -rd '\\n' -n 1 {line} --");
     line.become_another("list");
-    range(line, start, end);
+    range(line, start, None);
     line.add("--keys", None);
     line.set_output("raw");
     line.append(&each);

@@ -114,6 +114,10 @@ impl Line {
         self.is_renamed || self.is_changed
     }
 
+    pub(super) fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
     pub(super) fn is_renamed(&self) -> bool {
         self.is_renamed
     }

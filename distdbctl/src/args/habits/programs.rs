@@ -7,7 +7,8 @@ use crate::args::habits::keys::{self, RECURSIVE};
 use crate::args::habits::line::Line;
 use crate::args::habits::{Translated, Untranslated, lacking};
 
-const BEHIND_DASHES: &str = "the command to run must stand behind --";
+const BEHIND_DASHES: &str =
+    "the command to run must stand behind --, and flags of distdbctl before it";
 
 /// Where the program of a command begins, if no `--` says so.
 pub(super) fn begins(command: &str) -> fn(usize, &OsStr) -> bool {
@@ -30,25 +31,14 @@ fn is_program(word: &OsStr) -> bool {
 pub(super) fn separate(line: &mut Line) -> Translated {
     if line.lacks_dashes {
         line.suggest(BEHIND_DASHES);
-        // etcdctl reads its flags anywhere, and few programs have these.
-        for name in ["--ttl", "--per", "--node", "--socket", "--runtime-dir", "--endpoints"] {
-            if let Some(value) = take_flag(&mut line.program, name) {
-                line.add(name, Some(&value));
-            }
+        // Other flags may be the program's, but `once` can't do without this one.
+        let at = line.program.windows(2).position(|pair| pair[0] == "--per");
+        if let Some(at) = at.filter(|_| line.command == "once") {
+            let period = line.program.drain(at..at + 2).next_back();
+            line.add("--per", period.as_deref());
         }
-        return super::common_flags::translate(line);
     }
     Ok(())
-}
-
-fn take_flag(program: &mut Vec<OsString>, name: &str) -> Option<OsString> {
-    let joined =
-        |word: &OsString| Some(word.to_str()?.strip_prefix(name)?.strip_prefix('=')?.into());
-    if let Some(at) = program.iter().position(|word| joined(word).is_some()) {
-        return joined(&program.remove(at));
-    }
-    let at = program.windows(2).position(|pair| pair[0] == name)?;
-    program.drain(at..at + 2).next_back()
 }
 
 pub(super) fn watch(line: &mut Line) -> Translated {
@@ -116,6 +106,12 @@ pub(super) fn lock(line: &mut Line) -> Translated {
     let verbs = ["acquire", "release", "unlock", "get", "show", "status", "list", "ls"];
     if line.operands.first().is_some_and(|name| verbs.iter().any(|verb| name == verb)) {
         line.operands = line.program.first().cloned().into_iter().collect();
+        return unlock(line);
+    }
+    if let [word] = line.program.as_slice()
+        && verbs.iter().any(|verb| word == verb)
+        && !is_program(word)
+    {
         return unlock(line);
     }
     if let [script] = line.program.as_slice()

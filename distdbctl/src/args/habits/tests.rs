@@ -52,6 +52,9 @@ snapshot save show => backup ./show
 snapshot status f.db -w table => backup show f.db
 export --prefix cfg/ => export cfg/
 kv get k => get k
+kv put k => put k ''
+rm --all => delete --all
+snapshot save list => backup ./list
 kv get -recurse -stale p => list p --stale
 kv get -keys -separator= p => list p --keys
 kv put -cas -modify-index=7 k v => put k v --if-revision 7
@@ -76,8 +79,10 @@ mk --in-order /jobs/a v => distdbctl queue push jobs-a v
 del '' --prefix => distdbctl delete --all
 del cfg/ cfg0 => distdbctl delete --prefix cfg/
 del p --prefix --prev-kv => distdbctl list p && distdbctl delete --prefix p
-del a b --node n => distdbctl --node n -o raw list --start a --end b --keys | xargs -rd '\n' -n 1 distdbctl --node n delete --
-rm a b => distdbctl delete a && distdbctl delete b
+del a b --node n => distdbctl --node n delete a ; distdbctl --node n delete b
+del a --from-key => distdbctl -o raw list --start a --keys | xargs -rd '\n' -n 1 distdbctl delete --
+rm a b => distdbctl delete a ; distdbctl delete b
+rm -f a => distdbctl delete a
 rm -rf dir => distdbctl delete --prefix dir/
 rm k --with-value 'a"b' => distdbctl txn 'if "k" = "a\"b" then delete "k" end'
 remove k => distdbctl delete k
@@ -86,7 +91,10 @@ watch cfg/a cfg/m => distdbctl watch cfg/ --prefix
 watch k sh -c x => distdbctl watch k -- sh -c x
 exec-watch -r dir -- sh -c x => distdbctl watch dir/ --prefix -- sh -c x
 lock l make -n => distdbctl lock l -- make -n
-lock l make --ttl=5 --node n => distdbctl --node n lock l --ttl 5 -- make
+lock l make --ttl=5 --node n => distdbctl lock l -- make --ttl=5 --node n
+lock l make --user=u => distdbctl lock l -- make --user=u
+lock l make -Hweb2 => distdbctl lock l -- make -Hweb2
+lock l release => distdbctl leader l
 lock l 'a; b c' => distdbctl lock l -- sh -c 'a; b c'
 lock -n 3 l true => distdbctl lock l --slots 3 -- true
 lock release l => distdbctl leader l
@@ -134,7 +142,7 @@ fn any_other_habit_is_refused_with_a_valid_command() {
         let hint = hint.unwrap_or_default();
         assert_eq!(hint.split_once("use: ").map(|(_, it)| it), Some(ours), "{theirs}: {message}");
         assert!(!message.contains("secret"), "{message}");
-        let commands = ours.split(['|', '&', '<', '>']);
+        let commands = ours.split(['|', '&', '<', '>']).flat_map(|it| it.split(" ; "));
         for command in commands.filter_map(|it| it.trim().strip_prefix("distdbctl ")) {
             assert!(parse(&words(command)).is_ok(), "{command}");
         }
@@ -174,6 +182,11 @@ fn what_fits_neither_tool_is_refused() {
         "delete k --prefix --dry-run",
         "delete k --prev-kv=perhaps",
         "rm",
+        "put k --debug",
+        "set k --dial-timeout=3s",
+        "put k v --keepalive-time --if-absent",
+        "del k --dial-timeout",
+        "move-leader",
         "set k v --bogus",
         "set k v --if-absent=false",
         "put k v --ttl 0",

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use clap::{Arg, Command, CommandFactory};
 
 use crate::args::Args;
+use crate::args::habits::common_flags::is_of_connection;
 use crate::args::habits::line::{Flag, Line, Syntax};
 
 /// A batch may have many lines with habits, and the definition takes long to build.
@@ -83,8 +84,11 @@ impl Line {
     pub(in crate::args::habits) fn knows(&self, word: &OsStr) -> bool {
         let name = word.to_string_lossy();
         let name = name.split('=').next().unwrap_or_default();
-        let own = argument(find(self.command.split(' ')).0, name);
-        own.is_some_and(|arg| arg.get_id() != "help") || name == "--endpoints"
+        let command = find(self.command.split(' ')).0;
+        let joined = name.get(..2).and_then(|short| argument(command, short));
+        argument(command, name).is_some_and(|arg| arg.get_id() != "help")
+            || joined.is_some_and(|arg| arg.get_action().takes_values())
+            || is_of_connection(name)
     }
 }
 
