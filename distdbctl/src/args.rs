@@ -322,7 +322,8 @@ pub(crate) fn problem(error: &clap::Error) -> Problem {
 
 /// Whether a command line that could not be read asks for JSON all the same.
 pub(crate) fn wants_json(words: &[OsString]) -> bool {
-    let is_json = |value: &OsString| value.eq_ignore_ascii_case("json");
+    let is_json =
+        |value: &OsString| value.as_encoded_bytes().trim_ascii().eq_ignore_ascii_case(b"json");
     let flags = words.iter().zip(words.iter().skip(1));
     let mut flags = flags.filter(|(flag, _)| *flag == "-o" || *flag == "--output");
     flags.any(|(_, value)| is_json(value))

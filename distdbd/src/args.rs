@@ -394,7 +394,8 @@ fn doubts_about(arg: &clap::Arg, text: &str) -> Vec<String> {
         "heartbeat_interval" | "slow_request" => duration::milliseconds_doubt(text, 10),
         "election_timeout" => duration::milliseconds_doubt(text, 50),
         "history_age" => {
-            let few = duration::bare_seconds(text).filter(|seconds| *seconds < 60);
+            let is_hours = |it: &u64| *it < 60 || [72, 96, 168, 336, 720].contains(it);
+            let few = duration::bare_seconds(text).filter(is_hours);
             few.map(|seconds| duration::unit_doubt(seconds, "h"))
         }
         "quota" | "history_size" => size::unit_doubt(text),

@@ -98,7 +98,12 @@ fn main() -> ExitCode {
         });
         return conclude(args::read(command, &words), |it: &Recover| &it.args, Recover::run);
     }
-    conclude(args::read(Args::command(), &words), |args| args, run)
+    let mut command = Args::command();
+    if words.iter().any(|word| word == "--restore-only") {
+        // Nothing listens, so any text will do.
+        command = command.mut_arg("listen", |it| it.value_parser(clap::value_parser!(String)));
+    }
+    conclude(args::read(command, &words), |args| args, run)
 }
 
 /// Runs what the command line asks for, and says why it has failed.
@@ -121,7 +126,11 @@ fn conclude<A>(
         }
     };
     logging::start(args_of(&asked));
-    doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
+    // They concern what was just typed, so no log level hides them.
+    match tracing::enabled!(tracing::Level::WARN) {
+        true => doubts.iter().for_each(|doubt| tracing::warn!("{doubt}")),
+        false => doubts.iter().for_each(|doubt| tracing::error!("warning: {doubt}")),
+    }
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&asked)));
     let failure = match outcome {
         Ok(Ok(())) => return ExitCode::SUCCESS,

@@ -69,7 +69,13 @@ impl SocketDir {
     /// Checks that [`Self::open`] would work, apart from the lock.
     pub(crate) fn check(path: &Path) -> anyhow::Result<()> {
         let directories = [path.parent().unwrap_or(path), path];
-        directories.into_iter().filter(|it| it.exists()).try_for_each(check_owner)?;
+        match directories.into_iter().filter(|it| it.exists()).try_for_each(check_owner) {
+            // Only root can read the settings of a packaged node, which runs as another user.
+            Err(error) if nix::unistd::geteuid().is_root() => {
+                tracing::warn!("only for a start as root: {error:#}");
+            }
+            checked => checked?,
+        }
         check_takeable(path)
     }
 }
@@ -92,7 +98,13 @@ pub(crate) fn check_takeable(path: &Path) -> anyhow::Result<()> {
     let mut existing = path.ancestors().filter(|it| it.symlink_metadata().is_ok());
     let nearest = existing.next().unwrap_or(Path::new("."));
     let failure = || format!("can't use {} as a directory", path.display());
-    check_writable(nearest).with_context(|| nearest.display().to_string()).with_context(failure)?;
+    match check_writable(nearest) {
+        // systemd creates the directories of a unit.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && nearest != path => {
+            tracing::warn!("this user can't create {}; it must exist at the start", path.display());
+        }
+        checked => checked.with_context(|| nearest.display().to_string()).with_context(failure)?,
+    }
     check_lock_file(&path.join(LOCK))
 }
 

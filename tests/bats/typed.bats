@@ -134,3 +134,15 @@ END
     eventually answers new
     eventually grep -q 'ignoring SIGHUP' new.log
 }
+
+@test "root may check the settings of a node that another user runs" {
+    [ "$(id -u)" = 0 ] || skip "only root can give a directory away"
+    chown nobody "$DISTDB_RUNTIME_DIR"
+    expect 0 check --listen 127.0.0.1:0 --bootstrap
+    [[ $stderr == *'only for a start as root'* ]]
+}
+
+@test "no log level hides a warning about a setting" {
+    DISTDB_ELECTION_TIMEOUT=1000 expect 0 check --listen 127.0.0.1:0 --bootstrap --log-level error
+    [[ $stderr == *1000ms* ]]
+}

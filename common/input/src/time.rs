@@ -66,6 +66,12 @@ impl Clock {
             let fields = Fields::read(without_file_name(&text));
             let fields = fields.map_err(|why| why.unwrap_or_else(|| expected(&text)))?;
             let instant = self.instant(&fields, &mut doubts)?;
+            if fields.days_ahead.is_some() && fields.time.is_none() {
+                doubts.push(format!(
+                    "this is read as the start of that day, {instant}; add 00:00 for that, or \
+                     write 'now' or '1 day ago' for the time of day"
+                ));
+            }
             u64::try_from(instant.as_millisecond()).map_err(|_| BEFORE_1970)?
         };
         doubts.extend(self.future_doubt(unix_ms));
@@ -212,7 +218,11 @@ fn without_file_name(text: &str) -> &str {
 }
 
 fn expected(text: &str) -> String {
-    if text.parse::<u64>().is_ok() {
+    if let Ok(date) = Date::strptime("%Y%m%d", text)
+        && text.len() == 8
+    {
+        format!("expected a time; write {date} for that date")
+    } else if text.parse::<u64>().is_ok() {
         format!("expected a time; write @{text} for seconds since 1970")
     } else if duration::read(text).is_ok() {
         format!("expected a time; write '{text} ago'")

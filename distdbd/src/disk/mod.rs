@@ -192,7 +192,11 @@ pub(crate) fn check(path: &Path, name: &NodeName, is_moved: bool) -> Result<(), 
         let opened = opened.with_context(|| format!("can't open {}", lock.display()));
         copied::needed_mark(path, &mut opened.map_err(Failure::Configuration)?, is_moved)?;
     }
-    match fs::read(path.join(RECORD)).ok().and_then(|bytes| name_in_record(&bytes)) {
+    let record = match fs::read(path.join(RECORD)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        read => read.with_context(|| format!("can't read {}", path.join(RECORD).display())),
+    };
+    match name_in_record(&record.map_err(Failure::Configuration)?) {
         Some(owner) if owner != *name => Err(failure(path, name, StorageError::OtherName(owner))),
         Some(_) | None => Ok(()),
     }

@@ -228,6 +228,7 @@ impl<'a> Scanner<'a> {
             "yesterday" => once(&mut self.fields.days_ahead, -1),
             "today" => once(&mut self.fields.days_ahead, 0),
             "tomorrow" => once(&mut self.fields.days_ahead, 1),
+            "midnight" => self.set_time(["0", "0", "0"], ""),
             "noon" => self.set_time(["12", "0", "0"], ""),
             // Go adds its monotonic clock.
             "m" if self.eat('=') => (!self.take(|c| !c.is_whitespace()).is_empty()).then_some(()),

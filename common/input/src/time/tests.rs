@@ -123,7 +123,7 @@ fn typed_times_are_read() {
         ("December 1st, 2026 12 a.m. EST", "2026-12-01T05:00:00Z"),
         ("Dec 31 12:00 local", "2025-12-31T11:00:00Z"),
         ("yesterday 3pm local", "2026-12-25T14:00:00Z"),
-        ("today local", "2026-12-25T23:00:00Z"),
+        ("today midnight local", "2026-12-25T23:00:00Z"),
         ("\"09:15 local\"", "2026-12-26T08:15:00Z"),
         ("Now", "2026-12-26T12:00:00Z"),
         ("10 min ago", "2026-12-26T11:50:00Z"),
@@ -185,11 +185,17 @@ fn a_refusal_says_what_to_type() {
 }
 
 #[test]
+fn a_day_alone_and_the_end_of_time_are_read_with_a_warning() {
+    assert!(read("yesterday UTC").1.contains("the start of that day, 2026-12-25T00:00:00Z"));
+    assert!(read("9999-12-31T23:59:59Z").1.contains("in the future"));
+}
+
+#[test]
 fn no_part_of_a_text_is_skipped() {
     let texts = "|@|@-1|@1.é|ago|5 ago|-5|2026|2026-12|Dec 2026|monday|26.12.26|25:00|13:00 pm|1:5|\
                  2026-12-26-02:49|2026-12-26_02-05|2026-12-26 -1h|2026-12-26 12:00 -10 min|\
                  12:00 CET-1|12:00Z+01:00|12:00 +01 +02|12:00 +01:60|12:00 13:00|12:00 (CET)|\
-                 yesterday 2026-12-26|2026-12-26 12:00 or so|9999-12-31 23:59:59 -2300|é|12:00 €";
+                 yesterday 2026-12-26|2026-12-26 12:00 or so|é|12:00 €";
     for text in texts.split('|') {
         assert!(berlin().read(text).is_err(), "{text:?}");
     }

@@ -90,7 +90,8 @@ pub(super) fn place(typed: DateTime, zone: &TimeZone) -> Result<Timestamp, Strin
     let written = |offset| format!("{typed}{}", shown(offset));
     match zone.to_ambiguous_timestamp(typed).offset() {
         AmbiguousOffset::Unambiguous { offset } => {
-            offset.to_timestamp(typed).map_err(|_| "that is too far in the future".to_owned())
+            // The last day of 9999 is a usual way to say "the latest".
+            Ok(offset.to_timestamp(typed).unwrap_or(Timestamp::MAX))
         }
         AmbiguousOffset::Fold { before, after } => Err(format!(
             "that time occurs twice, because the clocks go back; write {} for the first, or {} \

@@ -5,7 +5,7 @@ const PREFIX: &str = "DISTDB_";
 /// Variables that are right, although a program may not read them: it shares its environment with
 /// the other programs, with the commands that `distdbctl` runs, and with the project's scripts.
 /// Only those that resemble a variable of another program need to be here.
-const ELSEWHERE: [&str; 17] = [
+const ELSEWHERE: [&str; 20] = [
     "BIN",
     "COUNT",
     "EVENT",
@@ -14,6 +14,8 @@ const ELSEWHERE: [&str; 17] = [
     "KEY",
     "LEASE",
     "LOG",
+    "LOG_DIR",
+    "LOG_FILE",
     "MODE",
     "MOVED",
     "REVISION",
@@ -23,6 +25,7 @@ const ELSEWHERE: [&str; 17] = [
     "SOCKET_MODE",
     "TOKEN",
     "TRY",
+    "VERSION",
 ];
 
 /// Names from etcd's settings, and ours.
