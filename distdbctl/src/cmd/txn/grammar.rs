@@ -45,8 +45,17 @@ const RELATIONS: [(&str, Relation); 7] = [
 pub(super) struct Parser<'a> {
     pub(super) words: Words<'a>,
     txn: Txn,
-    /// The most line ends that separate two operations, without a `;`.
-    line_ends_max: usize,
+    separators: Separators,
+    /// Whether the verb of the current operation has upper-case letters.
+    is_shouted: bool,
+}
+
+/// What stands between the operations of a text.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Separators {
+    /// The most line ends that separate two operations without a `;`.
+    pub(super) line_ends: usize,
+    pub(super) has_semicolon: bool,
 }
 
 /// Where an operation belongs.
@@ -58,7 +67,8 @@ pub(super) enum Branch {
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        Self { words: Words::new(text), txn: Txn::default(), line_ends_max: 0 }
+        let (txn, separators, is_shouted) = Default::default();
+        Self { words: Words::new(text), txn, separators, is_shouted }
     }
 
     /// The transaction, and the warnings.
@@ -66,11 +76,13 @@ impl<'a> Parser<'a> {
         (self.txn, self.words.into_warnings())
     }
 
-    /// Of a text without conditions and without an else branch: the most line ends that alone
-    /// separate two operations.
-    pub(super) fn plain_line_ends(&self) -> Option<usize> {
-        let is_plain = self.txn.compares.is_empty() && self.txn.otherwise.is_empty();
-        is_plain.then_some(self.line_ends_max)
+    /// Whether it has neither conditions nor an else branch.
+    pub(super) fn is_plain(&self) -> bool {
+        self.txn.compares.is_empty() && self.txn.otherwise.is_empty()
+    }
+
+    pub(super) fn separators(&self) -> Separators {
+        self.separators
     }
 
     /// Reads the whole text.
@@ -192,7 +204,9 @@ impl<'a> Parser<'a> {
 
     fn ops(&mut self, branch: Branch) -> Result<(), Remark> {
         loop {
-            while self.words.take(";") {}
+            while self.words.take(";") {
+                self.separators.has_semicolon = true;
+            }
             if self.words.is_at_end() || self.words.is_at(&["else", "end"]) {
                 return Ok(());
             }
@@ -206,7 +220,7 @@ impl<'a> Parser<'a> {
                 let blank = gap.lines().skip(1).filter(|line| line.trim().is_empty()).count();
                 let is_indented = !gap.ends_with('\n');
                 let line_ends = 1 + blank.saturating_sub(usize::from(is_indented));
-                self.line_ends_max = self.line_ends_max.max(line_ends);
+                self.separators.line_ends = self.separators.line_ends.max(line_ends);
             }
             self.check_comment(gap);
         }
@@ -216,7 +230,7 @@ impl<'a> Parser<'a> {
     fn check_comment(&mut self, gap: &str) {
         let comment = gap.lines().next().unwrap_or_default();
         let mut verbs = comment.split(';').skip(1).filter_map(|it| it.split_whitespace().next());
-        if verbs.any(|verb| KEYWORDS.contains(&verb)) {
+        if verbs.any(|verb| verb != "then" && KEYWORDS.contains(&verb)) {
             let what =
                 "# begins a comment, so the rest of the line is not done; quote a word with #";
             self.words.warn(self.words.next() - gap.trim_start().len(), what.to_owned());
@@ -225,6 +239,7 @@ impl<'a> Parser<'a> {
 
     fn op(&mut self) -> Result<Request, Remark> {
         let (verb, _) = self.words.look_ahead();
+        self.is_shouted = verb.contains(char::is_uppercase);
         if self.words.take("put") {
             return self.put();
         }
@@ -241,7 +256,7 @@ impl<'a> Parser<'a> {
             return Ok(Request::get(self.key_of(&word)?, None));
         }
         if self.words.take("list") || self.words.take("ls") {
-            if !self.has_argument(verb) {
+            if !self.has_argument() {
                 return Ok(list(String::new()));
             }
             let word = self.argument("a prefix")?;
@@ -249,7 +264,7 @@ impl<'a> Parser<'a> {
         }
         if self.words.take("incr") {
             let key = self.key()?;
-            let delta = if self.has_argument(verb) { self.number("a number")? } else { 1 };
+            let delta = if self.has_argument() { self.number("a number")? } else { 1 };
             return Ok(Request::Incr(Incr { delta, ..Incr::new(key) }));
         }
         Err(self.words.expected("put, get, delete, list or incr"))
@@ -290,10 +305,10 @@ impl<'a> Parser<'a> {
     }
 
     /// Whether the optional argument of an operation follows.
-    fn has_argument(&self, verb: &str) -> bool {
+    fn has_argument(&self) -> bool {
         let (next, _) = self.words.look_ahead();
         // In `list END`, END is a prefix.
-        let is_shouted = verb.contains(char::is_uppercase) && self.words.is_at(&["else", "end"]);
+        let is_shouted = self.is_shouted && self.words.is_at(&["else", "end"]);
         let is_over = self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_shouted;
         !is_over && !self.begins_next_part(self.words.next())
     }
@@ -306,10 +321,9 @@ impl<'a> Parser<'a> {
     /// A word that is required. If it was forgotten, the next line does not stand in for it.
     fn argument(&mut self, what: &str) -> Result<Word<'a>, Remark> {
         let start = self.words.next_required();
-        // `GET` is a value, too.
+        // After `put`, `GET` is a value.
         let word = self.words.bare(start);
-        let is_keyword = KEYWORDS.contains(&word) || ["ELSE", "END"].contains(&word);
-        if is_keyword && self.words.begins_line(start) {
+        if (self.is_shouted || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
             return Err(self.words.missing(what));
         }
         let is_etcd = self.words.dialect() == Dialect::EtcdOperation;

@@ -5,7 +5,7 @@
 
 use common::ops::txn::Txn;
 
-use super::grammar::{Branch, Parser};
+use super::grammar::{Branch, Parser, Separators};
 use super::words::{Dialect, LINE_ENDS, Remark};
 
 /// How the prompts of `etcdctl txn -i` begin, which its documentation shows with the input.
@@ -22,7 +22,11 @@ pub(super) fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
     // A text such as `list # ; get a` is valid without comments, and keeps that meaning.
     let mut plain = Parser::new(text);
     plain.words.resume(text, 0, Dialect::Uncommented);
-    if text.contains('#') && plain.txn().is_ok() && plain.plain_line_ends().unwrap_or(0) == 0 {
+    if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
+        if let Some((start, _)) = lines(text).find(|(_, it)| it.trim_start().starts_with('#')) {
+            let what = "# is read as a part of a word here; for a comment, write a space after it";
+            plain.words.warn(start, what.to_owned());
+        }
         return Ok(plain.finish());
     }
     parser.txn()?;
@@ -66,11 +70,10 @@ fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
 /// the first is done. In distdb's form both would be, so such a text is refused.
 fn check_unambiguous(text: &str, parser: &mut Parser<'_>) -> Result<(), Remark> {
     let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
-    let (Some(0), Some(between), Some(line_ends)) =
-        (empty.next(), empty.next(), parser.plain_line_ends())
-    else {
+    let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
         return Ok(());
     };
+    let Separators { line_ends, has_semicolon } = parser.separators();
     let what = "for etcdctl, the else branch begins here; to do all operations, remove the empty \
                 first line; to do only those above, write 'else' here";
     let is_all_else = text[..between].trim().is_empty();
@@ -78,7 +81,7 @@ fn check_unambiguous(text: &str, parser: &mut Parser<'_>) -> Result<(), Remark> 
         return Err(parser.words.remark(between, what));
     }
     // Released scripts may begin with two empty lines.
-    if is_all_else && !text.contains(';') {
+    if is_all_else && !has_semicolon {
         parser.words.warn(between, what.to_owned());
     }
     Ok(())

@@ -180,6 +180,7 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
         ("if a >= 5 then", (1, 4), "number(a) >= 5"),
         ("put a\n", (1, 6), "a value"),
         ("put a\nlist", (1, 6), "a value"),
+        ("PUT a\nLIST", (1, 6), "a value"),
         ("put a\n# b\nput c 1", (1, 6), "a value"),
         ("put a 1 put b 2", (1, 9), "';'"),
         ("if a = 0\r\nthen\r\n  put a 1;\r\n  put b 2;\r\n  put s/é 3 4\r\nend", (5, 13), "\"4\""),
@@ -223,7 +224,9 @@ fn operations_that_may_be_lost_or_unwanted_get_a_warning() {
 
 #[test]
 fn released_texts_of_several_lines_keep_their_meaning() {
-    assert_eq!(quiet("if a = 1 &&\n #c = 1 &&\n b = 2 then get a end").compares.len(), 3);
+    let (txn, warnings) = parse("if a = 1 &&\n #c = 1 &&\n b = 2 then get a end").expect("valid");
+    assert_eq!((txn.compares.len(), warnings.len()), (3, 1));
+    assert_eq!(quiet("if a = 1 then\n list\n #old\n get z\nend").then[0], quiet("list").then[0]);
     assert_eq!(quiet("put method\n  GET").then, [put("method", "GET")]);
     assert_eq!(quiet("\n  put a 1;\n\n  put b 2\n").then.len(), 2);
     assert_eq!(quiet("\n  put a 1\n  put b 2\n\n").then.len(), 2);
