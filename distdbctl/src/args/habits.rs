@@ -146,7 +146,7 @@ pub(super) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, Prob
         return Some(Ok(vec!["help".into(), TOPIC.into()]));
     }
     let translated = common_flags::translate(&mut line).and_then(|()| change(&mut line));
-    match translated.and_then(|()| check_value(&line)) {
+    match translated.map(|()| check_value(&mut line, words)) {
         Ok(()) if line.is_foreign() => Some(conclude(&line)),
         Err(Untranslated::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
         Ok(()) | Err(Untranslated::Unknown) => None,
@@ -155,13 +155,14 @@ pub(super) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, Prob
 }
 
 /// A flag that was taken out may have been meant as the value, which would then come from stdin.
-fn check_value(line: &Line) -> Translated {
+fn check_value(line: &mut Line, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();
-    if takes_value && is_run && line.operands.len() < 2 {
-        Err(Untranslated::Unknown)
-    } else {
-        Ok(())
+    let follows_key = matches!(line.operands.as_slice(), [key] if Some(key) != words.last());
+    if takes_value && is_run && follows_key {
+        line.suggest(
+            "the value would come from stdin; if the flag is the value, write -- before it",
+        );
     }
 }
 

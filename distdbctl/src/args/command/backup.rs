@@ -31,10 +31,10 @@ pub(crate) struct Backup {
     pub(crate) freshness: Freshness,
 }
 
-/// A number alone is refused: backups would be deleted after as many seconds.
 /// What people try behind `backup`, which takes it for the name of the file.
 pub(crate) const BACKUP_VERBS: &str = "list ls status restore save create now start help";
 
+/// A number alone is refused: backups would be deleted after as many seconds.
 fn keep(text: &str) -> Result<Keep, String> {
     let plain = |part: &str| {
         if part.trim().parse::<f64>().is_ok() {

@@ -52,6 +52,7 @@ snapshot save show => backup ./show
 snapshot status f.db -w table => backup show f.db
 export --prefix cfg/ => export cfg/
 kv get k => get k
+--dial-timeout=3s put k => put k
 kv put k => put k ''
 rm --all => delete --all
 snapshot save list => backup ./list
@@ -71,6 +72,8 @@ get k --endpoints=https://web2:2379,web3:2379 => distdbctl --host web2 get k
 get -http-addr=10.0.0.2:8500 k => distdbctl --host 10.0.0.2 get k
 get p --prefix --sort-by MODIFY --order DESCEND --limit 1 --keys-only => distdbctl -o json list p | jq -rs 'sort_by(.mod_revision) | reverse | .[:1][] | .key'
 get k --hex => distdbctl -o raw get k | od -An -tx1
+put k --debug => distdbctl put k
+put k --prev-kv => distdbctl put k --previous
 put k = v => distdbctl put k v
 put k two words => distdbctl put k 'two words'
 put k -f 'a b' => distdbctl put k <'a b'
@@ -182,8 +185,6 @@ fn what_fits_neither_tool_is_refused() {
         "delete k --prefix --dry-run",
         "delete k --prev-kv=perhaps",
         "rm",
-        "put k --debug",
-        "set k --dial-timeout=3s",
         "put k v --keepalive-time --if-absent",
         "del k --dial-timeout",
         "move-leader",

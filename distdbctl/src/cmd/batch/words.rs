@@ -68,7 +68,7 @@ impl Words {
             return Ok(true);
         }
         // The backslash at the end of "C:\dir\" hides its quote.
-        let is_path = matches!(self.word()[..], [b'A'..=b'Z', b':', b'\\', .., b'"']);
+        let is_path = matches!(&self.word()[..], [b'A'..=b'Z', b':', b'\\', path @ .., b'"'] if !path.contains(&b'"'));
         match self.quote {
             Some(Quote::Double) if self.is_stray || is_path => return Err(Unclear::DoubleQuote),
             Some(_) if self.is_stray => return Err(Unclear::Apostrophe),

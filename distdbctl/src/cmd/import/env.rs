@@ -54,13 +54,16 @@ fn assignment(rest: &mut &[u8], line: u64, entries: &mut Entries) -> Result<bool
     };
     let foreign = || wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT);
     let name = str::from_utf8(name).map_err(|_| foreign())?;
-    let mut value = Value { rest: raw, bytes: Vec::new(), has_variable: false };
+    let mut value = Value { rest: raw, bytes: Vec::new(), has_variable: false, has_escape: false };
     value.read(exported.is_some()).map_err(|(why, hint)| {
         wrong(line, &format!("the value of {} {why}", shown(name))).with_hint(hint)
     })?;
     str::from_utf8(&raw[..raw.len() - value.rest.len()]).map_err(|_| foreign())?;
     if value.has_variable {
         entries.remarks.add(Remark::Variable, name);
+    }
+    if value.has_escape {
+        entries.remarks.add(Remark::Backslash, name);
     }
     *rest = value.rest;
     entries.add(line, name, value.bytes).map(|_| true)
@@ -72,6 +75,8 @@ struct Value<'a> {
     bytes: Vec<u8>,
     /// Whether another program would have expanded a part of it.
     has_variable: bool,
+    /// Whether a shell would have removed a backslash that a regular expression needs.
+    has_escape: bool,
 }
 
 impl<'a> Value<'a> {
@@ -107,7 +112,7 @@ impl<'a> Value<'a> {
         let has = |part: &str| memchr::memmem::find(raw, part.as_bytes()).is_some();
         let mut later_words = value.split(u8::is_ascii_whitespace).skip(1);
         // A regular expression has other signs after its backslashes.
-        let is_escape = |it: &[u8]| it[0] == b'\\' && b" &;'\"`!#<>".contains(&it[1]);
+        let is_escape = |it: &[u8]| it[0] == b'\\' && b" &;,'\"`!#<>".contains(&it[1]);
         if value.ends_with(b"\\") || value.windows(2).any(is_escape) {
             return Err(("has a backslash that only a shell would remove", SINGLE_QUOTES));
         } else if is_exported && value.ends_with(b";") {
@@ -118,6 +123,8 @@ impl<'a> Value<'a> {
             return Err(("seems to hold a further command", "write one NAME=VALUE a line"));
         }
         self.has_variable = value.windows(2).any(is_variable);
+        self.has_escape =
+            value.windows(2).any(|it| it[0] == b'\\' && b"$?*()[]{}|^\\".contains(&it[1]));
         (self.bytes, self.rest) = (value.to_vec(), rest);
         Ok(())
     }
@@ -145,7 +152,7 @@ impl<'a> Value<'a> {
         let mut is_path = matches!(
             text,
             [b'A'..=b'Z' | b'a'..=b'z', b':', b'\\', b'a'..=b'z', ..]
-                | [b'.' | b'\\', b'\\', b'a'..=b'z', ..]
+                | [b'.', b'\\', b'a'..=b'z', ..]
         );
         let mut has_control = false;
         self.rest = loop {

@@ -31,6 +31,7 @@ pub(super) enum Remark {
     Namespace,
     Repeated,
     Variable,
+    Backslash,
     Encoded,
     Glued,
     Unknown(String),
@@ -85,6 +86,10 @@ impl Remark {
             Self::Variable => {
                 format!("variables are not expanded: $NAME stays text, in the value of {keys}")
             }
+            Self::Backslash => format!(
+                "backslashes that a shell would remove were kept, in the value of {keys}; single \
+                 quotes keep them without a warning"
+            ),
             Self::Encoded => format!(
                 "the values of {keys} look like base64, and were not decoded; to decode them, add \
                  --from consul, or with the keys, --from etcd"

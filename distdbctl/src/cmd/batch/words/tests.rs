@@ -42,6 +42,7 @@ fn words_are_those_of_bash() {
         r#"$'\a\b\e\E\f\n\r\t\v\\\'\"\?' $'\1\18\1011\777' $'\x4\x41b\xg' $'\d\8'"#,
         r"$'\u00f6\u20acx\U0001F511\uz' $'\ca\cZ\c?\c\\\c' $''",
         "a\\\nb \\\n c \"d\\\ne\" 'f\\\ng' $'h\\\ni' 'j\n\n# k\n' \"l\nm\"n",
+        "\"C:\\\\app \\\"x\\\"\nnext\"",
         "it's' 'a\rb' 'c\r\nd' e\rf",
     ] {
         let script = format!("LC_ALL=C.UTF-8\nprintf '%s\\0' {line}\n");

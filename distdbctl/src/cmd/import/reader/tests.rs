@@ -121,6 +121,7 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
         let read = read(input, None);
         assert!(read.starts_with(refusal), "{input}: {read}");
     }
+    assert!(read(r"A=x/\?a", None).starts_with(r"A=x/\?a|backslashes that a shell"));
     assert!(read("a\tb=1\n", None).contains("list -o json"));
     assert!(read("// note\n{}", None).contains("remove the comments"));
 }
