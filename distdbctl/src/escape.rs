@@ -26,7 +26,7 @@ pub(crate) fn escape(bytes: &[u8], line: &mut Vec<u8>) {
 }
 
 /// Whether a character could steer a terminal, or change the order in which a line is read: the
-/// controls C0, DEL and C1, those of bidirectional text (Unicode UAX #9), and Unicode's line breaks.
+/// controls of ASCII and Latin-1, those of bidirectional text (Unicode UAX #9), and line breaks.
 pub(crate) fn is_unsafe(sign: char) -> bool {
     sign.is_control()
         || matches!(sign, '\u{61c}' | '\u{200e}' | '\u{200f}')

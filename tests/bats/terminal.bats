@@ -21,7 +21,7 @@ on_terminal() {
     SHELL=bash NO_COLOR=1 script -qec "stty cols 200 rows 50 -onlcr; $1" /dev/null </dev/null >screen
 }
 
-# Whether a file is UTF-8 without controls: C0 but tab and newline, DEL, C1, and the override.
+# Whether a file is UTF-8 without the override, and without controls but tab and newline.
 is_harmless() {
     iconv -f UTF-8 -t UTF-8 "$1" >/dev/null &&
         refute env LC_ALL=C grep -aP '[\x00-\x08\x0b-\x1f\x7f]|\xc2[\x80-\x9f]|\xe2\x80\xae' "$1"

@@ -110,7 +110,9 @@ fn cite(folder: &Path, cited: &mut BTreeSet<String>) -> Result<(), Box<dyn Error
         }
         let text = String::from_utf8(fs::read(path)?).unwrap_or_default();
         let (text, _) = text.split_once(PITFALLS).unwrap_or((&text, ""));
-        let words = text.split(|c: char| !c.is_alphanumeric() && c != '_');
+        // A full stop ends a citation, but not the month in the rule of a time zone.
+        let words = text.split(|c: char| !c.is_alphanumeric() && !"_.".contains(c));
+        let words = words.map(|word| word.trim_matches('.'));
         cited.extend(words.filter(|word| is_pitfall(word)).map(str::to_owned));
     }
     Ok(())
