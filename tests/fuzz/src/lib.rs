@@ -15,11 +15,12 @@
 
 mod allocation;
 pub mod control_line;
-/// The kit's, without the rest of it, which takes longer to build.
-#[path = "../../src/disk.rs"]
-pub mod disk;
-#[path = "../../src/host/mod.rs"]
-pub mod host;
+/// Two modules of the test kit, without the rest of it, which takes longer to build.
+#[path = "../../src"]
+mod kit {
+    pub mod disk;
+    pub mod host;
+}
 pub mod node_step;
 pub mod peer_frame;
 mod sealed;
@@ -27,3 +28,5 @@ pub mod snapshot;
 mod source;
 pub mod txn;
 pub mod wal;
+
+pub use kit::{disk, host};
