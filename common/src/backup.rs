@@ -44,7 +44,6 @@ use std::io::{self, Write};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::backup::format::{Counts, Detail, Fingerprint, Head, Item, Writer};
-use crate::desk::compacted;
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
 use crate::kv::journal;
@@ -53,6 +52,7 @@ use crate::kv::state::part::Part;
 use crate::modes::Mode;
 use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::raft_mode::compacted;
 use crate::{broadcast, causal};
 
 /// All that a node holds at one moment. It shares its data with the node.

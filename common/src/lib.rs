@@ -12,7 +12,7 @@
 //! ```text
 //! node: one node: routes each key to its mode, serves watches, keeps its files
 //! backup: the contents of a node as a file, and the way back
-//! broadcast, causal, desk: the three labs; none of them imports another
+//! broadcast, causal, raft_mode: the three labs; none of them imports another
 //! raft: consensus on a log whose commands it does not read
 //! kv: the state that raft mode replicates: keys and their history, leases, locks, watches
 //! protocol: the common interface of the labs: inputs, effects, what may leave before a commit
@@ -33,7 +33,7 @@
 //!   Parser, log, retries, rights and help follow from these.
 //! - **A new member of a request or an answer**: its struct in [`ops`], and the code that uses it.
 //! - **What a lab does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
-//!   [`desk`] for clients.
+//!   [`raft_mode`] for clients.
 //! - **What a restart finds**: [`node::files`] over [`storage`].
 //! - **A limit in bytes**: [`sizes`]; they are derived from one another.
 //!
@@ -54,7 +54,6 @@ pub mod check;
 pub mod clock;
 pub mod cluster;
 pub mod config;
-pub mod desk;
 pub mod history;
 pub mod identity;
 pub mod invitation;
@@ -67,6 +66,7 @@ pub mod ops;
 pub mod peer;
 pub mod protocol;
 pub mod raft;
+pub mod raft_mode;
 #[cfg(test)]
 mod sample;
 pub mod sizes;
@@ -75,3 +75,6 @@ pub mod term;
 pub mod text;
 pub mod time;
 pub mod value;
+
+#[doc(hidden)]
+pub use raft_mode as desk;

@@ -40,7 +40,6 @@ use crate::causal::{self, Causal};
 use crate::cluster;
 use crate::cluster::members::Member;
 use crate::config::Config;
-use crate::desk::{self, Desk};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
@@ -54,6 +53,7 @@ use crate::ops::reply::Header;
 use crate::protocol::held::Needs;
 use crate::protocol::{self, Answer, Effects, Protocol};
 use crate::raft::{self, Raft};
+use crate::raft_mode::{self, RaftMode};
 use crate::storage::snapshot::Kind;
 use crate::storage::{Capacity, Room};
 use crate::time::Time;
@@ -65,7 +65,7 @@ const CLOCK_MAX: u64 = 1 << 53;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     Broadcast(broadcast::message::Message),
-    Raft(desk::message::Message),
+    Raft(raft_mode::message::Message),
     Causal(causal::message::Message),
 }
 
@@ -80,7 +80,7 @@ pub enum Record {
 /// A complete state. It takes hardly any memory, as it shares the node's.
 #[derive(Debug, Clone)]
 pub enum Snapshot {
-    Raft(Box<desk::snapshot::Snapshot>),
+    Raft(Box<raft_mode::snapshot::Snapshot>),
     Causal(Box<causal::snapshot::Snapshot>),
 }
 
@@ -127,7 +127,7 @@ pub struct Found {
     /// `None` before the node has been part of a cluster.
     pub identity: Option<Identity>,
     /// The newest snapshot of Lab 3, then the records after it, and perhaps some before it.
-    pub snapshot: Option<desk::snapshot::Snapshot>,
+    pub snapshot: Option<raft_mode::snapshot::Snapshot>,
     pub records: Vec<raft::record::Record>,
     /// The same of Lab 2.
     pub causal_snapshot: Option<causal::snapshot::Snapshot>,
@@ -152,7 +152,7 @@ pub struct Node {
     founder: bool,
     broadcast: Broadcast,
     /// `None` in a cluster founded in broadcast mode, or before the node has joined one.
-    desk: Option<Desk>,
+    raft_mode: Option<RaftMode>,
     /// Only if there is `raft`, which decides on members and modes.
     causal: Option<Causal>,
     /// The last reading of the wall clock, and its time; a node that has just joined needs it.
@@ -196,7 +196,7 @@ impl Protocol for Node {
         effects.needing(Needs::Visible, |effects| {
             // The node's identity must precede its log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
-            self.with_desk(effects, |desk, inner| desk.flush(now, inner));
+            self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
             self.tell_members();
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));
             self.lacked = effects.allowance.lacked;
@@ -206,11 +206,11 @@ impl Protocol for Node {
     }
 
     fn deadline(&self) -> Option<Time> {
-        let desk = self.desk.as_ref().and_then(Desk::deadline);
+        let raft_mode = self.raft_mode.as_ref().and_then(RaftMode::deadline);
         let causal = self.causal.as_ref().and_then(Causal::deadline);
         let own =
             [self.watches.deadline(), self.waits.deadline(), self.syncing.gathering.deadline()];
-        own.into_iter().chain([desk, causal, self.broadcast.deadline()]).flatten().min()
+        own.into_iter().chain([raft_mode, causal, self.broadcast.deadline()]).flatten().min()
     }
 }
 
@@ -229,10 +229,10 @@ impl Node {
             Input::Stop => self.on_stop(now, effects),
             Input::SnapshotReceived(Snapshot::Causal(_)) => {} // These are never sent to peers.
             Input::SnapshotReceived(Snapshot::Raft(snapshot)) => {
-                self.step_desk(now, protocol::Input::SnapshotReceived(snapshot), effects);
+                self.step_raft_mode(now, protocol::Input::SnapshotReceived(snapshot), effects);
             }
-            Input::Verified { node, outcome } if self.desk.is_some() => {
-                self.step_desk(now, protocol::Input::Verified { node, outcome }, effects);
+            Input::Verified { node, outcome } if self.raft_mode.is_some() => {
+                self.step_raft_mode(now, protocol::Input::Verified { node, outcome }, effects);
             }
             Input::Abandoned(request) => {
                 self.watches.forget(request);
@@ -272,13 +272,13 @@ impl Node {
         let (mode, founder) =
             identity.as_ref().map_or((config.mode, false), |i| (i.mode, i.founder));
         let config = Config { mode, ..config };
-        let (mut desk, mut causal) = (None, None);
+        let (mut raft_mode, mut causal) = (None, None);
         if identity.is_some() && mode.has_log() {
-            desk = Some(Desk::recover(config.clone(), founder, snapshot, records)?);
+            raft_mode = Some(RaftMode::recover(config.clone(), founder, snapshot, records)?);
             let found = (causal_snapshot, causal_records);
             causal = Some(Causal::recover(config.clone(), founder, found.0, found.1)?);
         }
-        Ok(Self::of(config, identity, keys, desk, causal))
+        Ok(Self::of(config, identity, keys, raft_mode, causal))
     }
 
     /// The node with these restored parts; `config` has the mode of its identity.
@@ -286,7 +286,7 @@ impl Node {
         config: Config,
         identity: Option<Identity>,
         keys: Store,
-        desk: Option<Desk>,
+        raft_mode: Option<RaftMode>,
         causal: Option<Causal>,
     ) -> Self {
         let founder = identity.as_ref().is_some_and(|identity| identity.founder);
@@ -299,7 +299,7 @@ impl Node {
             config,
             founder,
             broadcast,
-            desk,
+            raft_mode,
             causal,
             wall,
             backed_up: None,
@@ -382,13 +382,18 @@ impl Node {
     }
 
     /// This node's part in Lab 3; `None` if it has none.
-    pub fn desk(&self) -> Option<&Desk> {
-        self.desk.as_ref()
+    pub fn raft_mode(&self) -> Option<&RaftMode> {
+        self.raft_mode.as_ref()
+    }
+
+    #[doc(hidden)]
+    pub fn desk(&self) -> Option<&RaftMode> {
+        self.raft_mode()
     }
 
     /// Its consensus alone.
     pub fn raft(&self) -> Option<&Raft> {
-        self.desk().map(Desk::raft)
+        self.raft_mode().map(RaftMode::raft)
     }
 
     /// This node's part in Lab 2; `None` if it has none.
@@ -405,7 +410,7 @@ impl Node {
         self.drop_removed(now, effects);
         self.expel_unknown(now, effects);
         self.step_broadcast(now, protocol::Input::Tick, effects);
-        self.step_desk(now, protocol::Input::Tick, effects);
+        self.step_raft_mode(now, protocol::Input::Tick, effects);
         self.answer_change(effects);
         self.step_causal(now, protocol::Input::Tick, effects);
         self.tell_progress(now, effects);
@@ -425,7 +430,7 @@ impl Node {
         }
         self.step_broadcast(now, protocol::Input::PeerUp(hello.clone()), effects);
         if self.is_connected(peer) {
-            self.step_desk(now, protocol::Input::PeerUp(hello.clone()), effects);
+            self.step_raft_mode(now, protocol::Input::PeerUp(hello.clone()), effects);
             self.step_causal(now, protocol::Input::PeerUp(hello), effects);
         }
     }
@@ -436,7 +441,7 @@ impl Node {
             self.step_broadcast(now, input, effects);
         }
         if let Some(input) = input.clone().inward() {
-            self.step_desk(now, input, effects);
+            self.step_raft_mode(now, input, effects);
         }
         if let Some(input) = input.clone().inward() {
             self.step_causal(now, input, effects);

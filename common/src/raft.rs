@@ -5,7 +5,7 @@
 //! Nothing committed is lost while a majority of the disks is intact.
 //!
 //! Consensus does not read the commands in its entries, and knows neither clients nor keys. These
-//! are the business of [`crate::desk`], which drives it:
+//! are the business of [`crate::raft_mode`], which drives it:
 //!
 //! - [`Raft::propose`] appends a command at the leader.
 //! - [`Raft::next_committed`] has the entries to apply, in the order of the log.

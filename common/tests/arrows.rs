@@ -35,7 +35,9 @@ fn imports(text: &str) -> impl Iterator<Item = &str> {
         let list = path.strip_prefix('{').and_then(|list| list.split('}').next());
         let names = list.unwrap_or(path).split(if list.is_some() { ", " } else { "::" });
         let names = names.take(if list.is_some() { usize::MAX } else { 1 });
-        names.map(|name| name.split(|c: char| !c.is_ascii_lowercase()).next().unwrap_or(name))
+        names.map(|name| {
+            name.split(|c: char| !c.is_ascii_lowercase() && c != '_').next().unwrap_or(name)
+        })
     })
 }
 

@@ -7,11 +7,11 @@ use std::path::Path;
 use anyhow::{Context, anyhow};
 use common::backup::directory::Chain;
 use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
-use common::desk;
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::ops::keys::Moment;
 use common::raft::configuration::Configuration;
+use common::raft_mode;
 use common::storage::{Owner, Save};
 use common::term::{EntryId, Index, Term};
 use common::time::show_unix_ms;
@@ -114,8 +114,10 @@ fn write(
         let configuration =
             Configuration::alone(owner.node, args.node.clone(), keyring.used.public)
                 .with_seats(args.seats.into());
-        let (raft, sync) =
-            (desk::snapshot::Snapshot { last, configuration, state }, args.fsync == Fsync::Always);
+        let (raft, sync) = (
+            raft_mode::snapshot::Snapshot { last, configuration, state },
+            args.fsync == Fsync::Always,
+        );
         snapshot::write(path, owner, &raft, sync).map_err(failed)?;
         snapshot::write(path, owner, &std::mem::take(&mut contents.causal), sync)
             .map_err(failed)?;

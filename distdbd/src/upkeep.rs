@@ -148,7 +148,7 @@ mod tests {
     use common::modes::Mode;
     use common::raft::configuration::Configuration;
     use common::term::{EntryId, Index, Term};
-    use common::{causal, desk};
+    use common::{causal, raft_mode};
 
     use super::*;
 
@@ -157,7 +157,7 @@ mod tests {
         let configuration =
             Configuration::alone(NodeId(2), "node2".parse().expect("a name"), Default::default());
         let state = State::new(Mode::Raft);
-        Snapshot::Raft(Box::new(desk::snapshot::Snapshot { last, configuration, state }))
+        Snapshot::Raft(Box::new(raft_mode::snapshot::Snapshot { last, configuration, state }))
     }
 
     fn causal(position: u64) -> Snapshot {

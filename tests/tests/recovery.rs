@@ -112,7 +112,7 @@ fn play(seed: u64) {
     operator.try_everywhere();
     let leader = operator.follow_advice();
     assert!(put(&mut fleet, "last".to_owned()).is_some(), "the leader takes no write");
-    let store = &fleet.node(leader).desk().expect("it leads").state().store;
+    let store = &fleet.node(leader).raft_mode().expect("it leads").state().store;
     for write in &writes {
         assert!(store.get(&write.key).is_some(), "{write:?} is lost");
     }

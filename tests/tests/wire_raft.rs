@@ -4,7 +4,6 @@
 use bytes::Bytes;
 
 use common::cluster::joining::Refusal;
-use common::desk::message::{Answered, Ask, Message as DeskMessage, Newcomer};
 use common::identity::{InvitationId, NodeId, NodeName};
 use common::invitation::Ticket;
 use common::kv::outcome::{Outcome, Refused};
@@ -17,6 +16,7 @@ use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
 use common::raft::message::{Append, Appended, Message};
 use common::raft::record::{Record, Tail};
+use common::raft_mode::message::{Answered, Ask, Message as ModeMessage, Newcomer};
 use common::storage::Room;
 use common::term::{Ballot, EntryId, Index, Match, Stamp, Term};
 
@@ -27,7 +27,7 @@ fn hex<T: serde::Serialize>(value: &T) -> String {
 }
 
 /// The bytes are these, and these are read as the message.
-fn assert_message(message: impl Into<DeskMessage>, expected: &str) {
+fn assert_message(message: impl Into<ModeMessage>, expected: &str) {
     let message = NodeMessage::Raft(message.into());
     assert_eq!(hex(&message), expected.replace(' ', ""), "{message:?}");
     let bytes = postcard::to_stdvec(&message).expect("no unsized part");
@@ -93,8 +93,8 @@ fn membership_keeps_its_bytes() {
     let ticket = Ticket { invitation: InvitationId(5), index: 6, is_proven: true };
     let who = Newcomer { node: NodeId(7), name, key: Default::default(), address, ticket };
     let bytes = "07026e31 KEY 076e313a37313031 050601";
-    assert_message(DeskMessage::Join(who.clone()), &format!("0103 {bytes}"));
-    let refused = DeskMessage::JoinRefused(Box::new(who), Refusal::for_now("r"));
+    assert_message(ModeMessage::Join(who.clone()), &format!("0103 {bytes}"));
+    let refused = ModeMessage::JoinRefused(Box::new(who), Refusal::for_now("r"));
     assert_message(refused, &format!("0104 {bytes} 0172 00"));
     assert_message(Message::Removed, "010005");
     assert_message(Message::Diverged { index: Index(8) }, "01000608");
@@ -108,7 +108,7 @@ fn membership_keeps_its_bytes() {
 
 #[test]
 fn questions_and_answers_keep_their_bytes() {
-    let ask = |what| DeskMessage::Ask { ask: 300, term: Term(2), what };
+    let ask = |what| ModeMessage::Ask { ask: 300, term: Term(2), what };
     assert_message(ask(Ask::Propose(Bytes::from_static(b"c"))), "0101ac0202000163");
     assert_message(ask(Ask::Read), "0101ac020201");
     let lead = |request| ask(Ask::Lead(Box::new(request)));
@@ -116,7 +116,7 @@ fn questions_and_answers_keep_their_bytes() {
     assert_message(lead(Request::MemberPromote(promote)), "0101ac0202 0213 026e3101");
     let transfer = TransferLeader { member: Some("n1".to_owned()) };
     assert_message(lead(Request::TransferLeader(transfer)), "0101ac0202 0214 01026e31");
-    let answer = |outcome| DeskMessage::Answer { ask: 300, outcome };
+    let answer = |outcome| ModeMessage::Answer { ask: 300, outcome };
     let put = Outcome::Put { revision: 300, previous: None, lease: None };
     assert_message(
         answer(Answered::Applied { outcome: put, duplicate: true, revision: 9 }),

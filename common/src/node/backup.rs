@@ -6,7 +6,6 @@ use crate::backup::{Contents, REVISION_GAP, Source};
 use crate::causal::Causal;
 use crate::causal::hybrid::SKEW_MS_MAX;
 use crate::cluster::generation::RECOVERY_GAP;
-use crate::desk::snapshot::Snapshot;
 use crate::invitation::Invitations;
 use crate::kv::journal::Journal;
 use crate::kv::state::State;
@@ -15,6 +14,7 @@ use crate::ops::backup::{BackedUp, LastBackup};
 use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
 use crate::raft::Raft;
+use crate::raft_mode::snapshot::Snapshot;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
 
@@ -33,7 +33,7 @@ impl Node {
         if self.has_broadcast_keys() {
             self.broadcast.check_ready()?;
         }
-        let state = self.desk.as_ref().map(|desk| desk.state().clone());
+        let state = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().clone());
         Ok(Contents {
             cluster: self.cluster().expect("it has joined"),
             node: self.config.name.clone(),
@@ -53,7 +53,7 @@ impl Node {
     /// Those of [`Self::contents`].
     pub fn backup_source(&mut self, now: Time) -> Result<Source, Failure> {
         let contents = self.contents(now)?;
-        let journal = self.desk.as_mut().map(|desk| desk.journal().clone());
+        let journal = self.raft_mode.as_mut().map(|raft_mode| raft_mode.journal().clone());
         let journal = journal.unwrap_or_else(|| Journal::new(0, &contents.state));
         Ok(Source { contents, journal, now })
     }
@@ -61,7 +61,7 @@ impl Node {
     /// Keeps the changes after a revision for backups, even if history is compacted. `None` if no
     /// backup is connected.
     pub fn keep_changes_after(&mut self, revision: Option<u64>) {
-        self.desk.iter_mut().for_each(|desk| desk.journal().keep_after(revision));
+        self.raft_mode.iter_mut().for_each(|raft_mode| raft_mode.journal().keep_after(revision));
     }
 
     /// The snapshot with which this node goes on as the only member. `None` without a log, or if it
@@ -74,7 +74,7 @@ impl Node {
         let configuration = raft.configuration().only(self.config.node, others)?;
         let index = Index(raft.log().last().index.0 + RECOVERY_GAP);
         let last = EntryId { term: Term(raft.term() + 1), index };
-        let mut state = self.desk?.into_last_state();
+        let mut state = self.raft_mode?.into_last_state();
         state.revision += RECOVERY_GAP;
         state.history.compact(state.revision);
         // The others may have used or withdrawn them.
@@ -84,8 +84,10 @@ impl Node {
 
     /// The time since a backup was last stored.
     pub fn backup_age(&self, now: Time) -> Option<Duration> {
-        let age_ms = match &self.desk {
-            Some(desk) => self.leader_unix_ms(now).saturating_sub(desk.state().backup_ms?),
+        let age_ms = match &self.raft_mode {
+            Some(raft_mode) => {
+                self.leader_unix_ms(now).saturating_sub(raft_mode.state().backup_ms?)
+            }
             None => self.last_backup(now)?.age_ms,
         };
         Some(Duration::from_millis(age_ms))
@@ -99,7 +101,9 @@ impl Node {
 
     /// Handles what a peer has sent about the last backup.
     pub fn hear_of_backup(&mut self, now: Time, last: LastBackup) {
-        if self.desk.is_none() && self.backed_up.is_none_or(|(_, known)| known.clock < last.clock) {
+        if self.raft_mode.is_none()
+            && self.backed_up.is_none_or(|(_, known)| known.clock < last.clock)
+        {
             self.backed_up = Some((now, last));
         }
     }

@@ -3,7 +3,6 @@
 
 use crate::causal::Causal;
 use crate::cluster::survey::Survey;
-use crate::desk::Desk;
 use crate::key::Key;
 use crate::modes::Mode;
 use crate::node::Node;
@@ -14,6 +13,7 @@ use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
 use crate::ops::status::{PeerState, PeerStatus, Status, Suspicion};
 use crate::raft::Standing;
+use crate::raft_mode::RaftMode;
 use crate::time::Time;
 
 impl Node {
@@ -41,7 +41,7 @@ impl Node {
         let subject = key.map_or(what.to_owned(), |key| format!("{what} of {key}"));
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
-        let mut explained = match (mode, &self.desk) {
+        let mut explained = match (mode, &self.raft_mode) {
             // Before it joins, its own mode is only that of a cluster it would found.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
@@ -51,8 +51,8 @@ impl Node {
                     "check the firewall and the members' --advertise; the daemon's log has the error".to_owned(),
                 ),
             },
-            (Ok(Mode::Raft), Some(desk)) => {
-                explain_raft(now, desk, &status, &advice, &subject, purpose)
+            (Ok(Mode::Raft), Some(raft_mode)) => {
+                explain_raft(now, raft_mode, &status, &advice, &subject, purpose)
             }
             (Ok(Mode::Raft), None) | (Ok(Mode::Broadcast), _) => {
                 let check = self.broadcast.readiness();
@@ -72,7 +72,9 @@ impl Node {
             },
         };
         let has_leader = status.leader.is_some();
-        if explained.ok || !has_leader && self.desk.as_ref().is_none_or(Desk::is_in_good_standing) {
+        if explained.ok
+            || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing)
+        {
             explained.next = advice.about_refusals(explained.next, has_leader);
         }
         explained
@@ -136,15 +138,15 @@ fn about_causal_peer(peer: &PeerStatus) -> Fact {
 
 fn explain_raft(
     now: Time,
-    desk: &Desk,
+    raft_mode: &RaftMode,
     status: &Status,
     advice: &Advice<'_>,
     subject: &str,
     purpose: Option<Purpose>,
 ) -> Explain {
     let only_lacks_leader =
-        status.leader.is_none() && status.role != "none" && desk.is_in_good_standing();
-    let node = match desk.participation() {
+        status.leader.is_none() && status.role != "none" && raft_mode.is_in_good_standing();
+    let node = match raft_mode.participation() {
         Err(reason) if !only_lacks_leader => fact("node", &reason, false),
         Ok(_) | Err(_) => {
             fact("node", &format!("{}, {} in term {}", status.node, status.role, status.term), true)
@@ -158,7 +160,7 @@ fn explain_raft(
         }
     };
     let quorum = advice.quorum();
-    let (falls_behind, room) = (desk.raft().falls_behind(), desk.takes_writes(now));
+    let (falls_behind, room) = (raft_mode.raft().falls_behind(), raft_mode.takes_writes(now));
     let disk = match (status.disk_full, falls_behind) {
         (false, _) => "has free space",
         (true, false) => "full: this node still votes, serves reads and accepts deletions",
@@ -176,9 +178,9 @@ fn explain_raft(
     };
     let log = format!("committed {}, applied {}", status.commit_index, status.applied_index);
     let leads = status.role == "leader";
-    let takes_part = desk.participation().is_ok();
+    let takes_part = raft_mode.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
-    let next = if ok { advice.reconnect() } else { next_step(desk, status, advice, serves) };
+    let next = if ok { advice.reconnect() } else { next_step(raft_mode, status, advice, serves) };
     let mut facts = vec![fact("mode", "raft: a majority decides", true), node, leader];
     facts.extend([quorum, disk, room]);
     facts.extend(status.peers.iter().map(about_peer));
@@ -203,11 +205,16 @@ fn about_peer(peer: &PeerStatus) -> Fact {
     fact(&format!("peer {}", peer.name), &is, peer.state == PeerState::Up && !peer.disk_full)
 }
 
-fn next_step(desk: &Desk, status: &Status, advice: &Advice<'_>, has_room: bool) -> Option<String> {
-    if desk.raft().standing() == Standing::Removed {
+fn next_step(
+    raft_mode: &RaftMode,
+    status: &Status,
+    advice: &Advice<'_>,
+    has_room: bool,
+) -> Option<String> {
+    if raft_mode.raft().standing() == Standing::Removed {
         return Some("keep this node's data directory, and read the end of its log".to_owned());
     }
-    if !desk.is_in_good_standing() {
+    if !raft_mode.is_in_good_standing() {
         return Some(
             "stop this node, back up its data, and rejoin with an empty data directory".to_owned(),
         );

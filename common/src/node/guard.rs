@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::access::{Right, Rules, User, Visible};
-use crate::desk::refused;
 use crate::kv::outcome::{Distrust, Refused};
 use crate::modes::Mode;
 use crate::node::Node;
@@ -18,6 +17,7 @@ use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::{Call, Request};
 use crate::ops::watching::{Events, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Effects, RequestId};
+use crate::raft_mode::refused;
 
 /// The open reads of users that rules may limit, now or later.
 #[derive(Debug, Default)]
@@ -78,14 +78,14 @@ impl Node {
         if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {
             known?;
         }
-        let rules = self.desk.as_ref().map(|desk| &*desk.state().rules);
+        let rules = self.raft_mode.as_ref().map(|raft_mode| &*raft_mode.state().rules);
         if let Some(rules) = rules.filter(|rules| rules.limit(user)) {
             let limited = Limited { rules, user };
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
             // All keys count, not those of the page: its start would tell what the hidden ones are.
-            if let (Request::LeaseShow(show), Some(desk)) = (&call.request, &self.desk)
-                && let Some(lease) = desk.state().leases.get(show.lease)
+            if let (Request::LeaseShow(show), Some(raft_mode)) = (&call.request, &self.raft_mode)
+                && let Some(lease) = raft_mode.state().leases.get(show.lease)
                 && lease.owner.as_ref().is_some_and(|it| it.user() == user.actor.user())
             {
                 limited.knows(lease.keys.iter())?;
@@ -122,7 +122,7 @@ impl Node {
             return;
         }
         let rules =
-            self.desk.as_ref().map_or(&self.guard.judged_by, |it| &it.state().rules).clone();
+            self.raft_mode.as_ref().map_or(&self.guard.judged_by, |it| &it.state().rules).clone();
         if !Arc::ptr_eq(&rules, &self.guard.judged_by) {
             self.guard.judged_by = Arc::clone(&rules);
             self.guard.open.values_mut().for_each(|it| it.verdict = None);
@@ -148,10 +148,10 @@ impl Node {
     pub(super) fn inquire(&self, inquiry: &Inquiry) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
         let Inquiry { who, right, key, subject } = inquiry;
-        let (Some(user), Some(desk)) = (subject, &self.desk) else {
+        let (Some(user), Some(raft_mode)) = (subject, &self.raft_mode) else {
             return Err(Failure::bad_request(format!("{who} can't be looked up on this machine")));
         };
-        let rules = &desk.state().rules;
+        let rules = &raft_mode.state().rules;
         let giving = rules.giving(user, *right).filter(|(_, prefix)| key.starts_with(prefix));
         let closest = giving.max_by_key(|(_, prefix)| prefix.len()).filter(|_| !user.is_privileged);
         let rule = rules.rows().find(|row| closest == Some((&row.who, &row.prefix)));

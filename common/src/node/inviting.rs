@@ -3,7 +3,6 @@
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
-use crate::desk::refused;
 use crate::invitation::{Invitation, Invitations, Ticket};
 use crate::kv::outcome::{Distrust, Refused};
 use crate::node::Node;
@@ -11,13 +10,16 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;
 use crate::ops::trust::{Invite, Invited, OpenInvitations, Withdraw, Withdrawn};
 use crate::protocol::Effects;
+use crate::raft_mode::refused;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
 impl Node {
     /// The invitations that this node has heard of, with or without a log.
     pub fn invitations(&self) -> &Invitations {
-        self.desk.as_ref().map_or(self.broadcast.invitations(), |desk| &desk.state().invitations)
+        self.raft_mode
+            .as_ref()
+            .map_or(self.broadcast.invitations(), |raft_mode| &raft_mode.state().invitations)
     }
 
     fn stamp(&self, now: Time) -> Stamp {

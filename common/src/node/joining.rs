@@ -9,14 +9,14 @@ use crate::broadcast::Broadcast;
 use crate::causal::Causal;
 use crate::cluster::hello::{Hello, HelloError, Relation};
 use crate::cluster::joining::{Reception, Refusal, Welcome};
-use crate::desk::Desk;
-use crate::desk::message::Newcomer;
 use crate::identity::{Keys, NodeId, NodeName};
 use crate::invitation::{Denial, Ticket};
 use crate::node::Node;
 use crate::observe::Event;
 use crate::protocol::held::Needs;
 use crate::protocol::{Effects, Input, Task};
+use crate::raft_mode::RaftMode;
+use crate::raft_mode::message::Newcomer;
 use crate::time::Time;
 
 impl Node {
@@ -50,13 +50,13 @@ impl Node {
         let is_unknown = |id: &NodeId| raft.configuration().get(*id).is_none();
         let unknown = self.other_members().map(|member| member.id).find(is_unknown);
         if let Some(node) = unknown {
-            self.with_desk(effects, |desk, inner| desk.expel(now, node, inner));
+            self.with_raft_mode(effects, |raft_mode, inner| raft_mode.expel(now, node, inner));
         }
     }
 
     fn has_removed(&self, node: NodeId) -> bool {
-        let has_removed = |desk: &Desk| desk.raft().has_removed(node);
-        self.desk.as_ref().map_or_else(|| self.broadcast.has_removed(node), has_removed)
+        let has_removed = |raft_mode: &RaftMode| raft_mode.raft().has_removed(node);
+        self.raft_mode.as_ref().map_or_else(|| self.broadcast.has_removed(node), has_removed)
     }
 
     /// All members and removed ones.
@@ -119,10 +119,12 @@ impl Node {
             if *joined != name {
                 return Err(Denial::OtherName(joined.clone()).into());
             }
-        } else if self.desk.is_some() {
+        } else if self.raft_mode.is_some() {
             let ticket = ticket.ok_or(Denial::Unknown)?;
             let newcomer = Newcomer { node, name, key: keys.current, address, ticket };
-            let outcome = self.with_desk(effects, |desk, inner| desk.receive(now, newcomer, inner));
+            let outcome = self.with_raft_mode(effects, |raft_mode, inner| {
+                raft_mode.receive(now, newcomer, inner)
+            });
             return outcome.unwrap_or(Ok(())).map(|()| Reception::Wait);
         } else if !self.is_invited(now, &hello, ticket.ok_or(Denial::Unknown)?)? {
             return Ok(Reception::Wait);
@@ -142,7 +144,7 @@ impl Node {
             let name = hello.name;
             return Err(Refusal::for_now(format!("a running member is already named {name}")));
         }
-        if self.desk.is_none() {
+        if self.raft_mode.is_none() {
             let look = |broadcast: &mut Broadcast, inner: &mut _| broadcast.look_at(&hello, inner);
             if self.with_broadcast(effects, look).map_err(Refusal::for_now)? {
                 return Ok(Reception::Wait);
@@ -189,13 +191,13 @@ impl Node {
     }
 
     fn begin_log(&mut self, now: Time, effects: &mut Effects<Self>) {
-        let desk = Desk::recover(self.config.clone(), false, None, Vec::new());
-        self.desk = Some(desk.expect("nothing was found that could contradict itself"));
+        let raft_mode = RaftMode::recover(self.config.clone(), false, None, Vec::new());
+        self.raft_mode = Some(raft_mode.expect("nothing was found that could contradict itself"));
         let causal = Causal::recover(self.config.clone(), false, None, Vec::new());
         self.causal = Some(causal.expect("nothing was found that could contradict itself"));
-        self.step_desk(now, Input::Start, effects);
+        self.step_raft_mode(now, Input::Start, effects);
         if let Some((at, unix_ms)) = self.wall {
-            self.step_desk(at, Input::Wall(unix_ms), effects);
+            self.step_raft_mode(at, Input::Wall(unix_ms), effects);
             self.step_causal(at, Input::Wall(unix_ms), effects);
         }
         self.step_causal(now, Input::Start, effects);
@@ -206,8 +208,8 @@ impl Node {
         if self.cluster().is_none() {
             effects.observe(Event::Removed);
             effects.task(Task::Retire);
-        } else if self.desk.is_some() {
-            self.step_desk(now, Input::Removed, effects);
+        } else if self.raft_mode.is_some() {
+            self.step_raft_mode(now, Input::Removed, effects);
         } else {
             self.step_broadcast(now, Input::Removed, effects);
         }

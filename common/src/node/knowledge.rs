@@ -2,9 +2,9 @@
 
 use crate::cluster::generation::Generation;
 use crate::cluster::survey::{Knowledge, Survey};
-use crate::desk::snapshot::Snapshot;
 use crate::node::Node;
 use crate::raft::Raft;
+use crate::raft_mode::snapshot::Snapshot;
 
 impl Node {
     /// What this node knows of its log and its cluster.

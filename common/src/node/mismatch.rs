@@ -13,8 +13,8 @@ impl Node {
     /// The mode that a read uses: that of the key, or the common one of all keys with a prefix.
     pub(super) fn mode_to_read(&self, key: &str, read: Option<Read>) -> Result<Mode, Failure> {
         let mode = self.mode_of(key)?;
-        if let (true, Some(desk)) = (read != Some(Read::Stale), &self.desk) {
-            desk.state().modes.check_read(key)?;
+        if let (true, Some(raft_mode)) = (read != Some(Read::Stale), &self.raft_mode) {
+            raft_mode.state().modes.check_read(key)?;
         }
         Ok(mode)
     }
@@ -32,8 +32,8 @@ impl Node {
     /// The mode of a key, unless it is changing.
     pub(super) fn mode_to_write(&self, key: &Key) -> Result<Mode, Failure> {
         let mode = self.mode_of(key.as_str())?;
-        if let Some(desk) = &self.desk {
-            desk.state().modes.check_open(key.as_str())?;
+        if let Some(raft_mode) = &self.raft_mode {
+            raft_mode.state().modes.check_open(key.as_str())?;
         }
         Ok(mode)
     }
@@ -69,7 +69,7 @@ impl Node {
     }
 
     fn majority(&self) -> usize {
-        self.desk.as_ref().map_or(0, |desk| desk.raft().configuration().majority())
+        self.raft_mode.as_ref().map_or(0, |raft_mode| raft_mode.raft().configuration().majority())
     }
 
     /// The mode of a counter. Broadcast mode has no counters.
@@ -99,9 +99,9 @@ impl Node {
         self.check_joined()?;
         self.mode_of(prefix)?;
         let has_some = self
-            .desk
+            .raft_mode
             .as_ref()
-            .is_some_and(|desk| desk.state().modes.may_have(prefix, Mode::Causal));
+            .is_some_and(|raft_mode| raft_mode.state().modes.may_have(prefix, Mode::Causal));
         if has_some {
             return Ok(Mode::Causal);
         }
@@ -148,7 +148,7 @@ impl Node {
 
     fn has_raft_keys(&self, prefix: &str) -> Result<bool, Failure> {
         self.mode_of(prefix)?;
-        let modes = self.desk.as_ref().map(|desk| &desk.state().modes);
+        let modes = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().modes);
         Ok(modes.is_some_and(|modes| modes.may_have(prefix, Mode::Raft)))
     }
 

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 
 use crate::broadcast::{self, Broadcast};
 use crate::causal::{self, Causal};
-use crate::desk::{self, Desk};
 use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
 use crate::modes::Mode;
@@ -12,6 +11,7 @@ use crate::node::{Identity, Message, Node, Record, Snapshot};
 use crate::protocol::Change;
 use crate::protocol::held::Needs;
 use crate::protocol::{Effects, Input, Protocol};
+use crate::raft_mode::{self, RaftMode};
 use crate::term::Term;
 use crate::time::Time;
 
@@ -44,7 +44,7 @@ impl Node {
             Message::Raft(message)
                 if message.is_plausible() && message.is_believable(self.raft_term()) =>
             {
-                self.step_desk(now, Input::Message { from, message }, effects);
+                self.step_raft_mode(now, Input::Message { from, message }, effects);
             }
             Message::Causal(message) if message.is_plausible() => {
                 self.step_causal(now, Input::Message { from, message }, effects);
@@ -68,11 +68,11 @@ impl Node {
     ) {
         self.with_broadcast(effects, |broadcast, inner| broadcast.step(now, input, inner));
         // Peers that broadcast mode has removed are removed for the others, too.
-        let gone = self.desk.as_ref().map_or(Vec::new(), |desk| {
-            desk.raft().peers().filter(|peer| !self.broadcast.is_connected(*peer)).collect()
+        let gone = self.raft_mode.as_ref().map_or(Vec::new(), |raft_mode| {
+            raft_mode.raft().peers().filter(|peer| !self.broadcast.is_connected(*peer)).collect()
         });
         for peer in gone {
-            self.step_desk(now, Input::PeerDown(peer), effects);
+            self.step_raft_mode(now, Input::PeerDown(peer), effects);
             self.step_causal(now, Input::PeerDown(peer), effects);
         }
     }
@@ -95,31 +95,32 @@ impl Node {
         result
     }
 
-    pub(super) fn step_desk(
+    pub(super) fn step_raft_mode(
         &mut self,
         now: Time,
-        input: Input<desk::message::Message, Box<desk::snapshot::Snapshot>>,
+        input: Input<raft_mode::message::Message, Box<raft_mode::snapshot::Snapshot>>,
         effects: &mut Effects<Self>,
     ) {
-        self.with_desk(effects, |desk, inner| desk.step(now, input, inner));
+        self.with_raft_mode(effects, |raft_mode, inner| raft_mode.step(now, input, inner));
     }
 
     /// `None` without raft mode.
-    pub(super) fn with_desk<T>(
+    pub(super) fn with_raft_mode<T>(
         &mut self,
         effects: &mut Effects<Self>,
-        step: impl FnOnce(&mut Desk, &mut Effects<Desk>) -> T,
+        step: impl FnOnce(&mut RaftMode, &mut Effects<RaftMode>) -> T,
     ) -> Option<T> {
-        let desk = self.desk.as_mut()?;
-        let step = |inner: &mut Effects<Desk>| inner.needing(Needs::Raft, |it| step(desk, it));
+        let raft_mode = self.raft_mode.as_mut()?;
+        let step =
+            |inner: &mut Effects<RaftMode>| inner.needing(Needs::Raft, |it| step(raft_mode, it));
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
-        let removed = desk.take_removed();
+        let removed = raft_mode.take_removed();
         if let Some(causal) = &mut self.causal
-            && desk.knows_modes()
+            && raft_mode.knows_modes()
         {
-            causal.set_modes(&desk.state().modes, desk.state().revision);
+            causal.set_modes(&raft_mode.state().modes, raft_mode.state().revision);
         }
-        let (state, told) = (desk.state(), self.watches.position());
+        let (state, told) = (raft_mode.state(), self.watches.position());
         self.waits.on_advance(told, state);
         // A majority has these changes.
         effects.needing(Needs::Nothing, |effects| {
@@ -166,8 +167,8 @@ impl Node {
     /// Raft decides on the members: passes on changes to the other protocols and to waiting
     /// clients.
     pub(super) fn tell_members(&mut self) {
-        let (Some(desk), Some(causal)) = (&self.desk, &mut self.causal) else { return };
-        let members = desk.raft().configuration().members();
+        let (Some(raft_mode), Some(causal)) = (&self.raft_mode, &mut self.causal) else { return };
+        let members = raft_mode.raft().configuration().members();
         causal.set_members(members.map(|(id, member)| (id, &member.name)));
     }
 

@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::node::files::{Scanned, Storage};
 use crate::node::{Identity, Node, RecoverError};
 use crate::storage::{Disk, StorageError};
-use crate::{causal, desk};
+use crate::{causal, raft_mode};
 
 /// Why a node can't restart from its files.
 #[derive(Debug, thiserror::Error)]
@@ -41,16 +41,17 @@ impl Node {
         };
         // A trace shows the whole log at a restart.
         let keeps_log = config.is_traced || is_log_needed(known, storage)?;
-        let mut desk = desk::Replay::new(config.clone(), known.founder, snapshot, keeps_log);
+        let mut raft_mode =
+            raft_mode::Replay::new(config.clone(), known.founder, snapshot, keeps_log);
         let mut causal = causal::Replay::new(config.clone(), causal_snapshot);
         storage.read_records(|of_raft, of_causal| {
-            of_raft.into_iter().for_each(|record| desk.add(record));
+            of_raft.into_iter().for_each(|record| raft_mode.add(record));
             let added = of_causal.map_or(Ok(()), |record| causal.add(record));
             added.map_err(|error| ReplayError::Recover(error.into()))
         })?;
-        let desk = desk.finish().map_err(RecoverError::from)?;
+        let raft_mode = raft_mode.finish().map_err(RecoverError::from)?;
         let causal = causal.finish(known.founder);
-        Ok(Self::of(config, identity, keys, Some(desk), Some(causal)))
+        Ok(Self::of(config, identity, keys, Some(raft_mode), Some(causal)))
     }
 }
 

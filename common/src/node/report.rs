@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::causal::Causal;
-use crate::desk::Desk;
 use crate::identity::NodeId;
 use crate::modes::Mode;
 use crate::node::Node;
@@ -11,12 +10,13 @@ use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
 use crate::ops::status::{Check, Health, Hello, Limits, Members, PeerState, Status};
 use crate::ops::{self, line};
+use crate::raft_mode::RaftMode;
 use crate::sizes;
 use crate::time::{Time, millis};
 
 impl Node {
     pub(super) fn greet(&self) -> Reply {
-        let features = match self.desk {
+        let features = match self.raft_mode {
             Some(_) => [Mode::Broadcast, Mode::Causal, Mode::Raft].as_slice(),
             None => &[Mode::Broadcast],
         };
@@ -55,20 +55,20 @@ impl Node {
     /// The answer to `status`.
     pub fn status(&self, now: Time) -> Status {
         let mut status = self.broadcast.status(now);
-        let Some(desk) = &self.desk else {
+        let Some(raft_mode) = &self.raft_mode else {
             if let Some(advice) = self.broadcast.upgrade_advice() {
                 status.reason = format!("{}; {advice}", status.reason);
             }
             return status;
         };
-        desk.report(now, &mut status);
+        raft_mode.report(now, &mut status);
         // Without keys, the hash of broadcast mode is zero.
         let causal_hash = self.causal.as_ref().map_or(0, |causal| causal.store().hash());
-        let hash = desk.state_hash() ^ self.broadcast.store().hash() ^ causal_hash;
+        let hash = raft_mode.state_hash() ^ self.broadcast.store().hash() ^ causal_hash;
         status.state_hash = format!("{hash:016x}");
         for peer in &mut status.peers {
-            if let Some(node) = desk.raft().configuration().named(&peer.name) {
-                peer.state = self.peer_state(desk, node);
+            if let Some(node) = raft_mode.raft().configuration().named(&peer.name) {
+                peer.state = self.peer_state(raft_mode, node);
                 if let Some(causal) = &self.causal {
                     peer.suspicion = causal.suspicion_of(now, node);
                     peer.unacked = Some(causal.lag_of(node));
@@ -87,13 +87,13 @@ impl Node {
 
     pub(super) fn members(&self) -> Members {
         let mut members = self.broadcast.members();
-        if let Some(desk) = &self.desk {
+        if let Some(raft_mode) = &self.raft_mode {
             for member in &mut members.members {
-                desk.raft().role_of(member.id).clone_into(&mut member.role);
+                raft_mode.raft().role_of(member.id).clone_into(&mut member.role);
                 member.state = match member.id == self.config.node {
                     true if self.is_ready() => PeerState::Up,
                     true => PeerState::Syncing,
-                    false => self.peer_state(desk, member.id),
+                    false => self.peer_state(raft_mode, member.id),
                 };
             }
         }
@@ -101,25 +101,27 @@ impl Node {
     }
 
     /// The state of another member where Raft runs: it is ready once it is no learner.
-    pub(super) fn peer_state(&self, desk: &Desk, node: NodeId) -> PeerState {
+    pub(super) fn peer_state(&self, raft_mode: &RaftMode, node: NodeId) -> PeerState {
         let is_behind = self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
         match self.is_connected(node) {
             false => PeerState::Down,
-            true if is_behind || !desk.raft().configuration().has_place(node) => PeerState::Syncing,
+            true if is_behind || !raft_mode.raft().configuration().has_place(node) => {
+                PeerState::Syncing
+            }
             true => PeerState::Up,
         }
     }
 
     pub(super) fn readiness(&self) -> Check {
         let broadcast = self.broadcast.readiness();
-        let Some(desk) = &self.desk else { return broadcast };
+        let Some(raft_mode) = &self.raft_mode else { return broadcast };
         if self.has_broadcast_keys() && !broadcast.ok {
             return broadcast;
         }
         if let Err(failure) = self.check_causal() {
             return Check { ok: false, reason: failure.message };
         }
-        match self.raft_readiness(desk) {
+        match self.raft_readiness(raft_mode) {
             Ok(reason) => {
                 let (up, all) = self.members_up();
                 Check { ok: true, reason: format!("{reason}; {up} of {all} members are up") }
@@ -130,12 +132,14 @@ impl Node {
 
     /// Whether Raft is ready. If no key can be in raft mode, only changes of members and modes need
     /// a majority, so that is no condition.
-    pub(super) fn raft_readiness(&self, desk: &Desk) -> Result<String, String> {
-        let needs_no_leader = !desk.state().modes.has(Mode::Raft)
-            && desk.knows_modes()
-            && desk.raft().configuration().get(self.config.node).is_some()
-            && desk.is_in_good_standing();
-        desk.readiness().or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
+    pub(super) fn raft_readiness(&self, raft_mode: &RaftMode) -> Result<String, String> {
+        let needs_no_leader = !raft_mode.state().modes.has(Mode::Raft)
+            && raft_mode.knows_modes()
+            && raft_mode.raft().configuration().get(self.config.node).is_some()
+            && raft_mode.is_in_good_standing();
+        raft_mode
+            .readiness()
+            .or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
     }
 
     pub(super) fn health(&self, now: Time) -> Health {
@@ -168,15 +172,17 @@ impl Node {
     /// The state in one line, for `systemctl status`.
     pub fn summary(&self) -> String {
         let (up, all) = self.members_up();
-        let Some(desk) = &self.desk else {
+        let Some(raft_mode) = &self.raft_mode else {
             let what = if self.is_ready() { "serves" } else { "not ready yet" };
             return format!("{what}, {up} of {all} members up");
         };
-        let leader =
-            desk.raft().leader().and_then(|leader| desk.raft().configuration().get(leader));
+        let leader = raft_mode
+            .raft()
+            .leader()
+            .and_then(|leader| raft_mode.raft().configuration().get(leader));
         let leader =
             leader.map_or("no leader".to_owned(), |member| format!("leader {}", member.name));
-        let (term, applied) = (desk.raft().term(), desk.raft().applied_index());
+        let (term, applied) = (raft_mode.raft().term(), raft_mode.raft().applied_index());
         format!("{leader}, term {term}, applied {applied}, {up} of {all} reachable")
     }
 }

@@ -4,12 +4,12 @@ use std::io;
 use std::time::Duration;
 
 use crate::causal::Causal;
-use crate::desk::Desk;
 use crate::node::Node;
 use crate::node::files::Storage;
 use crate::protocol::allowance::Allowance;
 use crate::protocol::{Effects, Input, Protocol};
 use crate::raft::Raft;
+use crate::raft_mode::RaftMode;
 use crate::storage::{Disk, Room};
 use crate::time::Time;
 
@@ -30,7 +30,7 @@ impl Node {
         bytes: usize,
         effects: &mut Effects<Self>,
     ) -> io::Result<Room> {
-        let raft = self.desk.as_ref().map_or(0, Desk::unsaved_bytes);
+        let raft = self.raft_mode.as_ref().map_or(0, RaftMode::unsaved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::unsaved_bytes);
         let (unsaved, taken) = (raft + causal, raft + causal + bytes as u64);
         self.lacked = self.lacked.max(effects.allowance.lacked);
@@ -65,7 +65,7 @@ impl Node {
             None => (now, storage.capacity()?),
         };
         self.capacity = Some((asked, capacity));
-        let raft = self.desk.as_ref().map_or(0, Desk::saved_bytes);
+        let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
         // A leader asks for room before it proposes. Causal writes of peers come unasked.
         let has_causal_keys = self.causal.as_ref().is_some_and(|it| it.store().keys() > 0);

@@ -1,7 +1,6 @@
 //! Decides which protocol gets a request, and answers what the node knows itself.
 
 use crate::causal::Causal;
-use crate::desk::{self, Desk};
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::mismatch::check_once;
@@ -15,6 +14,7 @@ use crate::ops::rules::unknown;
 use crate::ops::watching::EventKinds;
 use crate::protocol::held::Needs;
 use crate::protocol::{Answer, Effects, Input, RequestId};
+use crate::raft_mode::{self, RaftMode};
 use crate::time::Time;
 
 impl Node {
@@ -50,17 +50,17 @@ impl Node {
             }
             // Without a log, gossip tells who is a member, and the version.
             Request::MemberRemove(_) | Request::UpgradeFinalize
-                if self.desk.is_none() && self.cluster().is_some() =>
+                if self.raft_mode.is_none() && self.cluster().is_some() =>
             {
                 Ok(Mode::Broadcast)
             }
             Request::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
             Request::MemberInvite(_) | Request::MemberWithdraw(_) | Request::Invitations
-                if self.desk.is_some() || self.cluster().is_none() =>
+                if self.raft_mode.is_some() || self.cluster().is_none() =>
             {
                 self.check_joined().map(|()| Mode::Raft)
             }
-            Request::Backup(_) | Request::BackupDone if self.desk.is_some() => Ok(Mode::Raft),
+            Request::Backup(_) | Request::BackupDone if self.raft_mode.is_some() => Ok(Mode::Raft),
             Request::MemberRemove(_)
             | Request::MemberSeats(_)
             | Request::UpgradeFinalize
@@ -98,7 +98,7 @@ impl Node {
         });
         match target {
             Ok(Mode::Broadcast) => self.step_broadcast(now, Input::Request { id, call }, effects),
-            Ok(Mode::Raft) => self.step_desk(now, Input::Request { id, call }, effects),
+            Ok(Mode::Raft) => self.step_raft_mode(now, Input::Request { id, call }, effects),
             Ok(Mode::Causal) => self.step_causal(now, Input::Request { id, call }, effects),
             Err(failure) => effects.answer(id, Answer::Reply(self.header(), Err(failure))),
         }
@@ -111,7 +111,7 @@ impl Node {
     /// The mode that answers a list. Keys in other modes are added later.
     fn mode_to_list(&mut self, id: RequestId, range: &Range) -> Result<Mode, Failure> {
         // The session may have seen that these keys are now in another mode.
-        let known = self.desk.as_ref().map(|desk| desk.state().revision);
+        let known = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().revision);
         let may_change = known.is_some() && range.min_revision > known;
         match self.mode_of_all(&range.prefix) {
             Err(failure) if failure.code == ErrorCode::ModeMismatch => {}
@@ -136,18 +136,18 @@ impl Node {
 
     /// The mode of a key, if it is known.
     pub(super) fn mode_of(&self, key: &str) -> Result<Mode, Failure> {
-        match &self.desk {
+        match &self.raft_mode {
             None => Ok(Mode::Broadcast),
-            Some(desk) if desk.knows_modes() => Ok(desk.mode_of(key)),
-            Some(desk) => Err(desk.no_state()),
+            Some(raft_mode) if raft_mode.knows_modes() => Ok(raft_mode.mode_of(key)),
+            Some(raft_mode) => Err(raft_mode.no_state()),
         }
     }
 
     /// The common mode of all keys with a prefix.
     pub(super) fn mode_of_all(&self, prefix: &str) -> Result<Mode, Failure> {
         let mode = self.mode_of(prefix)?;
-        let is_uniform = |desk: &Desk| desk.state().modes.is_uniform(prefix);
-        if self.desk.as_ref().is_none_or(is_uniform) {
+        let is_uniform = |raft_mode: &RaftMode| raft_mode.state().modes.is_uniform(prefix);
+        if self.raft_mode.as_ref().is_none_or(is_uniform) {
             return Ok(mode);
         }
         let message = format!("keys with the prefix {prefix:?} span several modes");
@@ -157,7 +157,7 @@ impl Node {
 
     /// Fails if there is no Raft, for operations that need it.
     pub(super) fn check_raft(&self) -> Result<(), Failure> {
-        if self.desk.is_some() {
+        if self.raft_mode.is_some() {
             return Ok(());
         }
         self.check_joined()?;
@@ -186,22 +186,25 @@ impl Node {
             return Err(Failure::bad_request(message));
         }
         self.mode_of(prefix)?;
-        let Some(desk) = &self.desk else { return Ok(()) };
-        if !desk.state().modes.needs_consent(prefix, rule) {
+        let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
+        if !raft_mode.state().modes.needs_consent(prefix, rule) {
             return Ok(());
         }
         if self.holds_keys(prefix) {
-            return Err(desk::has_keys(self.config.name.as_str()));
+            return Err(raft_mode::has_keys(self.config.name.as_str()));
         }
         let is_away = |member| member != self.config.node && !self.is_connected(member);
-        let away = desk.raft().configuration().members().filter(|(member, _)| is_away(*member));
+        let away =
+            raft_mode.raft().configuration().members().filter(|(member, _)| is_away(*member));
         let away: Vec<_> = away.map(|(_, member)| member.name.to_string()).collect();
-        if away.is_empty() { Ok(()) } else { Err(desk::awaits(prefix, &away)) }
+        if away.is_empty() { Ok(()) } else { Err(raft_mode::awaits(prefix, &away)) }
     }
 
     /// Whether this node has keys with a prefix that are not in the log.
     fn holds_keys(&self, prefix: &str) -> bool {
-        let Some(modes) = self.desk.as_ref().map(|desk| &desk.state().modes) else { return false };
+        let Some(modes) = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().modes) else {
+            return false;
+        };
         let spread = self.broadcast.store();
         modes.has_key_in_row(prefix, |from| spread.range(prefix, Some(from)).next().map(|it| it.0))
             || self.causal.as_ref().is_some_and(|causal| {
@@ -211,7 +214,7 @@ impl Node {
 
     /// If the members are asked about a change, reports whether this node has keys with its prefix.
     pub(super) fn answer_change(&mut self, effects: &mut Effects<Self>) {
-        let change = self.desk.as_ref().and_then(Desk::change_to_answer);
+        let change = self.raft_mode.as_ref().and_then(RaftMode::change_to_answer);
         let Some((index, prefix)) = change.map(|change| (change.index, &change.prefix)) else {
             return;
         };
@@ -223,7 +226,9 @@ impl Node {
         if self.emptied.is_some_and(|(_, position)| position > durable) {
             return;
         }
-        self.with_desk(effects, |desk, inner| desk.tell_holds(index, has_keys, inner));
+        self.with_raft_mode(effects, |raft_mode, inner| {
+            raft_mode.tell_holds(index, has_keys, inner)
+        });
     }
 
     /// Answers what the node knows itself. `None` if the answer comes later.

@@ -8,7 +8,6 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use crate::causal::Causal;
-use crate::desk::Desk;
 use crate::key::Key;
 use crate::kv::state::State;
 use crate::modes::Mode;
@@ -20,6 +19,7 @@ use crate::ops::reply::{Header, Reply, Waited};
 use crate::ops::status::PeerState;
 use crate::protocol::waiting::Waiting;
 use crate::protocol::{Answer, Effects, RequestId};
+use crate::raft_mode::RaftMode;
 use crate::time::Time;
 
 /// The waiting clients and their conditions.
@@ -147,7 +147,7 @@ impl Node {
         timeout: Option<Duration>,
         effects: &mut Effects<Self>,
     ) -> Option<Result<Reply, Failure>> {
-        if condition == Condition::Leader && self.desk.is_none() && self.cluster().is_some() {
+        if condition == Condition::Leader && self.raft_mode.is_none() && self.cluster().is_some() {
             let message = "broadcast mode has no leader to wait for";
             return Some(Err(Failure::new(ErrorCode::ModeMismatch, message)));
         }
@@ -164,20 +164,20 @@ impl Node {
     fn holds(&self, condition: &Condition) -> bool {
         match condition {
             Condition::Leader => {
-                self.desk.as_ref().is_some_and(|desk| desk.raft().leader().is_some())
+                self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.raft().leader().is_some())
             }
             Condition::Synced => self.is_ready(),
             Condition::Members(n) => self.is_ready() && self.members_up().0 >= *n,
-            Condition::Key(key) => match (self.mode_of(key.as_str()), &self.desk) {
-                (Ok(Mode::Raft), Some(desk)) => desk.state().store.get(key).is_some(),
+            Condition::Key(key) => match (self.mode_of(key.as_str()), &self.raft_mode) {
+                (Ok(Mode::Raft), Some(raft_mode)) => raft_mode.state().store.get(key).is_some(),
                 (Ok(Mode::Broadcast), _) => {
                     self.broadcast.is_ready() && self.broadcast.store().live(key).is_some()
                 }
                 (Ok(Mode::Causal), _) => self.causal.as_ref().is_some_and(|causal| causal.has(key)),
                 (Ok(Mode::Raft), None) | (Err(_), _) => false,
             },
-            Condition::Revision(n) => match &self.desk {
-                Some(desk) => desk.state().revision >= *n,
+            Condition::Revision(n) => match &self.raft_mode {
+                Some(raft_mode) => raft_mode.state().revision >= *n,
                 None => self.broadcast.is_ready() && self.broadcast.revision() >= *n,
             },
         }
@@ -188,13 +188,13 @@ impl Node {
     fn waited(&self, condition: &Condition) -> (Header, Reply) {
         let mode = match condition {
             Condition::Key(key) => self.mode_of(key.as_str()).ok(),
-            Condition::Revision(_) => self.desk.is_some().then_some(Mode::Raft),
+            Condition::Revision(_) => self.raft_mode.is_some().then_some(Mode::Raft),
             Condition::Leader | Condition::Members(_) | Condition::Synced => None,
         };
-        let desk = self.desk.as_ref().filter(|_| mode == Some(Mode::Raft));
+        let raft_mode = self.raft_mode.as_ref().filter(|_| mode == Some(Mode::Raft));
         let causal = self.causal.as_ref().filter(|_| mode == Some(Mode::Causal));
         let context = causal.map(|causal| causal.clock().to_string());
-        let header = desk.map_or_else(|| self.header(), |desk| desk.header(None));
+        let header = raft_mode.map_or_else(|| self.header(), |raft_mode| raft_mode.header(None));
         (header, Reply::Wait(Waited { became: condition.to_string(), context }))
     }
 
@@ -222,9 +222,9 @@ impl Node {
 
     /// Checks all awaited keys if more than a single key has changed.
     fn heed_circumstances(&mut self) {
-        let desk = self.desk.as_ref().filter(|desk| desk.knows_modes());
+        let raft_mode = self.raft_mode.as_ref().filter(|raft_mode| raft_mode.knows_modes());
         let circumstances = Circumstances {
-            modes: desk.map(|desk| desk.state().modes.digest()),
+            modes: raft_mode.map(|raft_mode| raft_mode.state().modes.digest()),
             serves_broadcast: self.broadcast.is_ready(),
         };
         if self.waits.looked_under.as_ref() != Some(&circumstances) {
@@ -235,32 +235,35 @@ impl Node {
 
     /// Whether the node serves all keys: if they belong to both modes, both must be ready.
     pub fn is_ready(&self) -> bool {
-        let has_joined = self.desk.is_some() || !self.config.mode.has_log();
+        let has_joined = self.raft_mode.is_some() || !self.config.mode.has_log();
         has_joined
-            && self.desk.as_ref().is_none_or(|desk| self.raft_readiness(desk).is_ok())
+            && self
+                .raft_mode
+                .as_ref()
+                .is_none_or(|raft_mode| self.raft_readiness(raft_mode).is_ok())
             && (!self.has_broadcast_keys() || self.broadcast.is_ready())
             && (!self.has_causal_keys() || self.causal.as_ref().is_some_and(Causal::is_ready))
     }
 
     /// Whether any key may be in broadcast mode.
     pub(super) fn has_broadcast_keys(&self) -> bool {
-        let of_broadcast = |desk: &Desk| desk.state().modes.has(Mode::Broadcast);
-        self.desk.as_ref().is_none_or(of_broadcast)
+        let of_broadcast = |raft_mode: &RaftMode| raft_mode.state().modes.has(Mode::Broadcast);
+        self.raft_mode.as_ref().is_none_or(of_broadcast)
     }
 
     /// Whether any key may be in causal mode.
     pub(super) fn has_causal_keys(&self) -> bool {
-        self.desk.as_ref().is_some_and(|desk| desk.state().modes.has(Mode::Causal))
+        self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.state().modes.has(Mode::Causal))
     }
 
     /// The number of ready members, as far as this node knows, and the number of all members. Where
     /// Raft runs, learners do not count as ready.
     pub fn members_up(&self) -> (usize, usize) {
         let all = self.other_members().count() + 1;
-        let Some(desk) = &self.desk else { return (self.broadcast.members_up(), all) };
+        let Some(raft_mode) = &self.raft_mode else { return (self.broadcast.members_up(), all) };
         let is_up = |node| {
-            desk.raft().configuration().has_place(node)
-                && (node == self.config.node || self.peer_state(desk, node) == PeerState::Up)
+            raft_mode.raft().configuration().has_place(node)
+                && (node == self.config.node || self.peer_state(raft_mode, node) == PeerState::Up)
         };
         let nodes = self.other_members().map(|member| member.id).chain([self.config.node]);
         (nodes.filter(|node| is_up(*node)).count(), all)

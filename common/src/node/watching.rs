@@ -1,6 +1,5 @@
 //! The parts of watches that need the whole node.
 
-use crate::desk::compacted;
 use crate::kv::watch::Watch;
 use crate::modes::Mode;
 use crate::node::Node;
@@ -11,6 +10,7 @@ use crate::ops::watching::{EventKinds, WatchBegun};
 use crate::ops::{Id, admin};
 use crate::protocol::held::{Needs, Wait};
 use crate::protocol::{Answer, Effects, RequestId};
+use crate::raft_mode::compacted;
 use crate::time::Time;
 
 impl Node {
@@ -35,17 +35,17 @@ impl Node {
         }
         let (modes, next) = (watch.modes.clone(), self.revision_of(watch.modes[0]) + 1);
         for mode in &modes {
-            match (mode, &self.desk) {
+            match (mode, &self.raft_mode) {
                 (Mode::Causal, _) => self.require_causal()?.check_ready()?,
-                (Mode::Raft, Some(desk)) => desk.check_standing()?,
+                (Mode::Raft, Some(raft_mode)) => raft_mode.check_standing()?,
                 (Mode::Raft, None) | (Mode::Broadcast, _) => self.broadcast.check_ready()?,
             }
         }
         let is_resumed = |mode: &Mode| *mode != Mode::Raft && from.is_some();
         let state: Vec<Mode> = modes.iter().copied().filter(is_resumed).collect();
-        let from = match &self.desk {
-            Some(desk) if modes[0] == Mode::Raft => {
-                let floor = desk.state().history.floor();
+        let from = match &self.raft_mode {
+            Some(raft_mode) if modes[0] == Mode::Raft => {
+                let floor = raft_mode.state().history.floor();
                 let from = from.unwrap_or(next);
                 if from < floor {
                     return Err(compacted(floor));
@@ -71,15 +71,17 @@ impl Node {
             Selection::Prefix(prefix) => (prefix.as_str(), true),
         };
         let mode = self.mode_of(text)?;
-        let Some(desk) = self.desk.as_ref().filter(|_| has_more) else { return Ok(vec![mode]) };
-        let may_have = |mode: &Mode| desk.state().modes.may_have(text, *mode);
+        let Some(raft_mode) = self.raft_mode.as_ref().filter(|_| has_more) else {
+            return Ok(vec![mode]);
+        };
+        let may_have = |mode: &Mode| raft_mode.state().modes.may_have(text, *mode);
         Ok([Mode::Raft, Mode::Causal, Mode::Broadcast].into_iter().filter(may_have).collect())
     }
 
     /// Changes from before the first watch are not reported.
     pub(super) fn note_position(&mut self) {
-        if let Some(desk) = &self.desk {
-            let state = desk.state();
+        if let Some(raft_mode) = &self.raft_mode {
+            let state = raft_mode.state();
             self.watches.advance(state.revision, &state.history, |_, _| {});
         }
     }
@@ -96,7 +98,7 @@ impl Node {
     /// Tells quiet watches the current revision. Those in raft mode are not told while the node may
     /// be cut off: there may be changes that it has not heard of (W8).
     pub(super) fn tell_progress(&mut self, now: Time, effects: &mut Effects<Self>) {
-        let is_fresh = self.desk.as_ref().is_none_or(|desk| desk.is_fresh(now));
+        let is_fresh = self.raft_mode.as_ref().is_none_or(|raft_mode| raft_mode.is_fresh(now));
         for request in self.watches.take_quiet(now) {
             let Some(mode) = self.watches.get(request).map(|watch| watch.modes[0]) else {
                 continue;
@@ -121,8 +123,8 @@ impl Node {
     /// A client has read enough to get more.
     pub(super) fn on_room(&mut self, connection: u64, effects: &mut Effects<Self>) {
         self.watches.on_read(connection);
-        if let Some(desk) = &self.desk {
-            let history = &desk.state().history;
+        if let Some(raft_mode) = &self.raft_mode {
+            let history = &raft_mode.state().history;
             let floor = history.floor();
             let told = |to, told| effects.answer(to, told);
             for request in self.watches.catch_up(connection, history, told) {
@@ -147,8 +149,8 @@ impl Node {
     /// only some keys of a watch have changed, it continues with the new mode as well. The watches
     /// of raft mode were `told` everything up to an earlier revision.
     pub(super) fn end_other_modes(&mut self, told: u64, effects: &mut Effects<Self>) {
-        let Some(desk) = &self.desk else { return };
-        let digest = desk.state().modes.digest();
+        let Some(raft_mode) = &self.raft_mode else { return };
+        let digest = raft_mode.state().modes.digest();
         if std::mem::replace(&mut self.modes_watched, digest) == digest {
             return;
         }
@@ -201,7 +203,10 @@ impl Node {
             effects.answer(request, Answer::Reply(self.header(), Err(failure)));
         }
         let cancelled = found.is_some()
-            || self.desk.as_mut().is_some_and(|desk| desk.cancel(now, connection, target))
+            || self
+                .raft_mode
+                .as_mut()
+                .is_some_and(|raft_mode| raft_mode.cancel(now, connection, target))
             || self.causal.as_mut().is_some_and(|causal| causal.cancel(now, connection, target));
         Reply::Cancel(Cancelled { cancelled })
     }

@@ -1,7 +1,7 @@
 //! Scenarios from the paper, and bugs of other systems. Messages are delivered by hand.
 //!
 //! Ids such as `R6` and `M1` refer to the cases in `spec/PROPERTIES.md`; tests quote the
-//! requirement. The tests of [`crate::desk`] use the same [`Members`].
+//! requirement. The tests of [`crate::raft_mode`] use the same [`Members`].
 
 mod disks;
 mod elections;
@@ -35,7 +35,7 @@ use crate::term::{Ballot, EntryId, Match, Stamp};
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 pub(crate) const ELECTION: Duration = Duration::from_millis(500);
 
-/// Consensus alone, or the desk above it.
+/// Consensus alone, or raft mode above it.
 pub(crate) trait Member: Protocol<Record = Record> {
     fn restart(config: Config, records: Vec<Record>) -> Self;
 

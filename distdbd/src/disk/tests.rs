@@ -1,7 +1,6 @@
 use std::os::unix::fs::PermissionsExt;
 
 use common::broadcast;
-use common::desk::snapshot::Snapshot;
 use common::identity::{ClusterId, NodeId};
 use common::key::Key;
 use common::kv::state::State;
@@ -12,6 +11,7 @@ use common::node::{Found, Identity, Record};
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
 use common::raft::record::{self, Tail};
+use common::raft_mode::snapshot::Snapshot;
 use common::storage::snapshot::SnapshotError;
 use common::storage::{Owner, Save, TEMPORARY, is_full};
 use common::term::{EntryId, Index, Term};

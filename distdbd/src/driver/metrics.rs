@@ -49,7 +49,7 @@ impl Driver {
     fn of_cluster(&self, status: &Status, page: &mut Page) {
         let help = "Whether this node serves clients. If 0, run distdbctl explain.";
         page.gauge("distdb_ready", help, u8::from(status.ready));
-        if let Some(desk) = self.node.desk() {
+        if let Some(raft_mode) = self.node.raft_mode() {
             let help = "Whether a leader is known. If 0, start the members that are down.";
             page.gauge("distdb_has_leader", help, u8::from(status.leader.is_some()));
             let help = "Whether this node leads. To move that, run distdbctl member transfer.";
@@ -59,7 +59,11 @@ impl Driver {
             page.counter("distdb_leader_changes_total", help, self.clients.meter.leader_changes);
             let differs = self.node.causal().is_some_and(|it| it.differing_peer().is_some());
             let help = "Whether its data differs from its peers'. If 1, run distdbctl explain.";
-            page.gauge("distdb_diverged", help, u8::from(differs || !desk.is_in_good_standing()));
+            page.gauge(
+                "distdb_diverged",
+                help,
+                u8::from(differs || !raft_mode.is_in_good_standing()),
+            );
         }
         let mut of_peers = |name, help, value: fn(&PeerStatus) -> Option<u64>| {
             page.family(name, "gauge", help);
@@ -176,7 +180,7 @@ impl Driver {
     pub(super) fn activity(&self) -> Activity {
         let meter = &self.clients.meter;
         let (mut locks, mut locks_held) = (Vec::new(), 0);
-        if let Some(all) = self.node.desk().map(|desk| &desk.state().locks) {
+        if let Some(all) = self.node.raft_mode().map(|raft_mode| &raft_mode.state().locks) {
             locks_held = all.names_held().count();
             locks.extend(all.names_held().take(ROWS_MAX).map(|name| {
                 let held = all.held(name);

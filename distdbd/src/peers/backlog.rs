@@ -17,10 +17,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use common::desk::message::Message as Desk;
 use common::node::Message;
 use common::peer::frame;
 use common::raft::message::{Append, Message as Raft};
+use common::raft_mode::message::Message as RaftMode;
 use common::term::{EntryId, Term};
 use tokio::time::Instant;
 
@@ -49,11 +49,11 @@ impl Lane {
         match message {
             Message::Broadcast(_) => Self::Broadcast,
             Message::Causal(_) => Self::Causal,
-            Message::Raft(Desk::Ask { .. }) => Self::Asks,
-            Message::Raft(Desk::Answer { .. } | Desk::Join(_) | Desk::JoinRefused(..)) => {
-                Self::Answers
-            }
-            Message::Raft(Desk::Raft(message)) => match message {
+            Message::Raft(RaftMode::Ask { .. }) => Self::Asks,
+            Message::Raft(
+                RaftMode::Answer { .. } | RaftMode::Join(_) | RaftMode::JoinRefused(..),
+            ) => Self::Answers,
+            Message::Raft(RaftMode::Raft(message)) => match message {
                 Raft::RequestVote { .. }
                 | Raft::Vote { .. }
                 | Raft::Appended(_)
@@ -82,7 +82,7 @@ pub(super) struct Parcel {
 impl Parcel {
     pub(super) fn new(message: &Message, frame: &[u8]) -> Self {
         let mut append = None;
-        if let Message::Raft(Desk::Raft(Raft::Append(it))) = message {
+        if let Message::Raft(RaftMode::Raft(Raft::Append(it))) = message {
             let head = Append { entries: Vec::new(), ..*it };
             append = Some(Box::new((head, !it.entries.is_empty())));
         }
@@ -159,7 +159,7 @@ impl Backlog {
     /// Appends the frames of the next turn to `out`.
     pub(super) fn take_turn(&mut self, out: &mut Vec<u8>) {
         if let Some(beat) = self.beat.take() {
-            frame::encode(&Message::Raft(Desk::Raft(Raft::Append(beat))), out);
+            frame::encode(&Message::Raft(RaftMode::Raft(Raft::Append(beat))), out);
         }
         self.take_from(Lane::Urgent as usize, out);
         let mut in_turn = (1..=LANES).map(|step| (self.turn + step) % LANES);
@@ -199,8 +199,8 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
-    use common::desk::message::Ask;
     use common::raft::log::{Entry, Payload};
+    use common::raft_mode::message::Ask;
     use common::sizes::FRAME_BYTES_MAX;
     use common::term::{Ballot, Index, Stamp};
 
@@ -265,10 +265,10 @@ mod tests {
     }
 
     fn ask(ask: u64, what: Ask) -> Message {
-        Message::Raft(Desk::Ask { ask, term: Term(1), what })
+        Message::Raft(RaftMode::Ask { ask, term: Term(1), what })
     }
 
     fn raft(message: Raft) -> Message {
-        Message::Raft(Desk::Raft(message))
+        Message::Raft(RaftMode::Raft(message))
     }
 }

@@ -272,13 +272,13 @@ mod tests {
     use std::path::Path;
     use std::thread;
 
-    use common::desk::snapshot::Snapshot;
     use common::identity::{ClusterId, NodeName};
     use common::key::Key;
     use common::kv::state::State;
     use common::kv::store::Writing;
     use common::modes::Mode;
     use common::raft::configuration::Configuration;
+    use common::raft_mode::snapshot::Snapshot;
     use common::term::{EntryId, Index, Term};
 
     use super::*;

@@ -12,7 +12,7 @@ use common::access::{Actor, User};
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
-use common::desk;
+use common::raft_mode;
 use common::identity::{ClusterId, Incarnation, InvitationId, NodeId};
 use common::invitation::Ticket;
 use common::modes::Mode;
@@ -184,7 +184,7 @@ impl Life {
         }
         frames.extend(sealed::snapshot_end(source.byte().into()));
         let has_log = self.node().raft().is_some();
-        if has_log && desk::snapshot::Snapshot::read(&mut frames.as_slice()).is_ok() {
+        if has_log && raft_mode::snapshot::Snapshot::read(&mut frames.as_slice()).is_ok() {
             let snapshot = self.host.receive_snapshot(&frames).expect("it was just read");
             self.inbox.push(Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
         }

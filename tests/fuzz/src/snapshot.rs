@@ -11,7 +11,7 @@ use common::protocol::{Effects, Input, Protocol};
 use common::storage::Owner;
 use common::storage::snapshot::{Content, Kind, SnapshotError};
 use common::time::Time;
-use common::{causal, desk};
+use common::{causal, raft_mode};
 
 use crate::source::Source;
 use crate::{allocation, sealed};
@@ -37,7 +37,7 @@ pub fn run(bytes: &[u8]) {
         frames.extend(sealed::snapshot_frame(source.take(length)));
     }
     if kind & 1 == 0 {
-        if let Some(snapshot) = ended::<desk::snapshot::Snapshot>(&frames) {
+        if let Some(snapshot) = ended::<raft_mode::snapshot::Snapshot>(&frames) {
             recover(Found { snapshot: Some(snapshot.clone()), ..Found::default() });
             receive(snapshot);
         }
@@ -53,7 +53,7 @@ fn raw(bytes: &[u8]) {
     for kind in Kind::ALL {
         let _ = kind.check_header(&mut &*bytes, owner);
     }
-    let _ = read::<desk::snapshot::Snapshot>(bytes);
+    let _ = read::<raft_mode::snapshot::Snapshot>(bytes);
     let _ = read::<causal::snapshot::Snapshot>(bytes);
 }
 
@@ -117,7 +117,7 @@ fn recover(found: Found) -> Option<Node> {
 }
 
 /// A node that gets it from another.
-fn receive(snapshot: desk::snapshot::Snapshot) {
+fn receive(snapshot: raft_mode::snapshot::Snapshot) {
     let mut node = recover(Found::default()).expect("nothing contradicts itself");
     live(&mut node, Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
 }

@@ -24,7 +24,7 @@ use common::protocol::Outbox;
 use common::value::Value;
 
 use common::check::Violation;
-use common::desk::Desk;
+use common::raft_mode::RaftMode;
 
 use answers::Answers;
 use clients::Said;
@@ -93,8 +93,8 @@ impl RaftChecks {
     ) -> Result<(), Violation> {
         self.answers.note(node, inputs);
         named("answered once", self.answers.judge(node, &outbox.answers))?;
-        let Some(desk) = state.desk() else { return Ok(()) };
-        let raft = desk.raft();
+        let Some(raft_mode) = state.raft_mode() else { return Ok(()) };
+        let raft = raft_mode.raft();
         self.persistence.on_round(node, records, &outbox.events);
         named("monotone", self.persistence.compare(node, raft))?;
         named("saved before it is said", self.persistence.judge(node, outbox, raft))?;
@@ -108,7 +108,7 @@ impl RaftChecks {
             }
         }
         named("committed entries stay", self.ledger.follow(node, raft))?;
-        named("states are equal", self.ledger.compare(desk, &outbox.events))
+        named("states are equal", self.ledger.compare(raft_mode, &outbox.events))
     }
 
     /// The disk of `node` has the records of its last group.
@@ -136,12 +136,12 @@ impl RaftChecks {
     /// The first violation.
     pub fn judge<'a>(
         &self,
-        nodes: impl Iterator<Item = &'a Desk>,
+        nodes: impl Iterator<Item = &'a RaftMode>,
         said: &[Said],
         followed: impl Iterator<Item = &'a Stretch>,
     ) -> Result<(), Violation> {
-        for desk in nodes {
-            named("states are equal", self.ledger.compare_whole(desk))?;
+        for raft_mode in nodes {
+            named("states are equal", self.ledger.compare_whole(raft_mode))?;
         }
         named("clients", clients::judge(&self.ledger, said))?;
         named("watches", watches::judge(&self.ledger, followed))

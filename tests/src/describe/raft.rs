@@ -1,9 +1,9 @@
 //! What members of a cluster in raft mode say and do, in words. An entry is `term.index`.
 
-use common::desk::message::{self as desk, Answered, Ask};
 use common::observe::Event;
 use common::raft::log::{Entry, Payload};
 use common::raft::message::{Append, Appended, Message};
+use common::raft_mode::message::{self as raft_mode, Answered, Ask};
 use common::term::{Ballot, EntryId, Match};
 
 use super::Names;
@@ -13,15 +13,15 @@ pub(super) fn id(id: EntryId) -> String {
     format!("{}.{}", id.term.0, id.index.0)
 }
 
-pub(super) fn message(message: &desk::Message) -> String {
+pub(super) fn message(message: &raft_mode::Message) -> String {
     match message {
-        desk::Message::Raft(message) => consensus(message),
-        desk::Message::Ask { ask, what, .. } => {
+        raft_mode::Message::Raft(message) => consensus(message),
+        raft_mode::Message::Ask { ask, what, .. } => {
             format!("Ask #{} {}", ask % 1_000_000, asked(what))
         }
-        desk::Message::Join(who) => format!("Join {}", who.name),
-        desk::Message::JoinRefused(_, why) => format!("JoinRefused: {}", why.reason),
-        desk::Message::Answer { ask, outcome } => {
+        raft_mode::Message::Join(who) => format!("Join {}", who.name),
+        raft_mode::Message::JoinRefused(_, why) => format!("JoinRefused: {}", why.reason),
+        raft_mode::Message::Answer { ask, outcome } => {
             format!("Answer #{} {}", ask % 1_000_000, outcome_of(outcome))
         }
     }

@@ -172,7 +172,7 @@ impl World {
         let host = &self.machines[index].host;
         let hash = host.node().map_or(0, |node| {
             node.store().hash()
-                ^ node.desk().map_or(0, common::desk::Desk::state_hash)
+                ^ node.raft_mode().map_or(0, common::raft_mode::RaftMode::state_hash)
                 ^ node.causal().map_or(0, |causal| causal.store().hash())
         });
         let name = host.name();

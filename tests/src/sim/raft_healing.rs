@@ -3,7 +3,6 @@
 
 use std::cell::Cell;
 
-use common::desk::Desk;
 use common::identity::NodeId;
 use common::key::Key;
 use common::node::Node;
@@ -13,6 +12,7 @@ use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Input};
 use common::raft::Raft;
+use common::raft_mode::RaftMode;
 use common::time::Time;
 use common::value::Value;
 
@@ -157,8 +157,8 @@ impl World {
 
     fn compare_logs(&self) -> Result<(), Violation> {
         let checks = self.judge.of_raft().expect("there is a log");
-        let desks = self.ours().filter_map(|m| m.host.node()?.desk());
-        checks.judge(desks, &self.callers.said, self.followers.stretches())
+        let raft_modes = self.ours().filter_map(|m| m.host.node()?.raft_mode());
+        checks.judge(raft_modes, &self.callers.said, self.followers.stretches())
     }
 
     fn rafts(&self) -> impl Iterator<Item = &Raft> {
@@ -174,29 +174,36 @@ impl World {
         let up = self.ours().filter(|machine| !machine.is_retired);
         let mut members: Vec<NodeId> = up.clone().map(|machine| machine.host.id()).collect();
         members.sort_unstable();
-        let first = self.ours().find_map(|m| m.host.node()?.desk());
+        let first = self.ours().find_map(|m| m.host.node()?.raft_mode());
         for machine in up {
             let name = machine.host.name();
             let Some(node) = machine.host.node() else { return Some(format!("{name} is down")) };
-            let Some(desk) = node.desk() else { return Some(format!("{name} has no log")) };
-            let raft = desk.raft();
+            let Some(raft_mode) = node.raft_mode() else {
+                return Some(format!("{name} has no log"));
+            };
+            let raft = raft_mode.raft();
             let voters: Vec<NodeId> = raft.configuration().voters().collect();
             let known: Vec<NodeId> = raft.configuration().members().map(|(id, _)| id).collect();
             if voters.len() != members.len().min(self.profile.seating.seats) || known != members {
                 return Some(format!("{name} knows {known:?}, voters {voters:?}, of {members:?}"));
             }
             if !node.is_ready() {
-                return Some(format!("{name} is not ready: {:?}", desk.readiness()));
+                return Some(format!("{name} is not ready: {:?}", raft_mode.readiness()));
             }
             let first = first.expect("there is a node");
             if raft.leader() != first.raft().leader() || raft.leader().is_none() {
                 return Some(format!("{name} follows {:?}", raft.leader()));
             }
-            let place = |desk: &Desk| {
-                (desk.raft().applied_index(), desk.raft().log().last(), desk.state_hash())
+            let place = |raft_mode: &RaftMode| {
+                (
+                    raft_mode.raft().applied_index(),
+                    raft_mode.raft().log().last(),
+                    raft_mode.state_hash(),
+                )
             };
-            if place(desk) != place(first) || raft.commit_index() != raft.log().last().index.0 {
-                return Some(format!("{name} is at {:?}", place(desk)));
+            if place(raft_mode) != place(first) || raft.commit_index() != raft.log().last().index.0
+            {
+                return Some(format!("{name} is at {:?}", place(raft_mode)));
             }
         }
         None

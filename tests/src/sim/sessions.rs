@@ -76,8 +76,10 @@ impl World {
     /// Asks some node to set the rules that are not yet set. All are told so once they are.
     pub(super) fn set_rules(&mut self) {
         let at = self.draw_machine();
-        let desk = self.machines[at].host.node().and_then(common::node::Node::desk);
-        let modes = desk.filter(|desk| desk.knows_modes()).map(|desk| &desk.state().modes);
+        let raft_mode = self.machines[at].host.node().and_then(common::node::Node::raft_mode);
+        let modes = raft_mode
+            .filter(|raft_mode| raft_mode.knows_modes())
+            .map(|raft_mode| &raft_mode.state().modes);
         let missing = modes.map(|modes| {
             let is_missing = |(prefix, _): &&(&str, Resolver)| !modes.rows().contains_key(*prefix);
             RULES.iter().find(is_missing)

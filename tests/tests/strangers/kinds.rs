@@ -14,7 +14,6 @@ use common::causal::write::Write as CausalWrite;
 use common::clock::version::Version;
 use common::clock::{Dot, VectorClock};
 use common::cluster::members::{Member, Members};
-use common::desk::message::{Answered, Ask, Message as Desk, Newcomer};
 use common::identity::{Incarnation, InvitationId, NodeId};
 use common::invitation::{Denial, Ticket};
 use common::key::Key;
@@ -24,6 +23,7 @@ use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry as LogEntry, Payload};
 use common::raft::message::{Append, Appended, Message as Raft};
+use common::raft_mode::message::{Answered, Ask, Message as RaftMode, Newcomer};
 use common::storage::Room;
 use common::term::{Ballot, EntryId, Index, Match, Term};
 use common::value::Value;
@@ -40,7 +40,7 @@ pub(crate) fn all() -> Vec<Message> {
     let heartbeat =
         Heartbeat { number: HIGH, clock: HIGH, ready, members: 1, mesh: 1, disk_full, doubt };
     let broadcast = successors(Some(Broadcast::Heartbeat(heartbeat)), after_broadcast);
-    let raft = successors(Some(Desk::Raft(Raft::Removed)), after_desk);
+    let raft = successors(Some(RaftMode::Raft(Raft::Removed)), after_raft_mode);
     let causal = successors(Some(Causal::Behind), after_causal);
     let all = broadcast.map(Message::Broadcast).chain(raft.map(Message::Raft));
     all.chain(causal.map(Message::Causal)).collect()
@@ -78,26 +78,26 @@ fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {
     })
 }
 
-fn after_desk(kind: &Desk) -> Option<Desk> {
+fn after_raft_mode(kind: &RaftMode) -> Option<RaftMode> {
     Some(match kind {
-        Desk::Raft(kind) => match after_raft(kind) {
-            Some(next) => Desk::Raft(next),
+        RaftMode::Raft(kind) => match after_raft(kind) {
+            Some(next) => RaftMode::Raft(next),
             None => {
                 let command = Command::Asked(Request::put(key("raft"), value()));
                 let what = Ask::Propose(command.encode(&Origin::default()));
-                Desk::Ask { ask: HIGH, term: Term(HIGH), what }
+                RaftMode::Ask { ask: HIGH, term: Term(HIGH), what }
             }
         },
-        Desk::Ask { .. } => Desk::Answer { ask: 1, outcome: Answered::NotLeader },
-        Desk::Answer { .. } => Desk::Join(Newcomer {
+        RaftMode::Ask { .. } => RaftMode::Answer { ask: 1, outcome: Answered::NotLeader },
+        RaftMode::Answer { .. } => RaftMode::Join(Newcomer {
             node: STRANGER,
             name: "stranger".parse().expect("a name"),
             key: Default::default(),
             address: "127.0.0.1:1".to_owned(),
             ticket: Ticket { invitation: InvitationId(1), index: 0, is_proven: true },
         }),
-        Desk::Join(who) => Desk::JoinRefused(Box::new(who.clone()), Denial::Used.into()),
-        Desk::JoinRefused(..) => return None,
+        RaftMode::Join(who) => RaftMode::JoinRefused(Box::new(who.clone()), Denial::Used.into()),
+        RaftMode::JoinRefused(..) => return None,
     })
 }
 

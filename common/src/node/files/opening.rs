@@ -11,7 +11,7 @@ use crate::storage::extent::Marks;
 use crate::storage::snapshot::{Content, Kind, SnapshotError};
 use crate::storage::wal::{self, Wal};
 use crate::storage::{Disk, Owner, StorageError, TEMPORARY, Wrong, read};
-use crate::{causal, desk, raft};
+use crate::{causal, raft, raft_mode};
 
 /// What [`Storage::scan`] has found: the same as [`Found`], but the records of the log are still on
 /// the disk. [`crate::node::Node::replay`] makes a node of it.
@@ -21,7 +21,7 @@ pub struct Scanned {
     /// `None` before the node has been part of a cluster.
     pub identity: Option<Identity>,
     /// The newest snapshot of Lab 3.
-    pub snapshot: Option<desk::snapshot::Snapshot>,
+    pub snapshot: Option<raft_mode::snapshot::Snapshot>,
     /// The same of Lab 2.
     pub causal_snapshot: Option<causal::snapshot::Snapshot>,
     /// The keys of Lab 1, if the node has just been restored from a backup.

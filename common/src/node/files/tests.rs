@@ -3,7 +3,6 @@ mod growth;
 
 use super::*;
 use crate::broadcast;
-use crate::desk::snapshot::Snapshot;
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::key::Key;
 use crate::kv::state::State;
@@ -13,6 +12,7 @@ use crate::node::{Found, Record};
 use crate::raft::configuration::Configuration;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::record::{self as raft_record, Tail};
+use crate::raft_mode::snapshot::Snapshot;
 use crate::storage::memory::MemoryDisk;
 use crate::storage::snapshot::Content;
 use crate::storage::{Save, StorageError};

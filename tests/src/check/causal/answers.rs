@@ -69,9 +69,9 @@ impl Answers {
         state: &Node,
         (ledger, replicas): (&Ledger, &Replicas),
     ) -> Result<(), String> {
-        let desk = state.desk().ok_or("a node of causal mode has a log")?;
-        let members = desk.raft().configuration().members().map(|(id, _)| id).collect();
-        let known = (members, desk.state().modes.digest());
+        let raft_mode = state.raft_mode().ok_or("a node of causal mode has a log")?;
+        let members = raft_mode.raft().configuration().members().map(|(id, _)| id).collect();
+        let known = (members, raft_mode.state().modes.digest());
         let before = self.known.insert(node, known.clone());
         let unsettled = self.unsettled.entry(node).or_default();
         if before != Some(known) {
@@ -238,8 +238,8 @@ impl Place<'_> {
     }
 
     fn resolver_of(&self, key: &str) -> Resolver {
-        let desk = self.state.desk().expect("it was just there");
-        desk.state().modes.resolver_of(key).unwrap_or_default()
+        let raft_mode = self.state.raft_mode().expect("it was just there");
+        raft_mode.state().modes.resolver_of(key).unwrap_or_default()
     }
 
     fn judge_get(

@@ -70,7 +70,8 @@ pub(super) fn of_raft(
     messages: &[Envelope<common::node::Message>],
 ) -> impl Iterator<Item = (NodeId, &Message)> {
     messages.iter().filter_map(|Envelope { to, message }| {
-        let common::node::Message::Raft(common::desk::message::Message::Raft(message)) = message
+        let common::node::Message::Raft(common::raft_mode::message::Message::Raft(message)) =
+            message
         else {
             return None;
         };

@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use common::desk::Desk;
 use common::identity::NodeId;
 use common::key::Key;
 use common::kv::command::{Command, Proposal, Tag};
@@ -30,6 +29,7 @@ use common::ops::keys::Put;
 use common::ops::request::Request;
 use common::raft::Raft;
 use common::raft::log::{Entry, Payload};
+use common::raft_mode::RaftMode;
 use common::term::{Index, Term};
 use common::value::Value;
 
@@ -265,7 +265,7 @@ impl Ledger {
     }
 
     /// The state of a node is the ledger's at that index.
-    pub(super) fn compare(&self, desk: &Desk, events: &[Observed]) -> Result<(), String> {
+    pub(super) fn compare(&self, raft_mode: &RaftMode, events: &[Observed]) -> Result<(), String> {
         let applied = events.iter().filter_map(|observed| {
             if let Event::Apply { index, hash } = &observed.event {
                 Some((*index, *hash))
@@ -273,7 +273,9 @@ impl Ledger {
                 None
             }
         });
-        for (index, hash) in applied.chain([(desk.raft().applied_index(), desk.state_hash())]) {
+        for (index, hash) in
+            applied.chain([(raft_mode.raft().applied_index(), raft_mode.state_hash())])
+        {
             let expected = self.at(index).map_or(State::new(self.mode).hash(), |e| e.state_hash);
             if hash != expected {
                 return Err(format!("at {index} it is {hash:016x}, should be {expected:016x}"));
@@ -283,12 +285,12 @@ impl Ledger {
     }
 
     /// The whole state of a node that has applied all, sessions and modes included.
-    pub(super) fn compare_whole(&self, desk: &Desk) -> Result<(), String> {
-        let applied = desk.raft().applied_index();
+    pub(super) fn compare_whole(&self, raft_mode: &RaftMode) -> Result<(), String> {
+        let applied = raft_mode.raft().applied_index();
         if applied != self.last() {
             return Err(format!("{applied} of {} are applied", self.last()));
         }
-        if *desk.state() == self.state {
+        if *raft_mode.state() == self.state {
             return Ok(());
         }
         Err("states differ, though their hashes do not".to_owned())

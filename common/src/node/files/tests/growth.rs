@@ -6,7 +6,6 @@ use super::*;
 use crate::causal::Causal;
 use crate::cluster::members::Member;
 use crate::config::{Config, Keeping};
-use crate::desk::Desk;
 use crate::modes::{Resolver, Rule};
 use crate::node::Node;
 use crate::node::{Input, Snapshot, Task};
@@ -14,6 +13,7 @@ use crate::ops::admin::ModeSet;
 use crate::ops::keys::Selection;
 use crate::ops::request::{Call, Request};
 use crate::protocol::{Effects, Protocol, RequestId};
+use crate::raft_mode::RaftMode;
 use crate::sizes::VALUE_BYTES_MAX;
 use crate::time::Time;
 use crate::value::Value;
@@ -120,17 +120,18 @@ impl Daemon {
     /// The numbers of keys in raft mode and in causal mode after a restart.
     fn keys(self, mode: Mode) -> (u64, u64) {
         let (_, found) = reopened(self.storage);
-        let desk = Desk::recover(config(mode), false, found.snapshot, found.records);
+        let raft_mode = RaftMode::recover(config(mode), false, found.snapshot, found.records);
         let (snapshot, records) = (found.causal_snapshot, found.causal_records);
         let causal = Causal::recover(config(mode), false, snapshot, records);
-        let (desk, causal) = (desk.expect("no gap"), causal.expect("no gap"));
-        (desk.state().store.keys(), causal.store().keys())
+        let (raft_mode, causal) = (raft_mode.expect("no gap"), causal.expect("no gap"));
+        (raft_mode.state().store.keys(), causal.store().keys())
     }
 
     /// How many keys there are in all.
     fn stored(&self) -> u64 {
-        let (desk, causal) = (self.node.desk(), self.node.causal());
-        desk.map_or(0, |desk| desk.state().store.keys()) + causal.map_or(0, |it| it.store().keys())
+        let (raft_mode, causal) = (self.node.raft_mode(), self.node.causal());
+        raft_mode.map_or(0, |raft_mode| raft_mode.state().store.keys())
+            + causal.map_or(0, |it| it.store().keys())
     }
 
     fn put(&mut self, key: &str, bytes: usize) {
@@ -185,7 +186,8 @@ fn a_restart_holds_no_more_than_the_running_node() {
         Node::replay(config.clone(), scanned, storage).expect("no gap")
     };
     let replayed = replay(&storage, &identity);
-    let [recovered, replayed] = [&recovered, &replayed].map(|it| it.desk().expect("raft mode"));
+    let [recovered, replayed] =
+        [&recovered, &replayed].map(|it| it.raft_mode().expect("raft mode"));
     assert_eq!(replayed.state(), recovered.state());
     assert_eq!(replayed.raft().log().last(), recovered.raft().log().last());
     // The last entries are not known to be committed, and come on top of the limit.

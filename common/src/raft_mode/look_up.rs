@@ -1,0 +1,247 @@
+//! Reads of history, leases and locks.
+
+use std::num::NonZeroU64;
+use std::ops::Bound;
+
+use crate::access::Actor;
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::kv::lease;
+use crate::kv::page::{Merged, PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
+use crate::kv::state::State;
+use crate::kv::store;
+use crate::ops::access::By;
+use crate::ops::bytes::{self, ESCAPE_BYTES};
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::keys::{Diff, Get, History, Moment, Range, at_most};
+use crate::ops::locks::{Leader, LeaseList, LeaseShow};
+use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
+use crate::ops::request::Request;
+use crate::ops::rules::unknown;
+use crate::ops::trust::OpenInvitations;
+use crate::raft_mode::RaftMode;
+use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
+use crate::term::Stamp;
+
+impl RaftMode {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the node answers all others")]
+    pub(super) fn look_back(&self, request: &Request) -> Result<Reply, Failure> {
+        let state = &self.state;
+        Ok(match request {
+            Request::Get(Get { key, at: Some(at), .. }) => {
+                let revision = self.revision_at(*at)?;
+                let held = state.history.at(&state.store, key, revision);
+                let item = held.map(|item| Item::from(item.row(key)));
+                Reply::Get(Box::new(reply::Get::of(item)))
+            }
+            Request::List(range @ Range { at: Some(at), .. }) => {
+                let revision = self.revision_at(*at)?;
+                let rows = rows_at(state, range, revision);
+                Reply::List(page(range, rows.map(|(key, item)| item.row(key))))
+            }
+            Request::History(History { key, from, limit, .. }) => {
+                Reply::History(self.history_of(key, *from, *limit)?)
+            }
+            Request::Diff(asked @ Diff { from, to, .. }) => {
+                let (from, to) = (self.check_revision(*from)?, to.unwrap_or(state.revision));
+                let to = self.check_revision(to)?;
+                Reply::Diff(diff(state, asked, from, to))
+            }
+            Request::LeaseShow(LeaseShow { lease: id, start }) => {
+                let lease = state.leases.get(*id).ok_or_else(no_lease)?;
+                let (keys, next) = keys_of(lease, start.as_deref());
+                let (keys, more) = (Some(keys), next.is_some());
+                Reply::Lease(Lease { keys, more, next, ..told(state, *id, lease) })
+            }
+            Request::LeaseList(LeaseList { start, .. }) => {
+                let mut leases = state.leases.since(*start);
+                let page = leases.by_ref().take(PAGE_ITEMS_MAX);
+                let page = page.map(|(id, lease)| told(state, id, lease)).collect();
+                let next = leases.next().map(|(id, _)| id);
+                Reply::Leases(Leases { leases: page, more: next.is_some(), next })
+            }
+            Request::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
+            Request::Invitations => {
+                let now = Stamp { log_ms: state.log_ms, ..self.clock.stamp() };
+                Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))
+            }
+            other => return Err(unknown(other.name())),
+        })
+    }
+
+    /// The revision at a point in history, if its state is still known.
+    fn revision_at(&self, at: Moment) -> Result<u64, Failure> {
+        match at {
+            Moment::Revision(revision) => self.check_revision(revision),
+            Moment::UnixMs(unix_ms) => {
+                let behind = self.state.history.first_behind(unix_ms);
+                let revision = behind.map_or(self.state.revision, |behind| behind - 1);
+                self.check_revision(revision)
+            }
+        }
+    }
+
+    fn check_revision(&self, revision: u64) -> Result<u64, Failure> {
+        let floor = self.state.history.floor();
+        if revision > self.state.revision {
+            let message = format!(
+                "revision {revision} does not exist yet; the latest is {}",
+                self.state.revision
+            );
+            return Err(Failure::bad_request(message));
+        }
+        if revision >= floor { Ok(revision) } else { Err(compacted(floor)) }
+    }
+
+    fn history_of(
+        &self,
+        key: &Key,
+        from: Option<u64>,
+        limit: Option<u64>,
+    ) -> Result<reply::History, Failure> {
+        let State { store, history, .. } = &self.state;
+        let floor = history.floor();
+        if from.is_some_and(|from| from < floor) {
+            return Err(compacted(floor));
+        }
+        let from = from.unwrap_or(floor);
+        let all: Vec<_> = history.of(store, key).take_while(|e| e.revision >= from).collect();
+        let limit = at_most(limit);
+        let (mut versions, mut bytes) = (Vec::new(), 0);
+        for event in all.iter().rev() {
+            if versions.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
+                let next = Some(event.revision);
+                return Ok(reply::History { versions, more: true, next, floor });
+            }
+            bytes += event.after.as_ref().map_or(0, |item| item.bytes().len());
+            bytes += event.author.actor.as_ref().map_or(0, Actor::bytes);
+            let (value, value_b64) =
+                event.after.as_ref().map_or((None, None), |item| bytes::split(item.value()));
+            versions.push(Version {
+                kind: event.kind,
+                revision: event.revision,
+                value,
+                value_b64,
+                version: event.after.as_ref().map(|item| item.version),
+                by: By::of(event.author.actor.as_ref()),
+                unix_ms: Some(event.author.unix_ms).filter(|ms| *ms > 0),
+            });
+        }
+        Ok(reply::History { versions, more: false, next: None, floor })
+    }
+}
+
+/// The values of keys at a revision, from the start of a range on.
+fn rows_at<'a>(
+    state: &'a State,
+    range: &'a Range,
+    revision: u64,
+) -> impl Iterator<Item = (&'a Key, &'a store::Item)> {
+    let keys = keys_since(state, &range.prefix, range.start.as_deref());
+    keys.filter_map(move |key| Some((key, state.history.at(&state.store, key, revision)?)))
+}
+
+/// The keys that exist, or have existed since the oldest kept revision.
+fn keys_since<'a>(
+    state: &'a State,
+    prefix: &'a str,
+    start: Option<&str>,
+) -> impl Iterator<Item = &'a Key> {
+    let there = state.store.range(prefix, start).map(|(key, _)| key);
+    Merged::new(there, state.history.deleted(prefix, start))
+}
+
+/// The bytes that a difference takes in a line beyond its keys and values.
+const DIFFERENCE_LINE_BYTES: usize = 48;
+
+const _: () = assert!(
+    ESCAPE_BYTES * PAGE_BYTES_MAX
+        + PAGE_ITEMS_MAX * DIFFERENCE_LINE_BYTES
+        + 2 * VALUE_JSON_BYTES_MAX
+        < ANSWER_BYTES_MAX - 2 * KEY_BYTES_MAX
+);
+
+fn diff(
+    state: &State,
+    Diff { prefix, start, limit, visible, .. }: &Diff,
+    from: u64,
+    to: u64,
+) -> reply::Diff {
+    let at = |key: &Key, revision| state.history.at(&state.store, key, revision);
+    let limit = at_most(*limit);
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    for key in keys_since(state, prefix, start.as_deref()).filter(|key| visible.shows(key.as_str()))
+    {
+        let (before, after) = (at(key, from), at(key, to));
+        if before.map(store::Item::bytes) == after.map(store::Item::bytes) {
+            continue;
+        }
+        if items.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
+            return reply::Diff { items, more: true, next: Some(key.clone()), to };
+        }
+        let size = |item: Option<&store::Item>| item.map_or(0, |item| item.bytes().len());
+        bytes += key.as_str().len() + size(before) + size(after);
+        let split = |item: Option<&store::Item>| {
+            item.map_or((None, None), |item| bytes::split(item.value()))
+        };
+        let ((before, before_b64), (after, after_b64)) = (split(before), split(after));
+        items.push(Difference { key: key.clone(), before, before_b64, after, after_b64 });
+    }
+    reply::Diff { items, more: false, next: None, to }
+}
+
+fn told(state: &State, id: LeaseId, lease: &lease::Lease) -> Lease {
+    Lease {
+        lease: id,
+        ttl_ms: lease.ttl_ms,
+        remaining_ms: lease.ends_ms.saturating_sub(state.log_ms),
+        keys_count: lease.keys.len() as u64,
+        owner: lease.owner.as_ref().map(|owner| owner.user().to_owned()),
+        keys: None,
+        more: false,
+        next: None,
+        duplicate: false,
+    }
+}
+
+/// A page of a lease's keys, and the start of the next page.
+fn keys_of(lease: &lease::Lease, start: Option<&str>) -> (Vec<Key>, Option<Key>) {
+    let (mut keys, mut bytes) = (Vec::new(), 0);
+    let from = (Bound::Included(start.unwrap_or_default()), Bound::Unbounded);
+    for key in lease.keys.range::<_, str>(from) {
+        if bytes >= PAGE_BYTES_MAX {
+            return (keys, Some(key.clone()));
+        }
+        bytes += key.as_str().len();
+        keys.push(key.clone());
+    }
+    (keys, None)
+}
+
+fn holder(state: &State, name: &Key) -> Holder {
+    let held = state.locks.held(name);
+    let value = held.first.map(|(_, claim)| claim.value.clone());
+    let (value, value_b64) = value.map_or((None, None), bytes::split);
+    Holder {
+        found: held.first.is_some(),
+        token: held.first.map(|(token, _)| token),
+        value,
+        value_b64,
+        lease: held.first.map(|(_, claim)| claim.lease),
+        holders: held.holders as u64,
+        waiting: held.waiting as u64,
+    }
+}
+
+fn no_lease() -> Failure {
+    let message = "no such lease; it may have expired or been revoked";
+    Failure::new(ErrorCode::NotFound, message)
+}
+
+/// The failure for a revision that is no longer kept.
+pub(crate) fn compacted(floor: u64) -> Failure {
+    let message = format!("history begins at revision {floor}; earlier revisions were compacted");
+    let hint = "read the current values, or use a later revision";
+    let failure = Failure::new(ErrorCode::Compacted, message).with_hint(hint);
+    Failure { floor: NonZeroU64::new(floor), ..failure }
+}

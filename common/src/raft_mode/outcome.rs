@@ -1,0 +1,175 @@
+//! Answers writes by the outcomes of their commands.
+
+use std::collections::BTreeSet;
+
+use crate::kv::command::{Command, Proposal};
+use crate::kv::outcome::{Distrust, Outcome, Refused};
+use crate::kv::session::{forgotten, too_many_clients};
+use crate::ops::compare::Target;
+use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::reply::{Reply, Unlocked};
+use crate::ops::request::Request;
+use crate::protocol::RequestId;
+use crate::raft::Way;
+use crate::raft_mode::answer::{has_keys, lost};
+use crate::raft_mode::query::Query;
+use crate::raft_mode::request::RETRY_AFTER_MS;
+use crate::raft_mode::work::Work;
+use crate::raft_mode::{Effects, RaftMode};
+
+impl RaftMode {
+    /// Answers a write with its outcome.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need nothing but a reply")]
+    pub(super) fn complete(
+        &mut self,
+        id: RequestId,
+        outcome: Outcome,
+        duplicate: bool,
+        way: Way,
+        effects: &mut Effects,
+    ) {
+        match outcome {
+            // The commit index must be on the disk first.
+            Outcome::ModeSet => self.show(id, Query::ModesSet(None), Way::Late, effects),
+            Outcome::RulesSet => self.show(id, Query::RulesSet, Way::Late, effects),
+            Outcome::ModeAwaited { change } => {
+                self.show(id, Query::ModesSet(Some(change)), Way::Late, effects);
+            }
+            Outcome::Refused(why @ Refused::NotANumber) => {
+                let work = self.requests.pending.get(id).map(|pending| &pending.work);
+                let failure = work.and_then(incomparable).unwrap_or_else(|| refused(why));
+                self.fail(id, failure, way, effects);
+            }
+            Outcome::Refused(why) => self.fail(id, refused(why), way, effects),
+            Outcome::Claimed { token, is_granted } => {
+                self.on_claimed(id, (token, is_granted), way, effects);
+            }
+            Outcome::Unlocked { released } => {
+                let reply = Reply::Unlocked(Unlocked { released, duplicate });
+                self.on_unlocked(id, reply, way, effects);
+            }
+            other => match other.into_reply(duplicate) {
+                Some(reply) => self.succeed(id, reply, way, effects),
+                // No correct leader answers a client's write like this.
+                None => self.fail(id, lost(), way, effects),
+            },
+        }
+    }
+}
+
+/// If a transaction compares numbers: the failure for a value that is none, with the keys that may
+/// have it.
+fn incomparable(work: &Work) -> Option<Failure> {
+    const NAMED_MAX: usize = 8;
+    let Work::Write { command, .. } = work else { return None };
+    let Command::Asked(Request::Txn(txn)) = Proposal::read(command)?.command else { return None };
+    let compared = txn.compares.iter().filter(|it| matches!(it.target, Target::Number(_)));
+    let mut keys: BTreeSet<_> = compared.map(|it| &it.key).collect();
+    keys.first()?;
+    let counted = || txn.ops().filter(|op| matches!(op, Request::Incr(_)));
+    let integer = counted().next().map_or("", |_| " (for incr, a 64-bit integer)");
+    keys.extend(counted().filter_map(Request::key));
+    let mut names: Vec<_> = keys.iter().take(NAMED_MAX).map(|key| key.as_str()).collect();
+    names.extend((keys.len() > NAMED_MAX).then_some("another key"));
+    let message = format!("the value of {} is not a number{integer}", names.join(" or "));
+    Some(Failure::bad_request(message).with_hint("the transaction has changed nothing"))
+}
+
+/// The failure for a command that was refused.
+pub(crate) fn refused(why: Refused) -> Failure {
+    let condition_failed = |message: &str| Failure::new(ErrorCode::ConditionFailed, message);
+    match why {
+        Refused::HasKeys => has_keys("the cluster"),
+        Refused::OtherMode(mode) => {
+            // This node used an older mode table.
+            let message = format!("the key has just changed to {} mode", mode.as_str());
+            Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS)
+        }
+        Refused::OtherCommand => Failure::bad_request(
+            "field `request`: that client and seq were already used for a different request",
+        ),
+        Refused::Forgotten => forgotten(),
+        Refused::Untold | Refused::UntoldUnchanged => {
+            let message = "field `request`: already executed, but its reply is no longer stored";
+            let failure = Failure::new(ErrorCode::Timeout, message);
+            let has_changed = why == Refused::Untold;
+            let applied = if has_changed { Applied::Yes } else { Applied::No };
+            Failure { applied: Some(applied), ..failure }
+        }
+        Refused::TooManyModes => Failure::new(ErrorCode::TooLarge, "the mode table is full"),
+        Refused::Unreadable => {
+            Failure::new(ErrorCode::Version, "the cluster does not support this operation")
+        }
+        Refused::Condition { mod_revision: 0 } => {
+            condition_failed("the condition is false: the key does not exist")
+        }
+        Refused::Condition { mod_revision } => condition_failed(&format!(
+            "the condition is false: the key was last modified at revision {mod_revision}"
+        )),
+        Refused::Fenced => {
+            condition_failed("the lock has passed to another client, or the token is invalid")
+        }
+        Refused::NoLease => {
+            let message = "no such lease; it may have expired or been revoked";
+            Failure::new(ErrorCode::LeaseLost, message)
+        }
+        Refused::LeaseExists => condition_failed("a lease with that id already exists"),
+        Refused::TooMany => Failure::new(
+            ErrorCode::Overloaded,
+            "the cluster has reached its limit on leases or lock claims",
+        ),
+        Refused::NotANumber => Failure::bad_request("the value is not a 64-bit integer"),
+        Refused::Overflow => Failure::bad_request("the result would overflow a 64-bit integer"),
+        Refused::TooLarge => {
+            let message = "the reply would exceed 2.5 MiB (64 KiB with `once`)";
+            Failure::new(ErrorCode::TooLarge, message)
+        }
+        Refused::Busy => Failure::new(ErrorCode::Busy, "the lock is not available"),
+        Refused::OtherOnce => {
+            Failure::bad_request("field `once`: that id was already used for a different operation")
+        }
+        Refused::TooManyOnce => {
+            Failure::new(ErrorCode::Quota, "too many `once` ids were used in the last 24 hours")
+        }
+        Refused::Future => Failure::bad_request("that revision does not exist yet"),
+        Refused::TooManyClients => too_many_clients(),
+        Refused::TooManyKeys => {
+            let message = "a transaction can delete at most 10,000 keys by prefix";
+            Failure::new(ErrorCode::TooLarge, message)
+                .with_hint("delete the prefix outside the transaction")
+        }
+        Refused::Trust(why) => distrusted(why),
+        Refused::OtherChange => {
+            let message = "a mode change of another prefix is in progress";
+            Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)
+        }
+    }
+}
+
+fn distrusted(why: Distrust) -> Failure {
+    let (code, message, hint) = match why {
+        Distrust::NoInvitation => {
+            (ErrorCode::NotFound, "no such invitation", "see distdbctl member invitations")
+        }
+        Distrust::TooManyInvitations => {
+            (ErrorCode::Quota, "too many invitations are open", "see distdbctl member withdraw")
+        }
+        Distrust::NotOwner => {
+            (ErrorCode::Denied, "the lease belongs to another user", "that takes the right admin")
+        }
+        Distrust::FirstRule => (
+            ErrorCode::ConditionFailed,
+            "the first rule shuts out everybody else who uses the sockets today, except root and \
+             the daemon's own user",
+            "add --yes to go ahead",
+        ),
+        Distrust::LastRule => (
+            ErrorCode::ConditionFailed,
+            "without any rule, everybody who may use a socket is an administrator",
+            "add --yes to go ahead, or first: distdbctl access allow root admin",
+        ),
+        Distrust::NoRule => (ErrorCode::NotFound, "no such rule", "see distdbctl access list"),
+        Distrust::TooManyRules => (ErrorCode::Quota, "too many access rules", "use groups"),
+    };
+    Failure::new(code, message).with_hint(hint)
+}

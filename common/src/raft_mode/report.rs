@@ -1,0 +1,127 @@
+//! What a node tells operators about raft mode.
+
+use std::collections::BTreeSet;
+
+use crate::cluster::hello::PROTOCOL;
+use crate::identity::NodeId;
+use crate::modes::Mode;
+use crate::ops::status::{RaftStatus, Status};
+use crate::raft::Standing;
+use crate::raft_mode::RaftMode;
+use crate::storage::Room;
+use crate::time::{Time, millis};
+
+impl RaftMode {
+    /// The former members, if there are new ones since the last call.
+    pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
+        self.raft.take_removed()
+    }
+
+    /// Whether this node knows the mode of each key. Modes may have changed before it joined, so it
+    /// must have seen that it is a member.
+    pub fn knows_modes(&self) -> bool {
+        self.raft.has_applied_as_member()
+    }
+
+    /// The mode of a key, or of a prefix without longer rows.
+    pub fn mode_of(&self, key: &str) -> Mode {
+        self.state.modes.mode_of(key)
+    }
+
+    /// Adds the status of the log and its state.
+    pub fn report(&self, now: Time, status: &mut Status) {
+        let (raft, state) = (&self.raft, &self.state);
+        let leader = raft.leader().and_then(|leader| raft.configuration().get(leader));
+        status.role = raft.role_of(self.config.node).to_owned();
+        status.leader = leader.map(|member| member.name.clone());
+        status.leader_contact_ms = raft.leader_silence(now).map(millis);
+        status.term = raft.term();
+        status.commit_index = raft.commit_index();
+        status.applied_index = raft.applied_index();
+        status.last_index = raft.log().last().index.0;
+        status.snapshot_index = raft.snapshot_index();
+        status.revision = state.revision;
+        status.modes = self.mode_rows();
+        status.keys += state.store.keys();
+        status.stored_bytes += state.store.bytes();
+        status.log_bytes = raft.log().bytes();
+        status.disk_full = raft.room() != Room::Free;
+        let held_back_by = self.upgrade().held_back_by;
+        status.raft = Some(RaftStatus {
+            floor: state.history.floor(),
+            history_events: state.history.len() as u64,
+            history_bytes: state.history.bytes(),
+            quota_bytes: self.config.keeping.quota_bytes,
+            quota_used_bytes: self.stored_of(self.config.keeping.quota_bytes.unwrap_or(u64::MAX)),
+            leases: state.leases.len() as u64,
+            claims: state.locks.claims(),
+            once_ids: state.once.len() as u64,
+            log_ms: state.log_ms,
+            seats: raft.configuration().seats(),
+            cluster_version: raft.version(),
+            node_version: PROTOCOL,
+            held_back_by,
+        });
+        for peer in &mut status.peers {
+            let node = raft.configuration().named(&peer.name);
+            if let Some(lag) = node.and_then(|node| raft.lag_of(node)) {
+                peer.lag = lag;
+            }
+        }
+    }
+
+    /// The hash of the state.
+    pub fn state_hash(&self) -> u64 {
+        self.state.hash()
+    }
+
+    /// Whether the node can serve clients, with the reason.
+    pub fn readiness(&self) -> Result<String, String> {
+        let reason = self.participation()?;
+        if self.raft.falls_behind() {
+            return Err(format!(
+                "the disk of {} is full, so it is falling behind",
+                self.config.name
+            ));
+        }
+        Ok(reason)
+    }
+
+    /// Whether the node takes part in the cluster, with the reason.
+    pub(crate) fn participation(&self) -> Result<String, String> {
+        let name = &self.config.name;
+        if let Err(failure) = self.check_standing() {
+            return Err(failure.message);
+        }
+        if !self.raft.is_member() {
+            return Err(format!("{name} is a new member and has not received the log yet"));
+        }
+        let Some(leader) = self.raft.leader() else {
+            return Err(
+                "no leader is known; a majority of the voters may be unreachable".to_owned()
+            );
+        };
+        let leader = self.raft.configuration().get(leader).map(|member| member.name.to_string());
+        let leader = leader.unwrap_or_else(|| "another".to_owned());
+        if self.raft.applied_index() == 0 {
+            return Err(format!("{name} has not received the cluster's state yet"));
+        }
+        Ok(format!("{leader} leads in term {}", self.raft.term()))
+    }
+
+    /// Whether the node can serve clients.
+    pub fn is_ready(&self) -> bool {
+        self.readiness().is_ok()
+    }
+
+    /// Whether the node's state agrees with the others', and it was not removed.
+    pub fn is_in_good_standing(&self) -> bool {
+        self.raft.standing() == Standing::Good
+    }
+
+    /// Whether the node hears from the cluster: then it is up to date, except for messages under
+    /// way.
+    pub fn is_fresh(&self, now: Time) -> bool {
+        self.is_ready() && self.raft.is_fresh(now)
+    }
+}

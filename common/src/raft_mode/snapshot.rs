@@ -1,0 +1,153 @@
+//! Snapshots: they replace the beginning of the log by the state after it, and its members.
+
+use std::io::Read;
+
+use serde::{Deserialize, Serialize};
+
+use crate::kv::state::State;
+use crate::kv::state::part::{self, Assembly};
+use crate::modes::Mode;
+use crate::observe::Event;
+use crate::protocol::Task;
+use crate::raft::Way;
+use crate::raft::configuration::Configuration;
+use crate::raft::message::NUMBER_MAX;
+use crate::raft_mode::{Effects, RaftMode};
+use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
+use crate::term::EntryId;
+use crate::time::Time;
+
+/// The state after an entry (Raft §7). A clone takes no time.
+#[derive(Debug, Clone)]
+pub struct Snapshot {
+    /// The last entry that it covers.
+    pub last: EntryId,
+    /// The members at that entry.
+    pub configuration: Configuration,
+    /// Keys, leases, locks, modes and everything else that the log determines.
+    pub state: State,
+}
+
+impl Snapshot {
+    /// What consensus needs of a snapshot, and its state. Without one, the state is new.
+    pub(super) fn split(
+        snapshot: Option<Self>,
+        mode: Mode,
+    ) -> (Option<(EntryId, Configuration)>, State) {
+        match snapshot {
+            Some(Self { last, configuration, state }) => (Some((last, configuration)), state),
+            None => (None, State::new(mode)),
+        }
+    }
+}
+
+/// The first item of a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+struct Head {
+    last: EntryId,
+    configuration: Configuration,
+    state: part::Head,
+}
+
+impl Content for Snapshot {
+    const KIND: Kind = Kind::Raft;
+
+    fn mark(&self) -> u64 {
+        self.last.index.0
+    }
+
+    fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
+        let (configuration, state) = (self.configuration.clone(), self.state.head());
+        snapshot::frames(Head { last: self.last, configuration, state }, self.state.parts())
+    }
+
+    fn read(input: &mut impl Read) -> Result<Self, SnapshotError> {
+        let mut assembly = Assembly::default();
+        let head: Head = snapshot::read(input, |part| assembly.add(part))?;
+        let state = assembly
+            .finish(&head.state)
+            .ok_or(SnapshotError::Damaged("its parts are inconsistent"))?;
+        let EntryId { term, index } = head.last;
+        if [term.0, index.0, state.revision].iter().any(|number| *number >= NUMBER_MAX) {
+            return Err(SnapshotError::Damaged("its term, index or revision is out of range"));
+        }
+        Ok(Self { last: head.last, configuration: head.configuration, state })
+    }
+}
+
+impl RaftMode {
+    /// Takes a snapshot if one is due. It is a clone that shares its data with the state, and is
+    /// written while the node goes on.
+    pub(super) fn take_snapshot(&mut self, effects: &mut Effects) {
+        if let Some((last, configuration)) = self.raft.begin_snapshot() {
+            effects.observe(Event::TakeSnapshot { index: last.index.0 });
+            let snapshot = Snapshot { last, configuration, state: self.state.clone() };
+            effects.task(Task::WriteSnapshot(Box::new(snapshot)));
+        }
+    }
+
+    /// The state after the whole log, whether that is committed or not.
+    pub(crate) fn into_last_state(mut self) -> State {
+        self.raft.commit_all();
+        self.apply_silently();
+        self.state
+    }
+
+    /// A snapshot has arrived, and is on the disk.
+    pub(super) fn on_snapshot(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) {
+        let Snapshot { last, configuration, state } = snapshot;
+        if !self.with_raft(effects, |raft, inner| raft.install(now, last, configuration, inner)) {
+            return;
+        }
+        self.journal.skip_to(last.index.0, &state);
+        self.state = state;
+        self.describe_state();
+        self.forget_proposed(last, effects);
+        self.serve_reached(Way::Early, effects);
+        self.look_at_all_turns(Way::Early, effects);
+        self.heed_raft(now, Way::Early, effects);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::NodeId;
+    use crate::key::Key;
+    use crate::kv::state::part::Part;
+    use crate::kv::store::Writing;
+    use crate::term::Index;
+
+    /// R25: there must be room for entries after the last index.
+    #[test]
+    fn r25_a_snapshot_that_goes_too_far_is_damage() {
+        let read = |index| {
+            let last = EntryId { index: Index(index), ..EntryId::default() };
+            let (configuration, state) = (Configuration::default(), State::new(Mode::Raft));
+            let snapshot = Snapshot { last, configuration, state };
+            let bytes: Vec<u8> = snapshot.frames().flatten().collect();
+            Snapshot::read(&mut bytes.as_slice())
+        };
+        assert!(read(NUMBER_MAX - 1).is_ok());
+        assert!(matches!(read(NUMBER_MAX), Err(SnapshotError::Damaged(_))));
+    }
+
+    /// Snapshots come from other nodes, and must be checked.
+    #[test]
+    fn a_key_that_comes_twice_is_damage() {
+        let key = Key::try_from("key").expect("a key");
+        let mut state = State::new(Mode::Raft);
+        state.store.put(&key, Writing { value: b"value", lease: None, revision: 1 });
+        let (last, name) = (EntryId::default(), "n1".parse().expect("a name"));
+        let configuration = Configuration::alone(NodeId(1), name, Default::default());
+        let read = |times| {
+            let (configuration, head) = (configuration.clone(), state.head());
+            let key = || state.parts().filter(|part| matches!(part, Part::Key(..)));
+            let parts = state.parts().chain((1..times).flat_map(|_| key()));
+            let frames = snapshot::frames(Head { last, configuration, state: head }, parts);
+            Snapshot::read(&mut frames.flatten().collect::<Vec<u8>>().as_slice())
+        };
+        assert!(read(1).is_ok());
+        assert!(matches!(read(2), Err(SnapshotError::Damaged(_))));
+    }
+}

@@ -1,0 +1,96 @@
+//! Raft mode as its clients see it. [`crate::raft::tests`] has the cluster, and its messages are
+//! delivered by hand.
+
+mod data;
+mod joining;
+mod leases;
+mod locks;
+mod members;
+mod order;
+mod reads;
+mod requests;
+mod room;
+mod sessions;
+mod sizes;
+mod snapshots;
+mod states;
+mod upkeep;
+mod versions;
+
+use std::time::Duration;
+
+use super::*;
+use crate::config::Keeping;
+use crate::key::Key;
+use crate::modes::Mode;
+use crate::node;
+use crate::ops::admin::{ModeSet, TransferLeader};
+use crate::ops::keys::Read;
+use crate::ops::reply::Reply;
+use crate::ops::request::{Call, Request, RequestTag};
+use crate::protocol::{Answer, Outbox, RequestId, Task};
+use crate::raft::configuration::Change;
+use crate::raft::log::{Entry, Payload};
+use crate::raft::message::{Append, Appended, Message as Consensus};
+use crate::raft::tests::{
+    ELECTION, HEARTBEAT, Member, Members, Saved, append, appended, name, voters_up_to,
+};
+use crate::storage::Room;
+use crate::term::{EntryId, Index, Match, Term};
+use crate::value::Value;
+
+type Cluster = Members<RaftMode>;
+
+impl Member for RaftMode {
+    fn restart(config: Config, records: Vec<Record>) -> Self {
+        Self::recover(config, false, None, records).expect("records of one node")
+    }
+
+    fn consensus(&self) -> &Raft {
+        self.raft()
+    }
+
+    fn to_frame(message: Message) -> node::Message {
+        node::Message::Raft(message)
+    }
+}
+
+impl Cluster {
+    fn ask(&mut self, node: u64, request: Request, seq: Option<u64>) -> RequestId {
+        let tag = seq.map(|seq| RequestTag { client: "7".to_owned(), seq });
+        self.call(node, Call { tag, ..Call::new(request) })
+    }
+
+    fn call(&mut self, node: u64, call: Call) -> RequestId {
+        self.requests += 1;
+        let id = RequestId { connection: 1, sequence: self.requests };
+        self.step(node, Input::Request { id, call });
+        id
+    }
+
+    fn put(&mut self, node: u64, value: &str, seq: Option<u64>) -> RequestId {
+        let value = Value::try_from(value.as_bytes().to_vec()).expect("short");
+        self.ask(node, Request::put(key(), value), seq)
+    }
+
+    fn get(&mut self, node: u64) -> RequestId {
+        self.ask(node, Request::get(key(), Some(Read::Linearizable)), None)
+    }
+
+    /// The answer to a request, if there was one.
+    fn answer(&self, id: RequestId) -> Option<&Answer> {
+        self.answers.iter().find(|(to, _)| *to == id).map(|(_, answer)| answer)
+    }
+
+    /// The revision of the item in the answer to a `get`; 0 without an item.
+    fn revision_read(&self, id: RequestId) -> Option<u64> {
+        let Answer::Reply(_, Ok(Reply::Get(get))) = self.answer(id)? else {
+            panic!("it is no get that succeeded");
+        };
+        Some(get.item.as_ref().map_or(0, |item| item.mod_revision))
+    }
+}
+
+fn key() -> Key {
+    Key::try_from("k").expect("a key")
+}

@@ -1,0 +1,76 @@
+//! Leases, which end by the log's clock.
+
+use super::*;
+use crate::identity::LeaseId;
+use crate::ops::failure::ErrorCode;
+use crate::ops::locks::NamedLease;
+use crate::raft_mode::tests::data::grant_of;
+
+/// A lease ends late by at most this much.
+const TICK: Duration = Duration::from_millis(250);
+
+const LEASE: LeaseId = LeaseId(7);
+
+fn grant(cluster: &mut Cluster, ttl: Duration) {
+    cluster.ask_kv(1, grant_of(Some(LEASE), ttl), None);
+    cluster.settle();
+}
+
+fn has_lease(cluster: &Cluster, node: u64) -> bool {
+    cluster.node(node).state().leases.get(LEASE).is_some()
+}
+
+#[test]
+fn the_time_is_told_only_while_leases_run() {
+    let mut cluster = Cluster::led(3);
+    let length = |cluster: &Cluster| cluster.log(1).len();
+    let before = length(&cluster);
+    cluster.pass(Duration::from_secs(3));
+    assert_eq!(length(&cluster), before);
+    grant(&mut cluster, Duration::from_secs(1));
+    cluster.pass(Duration::from_secs(3));
+    let after = length(&cluster);
+    assert!((before + 4..=before + 7).contains(&after), "{before} entries, then {after}");
+    cluster.pass(Duration::from_secs(3));
+    assert_eq!(length(&cluster), after);
+}
+
+/// T1: a change of leaders neither renews a lease nor ends it. The lease lasts longer by the time
+/// without a leader, and by the time since each leader's last tick.
+#[test]
+fn a_lease_ends_in_time_through_five_leaders() {
+    let mut cluster = Cluster::led(3);
+    let ttl = Duration::from_secs(20);
+    grant(&mut cluster, ttl);
+    let granted = cluster.now;
+    let mut allowance = TICK + HEARTBEAT;
+    for leader in [2, 3, 1, 2, 3] {
+        cluster.pass(Duration::from_secs(2));
+        let before = cluster.now;
+        cluster.elect(leader);
+        allowance += cluster.now.since(before) + TICK + HEARTBEAT;
+    }
+    while has_lease(&cluster, 3) {
+        cluster.pass(HEARTBEAT);
+        assert!(cluster.now.since(granted) <= ttl + allowance, "it lasts too long");
+    }
+    assert!(cluster.now.since(granted) >= ttl, "it ends too early");
+    cluster.pass(HEARTBEAT);
+    assert!((1..=3).all(|node| !has_lease(&cluster, node)));
+}
+
+/// T4: a former leader that is cut off can't renew a lease that the next leader ends.
+#[test]
+fn a_keep_alive_at_a_deposed_leader_does_not_count() {
+    let mut cluster = Cluster::led(3);
+    grant(&mut cluster, Duration::from_secs(3));
+    cluster.pass(Duration::from_secs(1));
+    let kept = cluster.ask_kv(1, Request::LeaseKeepAlive(NamedLease::new(LEASE)), None);
+    cluster.pool.clear();
+    cluster.elect_among(2, &[2, 3]);
+    cluster.pass_among(&[2, 3], Duration::from_secs(3));
+    assert!(!has_lease(&cluster, 2));
+    assert!(cluster.answer(kept).is_none());
+    cluster.pass(Duration::from_secs(1));
+    assert_eq!(cluster.failure(kept).code, ErrorCode::LeaseLost);
+}

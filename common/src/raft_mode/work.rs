@@ -1,0 +1,97 @@
+//! What a request needs: a proposal, a query of the state, or the leader itself.
+
+use bytes::Bytes;
+
+use crate::access::Rules;
+use crate::kv::command::{Command, Origin, Tag};
+use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::keys::{Get, Range};
+use crate::ops::request::{Call, Kind, Request};
+use crate::raft::log::Entry;
+use crate::raft_mode::query::Query;
+use crate::raft_mode::read::Freshness;
+use crate::sizes::ENTRY_BYTES_MAX;
+
+/// The work for a request.
+#[derive(Debug)]
+pub(super) enum Work {
+    /// An encoded proposal.
+    Write { command: Bytes, is_tagged: bool },
+    /// A query of the state.
+    Read(Query),
+    /// An operation that only the leader does.
+    Lead(Request),
+    /// A claim with this token that waits for the lock.
+    Await(u64),
+}
+
+impl Work {
+    /// The work for a call, and how fresh the state must be.
+    pub(super) fn of(call: Call, rules: &Rules) -> (Self, Freshness) {
+        let Call { tag, once, user, request, .. } = call;
+        let read = |request, freshness| (Self::Read(Query::Asked(request)), freshness);
+        match request.kind() {
+            Kind::Write if request.is_write() => {
+                let tag = tag.as_ref().and_then(Tag::of);
+                let is_limited = user.as_ref().is_some_and(|user| rules.limit(user));
+                let actor = user.map(|user| user.actor.clone());
+                let command =
+                    Command::Asked(request).encode(&Origin { tag, actor, is_limited, once });
+                (Self::Write { command, is_tagged: tag.is_some() }, Freshness::Linearizable)
+            }
+            Kind::Lead => (Self::Lead(request), Freshness::Linearizable),
+            // This node's own knowledge is enough, and it can be asked without a majority.
+            Kind::Own => read(request, Freshness::Stale),
+            Kind::Write | Kind::Read => {
+                let freshness = freshness(&request);
+                read(request, freshness)
+            }
+        }
+    }
+
+    /// Checks that it fits into the log, and so into frames and snapshots.
+    pub(super) fn check_size(&self) -> Result<(), Failure> {
+        match self {
+            Self::Write { command, .. } => check_size(command),
+            Self::Read(_) | Self::Lead(_) | Self::Await(_) => Ok(()),
+        }
+    }
+
+    /// Whether doing it twice is harmless.
+    pub(super) fn is_repeatable(&self) -> bool {
+        matches!(self, Self::Write { is_tagged: true, .. } | Self::Read(_) | Self::Await(_))
+    }
+
+    /// Whether it may change the state.
+    pub(super) fn changes(&self) -> bool {
+        match self {
+            Self::Read(query) => matches!(query, Query::ModesSet(_) | Query::RulesSet),
+            Self::Write { .. } | Self::Lead(_) | Self::Await(_) => true,
+        }
+    }
+}
+
+/// Checks that a proposal, of a client or of another node, fits into the log.
+pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
+    if command.len() + Entry::OVERHEAD <= ENTRY_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "the write is {} bytes; the limit for a log entry is {ENTRY_BYTES_MAX}",
+        command.len()
+    );
+    let failure = Failure::new(ErrorCode::TooLarge, message);
+    Err(Failure { applied: Some(Applied::No), ..failure })
+}
+
+/// How fresh the state must be to answer a request.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others have no sessions")]
+fn freshness(request: &Request) -> Freshness {
+    let min_revision = match request {
+        Request::Get(Get { min_revision, .. }) | Request::List(Range { min_revision, .. }) => {
+            *min_revision
+        }
+        _ => None,
+    };
+    Freshness::of(request.read(), min_revision)
+}
