@@ -386,6 +386,7 @@ impl Node {
         self.raft_mode.as_ref()
     }
 
+    /// The released name of [`Self::raft_mode`].
     #[doc(hidden)]
     pub fn desk(&self) -> Option<&RaftMode> {
         self.raft_mode()

@@ -28,10 +28,10 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// The modules that a file imports from, or names by their path; not for its tests.
-fn imports(text: &str) -> impl Iterator<Item = &str> {
+fn imports<'a>(text: &'a str, parent: &'a str) -> impl Iterator<Item = &'a str> {
     let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
-    code.flat_map(|line| line.split("crate::").skip(1)).flat_map(|path| {
+    code.flat_map(move |line| line.split(parent).skip(1)).flat_map(|path| {
         let list = path.strip_prefix('{').and_then(|list| list.split('}').next());
         let names = list.unwrap_or(path).split(if list.is_some() { ", " } else { "::" });
         let names = names.take(if list.is_some() { usize::MAX } else { 1 });
@@ -61,7 +61,7 @@ fn imports_point_down() {
             continue;
         }
         let text = fs::read_to_string(&file).expect("a source");
-        for import in imports(&text).filter(|import| *import != module) {
+        for import in imports(&text, "crate::").filter(|import| *import != module) {
             let Some(place) = places.get(import) else { continue };
             assert!(*place > places[module], "{name} imports {import}, which is not below it");
             checked += 1;
@@ -70,25 +70,31 @@ fn imports_point_down() {
     assert!(checked > 500, "only {checked} imports were found");
 }
 
+/// Fails if modules directly below `folder`, whose path in its crate is `parent`, form a circle.
+fn assert_no_circle(folder: &str, parent: &str) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+    let (mut all, mut arrows) = (Vec::new(), BTreeSet::new());
+    files(&root, &mut all);
+    for file in all {
+        let name = file.strip_prefix(&root).expect("it is below").to_string_lossy();
+        let module = name.split(['/', '.']).next().unwrap_or_default();
+        let text = fs::read_to_string(&file).expect("a source");
+        let others = imports(&text, parent).filter(|it| *it != module && !name.contains("tests"));
+        arrows.extend(others.map(|import| (module.to_owned(), import.to_owned())));
+    }
+    assert!(arrows.len() > 5, "only {arrows:?} were found");
+    // An arrow to a module that imports nothing is part of no circle.
+    for _ in 0..arrows.len() {
+        let importers: BTreeSet<_> = arrows.iter().map(|(from, _)| from.clone()).collect();
+        arrows.retain(|(_, to)| importers.contains(to));
+    }
+    assert!(arrows.is_empty(), "{folder} has a circle among {arrows:?}");
+}
+
 #[test]
 fn no_modules_of_a_program_import_one_another() {
-    for program in ["../distdbd/src", "../distdbctl/src"] {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(program);
-        let (mut all, mut arrows) = (Vec::new(), BTreeSet::new());
-        files(&root, &mut all);
-        for file in all {
-            let name = file.strip_prefix(&root).expect("it is below").to_string_lossy();
-            let module = name.split(['/', '.']).next().unwrap_or_default();
-            let text = fs::read_to_string(&file).expect("a source");
-            let others = imports(&text).filter(|it| *it != module && !name.contains("tests"));
-            arrows.extend(others.map(|import| (module.to_owned(), import.to_owned())));
-        }
-        assert!(arrows.len() > 10, "only {arrows:?} were found");
-        // An arrow to a module that imports nothing is part of no circle.
-        for _ in 0..arrows.len() {
-            let importers: BTreeSet<_> = arrows.iter().map(|(from, _)| from.clone()).collect();
-            arrows.retain(|(_, to)| importers.contains(to));
-        }
-        assert!(arrows.is_empty(), "{program} has a circle among {arrows:?}");
-    }
+    assert_no_circle("../distdbd/src", "crate::");
+    assert_no_circle("../distdbctl/src", "crate::");
+    assert_no_circle("../distdbctl/src/cmd", "crate::cmd::");
+    assert_no_circle("../distdbctl/src/term", "crate::term::");
 }

@@ -4,8 +4,15 @@
 //! one fails. Simple requests use [`Client::ask`], which will [`retry`] if that is safe. Long-
 //! running commands send and receive themselves.
 
+pub(crate) mod arrival;
 pub(crate) mod bulk;
+pub(crate) mod connection;
+pub(crate) mod decode;
+pub(crate) mod kept;
+pub(crate) mod pages;
 pub(crate) mod retry;
+pub(crate) mod session;
+pub(crate) mod sockets;
 
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -18,16 +25,14 @@ use common::ops::request::{Call, OnceId, Request};
 use common::ops::status::Hello;
 use serde::de::DeserializeOwned;
 
-use crate::args::Globals;
-use crate::arrival::{self, Awaits};
+use crate::client::arrival::Awaits;
+use crate::client::connection::{Connection, Lost};
+use crate::client::decode::{reply, result};
 use crate::client::retry::Tries;
-use crate::connection::{Connection, Lost};
-use crate::decode::{reply, result};
-use crate::pages;
-use crate::place;
-use crate::problem::{Code, OwnCode, Problem};
-use crate::session::file::SessionFile;
-use crate::session::{self, Seen};
+use crate::client::session::Seen;
+use crate::client::session::file::SessionFile;
+use crate::term::flags::Globals;
+use crate::term::problem::{Code, OwnCode, Problem};
 
 /// We wait this much longer than the node, because its timeout error gives the reason.
 const GRACE: Duration = Duration::from_millis(100);
@@ -86,20 +91,20 @@ impl Client {
     pub(crate) fn new(globals: &Globals) -> Result<Self, Problem> {
         let path = globals.session.as_ref().filter(|path| !path.is_empty());
         let session = path.map(|path| SessionFile::new(path.into()));
-        let sockets = place::one(globals).map(|socket| vec![socket]);
+        let sockets = sockets::one(globals).map(|socket| vec![socket]);
         Ok(Self { session, ..Self::of(globals, Purpose::Command, or_later(sockets)?) })
     }
 
     /// For a long-running command, which may use any of the named nodes.
     pub(crate) fn lasting(globals: &Globals) -> Result<Self, Problem> {
-        Ok(Self::of(globals, Purpose::Lasting, or_later(place::several(globals))?))
+        Ok(Self::of(globals, Purpose::Lasting, or_later(sockets::several(globals))?))
     }
 
     /// The same for a question that any node on this machine can answer, if none is named.
     /// It prints nothing: a screen or a prompt would be garbled.
     pub(crate) fn of_any(globals: &Globals) -> Result<Self, Problem> {
         let quiet = Globals { quiet: true, ..globals.clone() };
-        Ok(Self::of(&quiet, Purpose::Lasting, place::named_or_all(globals)?))
+        Ok(Self::of(&quiet, Purpose::Lasting, sockets::named_or_all(globals)?))
     }
 
     /// For the node at `path`.
@@ -315,7 +320,7 @@ fn open(
     deadline: Deadline,
 ) -> Result<Connection, Problem> {
     if sockets.is_empty() {
-        *sockets = place::several(globals)?;
+        *sockets = sockets::several(globals)?;
     }
     let mut absent = None;
     for _ in 0..sockets.len() {

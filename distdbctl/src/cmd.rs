@@ -1,26 +1,28 @@
 //! The commands, a file for each group of them.
 
 mod access;
+pub(crate) mod args;
 mod ask;
 mod backup;
 mod batch;
-mod bench;
 mod bridge;
 mod bundle;
 mod call;
 mod changes;
-mod check;
-mod child;
 mod cluster;
+mod command;
 mod complete;
 mod conflicts;
 mod dollar_quote;
 mod export;
 mod fault;
-mod help;
+mod flags;
+pub(crate) mod guess;
+pub(crate) mod help;
 mod history;
 mod hold;
 mod import;
+mod job_flags;
 mod kv;
 mod leader;
 mod lease;
@@ -33,27 +35,23 @@ mod register;
 mod render;
 mod siblings;
 mod status;
-mod top;
-mod trace;
 mod trust;
 mod txn;
 mod watch;
 
-use std::ffi::OsStr;
-
-use common::key::{Key, KeyError, check_prefix};
-use common::ops::failure::{ErrorCode, Failure};
-
-use crate::args::Args;
-use crate::args::command::cluster::{Debugging, Member};
-use crate::args::command::data::{History, Lease};
-use crate::args::command::keys::{Conflicts, Resolve};
-use crate::args::command::{Command, Status};
 use crate::client::Client;
-use crate::cmd::ask::Ask;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::cmd::args::Args;
+use crate::cmd::bundle::Debugging;
+use crate::cmd::cluster::flags::Member;
+use crate::cmd::command::Command;
+use crate::cmd::conflicts::{Conflicts, Resolve};
+use crate::cmd::history::History;
+use crate::cmd::lease::Lease;
+use crate::cmd::status::StatusFlags;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+use crate::tools::{bench, check, top, trace};
 
 /// Runs a command to its end.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
@@ -86,7 +84,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Register(register) => register::register(globals, &register, output),
         Command::Render(render) => render::render(globals, &render, output),
         Command::Top(top) => top::top(globals, &top, output),
-        Command::Status(Status { all: true }) => status::status_of_all(globals, output),
+        Command::Status(StatusFlags { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(&mut client()?, output),
         Command::Member(Member::RotateKey { member, all }) => {
             trust::rotate_keys(&mut client()?, member, all, output)
@@ -106,39 +104,10 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Help(topic) => help::help(&topic, output),
         Command::Man { directory } => help::man(&directory),
         command => {
-            let ask = Ask::of(command)?;
+            let ask = command.into_ask()?;
             let client = &mut client()?;
             cluster::catch_up(client, &ask.request)?;
             ask.run(client, output)
         }
-    }
-}
-
-/// A key of the command line.
-fn key(text: &OsStr) -> Result<Key, Problem> {
-    Ok(Key::try_from(utf8(text)?).map_err(|error| key_failure(&error))?)
-}
-
-/// A prefix of the command line.
-fn prefix(text: &OsStr) -> Result<String, Problem> {
-    let text = utf8(text)?;
-    check_prefix(text).map_err(|error| key_failure(&error))?;
-    Ok(text.to_owned())
-}
-
-/// A table cell, or a dash if there is no value.
-fn or_dash(cell: Option<impl ToString>) -> String {
-    cell.map_or("-".to_owned(), |cell| cell.to_string())
-}
-
-fn utf8(text: &OsStr) -> Result<&str, Problem> {
-    let wrong = || Failure::bad_request(format!("key {text:?} is not UTF-8")).into();
-    text.to_str().ok_or_else(wrong)
-}
-
-fn key_failure(error: &KeyError) -> Failure {
-    match error {
-        KeyError::TooLong(_) => Failure::new(ErrorCode::TooLarge, error.to_string()),
-        KeyError::Empty | KeyError::Control(_) => Failure::bad_request(error.to_string()),
     }
 }

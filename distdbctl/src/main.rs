@@ -1,43 +1,27 @@
 //! `distdbctl`: the command line of distdb, a client of one node's control socket.
 //!
-//! A command is read by [`args`], finds its node by [`place`], waits for its [`arrival`], asks it by
-//! [`client`] over a [`connection`], with another [`client::retry`] where that is safe, reads the
-//! answer by [`decode`], notes what it has seen in a [`session`], and prints by [`output`]. What goes
-//! wrong is a [`problem`], which has one [`exit`] code. There is a file for each group of
-//! commands in [`cmd`], and a page for each command in the [`manual`]. A [`guess`] warns of an
-//! argument that was probably meant as something else.
+//! Each module imports only from those below it:
 //!
-//! Programs are started and guarded by a helper process, a [`stage`].
+//! - [`cmd`] reads the command line, and has a file for each group of commands, with its flags.
+//! - [`tools`] are the commands that test, measure and observe: `check`, `bench`, `trace`, `top`.
+//! - [`client`] finds the nodes that a command names, and asks them.
+//! - [`process`] runs and guards users' commands.
+//! - [`term`] prints results, errors and the manual, and has the exit codes.
 
-mod answer;
-mod args;
-mod arrival;
-mod boottime;
 mod client;
 mod cmd;
-mod connection;
-mod decode;
-mod escape;
-mod exit;
-mod guess;
-mod kept;
-mod manual;
-mod output;
-mod pages;
-mod place;
-mod problem;
-mod quoting;
-mod replacement;
-mod session;
-mod signals;
-mod stage;
-mod waiting;
+mod process;
+mod term;
+mod tools;
 
 use std::process::ExitCode;
 
-use crate::guess::Guesses;
-use crate::output::Output;
-use crate::problem::{Code, OwnCode};
+use crate::client::connection;
+use crate::cmd::guess::Guesses;
+use crate::cmd::{args, help};
+use crate::process::stage;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode};
 
 fn main() -> ExitCode {
     let mut words: Vec<_> = std::env::args_os().collect();
@@ -47,9 +31,9 @@ fn main() -> ExitCode {
     let mut args = match args::read_or_translate(&mut words) {
         Ok(args) => args,
         Err(_) if words.len() == 1 && !args::wants_json(&words) => {
-            return output::overview().into();
+            return help::overview().into();
         }
-        Err(refusal) => return output::usage(&refusal, args::wants_json(&words)).into(),
+        Err(refusal) => return refusal.print(args::wants_json(&words)).into(),
     };
     connection::configure(&args.globals);
     let mut output = Output::new(&args.globals);

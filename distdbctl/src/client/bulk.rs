@@ -7,11 +7,11 @@ use common::ops::reply::ReplyLine;
 use common::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::arrival::Awaits;
 use crate::client::Client;
-use crate::connection::Connection;
-use crate::decode;
-use crate::problem::Problem;
+use crate::client::arrival::Awaits;
+use crate::client::connection::Connection;
+use crate::client::decode;
+use crate::term::problem::Problem;
 
 /// The most requests that are sent at once. The node holds their answers in memory.
 pub(crate) const BATCH_MAX: usize = 128;

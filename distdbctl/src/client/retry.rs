@@ -17,11 +17,11 @@ use common::ops::request::{Call, Kind, OnceId, Request, RequestTag};
 use common::ops::status::Status;
 use serde::de::IgnoredAny;
 
-use crate::arrival::Awaits;
+use crate::client::arrival::Awaits;
+use crate::client::connection;
+use crate::client::decode;
 use crate::client::{Client, Deadline};
-use crate::connection;
-use crate::decode;
-use crate::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{Code, OwnCode, Problem};
 
 /// How long to wait after the first try, where the node does not say; twice as long after each.
 const PAUSE_MIN: Duration = Duration::from_millis(50);

@@ -1,5 +1,6 @@
 //! `backup`: fetches a backup from a node.
 
+pub(crate) mod flags;
 mod folder;
 mod follow;
 mod format2;
@@ -17,17 +18,16 @@ use common::ops::failure::ErrorCode;
 use common::ops::request::{Call, Request};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::args::Globals;
-use crate::args::command::backup::{Backup, Look};
-use crate::arrival::Awaits;
-use crate::client::Client;
-use crate::cmd;
+use crate::client::arrival::Awaits;
+use crate::client::{Client, decode};
+use crate::cmd::backup::flags::{Backup, Look};
 use crate::cmd::backup::format2::Migrated;
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
-use crate::replacement::{Replacement, unwritable};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
+use crate::term::replacement::{Replacement, unwritable};
 
 pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, Problem> {
     let (read, no_history) = (args.freshness.read(), args.no_history);
@@ -42,7 +42,7 @@ pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Resu
         (None, None) => {
             let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
             let locks =
-                args.lock.iter().map(|name| cmd::key(name)).collect::<Result<Vec<_>, _>>()?;
+                args.lock.iter().map(|name| arguments::key(name)).collect::<Result<Vec<_>, _>>()?;
             once(&mut Client::new(globals)?, &asked, &locks, file, output).map(|()| Exit::DONE)
         }
     }

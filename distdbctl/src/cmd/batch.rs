@@ -6,14 +6,14 @@ mod words;
 
 use serde::de::IgnoredAny;
 
-use crate::args::Globals;
-use crate::args::command::Batch;
+use crate::client::decode;
 use crate::cmd::batch::script::Script;
+use crate::cmd::command::Batch;
 use crate::cmd::pipeline::{self, Outcome, Refused};
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
 
 pub(crate) fn batch(
     globals: &Globals,

@@ -4,22 +4,22 @@ use std::io::{self, Read};
 use std::net::Shutdown;
 use std::time::Instant;
 
-use crate::args::Globals;
-use crate::connection::Connection;
-use crate::connection::remote::Greeting;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::place;
-use crate::problem::{Code, OwnCode, Problem};
+use crate::client::connection::Connection;
+use crate::client::connection::remote::Greeting;
+use crate::client::sockets;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode, Problem};
 
 pub(super) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
     let mut globals = globals.clone();
     // A command over ssh has no profile that would name the directory of the system's daemon.
-    if globals.runtime_dir.is_none() && place::all(&globals).is_err() {
-        globals.runtime_dir = Some(place::SYSTEM.into());
+    if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
+        globals.runtime_dir = Some(sockets::SYSTEM.into());
     }
     let deadline = Instant::now() + globals.timeout;
-    let mut stream = match place::one(&globals).and_then(|it| Connection::open(&it, deadline)) {
+    let mut stream = match sockets::one(&globals).and_then(|it| Connection::open(&it, deadline)) {
         Ok(connection) => connection.into_stream(),
         Err(problem) => return output.json(&greeting(&problem)).map(|()| problem.exit()),
     };

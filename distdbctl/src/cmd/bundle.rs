@@ -3,19 +3,32 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use clap::Subcommand;
 use common::ops::admin::Inspect;
 use common::ops::cluster::Report;
 use common::ops::request::Request;
 use common::ops::status::Members;
 use serde_json::{Map, json};
 
-use crate::args::Globals;
-use crate::client::{Client, ask_each};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::place;
-use crate::problem::Problem;
-use crate::replacement::{Replacement, unwritable};
+use crate::client::{Client, ask_each, sockets};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+use crate::term::replacement::{Replacement, unwritable};
+
+/// `debug`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Debugging {
+    /// Write what all reachable nodes tell of themselves to a file, for a bug report
+    Bundle {
+        /// The file, which must not exist; '-' for stdout
+        file: PathBuf,
+        /// Leave keys and prefixes in it
+        #[arg(long)]
+        keys: bool,
+    },
+}
 
 /// The most time for each of the two steps. All nodes are asked at once.
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
@@ -63,7 +76,7 @@ pub(crate) fn bundle(
 
 /// A node that answers, and the members that it knows.
 fn first_answer(globals: &Globals) -> Result<(PathBuf, Members), Problem> {
-    let sockets = place::named_or_all(globals)?;
+    let sockets = sockets::named_or_all(globals)?;
     let answers = ask_each(&sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));
     let answers = sockets.into_iter().zip(answers).map(|(socket, it)| it.map(|it| (socket, it)));
     answers.reduce(Result::or).expect("there is a socket")

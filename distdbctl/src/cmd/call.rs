@@ -1,18 +1,25 @@
 //! `call`: the protocol itself, for operations that this client has no command for.
 
+use clap::Args as ClapArgs;
 use common::ops::failure::Failure;
 use common::ops::request as requests;
 use common::text;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::args::command::Call;
-use crate::arrival::Awaits;
-use crate::client::Client;
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::client::arrival::Awaits;
+use crate::client::{Client, decode};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Call {
+    /// The operation
+    pub(crate) op: String,
+    /// The other fields, as a JSON object
+    pub(crate) json: Option<String>,
+}
 
 /// The fields of a reply that `call` needs.
 #[derive(Deserialize)]

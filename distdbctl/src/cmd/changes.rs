@@ -13,14 +13,14 @@ use common::ops::request::{Call, Request};
 use nix::sys::signal::Signal;
 use serde::Deserialize;
 
-use crate::args::Globals;
-use crate::arrival::{Awaits, Outage};
-use crate::client::Client;
+use crate::client::arrival::{Awaits, Outage};
 use crate::client::retry::{self, Patience};
-use crate::output::Output;
-use crate::problem::{Code, Problem};
-use crate::signals::Signals;
-use crate::{decode, waiting};
+use crate::client::{Client, decode};
+use crate::process::signals::Signals;
+use crate::process::waiting;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
 
 /// The most selections: a connection's watches count as its open requests.
 pub(super) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;

@@ -1,6 +1,8 @@
 //! What is asked of the cluster or of its node: `member`, `mode`, `explain`, `sync`, `wait`, `live`,
 //! `ready` and `health`.
 
+pub(crate) mod flags;
+
 use std::time::Duration;
 
 use common::identity::NodeName;
@@ -15,14 +17,13 @@ use common::ops::status::{Check, Health};
 use common::ops::trust::Invite;
 use common::time::millis;
 
-use crate::answer::{Answer, Said, Text};
-use crate::args::command::cluster::{Change, Explain, Member, Mode};
-use crate::args::command::{Sync, Wait};
 use crate::client::Client;
-use crate::cmd;
 use crate::cmd::ask::Ask;
+use crate::cmd::cluster::flags::{Change, Explain, Member, Mode, Sync, Wait};
 use crate::cmd::{status, trust};
-use crate::problem::{Code, OwnCode, Problem};
+use crate::term::answer::{Answer, Said, Text};
+use crate::term::arguments;
+use crate::term::problem::{Code, OwnCode, Problem};
 
 pub(super) fn member(member: Member) -> Result<Ask, Problem> {
     let change = |request: fn(OfMember) -> Request, Change { member, dry_run }: Change| {
@@ -68,7 +69,7 @@ pub(super) fn mode(mode: Mode) -> Result<Ask, Problem> {
             let rule = Rule::new(mode.into(), resolver.map(Into::into));
             let rule =
                 rule.ok_or_else(|| Problem::usage("--resolver applies only to causal mode"))?;
-            Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(cmd::prefix(&prefix)?, rule) })
+            Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(arguments::prefix(&prefix)?, rule) })
         }
     };
     Ok(Ask::new(request, |reply: Modes| {
@@ -81,7 +82,7 @@ pub(super) fn mode(mode: Mode) -> Result<Ask, Problem> {
 }
 
 pub(super) fn explain(explain: &Explain) -> Result<Ask, Problem> {
-    let key = explain.key.as_deref().map(cmd::key).transpose()?;
+    let key = explain.key.as_deref().map(arguments::key).transpose()?;
     let purpose = explain.purpose.map(Into::into);
     let see = |reply: cluster::Explain| {
         let is_well = reply.ok;
@@ -122,7 +123,7 @@ pub(super) fn check(request: Request) -> Ask {
 }
 
 pub(super) fn sync(sync: &Sync) -> Result<Ask, Problem> {
-    let prefix = sync.prefix.as_deref().map(cmd::prefix).transpose()?;
+    let prefix = sync.prefix.as_deref().map(arguments::prefix).transpose()?;
     let request = Request::Sync(admin::Sync { prefix, dry_run: sync.dry_run });
     Ok(Ask::new(request, |reply: Synced| reply))
 }
@@ -151,7 +152,7 @@ pub(super) fn wait(wait: &Wait) -> Result<Ask, Problem> {
 }
 
 /// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.
-pub(super) fn in_vain(problem: Problem) -> Problem {
+fn in_vain(problem: Problem) -> Problem {
     match problem.code {
         Code::Node(ErrorCode::Timeout) => {
             Problem { code: Code::Own(OwnCode::WaitedInVain), ..problem }

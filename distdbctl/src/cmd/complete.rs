@@ -11,12 +11,15 @@ use common::ops::request::{Call, OPERATIONS, Request};
 use common::ops::status::Members;
 use serde::de::DeserializeOwned;
 
-use crate::args::{Args, Globals};
-use crate::client::{Client, Deadline};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
-use crate::{decode, escape, manual, place};
+use crate::client::{Client, Deadline, decode, sockets};
+use crate::cmd::args::Args;
+use crate::cmd::help::pages;
+use crate::term::escape;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::manual::Page;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
 
 /// Somebody waits at the prompt.
 const TIME_MAX: Duration = Duration::from_millis(500);
@@ -29,7 +32,7 @@ const MARK: &str = "\u{1}";
 
 pub(super) fn script(shell: Shell, output: &mut Output) -> Result<Exit, Problem> {
     // The shell offers these words; the commands themselves take others, too.
-    let topics: Vec<_> = manual::pages().leak().iter().map(manual::Page::topic).collect();
+    let topics: Vec<_> = pages::pages().leak().iter().map(Page::topic).collect();
     let offer = |id: &'static str, words: Vec<&'static str>| {
         move |command: clap::Command| {
             command
@@ -68,7 +71,7 @@ pub(super) fn complete(mut words: Vec<String>, output: &mut Output) -> Result<Ex
     let Some(globals) = globals.filter(|it| it.host.is_none()) else { return Ok(Exit::NO) };
     let found = match marked(&matches) {
         Some("node") => {
-            place::all(&globals).map(|all| all.iter().map(|(name, _)| name.to_string()).collect())
+            sockets::all(&globals).map(|all| all.iter().map(|(name, _)| name.to_string()).collect())
         }
         Some("member" | "peer" | "peers") => {
             ask(&globals, Request::Members, Deadline::after(TIME_MAX))

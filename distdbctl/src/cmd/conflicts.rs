@@ -1,27 +1,74 @@
 //! `conflicts`: concurrent values, which are all kept until somebody resolves them.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 
+use clap::{Args as ClapArgs, Subcommand};
 use common::clock::Dot;
-use common::ops::conflict::{ConflictingKey, Conflicts, Sibling};
+use common::clock::context::Context;
+use common::ops::conflict::{self, ConflictingKey, Sibling};
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys;
-use common::ops::reply;
 use common::ops::request::Request;
+use common::ops::{keys, reply};
 
-use crate::answer::{self, Said, Text};
-use crate::args::command::keys::Resolve;
 use crate::client::Client;
 use crate::cmd::ask::Ask;
-use crate::cmd::{self, kv, siblings};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{OwnCode, Problem};
+use crate::cmd::flags::Source;
+use crate::cmd::{kv, siblings};
+use crate::term::answer::{self, Said, Text};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::{OwnCode, Problem};
+
+/// `conflicts`.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Conflicts {
+    /// List the keys with conflicts, and the number of their values; exit 5 if there are any
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only keys with this prefix; default: all
+        prefix: Option<OsString>,
+    },
+    /// Print all concurrent values of a key, like get --siblings; exit 5 if it has a conflict
+    Show {
+        /// The key
+        key: OsString,
+    },
+    /// Replace all concurrent values by one
+    Resolve(Resolve),
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Resolve {
+    /// The key
+    pub(crate) key: OsString,
+    #[command(flatten)]
+    pub(crate) source: Source,
+    /// Use the value of this write
+    #[arg(long, value_name = "NODE:COUNTER", conflicts_with = "value", value_parser = dot)]
+    pub(crate) take: Option<Dot>,
+    /// What was seen before, and is replaced: the `context` of an earlier answer
+    #[arg(long, value_name = "TEXT", conflicts_with = "take")]
+    pub(crate) context: Option<Context>,
+}
+
+/// A write, as siblings are shown with it.
+pub(crate) fn dot(text: &str) -> Result<Dot, String> {
+    let context = text.parse::<Context>().ok().filter(|_| text.contains(':'));
+    let mut dots = context.iter().flat_map(Context::iter);
+    match (dots.next(), dots.next()) {
+        (Some(dot), None) => Ok(dot),
+        (None, _) | (Some(_), Some(_)) => {
+            Err("expected NODE:COUNTER, as printed by distdbctl conflicts show".to_owned())
+        }
+    }
+}
 
 pub(super) fn list(prefix: Option<&OsStr>) -> Result<Ask, Problem> {
     let prefix = kv::prefix(prefix)?;
     let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
-    Ok(Ask::new(request, |Conflicts { items, .. }: Conflicts| {
+    Ok(Ask::new(request, |conflict::Conflicts { items, .. }| {
         let cells = |item: &ConflictingKey| {
             vec![item.key.as_str().into(), item.siblings.to_string().into_bytes()]
         };
@@ -32,11 +79,11 @@ pub(super) fn list(prefix: Option<&OsStr>) -> Result<Ask, Problem> {
 }
 
 pub(super) fn show(key: &OsStr) -> Result<Ask, Problem> {
-    Ok(Ask::trying(Request::get(cmd::key(key)?, None), siblings::shown))
+    Ok(Ask::trying(Request::get(arguments::key(key)?, None), siblings::shown))
 }
 
 pub(super) fn resolve(resolve: Resolve) -> Result<Ask, Problem> {
-    let (key, context) = (cmd::key(&resolve.key)?, resolve.context);
+    let (key, context) = (arguments::key(&resolve.key)?, resolve.context);
     let resolve = keys::Resolve::new(key, kv::value(&resolve.source)?);
     let request = Request::Resolve(keys::Resolve { context, ..resolve });
     Ok(Ask::new(request, kv::written))
@@ -48,7 +95,7 @@ pub(super) fn take(
     (key, dot): (&OsStr, Dot),
     output: &mut Output,
 ) -> Result<Exit, Problem> {
-    let key = cmd::key(key)?;
+    let key = arguments::key(key)?;
     let reply: reply::Get = client.ask(&Request::get(key.clone(), None))?;
     let context = reply.context.as_deref().map(str::parse).transpose().map_err(|error| {
         Problem::new(OwnCode::Protocol, format!("can't parse the node's reply: {error}"))

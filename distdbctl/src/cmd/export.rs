@@ -1,7 +1,9 @@
 //! `export`: keys and values as JSON, an object a line, and a last line that says that it is whole.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 
+use clap::Args as ClapArgs;
 use common::identity::LeaseId;
 use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
@@ -14,14 +16,21 @@ use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
 use serde::{Deserialize, Serialize};
 
-use crate::args::command::data::Export;
-use crate::client::Client;
 use crate::client::retry::modes_of;
+use crate::client::{Client, decode};
 use crate::cmd::kv;
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
+use crate::term::exit::Exit;
+use crate::term::flags::Freshness;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Export {
+    /// Only keys with this prefix
+    pub(crate) prefix: Option<OsString>,
+    #[command(flatten)]
+    pub(crate) freshness: Freshness,
+}
 
 /// The TTL of a key whose lease is about to end.
 const TTL_MS_MIN: u64 = 1_000;

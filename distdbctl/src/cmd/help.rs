@@ -1,35 +1,43 @@
 //! What is known without a daemon: `help`, the man pages and `version`.
 
+pub(super) mod pages;
+
 use std::fs;
 use std::path::Path;
 
 use common::ops::PROTOCOL;
 use serde::Serialize;
 
-use crate::answer::{Said, Text};
-use crate::args::command::Help;
-use crate::exit::Exit;
-use crate::manual::{self, render};
-use crate::output::{self, Output};
-use crate::problem::{OwnCode, Problem};
+use crate::cmd::command::Help;
+use crate::term::answer::{Said, Text};
+use crate::term::exit::Exit;
+use crate::term::manual::render;
+use crate::term::output::{self, Output};
+use crate::term::problem::{OwnCode, Problem};
 
 pub(crate) fn help(help: &Help, output: &mut Output) -> Result<Exit, Problem> {
     let topic = help.topic.first().map_or("distdbctl", String::as_str);
     let text = if help.is_short {
-        output::terminal().blocks(&manual::short(&help.topic))
+        output::terminal().blocks(&pages::short(&help.topic))
     } else {
         let unknown = || {
             Problem::usage(format!("there is no help on {topic:?}"))
                 .with_hint("distdbctl help lists all commands and guides")
         };
-        output::terminal().page(&manual::page(topic).ok_or_else(unknown)?)
+        output::terminal().page(&pages::page(topic).ok_or_else(unknown)?)
     };
     output.styled(&text).map(|()| Exit::DONE)
 }
 
+/// The short help, for a command line without any word. That is a mistake in a script.
+pub(crate) fn overview() -> Exit {
+    output::complain(&pages::short(&[]));
+    Exit::USAGE
+}
+
 /// Writes each page to `directory/manSECTION/NAME.SECTION`.
 pub(crate) fn man(directory: &Path) -> Result<Exit, Problem> {
-    for page in manual::pages() {
+    for page in pages::pages() {
         let section = directory.join(format!("man{}", page.section));
         let file = section.join(format!("{}.{}", page.name, page.section));
         let written =

@@ -1,9 +1,10 @@
 //! `history`, `diff`, `revert` and `compact`: what keys held.
 
 use std::collections::VecDeque;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::time::{Duration, UNIX_EPOCH};
 
+use clap::Args as ClapArgs;
 use common::ops::compare::Conditions;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Moment, Selection};
@@ -11,18 +12,58 @@ use common::ops::reply::{self, Compacted, Difference, Version};
 use common::ops::request::Request;
 use common::time::millis;
 
-use crate::answer::{self, Said, Text};
-use crate::args::command::data::{Compact, Diff, Revert};
-use crate::client::Client;
+use crate::client::{Client, decode};
 use crate::cmd::ask::Ask;
-use crate::cmd::{self, kv};
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::cmd::flags::Once;
+use crate::cmd::kv;
+use crate::term::answer::{self, Said, Text, or_dash};
+use crate::term::arguments::{self, duration};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct History {
+    /// The key
+    pub(crate) key: OsString,
+    /// The number of changes, the latest ones
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Diff {
+    /// The older revision
+    pub(crate) from: u64,
+    /// The newer revision; default: the latest
+    pub(crate) to: Option<u64>,
+    /// Only keys with this prefix
+    #[arg(long)]
+    pub(crate) prefix: Option<OsString>,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Revert {
+    /// The key
+    pub(crate) key: OsString,
+    /// Restore its value as of this revision
+    pub(crate) revision: u64,
+    #[command(flatten)]
+    pub(crate) once: Once,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Compact {
+    /// The first revision to keep
+    #[arg(required_unless_present = "keep", conflicts_with = "keep")]
+    pub(crate) revision: Option<u64>,
+    /// Keep changes up to this age
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) keep: Option<Duration>,
+}
 
 pub(super) fn history(key: &OsStr) -> Result<Ask, Problem> {
-    let request = Request::History(keys::History::new(cmd::key(key)?));
+    let request = Request::History(keys::History::new(arguments::key(key)?));
     Ok(Ask::trying(request, |reply: reply::History| told(reply.versions)))
 }
 
@@ -55,8 +96,8 @@ fn cells(version: &Version) -> Result<Vec<Vec<u8>>, Problem> {
     let cells = [
         version.revision.to_string(),
         version.kind.as_str().to_owned(),
-        cmd::or_dash(time),
-        cmd::or_dash(version.by.as_ref().map(|by| format!("{}@{}", by.user, by.node))),
+        or_dash(time),
+        or_dash(version.by.as_ref().map(|by| format!("{}@{}", by.user, by.node))),
     ];
     let value = answer::value(&version.value, &version.value_b64)?;
     Ok(cells.into_iter().map(String::into_bytes).chain(value).collect())
@@ -90,7 +131,7 @@ pub(super) fn revert(
     revert: &Revert,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
-    let key = cmd::key(&revert.key)?;
+    let key = arguments::key(&revert.key)?;
     let at = Some(Moment::Revision(revert.revision));
     let then: reply::Get =
         client.ask(&Request::Get(keys::Get { at, ..keys::Get::new(key.clone()) }))?;

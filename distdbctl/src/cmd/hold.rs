@@ -2,6 +2,7 @@
 
 pub(super) mod charge;
 mod claim;
+pub(crate) mod flags;
 mod holder;
 pub(super) mod tenure;
 
@@ -18,24 +19,25 @@ use common::ops::request::Request;
 use common::value::Value;
 use nix::sys::signal::Signal;
 
-use crate::answer::{Said, Text};
-use crate::args::Globals;
-use crate::args::command::hold::{self, Elect};
-use crate::boottime::{Alarm, BootTime};
 use crate::client::Client;
 use crate::cmd::hold::charge::{Charge, Ending};
 use crate::cmd::hold::claim::{Claim, Outcome};
+use crate::cmd::hold::flags::Elect;
 use crate::cmd::hold::tenure::Tenure;
-use crate::cmd::{self, child, kv, leader};
-use crate::exit::Exit;
-use crate::output::{Output, Voice};
-use crate::problem::{Code, Problem};
-use crate::signals::{self, Signals};
-use crate::waiting;
+use crate::cmd::{kv, leader};
+use crate::process::boottime::{Alarm, BootTime};
+use crate::process::signals::{self, Signals};
+use crate::process::{child, waiting};
+use crate::term::answer::{Said, Text};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::{Output, Voice};
+use crate::term::problem::{Code, Problem};
 
 pub(crate) fn lock(
     globals: &Globals,
-    lock: &hold::Lock,
+    lock: &flags::Lock,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     // Who wants a list would wait for one, and hold it.
@@ -54,7 +56,7 @@ pub(crate) fn lock(
         Some(value) => value_of(value)?,
         None => whereabouts(),
     };
-    let wanted = Wanted { name: cmd::key(&lock.name)?, sharing, value, is_election: false };
+    let wanted = Wanted { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
     hold(globals, wanted, &lock.claim, &lock.command, output)
 }
 
@@ -63,7 +65,7 @@ pub(crate) fn elect(
     elect: &Elect,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
-    let name = cmd::key(&elect.name)?;
+    let name = arguments::key(&elect.name)?;
     let Some(value) = elect.value.as_ref().filter(|_| !elect.observe) else {
         return leader::observe(globals, &name, output);
     };
@@ -134,7 +136,7 @@ impl Held {
 fn hold(
     globals: &Globals,
     wanted: Wanted,
-    claim: &hold::Claim,
+    claim: &flags::Claim,
     command: &[OsString],
     output: &mut Output,
 ) -> Result<Exit, Problem> {
@@ -155,7 +157,7 @@ fn hold(
 pub(super) fn get(
     globals: &Globals,
     wanted: &Wanted,
-    claim: &hold::Claim,
+    claim: &flags::Claim,
     output: &mut Output,
 ) -> Result<Result<Held, Exit>, Problem> {
     let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);

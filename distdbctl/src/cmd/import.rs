@@ -10,6 +10,7 @@
 mod documents;
 mod entries;
 mod env;
+pub(crate) mod flags;
 mod object;
 mod reader;
 mod record;
@@ -24,21 +25,20 @@ use common::ops::reply;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::answer::{Answer, Text};
-use crate::args::Globals;
-use crate::args::command::data::{Import, OnConflict, Origin};
-use crate::client::Client;
+use crate::client::{Client, decode};
 use crate::cmd::import::documents::{Documents, Piece};
 use crate::cmd::import::entries::Entries;
+use crate::cmd::import::flags::{Import, OnConflict, Origin};
 use crate::cmd::import::reader::Reader;
 use crate::cmd::import::remarks::{Remark, Remarks};
 use crate::cmd::import::target::{Place, Target};
 use crate::cmd::kv;
 use crate::cmd::pipeline::{self, Next, Outcome, Refused, Source, WINDOW};
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
+use crate::term::answer::{Answer, Text};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
 
 /// What was done.
 #[derive(Debug, Default, Serialize)]

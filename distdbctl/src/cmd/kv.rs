@@ -1,9 +1,11 @@
 //! `put`, `get`, `delete` and `list`.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read, stdin};
 use std::os::unix::ffi::OsStrExt;
 
+use clap::Args as ClapArgs;
+use common::clock::context::Context;
 use common::ops::acks::Acks;
 use common::ops::cluster::Modes;
 use common::ops::compare::Conditions;
@@ -16,15 +18,100 @@ use common::time::millis;
 use common::value::Value;
 use serde::Serialize;
 
-use crate::answer::{self, Answer, Said, Text};
-use crate::args::command::data::Guard;
-use crate::args::command::keys::{Delete, Get, List, Put, Source};
 use crate::client::Client;
 use crate::cmd::ask::Ask;
-use crate::cmd::{self, siblings};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, OwnCode, Problem};
+use crate::cmd::flags::{Guard, PutGuard, Source, When, Writing};
+use crate::cmd::siblings;
+use crate::term::answer::{self, Answer, Said, Text};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::flags::Freshness;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode, Problem};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Put {
+    /// The key: 1 to 1,024 bytes of UTF-8 without control characters
+    pub(crate) key: OsString,
+    #[command(flatten)]
+    pub(crate) source: Source,
+    #[command(flatten)]
+    pub(crate) guard: Guard,
+    #[command(flatten)]
+    pub(crate) put_guard: PutGuard,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}
+
+impl Put {
+    /// One without a flag.
+    pub(crate) fn plain(key: &OsStr, value: &OsStr) -> Self {
+        let source = Source { value: Some(value.into()), is_literal: false };
+        let (guard, put_guard, writing) = Default::default();
+        Self { key: key.into(), source, guard, put_guard, writing }
+    }
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Get {
+    /// The key
+    pub(crate) key: OsString,
+    /// Print all concurrent values, one per line: value, NODE:COUNTER of its write, time
+    #[arg(long)]
+    pub(crate) siblings: bool,
+    /// What the node must have seen: the `context` of an earlier answer (causal mode)
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) context: Option<Context>,
+    #[command(flatten)]
+    pub(crate) when: When,
+    #[command(flatten)]
+    pub(crate) freshness: Freshness,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Delete {
+    /// The key
+    #[arg(required_unless_present_any = ["prefix", "all"], conflicts_with_all = ["prefix", "all"])]
+    pub(crate) key: Option<OsString>,
+    /// Delete all keys with this prefix; it must not be empty (use --all for all keys)
+    #[arg(long)]
+    pub(crate) prefix: Option<OsString>,
+    /// Delete all keys
+    #[arg(long, conflicts_with = "prefix")]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) guard: Guard,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct List {
+    /// Only keys with this prefix; default: all
+    pub(crate) prefix: Option<OsString>,
+    /// Print only the keys
+    #[arg(long)]
+    pub(crate) keys: bool,
+    /// Print only the values
+    #[arg(long, conflicts_with_all = ["keys", "count"])]
+    pub(crate) values: bool,
+    /// Print only their number
+    #[arg(long, conflicts_with = "keys")]
+    pub(crate) count: bool,
+    /// Only this key and those after it
+    #[arg(long, value_name = "KEY")]
+    pub(crate) start: Option<OsString>,
+    /// Only the keys before this one
+    #[arg(long, value_name = "KEY")]
+    pub(crate) end: Option<OsString>,
+    /// The maximum number of keys; 0: no limit
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    #[command(flatten)]
+    pub(crate) when: When,
+    #[command(flatten)]
+    pub(crate) freshness: Freshness,
+}
 
 /// The value is read last, after all arguments have been checked.
 pub(super) fn put(put: Put) -> Result<Ask, Problem> {
@@ -43,7 +130,7 @@ pub(super) fn put(put: Put) -> Result<Ask, Problem> {
         lease: guard.lease,
         ttl_ms: guard.ttl.map(millis),
         previous,
-        ..keys::Put::new(cmd::key(&put.key)?, Value::default())
+        ..keys::Put::new(arguments::key(&put.key)?, Value::default())
     };
     check_acks(asked.takes_consensus(), asked.acks)?;
     let request = Request::Put(keys::Put { value: value(&put.source)?, ..asked });
@@ -119,7 +206,7 @@ pub(super) fn get(get: Get) -> Result<Ask, Problem> {
         read: get.freshness.read(),
         context: get.context,
         at: get.when.moment(),
-        ..keys::Get::new(cmd::key(&get.key)?)
+        ..keys::Get::new(arguments::key(&get.key)?)
     });
     Ok(if get.siblings {
         Ask::trying(request, siblings::shown)
@@ -160,12 +247,12 @@ impl Answer for reply::Get {
 
 pub(super) fn delete(delete: Delete) -> Result<Ask, Problem> {
     let selection = match (&delete.key, &delete.prefix) {
-        (Some(key), _) => Selection::Key(cmd::key(key)?),
+        (Some(key), _) => Selection::Key(arguments::key(key)?),
         (None, Some(prefix)) if prefix.is_empty() => {
             return Err(Problem::usage("an empty --prefix would delete every key")
                 .with_hint("use --all if that is what you want"));
         }
-        (None, Some(prefix)) => Selection::Prefix(cmd::prefix(prefix)?),
+        (None, Some(prefix)) => Selection::Prefix(arguments::prefix(prefix)?),
         (None, None) => Selection::Prefix(String::new()),
     };
     let asked = keys::Delete {
@@ -249,8 +336,8 @@ struct Count {
 pub(super) fn list(list: List) -> Result<Ask, Problem> {
     let request = Request::List(Range {
         prefix: prefix(list.prefix.as_deref())?,
-        start: list.start.as_deref().map(cmd::prefix).transpose()?,
-        end: list.end.as_deref().map(cmd::prefix).transpose()?,
+        start: list.start.as_deref().map(arguments::prefix).transpose()?,
+        end: list.end.as_deref().map(arguments::prefix).transpose()?,
         // As etcdctl has it, 0 is no limit.
         limit: list.limit.filter(|limit| *limit > 0),
         keys_only: list.keys,
@@ -275,7 +362,7 @@ pub(super) fn list(list: List) -> Result<Ask, Problem> {
 
 /// Without one, all keys are meant.
 pub(super) fn prefix(text: Option<&OsStr>) -> Result<String, Problem> {
-    text.map_or(Ok(String::new()), cmd::prefix)
+    text.map_or(Ok(String::new()), arguments::prefix)
 }
 
 /// A key, and its value if that was asked for.

@@ -1,33 +1,39 @@
 //! `leader` and `elect --observe`: who leads, or holds a lock.
 
+use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
+use clap::Args as ClapArgs;
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::locks;
 use common::ops::reply::Holder;
 use common::ops::request::{Call, Request};
 
-use crate::answer::{self, Said, Text};
-use crate::args::Globals;
-use crate::args::command::hold::Leader;
-use crate::arrival::Outage;
-use crate::client::Client;
+use crate::client::arrival::Outage;
 use crate::client::retry::{self, Patience};
-use crate::cmd;
+use crate::client::{Client, decode};
 use crate::cmd::ask::Ask;
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
-use crate::waiting;
+use crate::process::waiting;
+use crate::term::answer::{self, Said, Text};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Leader {
+    /// The name of the election or lock
+    pub(crate) name: OsString,
+}
 
 /// A node may be cut off without noticing while we wait. So we ask again after this long, at
 /// another node if there is one.
 const POLL: Duration = Duration::from_secs(10);
 
 pub(super) fn leader(leader: &Leader) -> Result<Ask, Problem> {
-    Ok(Ask::trying(request(&cmd::key(&leader.name)?, None), told))
+    Ok(Ask::trying(request(&arguments::key(&leader.name)?, None), told))
 }
 
 /// Outside a batch, any of the named nodes may answer.

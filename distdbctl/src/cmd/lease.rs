@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use clap::Subcommand;
 use common::identity::LeaseId;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
@@ -10,13 +11,56 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::time::millis;
 
-use crate::answer::{Said, Text};
-use crate::client::Client;
+use crate::client::{Client, connection};
 use crate::cmd::ask::Ask;
-use crate::connection;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
+use crate::cmd::flags::Once;
+use crate::term::answer::{Said, Text};
+use crate::term::arguments::duration;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
+
+/// `lease`.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Lease {
+    /// Create a lease, and print its id
+    Grant {
+        /// Its duration without renewal
+        #[arg(value_parser = duration)]
+        ttl: Duration,
+        /// Its id: up to 16 hexadecimal digits
+        #[arg(long, value_name = "ID")]
+        id: Option<LeaseId>,
+        #[command(flatten)]
+        once: Once,
+    },
+    /// Show the time and the keys of a lease
+    Show {
+        /// Its id
+        id: LeaseId,
+    },
+    /// List all leases
+    #[command(visible_alias = "ls")]
+    List,
+    /// Renew a lease for its whole duration
+    Renew {
+        /// Its id
+        id: LeaseId,
+    },
+    /// Keep a lease alive until this command is stopped; exit 6 if it is lost
+    Keep {
+        /// Its id
+        id: LeaseId,
+    },
+    /// End a lease, delete its keys, and print their number
+    Revoke {
+        /// Its id
+        id: LeaseId,
+        #[command(flatten)]
+        once: Once,
+    },
+}
 
 pub(super) fn grant(ttl: Duration, lease: Option<LeaseId>) -> Ask {
     let request = LeaseGrant { lease, ..LeaseGrant::new(millis(ttl)) };

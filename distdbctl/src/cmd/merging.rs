@@ -1,29 +1,53 @@
 //! `incr`, `add` and `remove`: writes that merge when they are concurrent.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
+use clap::Args as ClapArgs;
 use common::ops::failure::Applied;
 use common::ops::keys::{self, Element};
 use common::ops::reply;
 use common::ops::request::Request;
 use common::value::Value;
 
-use crate::answer::{Said, Text};
-use crate::args::command::keys::{Elements, Incr};
 use crate::client::Client;
 use crate::cmd::ask::Ask;
-use crate::cmd::{self, kv};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::cmd::flags::Writing;
+use crate::cmd::kv;
+use crate::term::answer::{Said, Text};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Incr {
+    /// The counter
+    pub(crate) key: OsString,
+    /// The amount; it may be negative
+    #[arg(allow_negative_numbers = true, default_value_t = 1)]
+    pub(crate) delta: i64,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Elements {
+    /// The set
+    pub(crate) key: OsString,
+    /// The elements; each is a separate request
+    #[arg(required = true, value_name = "ELEMENT", allow_negative_numbers = true)]
+    pub(crate) elements: Vec<OsString>,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}
 
 pub(super) fn incr(incr: Incr) -> Result<Ask, Problem> {
     let request = Request::Incr(keys::Incr {
         delta: incr.delta,
         acks: incr.writing.acks(),
         context: incr.writing.context,
-        ..keys::Incr::new(cmd::key(&incr.key)?)
+        ..keys::Incr::new(arguments::key(&incr.key)?)
     });
     let ask = Ask::new(request, |reply: reply::Count| Said::new(Text::plain(reply.value), reply));
     Ok(ask.once(incr.writing.once))
@@ -45,7 +69,7 @@ pub(super) fn remove(remove: &Elements) -> Result<Vec<Ask>, Problem> {
 }
 
 fn each(elements: &Elements, ask: impl Fn(Element) -> Ask) -> Result<Vec<Ask>, Problem> {
-    let (key, writing) = (cmd::key(&elements.key)?, &elements.writing);
+    let (key, writing) = (arguments::key(&elements.key)?, &elements.writing);
     let asks = elements.elements.iter().map(|element| {
         let value = kv::checked(element.as_bytes().to_vec())?;
         let (acks, context) = (writing.acks(), writing.context.clone());

@@ -4,9 +4,10 @@
 //! written under the lock. That is the caller's wall clock, which its timer goes by, too: the clock of
 //! leases stands still while the cluster is down.
 
-use std::ffi::OsStr;
-use std::time::SystemTime;
+use std::ffi::{OsStr, OsString};
+use std::time::{Duration, SystemTime};
 
+use clap::Args as ClapArgs;
 use common::key::Key;
 use common::ops::compare::Conditions;
 use common::ops::keys::Put;
@@ -15,19 +16,38 @@ use common::ops::reply::{Get, Written};
 use common::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
-use crate::answer;
-use crate::args::Globals;
-use crate::args::command::jobs::Once;
 use crate::cmd::hold::charge::Ending;
+use crate::cmd::hold::flags::Claim;
 use crate::cmd::hold::{self, Held, Wanted};
-use crate::cmd::{self, child, kv};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::cmd::job_flags::name;
+use crate::cmd::kv;
+use crate::process::child;
+use crate::term::answer;
+use crate::term::arguments::{self, duration};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Once {
+    /// The name of the job
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    /// The period, such as 1d; required
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    pub(crate) per: Duration,
+    #[command(flatten)]
+    pub(crate) claim: Claim,
+    /// The command to run
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
 
 pub(super) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Result<Exit, Problem> {
     child::close_inherited();
-    let (name, called) = (cmd::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
+    let (name, called) =
+        (arguments::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
     let (sharing, value) = (Sharing::Exclusive, hold::whereabouts());
     let wanted = Wanted { name: name.clone(), sharing, value, is_election: false };
     let mut held = match hold::get(globals, &wanted, &once.claim, output)? {

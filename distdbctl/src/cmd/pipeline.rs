@@ -29,14 +29,13 @@ use common::ops::request::{Call, Request};
 use common::text::Decoder;
 use serde::Deserialize;
 
-use crate::args::Globals;
-use crate::arrival::Awaits;
-use crate::client::Client;
+use crate::client::arrival::Awaits;
+use crate::client::session::running::Running;
+use crate::client::{Client, decode};
 use crate::cmd::pipeline::sender::Sender;
-use crate::decode;
-use crate::output::Output;
-use crate::problem::{Code, OwnCode, Problem};
-use crate::session::running::Running;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode, Problem};
 
 /// Requests without an answer. Far enough below the node's bound (1,024) that it reads on, and
 /// enough to keep it busy.

@@ -7,6 +7,7 @@
 //! | `taken/ID` | who works on it; this ends with the worker's lease |
 //! | `tries/ID` | how often it was taken, counted before the work, so that a death counts, too |
 
+pub(crate) mod flags;
 mod worker;
 
 use std::collections::BTreeMap;
@@ -21,24 +22,26 @@ use common::ops::request::Request;
 use common::ops::status::Status;
 use serde::Serialize;
 
-use crate::answer::{self, Said, Text};
-use crate::args::Globals;
-use crate::args::command::jobs::{self, Push};
 use crate::client::Client;
 use crate::cmd::kv;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::cmd::queue::flags::Push;
+use crate::term::answer::{self, Said, Text};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
 
 pub(super) fn queue(
     globals: &Globals,
-    queue: &jobs::Queue,
+    queue: &flags::Queue,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     match queue {
-        jobs::Queue::Push(asked) => push(&mut Client::new(globals)?, asked, output),
-        jobs::Queue::Take(take) => worker::take(globals, take, output),
-        jobs::Queue::List { name } => list(&mut Client::new(globals)?, &Queue::named(name), output),
+        flags::Queue::Push(asked) => push(&mut Client::new(globals)?, asked, output),
+        flags::Queue::Take(take) => worker::take(globals, take, output),
+        flags::Queue::List { name } => {
+            list(&mut Client::new(globals)?, &Queue::named(name), output)
+        }
     }
 }
 

@@ -3,14 +3,14 @@
 //! The service does not depend on its entry: it runs on while distdb is down. So one thread attends
 //! to the service, one to the entry and one to the check, and none waits for another.
 
-use std::ffi::OsStr;
-use std::io;
+use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;
 use std::process::Stdio;
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
+use clap::Args as ClapArgs;
 use common::identity::LeaseId;
 use common::key::Key;
 use common::ops::compare::Conditions;
@@ -24,18 +24,47 @@ use common::time::millis;
 use common::value::Value;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::args::Globals;
-use crate::args::command::jobs::Register;
-use crate::boottime::BootTime;
 use crate::client::retry::{self, Patience};
 use crate::client::{Client, Deadline};
 use crate::cmd::hold::charge::Charge;
-use crate::cmd::{self, child, kv};
-use crate::exit::Exit;
-use crate::output::{Output, Voice};
-use crate::problem::{Code, Problem};
-use crate::signals::Signals;
-use crate::stage::guard::{Deadlines, Settings};
+use crate::cmd::job_flags::{name, shell_line};
+use crate::cmd::kv;
+use crate::process::boottime::BootTime;
+use crate::process::child;
+use crate::process::signals::Signals;
+use crate::process::stage::guard::{Deadlines, Settings};
+use crate::term::arguments::{self, duration, ttl};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::{Output, Voice};
+use crate::term::problem::{Code, Problem};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Register {
+    /// The name of the service
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    /// What others see, such as its address
+    pub(crate) value: OsString,
+    /// A shell command that succeeds while the service is healthy
+    #[arg(long, value_name = "CMD", value_parser = shell_line)]
+    pub(crate) check: Option<String>,
+    /// The pause between two checks
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration, requires = "check")]
+    pub(crate) check_every: Duration,
+    /// A check that takes longer has failed
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration, requires = "check")]
+    pub(crate) check_timeout: Duration,
+    /// The last part of the key; default: the node's name
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub(crate) instance: Option<String>,
+    /// The maximum time that the entry stays without contact
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
+    pub(crate) ttl: Duration,
+    /// The command of the service
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}
 
 /// The deadline of a service.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
@@ -56,7 +85,7 @@ pub(super) fn register(
     // Of several nodes, the one that answers may be another machine's.
     let first = globals.node.first().filter(|_| globals.node.len() > 1);
     let instance = asked.instance.as_ref().or(first).map_or(node.as_str(), String::as_str);
-    let key = cmd::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
+    let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", asked.name)))?;
     let signals = Signals::catch()?;
     let (is_healthy, voice) = (asked.check.is_none(), output.voice());
     let mut entry =

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use clap::Args as ClapArgs;
 use common::key::Key;
 use common::modes::Mode;
 use common::ops::failure::{ErrorCode, Failure};
@@ -16,17 +17,36 @@ use common::ops::keys::{Get, Moment, Range, Selection};
 use common::ops::reply::{self, Header, Item};
 use common::ops::request::Request;
 
-use crate::args::Globals;
-use crate::args::command::jobs::Render;
 use crate::client::Client;
 use crate::cmd::changes::{Changes, SELECTIONS_MAX, Woke};
-use crate::cmd::child::{self, Runner};
+use crate::cmd::job_flags::shell_line;
 use crate::cmd::render::template::Template;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, OwnCode, Problem};
-use crate::replacement::{Replacement, sync_name, unwritable};
-use crate::{answer, signals};
+use crate::process::child::{self, Runner};
+use crate::process::signals;
+use crate::term::answer;
+use crate::term::arguments::duration;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::replacement::{Replacement, sync_name, unwritable};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Render {
+    /// The file with the template
+    pub(crate) template: PathBuf,
+    /// The file to write
+    pub(crate) file: PathBuf,
+    /// A shell command to run after the file has changed
+    #[arg(long, value_name = "CMD", value_parser = shell_line)]
+    pub(crate) reload: Option<String>,
+    /// Write the file and exit; exit 1 if a key is missing
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Wait until no key has changed for this long, but at most ten times as long
+    #[arg(long, value_name = "DURATION", default_value = "300ms", value_parser = duration)]
+    pub(crate) settle: Duration,
+}
 
 /// The first and the longest pause before a write or a reload that failed is tried again.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use common::ops::conflict::Sibling;
 use common::ops::reply;
 
-use crate::answer::{self, Answer, Said, Text};
-use crate::problem::Problem;
+use crate::term::answer::{self, Answer, Said, Text};
+use crate::term::problem::Problem;
 
 /// The elements of a set, each once, in the order of their bytes.
 pub(super) fn elements(siblings: &[Sibling]) -> Result<Vec<Vec<u8>>, Problem> {

@@ -3,22 +3,28 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use clap::Args as ClapArgs;
 use common::identity::NodeName;
 use common::ops::request::Request;
 use common::ops::status::{
     MemberStatus, Members, PeerState, PeerStatus, RaftStatus, Status, Suspicion,
 };
 
-use crate::answer::{Said, Text};
-use crate::args::Globals;
-use crate::client::{self, Client};
-use crate::cmd;
+use crate::client::{self, Client, decode, sockets};
 use crate::cmd::ask::Ask;
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::place;
-use crate::problem::Problem;
+use crate::term::answer::{Said, Text, or_dash};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct StatusFlags {
+    /// Show all nodes with a socket in the runtime directory; exit 7 also if they have different
+    /// states at the same index
+    #[arg(long)]
+    pub(crate) all: bool,
+}
 
 /// A stage that adds a column adds it at the end: scripts may count on the places of these.
 const STATUS_COLUMNS: [&str; 24] = [
@@ -73,7 +79,7 @@ pub(super) fn status_of_one(client: &mut Client, output: &mut Output) -> Result<
 
 /// Of all nodes that have a socket.
 pub(super) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
-    let (names, sockets): (Vec<_>, Vec<_>) = place::all(globals)?.into_iter().unzip();
+    let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
     let answers = client::ask_each::<Status>(&sockets, &Request::Status, globals.timeout);
     let (mut found, mut troubles) = (Vec::new(), Vec::new());
     for (name, answer) in names.iter().zip(answers) {
@@ -198,14 +204,14 @@ fn status_row(status: &Status) -> Vec<String> {
         status.applied_index.to_string(),
         status.last_index.to_string(),
         status.snapshot_index.to_string(),
-        cmd::or_dash(status.leader_contact_ms),
+        or_dash(status.leader_contact_ms),
         if status.disk_full { "full" } else { "ok" }.to_owned(),
         each(status.peers.iter().map(|peer| format!("{}={}", peer.name, peer.lag))),
         each(status.peers.iter().filter(|peer| peer.state == PeerState::Down).map(down)),
-        cmd::or_dash(status.causal.as_ref().map(|causal| causal.conflicts)),
-        cmd::or_dash(status.causal.as_ref().map(|causal| causal.waiting)),
+        or_dash(status.causal.as_ref().map(|causal| causal.conflicts)),
+        or_dash(status.causal.as_ref().map(|causal| causal.waiting)),
         each(status.peers.iter().filter_map(unacked)),
-        cmd::or_dash(status.raft.as_ref().and_then(RaftStatus::known_version)),
+        or_dash(status.raft.as_ref().and_then(RaftStatus::known_version)),
         each(status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string)),
     ]
 }
@@ -276,12 +282,12 @@ fn node_row(node: &PeerStatus) -> Vec<String> {
         node.name.to_string(),
         node.state.as_str().to_owned(),
         node.address.clone(),
-        cmd::or_dash(node.last_contact_ms),
+        or_dash(node.last_contact_ms),
         node.lag.to_string(),
-        cmd::or_dash(node.reason.as_ref()),
-        cmd::or_dash(node.suspicion.as_ref().map(suspicion)),
+        or_dash(node.reason.as_ref()),
+        or_dash(node.suspicion.as_ref().map(suspicion)),
         node.suspicion.as_ref().map_or("-", hears_us).to_owned(),
-        cmd::or_dash(node.unacked),
+        or_dash(node.unacked),
     ]
 }
 

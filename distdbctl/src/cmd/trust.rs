@@ -10,14 +10,12 @@ use common::ops::trust::{
     Invite, Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn,
 };
 
-use crate::answer::{Said, Text};
-use crate::client::Client;
+use crate::client::{Client, connection};
 use crate::cmd::ask::Ask;
-use crate::cmd::or_dash;
-use crate::connection;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{OwnCode, Problem};
+use crate::term::answer::{Said, Text, or_dash};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::{OwnCode, Problem};
 
 /// How often to look whether the keys have changed: that takes two heartbeats.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);

@@ -7,21 +7,45 @@ mod layout;
 mod tests;
 mod words;
 
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{IsTerminal, stdin};
+use std::path::{Path, PathBuf};
 
+use clap::Args as ClapArgs;
 use common::ops::compare::{Compare, Target};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{OpDone, TxnDone};
 use common::ops::request::{Call, Request};
 use common::text;
 
-use crate::answer::{self, Said, Text};
-use crate::args::command::data::Txn;
 use crate::cmd::ask::Ask;
-use crate::cmd::{self, dollar_quote, kv};
-use crate::exit::Exit;
-use crate::problem::{Code, OwnCode, Problem};
+use crate::cmd::flags::Once;
+use crate::cmd::{dollar_quote, kv};
+use crate::term::answer::{self, Said, Text};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::problem::{Code, OwnCode, Problem};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Txn {
+    /// The transaction, as text or JSON; default, or '-': stdin
+    pub(crate) text: Option<OsString>,
+    /// Read it from this file
+    #[arg(short, long, conflicts_with = "text")]
+    pub(crate) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) once: Once,
+}
+
+impl Txn {
+    /// Whether neither a word nor a file has it.
+    pub(crate) fn is_from_stdin(&self) -> bool {
+        let is_stdin = |text: &OsStr| text == "-";
+        self.text.as_deref().is_none_or(is_stdin)
+            && self.file.as_deref().map(Path::as_os_str).is_none_or(is_stdin)
+    }
+}
 
 /// A transaction has no more bytes than a line of the protocol, but its text may have escapes.
 const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
@@ -40,7 +64,7 @@ pub(super) fn txn(txn: Txn) -> Result<Ask, Problem> {
 }
 
 /// A daemon that knows only version 1 takes a later condition for a malformed one.
-pub(super) fn blame_version(request: &Request, problem: Problem) -> Problem {
+fn blame_version(request: &Request, problem: Problem) -> Problem {
     let is_unread = problem.code == Code::Node(ErrorCode::BadRequest)
         && problem.message.starts_with("field `if[");
     match request.check_version(1) {
@@ -86,7 +110,7 @@ fn read(txn: &Txn) -> Result<String, Problem> {
         }
         // "$(cat FILE)" brings the file's byte order mark.
         (Some(typed), _) if !txn.is_from_stdin() => {
-            return Ok(cmd::utf8(typed)?.trim_start_matches(text::MARK).to_owned());
+            return Ok(arguments::utf8(typed)?.trim_start_matches(text::MARK).to_owned());
         }
         (_, Some(path)) if !txn.is_from_stdin() => {
             let read = File::open(path).and_then(|file| text::read_to_string(file, TEXT_BYTES_MAX));

@@ -5,6 +5,7 @@
 //! once: a change is marked as handled afterwards, so a crash in between repeats it.
 
 mod cursor;
+pub(crate) mod flags;
 mod handing;
 mod initial;
 mod known;
@@ -18,20 +19,19 @@ use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
 
-use crate::args::Globals;
-use crate::args::command::watch::{Deliver, Watch};
-use crate::client::{Client, Deadline};
+use crate::client::{Client, Deadline, session};
 use crate::cmd::watch::cursor::Cursor;
+use crate::cmd::watch::flags::{Deliver, Watch};
 use crate::cmd::watch::handing::{Batch, Hand};
 use crate::cmd::watch::initial::Initial;
 use crate::cmd::watch::stream::{Item, Stream};
-use crate::cmd::{self, child};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
-use crate::session;
-use crate::signals::End;
-use crate::waiting;
+use crate::process::signals::End;
+use crate::process::{child, waiting};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
 
 pub(crate) fn watch(
     globals: &Globals,
@@ -123,8 +123,8 @@ fn check_reached(
 fn selection(watch: &Watch) -> Result<Selection, Problem> {
     Ok(match &watch.key {
         None => Selection::Prefix(String::new()),
-        Some(key) if watch.prefix => Selection::Prefix(cmd::prefix(key)?),
-        Some(key) => Selection::Key(cmd::key(key)?),
+        Some(key) if watch.prefix => Selection::Prefix(arguments::prefix(key)?),
+        Some(key) => Selection::Key(arguments::key(key)?),
     })
 }
 

@@ -11,7 +11,7 @@ use common::ops::{cluster, reply};
 use common::value::Value;
 
 use super::*;
-use crate::exit::Exit;
+use crate::term::exit::Exit;
 
 const PUT: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"revision":7,"duplicate":true}}"#;
 

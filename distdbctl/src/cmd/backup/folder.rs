@@ -9,8 +9,8 @@ use common::backup::directory::Chain;
 use common::backup::follow::Folder;
 use common::ops::failure::{ErrorCode, Failure};
 
-use crate::problem::Problem;
-use crate::replacement::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
+use crate::term::problem::Problem;
+use crate::term::replacement::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
 
 /// A directory that only this process writes to.
 #[derive(Debug)]

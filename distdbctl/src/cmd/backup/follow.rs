@@ -10,16 +10,16 @@ use common::ops::failure::ErrorCode;
 use common::ops::request::Request;
 use common::time::{Time, millis};
 
-use crate::args::Globals;
 use crate::client::Client;
 use crate::client::retry::{Patience, may_pass};
 use crate::cmd::backup::folder::Directory;
 use crate::cmd::backup::look::unreadable;
 use crate::cmd::backup::{piece, report};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{Code, OwnCode, Problem};
-use crate::replacement::unwritable;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::replacement::unwritable;
 
 /// The pause between two sections: what is written within it is lost if all nodes are.
 const PAUSE: Duration = Duration::from_millis(500);

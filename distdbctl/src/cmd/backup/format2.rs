@@ -48,12 +48,12 @@ use serde::de::IgnoredAny;
 
 use crate::client::Client;
 use crate::client::bulk::{BATCH_MAX, Bulk};
+use crate::client::connection;
+use crate::client::decode;
 use crate::client::retry::{self, Patience};
 use crate::cmd::backup::format2::changes::{Changes, Noted};
 use crate::cmd::backup::format2::locks::{Names, data_directory, lock_names};
-use crate::connection;
-use crate::decode;
-use crate::problem::{Code, OwnCode, Problem};
+use crate::term::problem::{Code, OwnCode, Problem};
 
 /// How often the copy is begun: a failover, a change of modes or a compaction spoils one.
 const ATTEMPTS_MAX: usize = 8;

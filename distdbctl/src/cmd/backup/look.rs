@@ -13,12 +13,12 @@ use common::modes::Mode;
 use common::time::show_unix_ms;
 use serde::Serialize;
 
-use crate::answer::{Said, Text};
 use crate::cmd::backup::folder::names;
 use crate::cmd::backup::spans::{note_replaced, show_chains, show_spans};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::{OwnCode, Problem};
+use crate::term::answer::{Said, Text};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::{OwnCode, Problem};
 
 /// What a backup holds.
 #[derive(Debug, Serialize)]

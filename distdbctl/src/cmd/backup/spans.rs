@@ -6,10 +6,10 @@ use common::backup::timeline::{Cover, Scan, Span};
 use common::time::show_unix_ms;
 use serde::Serialize;
 
-use crate::answer::{Said, Text};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::term::answer::{Said, Text};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
 
 /// A span, or the moments of a chain.
 #[derive(Debug, Serialize)]

@@ -10,15 +10,16 @@ use common::ops::request::Call;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::answer::Answer;
-use crate::args::{CommandReader, Format};
+use crate::client::decode;
+use crate::cmd::args::CommandReader;
 use crate::cmd::ask::{Ask, View};
 use crate::cmd::call;
 use crate::cmd::pipeline::Asked;
-use crate::decode;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
+use crate::term::answer::Answer;
+use crate::term::exit::Exit;
+use crate::term::flags::Format;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
 
 /// How the answer is printed.
 pub(super) enum Told {
@@ -50,7 +51,7 @@ pub(super) fn command(
     words: Vec<Vec<u8>>,
 ) -> Result<(Asked, Told), Problem> {
     let words = words.into_iter().map(OsString::from_vec).collect();
-    let Ask { request, once, view, warnings } = Ask::of(reader.read(words)?)?;
+    let Ask { request, once, view, warnings, .. } = reader.read(words)?.into_ask()?;
     let call = Call { once, ..Call::new(request) };
     Ok((Asked::Command(Box::new(call)), Told::Command(view, warnings)))
 }

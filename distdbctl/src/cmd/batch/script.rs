@@ -9,13 +9,13 @@ use common::ops::failure::Failure;
 use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use common::text::{self, CONVERT_HINT};
 
-use crate::args::CommandReader;
+use crate::cmd::args::CommandReader;
 use crate::cmd::batch::line::{self, Told};
 use crate::cmd::batch::words::Words;
 use crate::cmd::nesting::Nesting;
 use crate::cmd::pipeline::{self, Asked, Input, Next, Refused, Source};
-use crate::output::{Output, Voice};
-use crate::problem::Problem;
+use crate::term::output::{Output, Voice};
+use crate::term::problem::Problem;
 
 /// A value and its `--if-value`, where quoting takes up to five bytes for one, and room for more.
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;

@@ -20,15 +20,15 @@ use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
-use crate::boottime::{Alarm, BootTime};
 use crate::cmd::hold::tenure::{self, Tenure};
-use crate::exit::Exit;
-use crate::output::Voice;
-use crate::problem::Problem;
-use crate::signals::{self, Signals};
-use crate::stage::guard::{Deadlines, Order, Report, Settings};
-use crate::stage::{not_run, offspring};
-use crate::waiting;
+use crate::process::boottime::{Alarm, BootTime};
+use crate::process::signals::{self, Signals};
+use crate::process::stage::guard::{Deadlines, Order, Report, Settings};
+use crate::process::stage::{not_run, offspring};
+use crate::process::waiting;
+use crate::term::exit::Exit;
+use crate::term::output::Voice;
+use crate::term::problem::Problem;
 
 /// A guard that has not reported the command's end by then is stopped or hung.
 const GUARD_LATE: Duration = Duration::from_millis(200);

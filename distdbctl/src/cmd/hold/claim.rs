@@ -7,16 +7,16 @@ use common::ops::reply::Claimed;
 use common::ops::request::{Call, Request};
 use nix::sys::signal::Signal;
 
-use crate::boottime::{Alarm, BootTime};
 use crate::client::Client;
+use crate::client::decode;
 use crate::client::retry::{self, Patience};
 use crate::cmd::hold::holder;
 use crate::cmd::hold::tenure::{Tenure, not_renewed};
-use crate::decode;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
-use crate::signals::Signals;
-use crate::waiting;
+use crate::process::boottime::{Alarm, BootTime};
+use crate::process::signals::Signals;
+use crate::process::waiting;
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
 
 /// How late a node's refusal may arrive.
 const GRACE: Duration = Duration::from_secs(1);

@@ -20,13 +20,13 @@ use common::ops::request::{Call, Request};
 use common::time::millis;
 use serde::de::DeserializeOwned;
 
-use crate::boottime::BootTime;
+use crate::client::decode;
 use crate::client::retry;
 use crate::client::{Client, Deadline};
-use crate::decode;
-use crate::problem::Problem;
-use crate::stage::guard::Deadlines;
-use crate::waiting;
+use crate::process::boottime::BootTime;
+use crate::process::stage::guard::Deadlines;
+use crate::process::waiting;
+use crate::term::problem::Problem;
 
 /// A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);

@@ -8,7 +8,7 @@ use common::text::MARK;
 use crate::cmd::import::entries::wrong;
 use crate::cmd::nesting::Nesting;
 use crate::cmd::pipeline::{self, Input};
-use crate::problem::Problem;
+use crate::term::problem::Problem;
 
 /// A document is in memory as a whole, and so are its keys. Lines of JSON have no limit in all.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;

@@ -8,7 +8,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::value::Value;
 
 use crate::cmd::import::remarks::{Remark, Remarks, shown};
-use crate::problem::Problem;
+use crate::term::problem::Problem;
 
 /// A key with its value, or with one element of its set.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use crate::cmd::dollar_quote;
 use crate::cmd::import::documents::Document;
 use crate::cmd::import::entries::{Entries, wrong};
 use crate::cmd::import::remarks::{Remark, shown};
-use crate::problem::Problem;
+use crate::term::problem::Problem;
 
 /// What is wrong with a value, and what to type instead.
 type Fault = (&'static str, &'static str);

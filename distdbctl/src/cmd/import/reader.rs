@@ -7,15 +7,15 @@ use common::text::CONVERT_HINT;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::args::command::data::Origin;
 use crate::cmd::export::Trailer;
 use crate::cmd::import::documents::Document;
 use crate::cmd::import::entries::{Entries, Entry, wrong};
 use crate::cmd::import::env;
+use crate::cmd::import::flags::Origin;
 use crate::cmd::import::object::{self, Object};
 use crate::cmd::import::record::{Dialect, Record};
 use crate::cmd::import::remarks::{Remark, shown};
-use crate::problem::Problem;
+use crate::term::problem::Problem;
 
 /// What the documents so far have shown.
 pub(super) struct Reader {

@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 use crate::cmd::import::entries::{Entries, wrong};
 use crate::cmd::import::object::{self, Object, decoded};
 use crate::cmd::import::remarks::{Remark, shown};
-use crate::problem::Problem;
+use crate::term::problem::Problem;
 
 /// The fields that are read.
 const OWN_FIELDS: [&str; 7] = ["key", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];

@@ -11,13 +11,13 @@ use common::ops::reply;
 use common::ops::request::{Call, Request};
 use common::value::Value;
 
-use crate::args::command::data::OnConflict;
-use crate::arrival::Awaits;
 use crate::client::Client;
+use crate::client::arrival::Awaits;
 use crate::cmd::export::modes;
 use crate::cmd::import::entries::Entry;
+use crate::cmd::import::flags::OnConflict;
 use crate::cmd::pipeline::Asked;
-use crate::problem::{Code, Problem};
+use crate::term::problem::{Code, Problem};
 
 /// The cluster that takes the keys.
 pub(super) struct Target {

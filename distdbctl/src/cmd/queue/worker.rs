@@ -10,20 +10,20 @@ use common::ops::reply::{Get, Item, List, OpDone, TxnDone};
 use common::ops::request::Request;
 use common::ops::txn::Txn;
 
-use crate::answer;
-use crate::args::Globals;
-use crate::args::command::jobs::Take;
 use crate::client::Client;
 use crate::cmd::changes::{Changes, Woke};
 use crate::cmd::hold::charge::Charge;
 use crate::cmd::hold::tenure::Tenure;
 use crate::cmd::queue::Queue;
-use crate::cmd::{child, hold, kv};
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
-use crate::signals::{self, Signals};
-use crate::waiting;
+use crate::cmd::queue::flags::Take;
+use crate::cmd::{hold, kv};
+use crate::process::signals::{self, Signals};
+use crate::process::{child, waiting};
+use crate::term::answer;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
 
 /// How many free items are tried before the queue is read again: others may be faster.
 const CANDIDATES: usize = 8;

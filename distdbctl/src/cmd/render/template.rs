@@ -8,7 +8,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
 use common::text::CONVERT_HINT;
 
-use crate::problem::Problem;
+use crate::term::problem::Problem;
 
 /// The most missing keys that a message names.
 const MISSING_MAX: usize = 5;

@@ -14,8 +14,8 @@ use common::ops::status::Hello;
 use serde::{Deserialize, Serialize};
 
 use crate::client::Client;
-use crate::kept::Kept;
-use crate::problem::{Code, OwnCode, Problem};
+use crate::client::kept::Kept;
+use crate::term::problem::{Code, OwnCode, Problem};
 
 /// How often an idle watch saves its position, so that compaction does not overtake it.
 const QUIET: Duration = Duration::from_secs(10);
@@ -117,7 +117,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::exit::Exit;
+    use crate::term::exit::Exit;
 
     #[test]
     fn a_cursor_goes_on_where_it_was() {

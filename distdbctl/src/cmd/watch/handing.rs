@@ -8,14 +8,14 @@ use common::ops::watching::WatchEvent;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 
-use crate::answer::{self, Answer, Said, Text};
-use crate::args::command::watch::{Deliver, OnError, Watch};
-use crate::cmd::child::Runner;
-use crate::exit::Exit;
-use crate::output::Output;
-use crate::problem::Problem;
-use crate::signals::{End, Signals};
-use crate::waiting;
+use crate::cmd::watch::flags::{Deliver, OnError, Watch};
+use crate::process::child::Runner;
+use crate::process::signals::{End, Signals};
+use crate::process::waiting;
+use crate::term::answer::{self, Answer, Said, Text};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
 
 /// The pause before rerunning a failed command; it doubles after each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(100);

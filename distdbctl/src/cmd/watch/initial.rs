@@ -9,9 +9,9 @@ use common::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
 use crate::client::Client;
-use crate::decode;
-use crate::pages;
-use crate::problem::Problem;
+use crate::client::decode;
+use crate::client::pages;
+use crate::term::problem::Problem;
 
 /// A list of what is there.
 pub(super) struct Initial {

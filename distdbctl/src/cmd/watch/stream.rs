@@ -10,14 +10,14 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::Call;
 use common::ops::watching::{WatchBegun, WatchEvent, WatchLine};
 
-use crate::arrival::Outage;
+use crate::client::arrival::Outage;
+use crate::client::decode;
 use crate::client::retry::{self, Patience};
 use crate::client::{Client, Deadline};
 use crate::cmd::watch::Wish;
 use crate::cmd::watch::known::Known;
-use crate::decode;
-use crate::output::Output;
-use crate::problem::{Code, Problem};
+use crate::term::output::Output;
+use crate::term::problem::{Code, Problem};
 
 /// How often a quiet node is to say how far it is.
 pub(super) const PROGRESS: Duration = Duration::from_secs(1);

@@ -14,9 +14,9 @@ use common::ops::watching::EventKind;
 use serde::Deserialize;
 
 use crate::client::bulk::Bulk;
-use crate::connection::Lost;
-use crate::decode;
-use crate::problem::Problem;
+use crate::client::connection::Lost;
+use crate::client::decode;
+use crate::term::problem::Problem;
 
 /// What is needed of any line on the connection of the watches.
 #[derive(Deserialize)]

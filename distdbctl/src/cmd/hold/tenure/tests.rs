@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::*;
-use crate::args::Globals;
-use crate::exit::Exit;
-use crate::waiting;
+use crate::process::waiting;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
 
 const TTL: Duration = Duration::from_millis(600);
 
@@ -64,7 +64,7 @@ fn turn_until(
     tenure: &mut Tenure,
     is_enough: impl Fn(&Tenure, bool) -> bool,
 ) -> Result<(), Problem> {
-    let alarm = crate::boottime::Alarm::new().unwrap();
+    let alarm = crate::process::boottime::Alarm::new().unwrap();
     loop {
         let is_confirmed = tenure.turn()?;
         if is_enough(tenure, is_confirmed) {

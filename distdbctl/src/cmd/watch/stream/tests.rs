@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::*;
-use crate::args::Globals;
-use crate::exit::Exit;
-use crate::waiting;
+use crate::process::waiting;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
 
 /// A node that says these lines over one connection after the other, each time after the request,
 /// and then closes it; over the last it goes on. Which `from` it was asked for comes from the

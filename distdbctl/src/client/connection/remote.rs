@@ -1,0 +1,163 @@
+//! `--host`: a connection through `ssh` to `distdbctl bridge` on another machine.
+//!
+//! Only requests and answers travel. Files, sessions and the commands of `lock` and `watch` stay
+//! here, as with `systemctl -H`.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::{Child, Command};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use common::ops::failure::{ErrorCode, Failure};
+use serde::{Deserialize, Serialize};
+
+use crate::client::connection::{Connection, Lost};
+use crate::term::flags::Globals;
+use crate::term::problem::{OwnCode, Problem};
+
+/// The first line of the bridge.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Greeting {
+    Connected,
+    /// The daemon may still come.
+    Absent(String),
+    Denied(String),
+    Failed(String),
+}
+
+/// The processes of `ssh` that were not waited for yet.
+static CHILDREN: Mutex<Vec<Child>> = Mutex::new(Vec::new());
+
+/// A login that goes on between attempts, and since when. Locks and watches reconnect in attempts
+/// that are shorter than a login.
+static LOGIN: Mutex<Option<(Connection, Child, Instant)>> = Mutex::new(None);
+
+/// A login that takes longer is begun again.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// If `ssh` has worked before, its failure is an outage, and no mistake.
+static HAS_WORKED: AtomicBool = AtomicBool::new(false);
+
+/// How many connections have fallen silent. After one, the others are suspect, and so are logins.
+static HANGS: AtomicU32 = AtomicU32::new(0);
+
+/// A process of `ssh` that has been waiting this long for an answer is killed when its connection is
+/// dropped. If the other machine is gone, it would stay for many minutes, and keep stderr open.
+const UNANSWERED_MAX: Duration = Duration::from_secs(1);
+
+/// The process that carries a connection.
+#[derive(Debug)]
+pub(super) struct Ssh {
+    child: Option<Child>,
+    /// When the first line was sent after which nothing has arrived.
+    unanswered: Option<Instant>,
+    /// The value of [`HANGS`] when something last arrived.
+    hangs: u32,
+    /// Whether a probe was unanswered at the last read.
+    pub(super) is_suspect: bool,
+}
+
+impl Ssh {
+    pub(super) fn on_sent(&mut self) {
+        self.unanswered.get_or_insert_with(Instant::now);
+    }
+
+    pub(super) fn on_heard(&mut self) {
+        (self.unanswered, self.hangs) = (None, HANGS.load(Ordering::Relaxed));
+    }
+
+    /// Nothing will arrive any more.
+    pub(super) fn on_dead(&self) {
+        HANGS.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Ssh {
+    fn drop(&mut self) {
+        let Some(mut child) = self.child.take() else { return };
+        let is_late = self.unanswered.is_some_and(|since| since.elapsed() >= UNANSWERED_MAX);
+        if is_late || self.is_suspect {
+            self.on_dead();
+        }
+        if self.hangs != HANGS.load(Ordering::Relaxed) {
+            let _ = child.kill(); // It may have ended by itself.
+        }
+        reap_later(child);
+    }
+}
+
+fn reap_later(ssh: Child) {
+    let mut children = CHILDREN.lock().expect("no holder panics");
+    children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    children.push(ssh);
+}
+
+pub(super) fn open(
+    host: &str,
+    globals: &Globals,
+    deadline: Instant,
+) -> Result<Connection, Problem> {
+    let login = LOGIN.lock().expect("no holder panics").take();
+    let (mut connection, mut ssh, begun) = login
+        .map_or_else(|| start(host, globals), Ok)
+        .map_err(|error| Problem::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
+    let hangs = HANGS.load(Ordering::Relaxed);
+    let deadline = if hangs > 0 { deadline.min(begun + LOGIN_TIME_MAX) } else { deadline };
+    // A login script may print something first.
+    let greeting = loop {
+        match connection.receive(Some(deadline)).map(|line| serde_json::from_slice(&line)) {
+            Ok(Ok(greeting)) => break Ok(greeting),
+            Ok(Err(_)) if Instant::now() < deadline => {}
+            Ok(Err(_)) => break Err(Lost::TimedOut),
+            Err(lost) => break Err(lost),
+        }
+    };
+    let has_worked = HAS_WORKED.fetch_or(greeting.is_ok(), Ordering::Relaxed);
+    if has_worked && matches!(greeting, Err(Lost::TimedOut)) && begun.elapsed() < LOGIN_TIME_MAX {
+        *LOGIN.lock().expect("no holder panics") = Some((connection, ssh, begun));
+        return Err(Problem::new(OwnCode::NoDaemon, format!("ssh has not reached {host} yet")));
+    }
+    if greeting.is_err() {
+        let _ = ssh.kill(); // It may have ended by itself.
+    }
+    connection.ssh = Some(Ssh { child: Some(ssh), unanswered: None, hangs, is_suspect: false });
+    let there = |message| format!("on {host}: {message}");
+    Err(match greeting {
+        Ok(Greeting::Connected) => return Ok(connection),
+        Ok(Greeting::Absent(it)) => Problem::new(OwnCode::NoDaemon, there(it)),
+        Ok(Greeting::Failed(it)) => Problem::new(OwnCode::Ambiguous, there(it)),
+        Ok(Greeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
+        Err(lost) => {
+            let code = if has_worked { OwnCode::NoDaemon } else { OwnCode::Ambiguous };
+            let late = if lost == Lost::TimedOut { " within --timeout" } else { "" };
+            Problem::new(code, format!("can't reach distdbctl on {host}{late}"))
+                .with_hint(format!("try: ssh {host} distdbctl version"))
+        }
+    })
+}
+
+/// Ends a login that nobody waits for: it would keep stderr open.
+pub(crate) fn give_up() {
+    if let Some((_, mut ssh, _)) = LOGIN.lock().expect("no holder panics").take() {
+        let _ = ssh.kill(); // It may have ended by itself.
+    }
+}
+
+fn start(host: &str, globals: &Globals) -> io::Result<(Connection, Child, Instant)> {
+    let mut words = vec!["distdbctl".to_owned(), "bridge".to_owned()];
+    words.extend(globals.socket.iter().map(|it| format!("--socket={}", it.display())));
+    words.extend(globals.node.iter().map(|it| format!("--node={it}")));
+    words.extend(globals.runtime_dir.iter().map(|it| format!("--runtime-dir={}", it.display())));
+    words.extend(globals.daemon_user.iter().map(|it| format!("--daemon-user={it}")));
+    let (ours, theirs) = UnixStream::pair()?;
+    ours.set_nonblocking(true)?;
+    let theirs = OwnedFd::from(theirs);
+    let mut ssh = Command::new("ssh");
+    ssh.args(["-T", "--", host, &shell_words::join(words)]);
+    let ssh = ssh.stdin(theirs.try_clone()?).stdout(theirs).spawn()?;
+    Ok((Connection::over(ours, Path::new(host)), ssh, Instant::now()))
+}

@@ -1,0 +1,166 @@
+//! Small files that outlast a command: a line of JSON, replaced as a whole under the file's own lock.
+//!
+//! A lock belongs to the opened file, which may have been replaced by the time we get the lock;
+//! then we start over. A replacement is locked before it is renamed into place, so no other process
+//! can get in between.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use common::ops::failure::Failure;
+use common::text::Decoder;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::term::problem::{OwnCode, Problem};
+
+/// Far more than a valid file needs.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The version of the files' format.
+const VERSION: u32 = 1;
+
+/// The pause between attempts to lock; longer than the lock is usually held.
+const LOCK_PAUSE: Duration = Duration::from_millis(1);
+
+/// A file by its name.
+#[derive(Debug, Clone)]
+pub(crate) struct Kept {
+    pub(crate) path: PathBuf,
+    /// The kind of file, for messages.
+    pub(crate) name: &'static str,
+    /// Completes the message "is not a usable ...".
+    pub(crate) purpose: &'static str,
+}
+
+/// The file's one line.
+#[derive(Serialize, Deserialize)]
+struct Line<T> {
+    version: u32,
+    #[serde(flatten)]
+    state: T,
+}
+
+impl Kept {
+    /// Opens the file itself, whatever it is, without waiting for the other end of a pipe.
+    pub(crate) fn open(&self, create: bool) -> io::Result<File> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(create).create(create).truncate(false);
+        options.mode(0o600).custom_flags(nix::libc::O_NONBLOCK).open(&self.path)
+    }
+
+    /// Opens or creates the file, and locks it until it is closed. Waits up to `patience`.
+    pub(crate) fn lock(&self, patience: Duration) -> io::Result<File> {
+        let until = Instant::now() + patience;
+        loop {
+            let file = self.open(true)?;
+            match file.try_lock() {
+                Ok(()) if self.is_still(&file) => return Ok(file),
+                Ok(()) => {}
+                Err(TryLockError::Error(error)) => return Err(error),
+                Err(TryLockError::WouldBlock) if Instant::now() >= until => {
+                    let message = "another process has locked it";
+                    return Err(io::Error::new(ErrorKind::TimedOut, message));
+                }
+                Err(TryLockError::WouldBlock) => thread::sleep(LOCK_PAUSE),
+            }
+        }
+    }
+
+    /// Whether the name still belongs to this file.
+    fn is_still(&self, file: &File) -> bool {
+        let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        let (ours, named) = (file.metadata(), fs::metadata(&self.path));
+        ours.is_ok_and(|ours| named.is_ok_and(|named| identity(ours) == identity(named)))
+    }
+
+    /// The content; `None` if the file is empty.
+    pub(crate) fn read<T: DeserializeOwned>(&self, file: &File) -> Result<Option<T>, Problem> {
+        let is_file = file.metadata().map_err(|error| self.unreadable(&error))?.is_file();
+        if !is_file {
+            return Err(self.foreign("it is not a regular file"));
+        }
+        let mut bytes = Vec::new();
+        let read = Decoder::new(file).take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
+        read.map_err(|error| {
+            let is_foreign = error.kind() == ErrorKind::InvalidData;
+            if is_foreign { self.foreign(&error.to_string()) } else { self.unreadable(&error) }
+        })?;
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(self.foreign("it is larger than 1 MiB"));
+        }
+        let line: Line<T> =
+            serde_json::from_slice(&bytes).map_err(|error| self.foreign(&error.to_string()))?;
+        if line.version != VERSION {
+            return Err(self.foreign("it was written by a newer version of distdbctl"));
+        }
+        Ok(Some(line.state))
+    }
+
+    /// Replaces `old`, which we have locked, with a new locked file. Follows symbolic links.
+    pub(crate) fn replace(
+        &self,
+        old: &File,
+        state: &impl Serialize,
+        is_synced: bool,
+    ) -> io::Result<File> {
+        let path = fs::canonicalize(&self.path)?;
+        let mut name = path.file_name().unwrap_or_default().to_owned();
+        // Where a cursor is, nobody else writes, and a process that was killed leaves one file at most. A
+        // session may be in /tmp: a name that others can guess they can also take.
+        let suffix =
+            if is_synced { "new".into() } else { format!("{:016x}", rand::random::<u64>()) };
+        name.push(format!(".{suffix}"));
+        let new = path.with_file_name(name);
+        if is_synced {
+            let _ = fs::remove_file(&new);
+        }
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
+        let mut fill = || {
+            file.try_lock()?;
+            let mut line = serde_json::to_vec(&Line { version: VERSION, state })?;
+            line.push(b'\n');
+            file.write_all(&line)?;
+            let before = old.metadata()?;
+            file.set_permissions(before.permissions())?;
+            // Only root can give files away; of others they are their own already.
+            let _ = fchown(&file, Some(before.uid()), Some(before.gid()));
+            if is_synced {
+                file.sync_all()?;
+            }
+            fs::rename(&new, &path)
+        };
+        if let Err(error) = fill() {
+            let _ = fs::remove_file(&new);
+            return Err(error);
+        }
+        if is_synced {
+            File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()?;
+        }
+        Ok(file)
+    }
+
+    pub(crate) fn unreadable(&self, error: &io::Error) -> Problem {
+        let message = format!("can't read {} file {}: {error}", self.name, self.path.display());
+        Problem::new(OwnCode::Input, message)
+    }
+
+    pub(crate) fn unwritable(&self, error: &io::Error) -> Problem {
+        let message = format!("can't write {} file {}: {error}", self.name, self.path.display());
+        Problem::new(OwnCode::Output, message)
+            .with_hint("its directory must be writable: the file is replaced as a whole")
+    }
+
+    pub(crate) fn foreign(&self, why: &str) -> Problem {
+        let message = format!("{} is not a usable {}: {why}", self.path.display(), self.purpose);
+        Problem::from(Failure::bad_request(message))
+            .with_hint("use another file, or remove it to start over")
+    }
+}

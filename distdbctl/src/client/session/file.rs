@@ -1,0 +1,93 @@
+//! The file of a session: read as it is, and replaced as a whole under its lock.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use common::clock::context::Context;
+use common::identity::ClusterId;
+use nix::unistd::{AccessFlags, access};
+use serde::{Deserialize, Serialize};
+
+use crate::client::kept::Kept;
+use crate::client::session::Seen;
+use crate::term::problem::Problem;
+
+/// A process that holds the lock for longer is stopped, or its disk hangs.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The file of a session.
+#[derive(Debug, Clone)]
+pub(crate) struct SessionFile(Kept);
+
+/// The content of the file.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    cluster: Option<ClusterId>,
+    context: String,
+    revision: u64,
+}
+
+impl SessionFile {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self(Kept { path, name: "session", purpose: "session file" })
+    }
+
+    /// Loads the session. Fails now, before any request, if it could not be saved later.
+    pub(crate) fn load(&self) -> Result<Seen, Problem> {
+        let seen = match self.0.open(false) {
+            Ok(file) => self.read(&file)?,
+            Err(error) if error.kind() == ErrorKind::NotFound => Seen::default(),
+            Err(error) => return Err(self.0.unreadable(&error)),
+        };
+        self.check_writable()?;
+        Ok(seen)
+    }
+
+    /// What was seen, if that was in the cluster that answers.
+    pub(crate) fn check(&self, seen: Seen, cluster: Option<ClusterId>) -> Result<Seen, Problem> {
+        match (seen.cluster, cluster) {
+            (Some(theirs), Some(cluster)) if theirs != cluster => Err(self
+                .0
+                .foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}"))),
+            (before, cluster) => Ok(Seen { cluster: cluster.or(before), ..seen }),
+        }
+    }
+
+    /// Merges `seen` into the file.
+    pub(crate) fn add(&self, seen: &Seen) -> Result<(), Problem> {
+        if seen.is_empty() {
+            return Ok(());
+        }
+        let file = self.0.lock(LOCK_WAIT_MAX).map_err(|error| self.0.unwritable(&error))?;
+        let mut all = self.read(&file)?;
+        if all.merge(seen) {
+            let (cluster, context, revision) = (all.cluster, all.context.to_string(), all.revision);
+            let replaced = self.0.replace(&file, &Stored { cluster, context, revision }, false);
+            replaced.map_err(|error| self.0.unwritable(&error))?;
+        }
+        Ok(())
+    }
+
+    fn read(&self, file: &fs::File) -> Result<Seen, Problem> {
+        let Some(Stored { cluster, context, revision }) = self.0.read(file)? else {
+            return Ok(Seen::default());
+        };
+        let context: Result<Context, _> = context.parse();
+        let context = context.map_err(|_| self.0.foreign("its context is invalid"))?;
+        Ok(Seen { cluster, context, revision, ..Seen::default() })
+    }
+
+    fn check_writable(&self) -> Result<(), Problem> {
+        let path = fs::canonicalize(&self.0.path).unwrap_or_else(|_| self.0.path.clone());
+        let directory = match path.parent() {
+            Some(parent) if parent != Path::new("") => parent,
+            Some(_) | None => Path::new("."),
+        };
+        let may_replace = access(directory, AccessFlags::W_OK | AccessFlags::X_OK);
+        let may_write = if path.exists() { access(&path, AccessFlags::W_OK) } else { Ok(()) };
+        may_replace.and(may_write).map_err(|errno| self.0.unwritable(&errno.into()))
+    }
+}

@@ -1,0 +1,277 @@
+use std::ffi::OsString;
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
+use std::thread::JoinHandle;
+
+use common::clock::Dot;
+use common::identity::NodeId;
+use common::key::Key;
+use common::ops::keys::{Put, Selection};
+use common::ops::reply;
+use common::ops::request::Call;
+use common::value::Value;
+use proptest::prelude::*;
+
+use super::*;
+use crate::client::Client;
+use crate::client::session::file::SessionFile;
+use crate::cmd::args::{self, Args};
+use crate::term::exit::Exit;
+
+fn seen(dots: &[(u64, u64)], revision: u64) -> Seen {
+    let dot = |(node, counter): &(u64, u64)| Dot { node: NodeId(*node), counter: *counter };
+    Seen { context: Context::of(dots.iter().map(dot).collect()), revision, ..Seen::default() }
+}
+
+fn any_seen() -> impl Strategy<Value = Seen> {
+    let dots = prop::collection::vec((0_u64..4, 1_u64..5), 0..6);
+    (dots.clone(), dots, 0_u64..5).prop_map(|(all, single, revision)| {
+        let mut seen = seen(&all, revision);
+        for (node, counter) in single {
+            seen.context.add(Dot { node: NodeId(node), counter });
+        }
+        seen
+    })
+}
+
+fn merged(one: &Seen, other: &Seen) -> Seen {
+    let mut both = one.clone();
+    both.merge(other);
+    both
+}
+
+/// Whether one has seen all that the other has.
+fn has(one: &Seen, other: &Seen) -> bool {
+    merged(one, other) == *one
+}
+
+proptest! {
+    /// In whatever order script branches merge, and however often: the same comes of it.
+    #[test]
+    fn a_merge_is_the_least_upper_bound(a in any_seen(), b in any_seen(), c in any_seen()) {
+        let both = merged(&a, &b);
+        prop_assert_eq!(&both, &merged(&b, &a));
+        prop_assert_eq!(merged(&both, &c), merged(&a, &merged(&b, &c)));
+        prop_assert_eq!(&merged(&a, &a), &a);
+        prop_assert!(has(&both, &a) && has(&both, &b));
+        prop_assert_eq!(has(&c, &both), has(&c, &a) && has(&c, &b));
+    }
+}
+
+/// A file of a directory of its own.
+fn fresh() -> (tempfile::TempDir, SessionFile, PathBuf) {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("session");
+    (dir, SessionFile::new(path.clone()), path)
+}
+
+fn entries(dir: &tempfile::TempDir) -> usize {
+    fs::read_dir(dir.path()).unwrap().count()
+}
+
+#[test]
+fn a_file_that_is_not_there_or_empty_has_seen_nothing() {
+    let (_dir, file, path) = fresh();
+    assert_eq!(file.load(), Ok(Seen::default()));
+    assert!(!path.exists());
+    fs::write(&path, "").unwrap();
+    assert_eq!(file.load(), Ok(Seen::default()));
+    file.add(&seen(&[(26, 5)], 7)).unwrap();
+    let line = "{\"version\":1,\"context\":\"000000000000001a:5\",\"revision\":7}\n";
+    assert_eq!(fs::read_to_string(&path).unwrap(), line);
+}
+
+/// C17: branches of a script that run side by side lose nothing, tear nothing, and leave nothing
+/// behind.
+#[test]
+fn writers_side_by_side_lose_nothing() {
+    const WRITERS: u64 = 8;
+    const ROUNDS: u64 = 50;
+    let (dir, file, _) = fresh();
+    let write = |node: u64| {
+        let file = file.clone();
+        std::thread::spawn(move || {
+            for round in 1..=ROUNDS {
+                file.add(&seen(&[(node, round)], node * ROUNDS + round)).unwrap();
+                // What was added is there at once, whatever the others do.
+                assert!(has(&file.load().unwrap(), &seen(&[(node, round)], 0)));
+            }
+        })
+    };
+    let writers: Vec<_> = (1..=WRITERS).map(write).collect();
+    writers.into_iter().for_each(|writer| writer.join().unwrap());
+    let all: Vec<_> = (1..=WRITERS).map(|node| (node, ROUNDS)).collect();
+    assert_eq!(file.load(), Ok(seen(&all, WRITERS * ROUNDS + ROUNDS)));
+    assert_eq!(entries(&dir), 1);
+}
+
+#[test]
+fn what_is_no_session_is_refused_and_left_as_it_is() {
+    let (_dir, file, path) = fresh();
+    for text in [
+        "alice\n",
+        "{}",
+        r#"{"version":2,"context":"","revision":1}"#,
+        r#"{"version":1,"context":"node1:5","revision":1}"#,
+        r#"{"version":1,"context":"","revision":-1}"#,
+        &" ".repeat(2 * 1024 * 1024),
+    ] {
+        fs::write(&path, text).unwrap();
+        for outcome in [file.load().map(drop), file.add(&seen(&[(1, 1)], 1))] {
+            assert_eq!(outcome.unwrap_err().exit(), Exit::BAD_DATA, "{text:.50}");
+        }
+        assert_eq!(fs::read_to_string(&path).unwrap(), text);
+    }
+    let directory = SessionFile::new(path.parent().unwrap().to_owned());
+    assert_eq!(directory.load().unwrap_err().exit(), Exit::BAD_DATA);
+    let device = SessionFile::new("/dev/null".into());
+    assert_eq!(device.load().unwrap_err().exit(), Exit::BAD_DATA);
+}
+
+/// What was seen in one cluster says nothing of another, which would be waited for in vain.
+#[test]
+fn a_session_belongs_to_one_cluster() {
+    let (_dir, file, _) = fresh();
+    let [one, other] = [7, 8].map(|id| Some(ClusterId(id)));
+    let bound = file.check(seen(&[], 7), one).unwrap();
+    file.add(&bound).unwrap();
+    assert_eq!(file.check(file.load().unwrap(), one), Ok(bound));
+    let problem = file.check(file.load().unwrap(), other).unwrap_err();
+    assert_eq!(problem.exit(), Exit::BAD_DATA);
+}
+
+#[test]
+fn what_can_not_be_written_is_refused_before_anything_is_asked() {
+    let (dir, _, _) = fresh();
+    let nowhere = SessionFile::new(dir.path().join("nowhere/session"));
+    assert_eq!(nowhere.load().unwrap_err().exit(), Exit::NO_OUTPUT);
+    assert_eq!(nowhere.add(&seen(&[], 1)).unwrap_err().exit(), Exit::NO_OUTPUT);
+}
+
+#[test]
+fn a_link_stays_one_and_the_file_keeps_its_mode() {
+    let (dir, target, path) = fresh();
+    fs::write(&path, "").unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+    let link = dir.path().join("link");
+    symlink("session", &link).unwrap();
+    SessionFile::new(link.clone()).add(&seen(&[], 7)).unwrap();
+    assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
+    assert_eq!(target.load(), Ok(seen(&[], 7)));
+    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o640);
+}
+
+fn key() -> Key {
+    Key::try_from("k").unwrap()
+}
+
+#[test]
+fn a_request_says_what_was_seen_unless_it_says_something_else() {
+    let session = seen(&[(26, 5)], 7);
+    let told = |mut request: Request| {
+        session.tell(&mut request);
+        request
+    };
+    let context = || Some(session.context.clone());
+    let put = |context| Request::Put(Put { context, ..Put::new(key(), Value::default()) });
+    assert_eq!(told(put(None)), put(context()));
+    let other = Some(seen(&[(1, 1)], 0).context);
+    assert_eq!(told(put(other.clone())), put(other));
+    let get = |read, context, min_revision| {
+        Request::Get(Get { read, context, min_revision, ..Get::new(key()) })
+    };
+    let (by_session, stale) = (Some(Read::Seen), Some(Read::Stale));
+    assert_eq!(told(get(None, None, None)), get(by_session, context(), Some(7)));
+    let asked = get(Some(Read::Session), None, None);
+    assert_eq!(told(asked), get(by_session, context(), Some(7)));
+    assert_eq!(told(get(stale, None, None)), get(stale, None, None));
+    let range =
+        Range { read: by_session, context: context(), min_revision: Some(7), ..Range::default() };
+    assert_eq!(told(Request::List(Range::default())), Request::List(range));
+    let mut of_old_node = get(None, None, None);
+    Seen { is_for_old_node: true, ..session.clone() }.tell(&mut of_old_node);
+    assert_eq!(of_old_node, get(Some(Read::Session), context(), Some(7)));
+    let mut first = put(None);
+    Seen::default().tell(&mut first);
+    assert_eq!(first, put(None));
+    let mut fenced = Request::Put(Put { previous: true, ..Put::new(key(), Value::default()) });
+    assert_eq!(told(fenced.clone()), fenced);
+    assert!(concerns(&mut fenced) && !concerns(&mut Request::Status));
+    assert!(concerns(&mut Request::delete(Selection::Key(key()))));
+}
+
+const HELLO: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"protocol":1,"version":"0.2.0","node":"n","cluster":null,"features":[],"limits":{"line_bytes":1,"nesting":1,"outstanding":1,"key_bytes":1,"value_bytes":1},"peer":null}}"#;
+
+/// A daemon that greets, gives these answers, and then the lines that it got.
+fn daemon(dir: &tempfile::TempDir, answers: Vec<&'static str>) -> JoinHandle<Vec<Request>> {
+    let listener = UnixListener::bind(dir.path().join("socket")).unwrap();
+    std::thread::spawn(move || {
+        let (mut answers, mut got) = (answers.into_iter(), Vec::new());
+        while answers.len() > 0 {
+            let (stream, _) = listener.accept().unwrap();
+            for line in BufReader::new(stream.try_clone().unwrap()).lines() {
+                let request = Call::parse(line.unwrap().as_bytes()).unwrap().request;
+                if request == Request::Hello {
+                    writeln!(&stream, "{HELLO}").unwrap();
+                    continue;
+                }
+                got.push(request);
+                let Some(answer) = answers.next() else { break };
+                writeln!(&stream, "{answer}").unwrap();
+                if answers.len() == 0 {
+                    break;
+                }
+            }
+        }
+        got
+    })
+}
+
+fn client(dir: &tempfile::TempDir) -> Client {
+    let path = |name: &str| dir.path().join(name).into_os_string().into_string().unwrap();
+    let words = ["distdbctl", "--socket", &path("socket"), "--session", &path("session"), "live"];
+    let Args { globals, .. } = args::parse(&words.map(OsString::from)).unwrap();
+    Client::new(&globals).unwrap()
+}
+
+/// Read-your-writes: a follower that answers a write may be behind it.
+#[test]
+fn the_revision_of_a_write_counts_and_that_of_other_modes_does_not() {
+    let (dir, file, _) = fresh();
+    let daemon = daemon(
+        &dir,
+        vec![
+            r#"{"ok":true,"header":{"node":"n","mode":"raft","term":2,"revision":4},"result":{"revision":9}}"#,
+            r#"{"ok":true,"header":{"node":"n","mode":"causal","revision":70},"result":{"revision":70,"acks":["n"],"context":"000000000000001a:5"}}"#,
+            r#"{"ok":true,"header":{"node":"n","mode":"broadcast","revision":80},"result":{"revision":80,"sent_to":1}}"#,
+            r#"{"ok":true,"header":{"node":"n","mode":"raft","term":2,"revision":9,"served":"session"},"result":{"found":false}}"#,
+        ],
+    );
+    let mut client = client(&dir);
+    for _ in 0..3 {
+        let _: reply::Written = client.ask(&Request::put(key(), Value::default())).unwrap();
+    }
+    assert_eq!(file.load(), Ok(seen(&[(26, 5)], 9)));
+    let _: reply::Get = client.ask(&Request::get(key(), None)).unwrap();
+    let got = daemon.join().unwrap();
+    let context = Some(seen(&[(26, 5)], 0).context);
+    let (read, min_revision) = (Some(Read::Seen), Some(9));
+    assert_eq!(got[0], Request::put(key(), Value::default()));
+    assert_eq!(got[3], Request::Get(Get { read, context, min_revision, ..Get::new(key()) }));
+}
+
+/// Who was told that a key is there must find it: the revision of a refusal counts.
+#[test]
+fn what_a_write_was_refused_by_is_seen() {
+    let (dir, file, _) = fresh();
+    let refused = r#"{"ok":false,"header":{"node":"n","mode":"raft","term":2,"revision":9},"error":{"code":"condition_failed","applied":"no","message":"m"}}"#;
+    let daemon = daemon(&dir, vec![refused]);
+    let put = client(&dir).ask::<reply::Written>(&Request::put(key(), Value::default()));
+    assert_eq!(put.unwrap_err().exit(), Exit::CONDITION_FAILED);
+    daemon.join().unwrap();
+    assert_eq!(file.load(), Ok(seen(&[], 9)));
+    assert_eq!(Seen::of(refused.as_bytes()), Ok(seen(&[], 9)));
+}

@@ -1,0 +1,376 @@
+//! How other tools read, write and delete keys.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+
+use crate::cmd::args::habits::line::Line;
+use crate::cmd::args::habits::{Translated, Untranslated, check, lacking};
+use crate::term::quoting::quoted;
+
+/// The flags with which version 2 of etcdctl means all keys in a directory.
+pub(super) const RECURSIVE: &[&str] = &["--recursive", "-r", "-R"];
+
+/// With one of these, two keys are surely meant as a range.
+const LIST_FLAGS: &[&str] =
+    &["--keys-only", "--count-only", "--print-value-only", "--limit", "--order", "--sort-by"];
+
+pub(super) fn get(line: &mut Line) -> Translated {
+    read_flags(line);
+    let is_prefix = line.prefix() | consul_keys(line) | directory(line);
+    let is_open = line.switch(&["--from-key"]);
+    match (line.operands.clone().as_slice(), is_prefix, is_open) {
+        ([] | [_], true, false) => {}
+        ([start], false, true) => range(line, start, None),
+        ([start, end], false, false) if !end.is_empty() => {
+            let has_habit = line.is_foreign() || line.has(LIST_FLAGS);
+            if !has_habit && !is_folder(start, end) {
+                line.suggest("get takes one key; to etcdctl, two keys are a range");
+            }
+            range(line, start, Some(end));
+        }
+        ([key], false, false) if line.has(&["--keys-only", "--count-only"]) => {
+            // No key has a character below the space, so this range has at most one key.
+            range(line, key, Some(&[key, OsStr::new(" ")].join(OsStr::new(""))));
+        }
+        ([_], false, false) => {
+            line.discard(&["--print-value-only", "--limit", "--order", "--sort-by"]);
+            if line.switch(&["-base64"]) {
+                line.set_output("raw");
+                line.append("| base64");
+                line.suggest("get has no -base64");
+            }
+            return Ok(());
+        }
+        _ => return Err(Untranslated::Unknown),
+    }
+    line.command = "list".into();
+    list_flags(line)
+}
+
+pub(super) fn list(line: &mut Line) -> Translated {
+    read_flags(line);
+    line.prefix();
+    // Version 2 prints only keys.
+    if (directory(line) | line.switch(&["-p"])) && !line.has(&["--keys", "--keys-only"]) {
+        line.add("--keys", None);
+    }
+    list_flags(line)
+}
+
+fn read_flags(line: &mut Line) {
+    line.switch(&["--quorum"]);
+    line.switch(&["--sort"]);
+    line.rename(&["-stale"], "--stale");
+    let read = match line.peek(&["--consistency"]).and_then(OsStr::to_str) {
+        Some("s") => Some("stale"),
+        Some("l") => Some("linearizable"),
+        Some(_) | None => None,
+    };
+    if let Some(read) = read {
+        line.discard(&["--consistency"]);
+        line.add("--read", Some(read.as_ref()));
+    }
+    discard_zero(line, "--rev");
+    if line.switch(&["-detailed"]) {
+        line.set_output("json");
+        line.suggest("revisions and leases are in the JSON output");
+    }
+}
+
+/// To etcdctl, zero is the same as no flag.
+pub(super) fn discard_zero(line: &mut Line, name: &str) {
+    if line.peek(&[name]).is_some_and(|value| value == "0") {
+        line.discard(&[name]);
+    }
+}
+
+/// Consul's `-keys` stops at the next separator, unless that is empty.
+fn consul_keys(line: &mut Line) -> bool {
+    let has_keys = line.switch(&["-keys"]);
+    if has_keys {
+        line.add("--keys", None);
+        if line.value(&["-separator"]).is_none_or(|separator| !separator.is_empty()) {
+            line.suggest("list prints the keys of all levels");
+        }
+    }
+    has_keys
+}
+
+/// Takes out `--recursive`, and makes the operand the prefix of what the directory contains.
+pub(super) fn directory(line: &mut Line) -> bool {
+    let is_recursive = line.switch(RECURSIVE);
+    let lacks_slash = |it: &&mut OsString| !it.is_empty() && !it.as_bytes().ends_with(b"/");
+    if let Some(name) = line.operands.first_mut().filter(lacks_slash).filter(|_| is_recursive) {
+        name.push("/");
+    }
+    is_recursive
+}
+
+/// Whether the range has exactly the keys below `start/`: 0 is the character after the slash.
+pub(super) fn is_folder(start: &OsStr, end: &OsStr) -> bool {
+    let name = start.as_bytes().strip_suffix(b"/");
+    name.is_some() && name == end.as_bytes().strip_suffix(b"0")
+}
+
+fn range(line: &mut Line, start: &OsStr, end: Option<&OsStr>) {
+    line.accept();
+    line.operands.clear();
+    for (name, key) in [("--start", Some(start)), ("--end", end)] {
+        if let Some(key) = key.filter(|key| !key.is_empty()) {
+            line.add(name, Some(key));
+        }
+    }
+}
+
+fn list_flags(line: &mut Line) -> Translated {
+    line.rename(&["--keys-only"], "--keys");
+    line.rename(&["--count-only"], "--count");
+    line.rename(&["--print-value-only"], "--values");
+    let mut upper = |name| line.value(&[name]).map(|it| it.to_string_lossy().to_uppercase());
+    let (target, order) = (upper("--sort-by"), upper("--order"));
+    let field = match target.as_deref() {
+        None | Some("" | "KEY") => "key",
+        Some("CREATE") => "create_revision",
+        Some("MODIFY") => "mod_revision",
+        Some("VALUE") => "value",
+        Some("VERSION") => "version",
+        Some(_) => return Err(Untranslated::Unknown),
+    };
+    match order.as_deref() {
+        _ if line.has(&["--count"]) => {}
+        None | Some("" | "ASCEND") if field == "key" => {}
+        None | Some("" | "ASCEND") => sort(line, &format!("sort_by(.{field})")),
+        Some("DESCEND") => sort(line, &format!("sort_by(.{field}) | reverse")),
+        Some(_) => return Err(Untranslated::Unknown),
+    }
+    Ok(())
+}
+
+/// The limit counts after the sorting.
+fn sort(line: &mut Line, order: &str) {
+    let limit = line.value(&["--limit"]).and_then(|limit| limit.to_str()?.parse::<u64>().ok());
+    let limit = limit.filter(|limit| *limit > 0).map(|limit| format!("[:{limit}]"));
+    let shown = match (line.discard(&["--keys"]), line.discard(&["--values"])) {
+        (true, _) => ".key",
+        (false, true) => ".value",
+        (false, false) => "[.key, .value] | @tsv",
+    };
+    line.set_output("json");
+    line.append(&format!("| jq -rs '{order} | .{}[] | {shown}'", limit.unwrap_or_default()));
+    line.suggest("list prints keys only in ascending order");
+}
+
+pub(super) fn put(line: &mut Line) -> Translated {
+    line.rename(&["--prev-kv"], "--previous");
+    conditions(line);
+    let Some(key) = line.operands.first().cloned() else { return Ok(()) };
+    if line.switch(&["--ignore-lease"]) | line.switch(&["--ignore-value"]) {
+        let get = line.another("get").with_operand(key).with_output("json");
+        return lacking(
+            "put always replaces both the value and the lease; pass VALUE and --lease ID again",
+            format!("to see them, use: {get}"),
+        );
+    }
+    if line.has(&["-acquire", "-release", "-session"]) {
+        let lock = line.another("lock").with_operand(key);
+        return lacking(
+            "locks are not keys in distdb, and need no session",
+            format!("to hold one until stdin ends, use: {lock}"),
+        );
+    }
+    if let Some(file) = line.value(&["--file"]).or_else(|| file_operand(line)) {
+        line.append(&format!("<{}", quoted(&file)));
+        line.suggest("put reads a file from stdin");
+    }
+    one_value(line);
+    Ok(())
+}
+
+/// The operand behind `-f`, which is a switch in other commands.
+fn file_operand(line: &mut Line) -> Option<OsString> {
+    (line.operands.len() == 2 && line.switch(&["-f"])).then(|| line.operands.remove(1))
+}
+
+/// `put KEY = VALUE`, or a value without its quotes.
+fn one_value(line: &mut Line) {
+    if line.operands.len() > 2 {
+        let words = line.operands.split_off(1);
+        let words = words.strip_prefix(&["=".into()]).unwrap_or(&words);
+        line.operands.push(words.join(OsStr::new(" ")));
+        line.suggest("put takes one key and one value");
+    }
+}
+
+fn conditions(line: &mut Line) {
+    line.rename_with_value(&["--swap-with-value"], "--if-value");
+    discard_zero(line, "--swap-with-index");
+    discard_zero(line, "--with-index");
+    if line.has(&["-modify-index"]) {
+        line.switch(&["-cas"]);
+    }
+    line.rename_with_value(
+        &["--swap-with-index", "--with-index", "-modify-index"],
+        "--if-revision",
+    );
+}
+
+pub(super) fn consul_put(line: &mut Line) -> Translated {
+    let file =
+        |value: &OsString| Some(OsStr::from_bytes(value.as_bytes().strip_prefix(b"@")?).into());
+    if let Some(file) = line.operands.get(1).and_then::<OsString, _>(file) {
+        line.operands.remove(1);
+        line.add("--file", Some(&file));
+    } else if line.operands.len() == 1 {
+        // Consul reads stdin only for `-`.
+        line.operands.push(OsString::new());
+    }
+    if line.has(&["-base64", "-flags"]) {
+        return lacking(
+            "put stores bytes as they are, without -base64 or -flags",
+            "to decode a value, pipe it through base64 -d into distdbctl put KEY",
+        );
+    }
+    put(line)
+}
+
+pub(super) fn set(line: &mut Line) -> Translated {
+    discard_zero(line, "--ttl");
+    put(line)
+}
+
+pub(super) fn make(line: &mut Line) -> Translated {
+    if !line.switch(&["--in-order"]) {
+        line.add("--if-absent", None);
+        return set(line);
+    }
+    let name = line.operands.first_mut().ok_or(Untranslated::Unknown)?;
+    *name = name.to_string_lossy().trim_matches('/').replace('/', "-").into();
+    line.command = "queue push".into();
+    line.suggest("values in the order of their creation are a queue in distdb");
+    Ok(())
+}
+
+pub(super) fn update(line: &mut Line) -> Translated {
+    line.add("--if-exists", None);
+    set(line)
+}
+
+pub(super) fn make_directory(line: &mut Line) -> Translated {
+    let name = line.operands.first().ok_or(Untranslated::Unknown)?.to_string_lossy();
+    let put = line.another("put").with_operand(format!("{}/KEY", name.trim_end_matches('/')));
+    lacking(
+        "distdb has no directories: a slash is part of a key like any other character",
+        format!("store a key at once, as in: {put} VALUE"),
+    )
+}
+
+/// The most commands in a suggestion: nobody would read a longer one.
+const KEYS_MAX: usize = 8;
+
+pub(super) fn delete(line: &mut Line) -> Translated {
+    line.rename(&["--prev-kv"], "--previous");
+    line.switch(&["--dir"]);
+    conditions(line);
+    let (is_directory, is_forced) = (directory(line), line.switch(&["-f"]));
+    if is_directory {
+        line.suggest("distdb has no directories; it deletes the keys with a prefix");
+    } else if is_forced {
+        line.suggest("delete has no -f, and exits with 1 if the key is missing");
+    }
+    let (is_prefix, is_open) = (line.prefix() | is_directory, line.switch(&["--from-key"]));
+    let value = line.value(&["--with-value"]);
+    // Some suggestions have the remaining flags in a second command, which is not checked later.
+    let mut one = line.clone();
+    one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
+    if line.is_foreign() || line.operands.len() > 1 {
+        check(&one).map_err(Untranslated::Lacking)?;
+    }
+    match (line.operands.clone().as_slice(), is_prefix, is_open) {
+        ([key], false, false) => return value.map_or(Ok(()), |it| delete_if_value(line, key, &it)),
+        _ if value.is_some() => return Err(Untranslated::Unknown),
+        ([all], true, false) | ([all], false, true) if all.is_empty() => {
+            line.operands.clear();
+            line.add("--all", None);
+            line.suggest("an empty prefix would delete every key");
+        }
+        ([prefix], true, false) => delete_prefix(line, prefix),
+        ([start, end], false, false) if is_folder(start, end) => {
+            line.suggest("delete takes a key or a prefix, not a range");
+            delete_prefix(line, start);
+        }
+        ([start], false, true) => delete_from(line, start),
+        ([first, others @ ..], false, false) if others.len() < KEYS_MAX => {
+            delete_each(line, first, others);
+        }
+        ([], false, false) if line.has(&["--all"]) => {}
+        _ => return Err(Untranslated::Unknown),
+    }
+    Ok(())
+}
+
+fn delete_prefix(line: &mut Line, prefix: &OsStr) {
+    line.operands.clear();
+    line.add("--prefix", Some(prefix));
+    if line.discard(&["--previous"]) {
+        let delete = format!("&& {line}");
+        line.become_another("list");
+        line.operands.push(prefix.into());
+        line.append(&delete);
+        line.suggest("delete prints the previous value only of a single key");
+    }
+}
+
+/// Two keys may be etcdctl's range. The suggestion deletes only the keys that were named.
+fn delete_each(line: &mut Line, first: &OsStr, others: &[OsString]) {
+    line.operands.clear();
+    let each = others.iter().map(|key| format!("; {}", line.clone().with_operand(key)));
+    line.append(&each.collect::<String>());
+    line.operands.push(first.into());
+    line.suggest("delete takes one key, or a prefix with --prefix");
+    if let [end] = others
+        && first < end.as_os_str()
+        && !line.is_renamed()
+    {
+        let mut list = line.another("list");
+        range(&mut list, first, Some(end));
+        line.suggest(format!("to etcdctl, two keys are a range, which {list} shows"));
+    }
+}
+
+fn delete_from(line: &mut Line, start: &OsStr) {
+    line.operands.clear();
+    let each = format!("| xargs -rd '\\n' -n 1 {line} --");
+    line.become_another("list");
+    range(line, start, None);
+    line.add("--keys", None);
+    line.set_output("raw");
+    line.append(&each);
+    line.suggest(
+        "delete takes one key or a prefix; for several keys, run it once for each. etcdctl \
+         would delete the whole range, which here takes a request for each key",
+    );
+}
+
+fn delete_if_value(line: &mut Line, key: &OsStr, value: &OsStr) -> Translated {
+    let (key, value) = key.to_str().zip(value.to_str()).ok_or(Untranslated::Unknown)?;
+    let [key, value] = [key, value].map(|it| it.replace('\\', r"\\").replace('"', r#"\""#));
+    line.become_another("txn");
+    line.operands.push(format!(r#"if "{key}" = "{value}" then delete "{key}" end"#).into());
+    line.suggest("delete can't compare a value, but a transaction can");
+    Ok(())
+}
+
+/// Ours takes elements out of a set.
+pub(super) fn remove(line: &mut Line) -> Translated {
+    if line.operands.len() != 1 {
+        return Ok(());
+    }
+    line.command = "delete".into();
+    line.suggest("remove needs the ELEMENT of a set, and delete removes a whole key");
+    delete(line)
+}
+
+pub(super) fn remove_directory(line: &mut Line) -> Translated {
+    line.suggest("distdb has no directories; delete removes a key, or with --prefix all below it");
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! The flags of `backup`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args as ClapArgs, Subcommand};
+use common::backup::directory::Keep;
+use distdb_input::duration;
+
+use crate::term::flags::Freshness;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Backup {
+    #[command(subcommand)]
+    pub(crate) look: Option<Look>,
+    /// Where to write it; default, or '-': stdout
+    pub(crate) file: Option<PathBuf>,
+    /// Keep running, and add all changes to this directory
+    #[arg(long, value_name = "DIR", conflicts_with = "file")]
+    pub(crate) follow: Option<PathBuf>,
+    /// With --follow: up to each AGE, keep the state as of each STEP
+    #[arg(long, value_name = "AGE:STEP,...", default_value = "24h:1h,30d:1d", requires = "follow", value_parser = keep)]
+    pub(crate) keep: Keep,
+    /// Leave out old values
+    #[arg(long)]
+    pub(crate) no_history: bool,
+    /// From a daemon of version 0.1, which can't list locks: keep this one; may be repeated
+    #[arg(long, value_name = "NAME", conflicts_with = "follow")]
+    pub(crate) lock: Vec<OsString>,
+    #[command(flatten)]
+    pub(crate) freshness: Freshness,
+}
+
+/// What people try behind `backup`, which takes it for the name of the file.
+pub(crate) const BACKUP_VERBS: &str = "list ls status restore save create now start help";
+
+/// A number alone is refused: backups would be deleted after as many seconds.
+fn keep(text: &str) -> Result<Keep, String> {
+    let plain = |part: &str| {
+        if part.trim().parse::<f64>().is_ok() {
+            return Err(format!("{part} needs a unit, as in 24h:1h,30d:1d"));
+        }
+        Ok(format!("{}ms", duration::read(part)?.as_millis()))
+    };
+    let span =
+        |span: &str| Ok(span.split(':').map(plain).collect::<Result<Vec<_>, _>>()?.join(":"));
+    let spans = text.split(',').map(span).collect::<Result<Vec<_>, String>>()?;
+    Ok(spans.join(",").parse::<Keep>()?)
+}
+
+// What is done with a backup that exists. A doc comment would replace the help of `backup`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Look {
+    /// Print what is in a backup, or which times a directory restores; exit 7 if it is damaged
+    Show {
+        /// A file, a directory of --follow, or '-' for stdin
+        path: PathBuf,
+        /// List the spans of time and their gaps, as on a terminal, instead of the full backups
+        #[arg(long)]
+        spans: bool,
+    },
+    /// Restore a backup in memory, and compare its hash; exit 7 if it is damaged
+    Verify {
+        /// A file, a directory of --follow, or '-' for stdin
+        path: PathBuf,
+    },
+}

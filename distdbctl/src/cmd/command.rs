@@ -1,0 +1,242 @@
+//! The table of commands. The flags of each are beside its code.
+//!
+//! With `defer`, clap builds only the flags of the command that is used. It would take the doc
+//! comment of a struct for the summary of its command, so these have none.
+
+use std::path::PathBuf;
+
+use clap::{Args as ClapArgs, Subcommand};
+use common::ops::metrics::Metrics;
+use common::ops::request::Request;
+
+use crate::cmd::access::{self, Access};
+use crate::cmd::ask::Ask;
+use crate::cmd::backup::flags::Backup;
+use crate::cmd::bundle::Debugging;
+use crate::cmd::call::Call;
+use crate::cmd::cluster;
+use crate::cmd::cluster::flags::{Explain, Health, Member, Mode, Sync, Upgrade, Wait};
+use crate::cmd::conflicts::{self, Conflicts};
+use crate::cmd::export::Export;
+use crate::cmd::fault::{self, Fault};
+use crate::cmd::history::{self, Compact, Diff, History, Revert};
+use crate::cmd::hold::flags::{Elect, Lock};
+use crate::cmd::import::flags::Import;
+use crate::cmd::kv::{self, Delete, Get, List, Put};
+use crate::cmd::leader::{self, Leader};
+use crate::cmd::lease::{self, Lease};
+use crate::cmd::merging::{self, Elements, Incr};
+use crate::cmd::once::Once;
+use crate::cmd::queue::flags::Queue;
+use crate::cmd::register::Register;
+use crate::cmd::render::Render;
+use crate::cmd::status::{self, StatusFlags};
+use crate::cmd::txn::{self, Txn};
+use crate::cmd::watch::flags::Watch;
+use crate::term::answer::{Said, Text};
+use crate::term::problem::Problem;
+use crate::tools::bench::flags::Bench;
+use crate::tools::check::flags::Check;
+use crate::tools::top::Top;
+use crate::tools::trace::Trace;
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+#[command(defer = true)]
+pub(crate) enum Command {
+    /// Store a value
+    Put(Put),
+    /// Print the value of a key
+    Get(Get),
+    /// Delete a key, or all keys with a prefix
+    #[command(visible_alias = "del")]
+    Delete(Delete),
+    /// Print keys and values
+    #[command(visible_alias = "ls")]
+    List(List),
+    /// Add to a number, and print the result
+    Incr(Incr),
+    /// Print the changes of a key
+    History(History),
+    /// Print the keys that differ between two revisions
+    Diff(Diff),
+    /// Restore an old value of a key
+    Revert(Revert),
+    /// Delete old history
+    Compact(Compact),
+    /// Do several operations as one, if a condition holds
+    Txn(Txn),
+    /// Let keys expire together unless they are renewed
+    #[command(subcommand)]
+    Lease(Lease),
+    /// Write a backup, once or continuously; or check one
+    Backup(Backup),
+    /// Print keys and values as JSON
+    Export(Export),
+    /// Store an export, also of etcd or Consul, or a .env or JSON file
+    Import(Import),
+    /// Add elements to a set (causal mode)
+    Add(Elements),
+    /// Remove elements from a set; exit 1 if it had none of them (causal mode)
+    Remove(Elements),
+    /// Show and resolve concurrent values (causal mode)
+    #[command(subcommand)]
+    Conflicts(Conflicts),
+    /// Print changes as they happen, or run a command for each
+    Watch(Watch),
+    /// Hold a lock while a command runs
+    Lock(Lock),
+    /// Take part in an election, and run a command while leading
+    Elect(Elect),
+    /// Print who leads an election, or holds a lock
+    Leader(Leader),
+    /// Run a job on one machine, once a period
+    Once(Once),
+    /// Hand out items to workers
+    #[command(subcommand)]
+    Queue(Queue),
+    /// Run a service, and list it while it is healthy
+    Register(Register),
+    /// Keep a file up to date with keys
+    Render(Render),
+    /// Wait for a key, a leader, or the members
+    Wait(Wait),
+    /// Is it all right? Start here
+    Status(StatusFlags),
+    /// What is the cluster doing right now?
+    Top(Top),
+    /// Who is in the cluster, and who votes?
+    Members,
+    /// How are this node's links to its peers?
+    Nodes,
+    /// Invite or remove members, move the leader, rotate keys
+    #[command(subcommand)]
+    Member(Member),
+    /// Choose which users may do what
+    #[command(subcommand)]
+    Access(Access),
+    /// Choose how the keys with a prefix are replicated
+    #[command(subcommand)]
+    Mode(Mode),
+    /// Finish an upgrade
+    #[command(subcommand)]
+    Upgrade(Upgrade),
+    /// Collect facts for a bug report
+    #[command(subcommand)]
+    Debug(Debugging),
+    /// Why do reads or writes fail, and what can I do?
+    Explain(Explain),
+    /// What has happened in the last seconds?
+    Trace(Trace),
+    /// For probes: does the daemon answer?
+    Live,
+    /// For probes: does this node serve clients?
+    Ready,
+    /// For alerts: are all members up, with disk space?
+    Health(Health),
+    /// For Prometheus: print the metrics of this node
+    Metrics,
+    /// Merge the keys of all peers into this node
+    #[command(visible_alias = "repair")]
+    Sync(Sync),
+    /// Send a raw request, and print the answer
+    Call(Call),
+    /// Run many commands over one connection
+    Batch(Batch),
+    /// Inject faults into a node's links, disk or clock
+    #[command(subcommand)]
+    Fault(Fault),
+    /// Test whether a live cluster keeps its promises
+    #[command(subcommand)]
+    Check(Check),
+    /// Measure throughput and latency
+    Bench(Bench),
+    /// Print a completion script
+    Completion {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Show a page of the manual
+    Help(Help),
+    /// Print the version
+    Version,
+    /// Connect stdin and stdout to the socket, for --host
+    #[command(hide = true)]
+    Bridge,
+    /// Print the keys or nodes that the last word may be, for the completion scripts
+    #[command(hide = true)]
+    Complete {
+        #[arg(last = true, required = true)]
+        words: Vec<String>,
+    },
+    /// Write the manual pages
+    #[command(hide = true)]
+    Man {
+        /// The directory that has man1, man7 and man8
+        directory: PathBuf,
+    },
+}
+
+// `help`, and what `-h` and `--help` stand for.
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Help {
+    /// A command or a guide; default: the list of all
+    pub(crate) topic: Vec<String>,
+    #[arg(skip)]
+    pub(crate) is_short: bool,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Batch {
+    /// The input file; default, or '-': stdin
+    #[arg(short, long)]
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl Command {
+    /// What it asks, if one request is all that it takes.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others take more, or ask no node")]
+    pub(crate) fn into_ask(self) -> Result<Ask, Problem> {
+        match self {
+            Self::Put(put) => kv::put(put),
+            Self::Get(get) => kv::get(get),
+            Self::Delete(delete) => kv::delete(delete),
+            Self::List(list) => kv::list(list),
+            Self::Incr(incr) => merging::incr(incr),
+            Self::Add(add) => merging::only(merging::add(&add)?),
+            Self::Remove(remove) => merging::only(merging::remove(&remove)?),
+            Self::Conflicts(Conflicts::List { prefix }) => conflicts::list(prefix.as_deref()),
+            Self::Conflicts(Conflicts::Show { key }) => conflicts::show(&key),
+            Self::Conflicts(Conflicts::Resolve(it)) if it.take.is_none() => conflicts::resolve(it),
+            Self::History(history) if history.limit.is_none() => history::history(&history.key),
+            Self::Diff(diff) => history::diff(diff),
+            Self::Compact(compact) => history::compact(&compact),
+            Self::Txn(txn) => txn::txn(txn),
+            Self::Lease(Lease::Grant { ttl, id, once }) => Ok(lease::grant(ttl, id).once(once)),
+            Self::Lease(Lease::Show { id }) => Ok(lease::show(id)),
+            Self::Lease(Lease::List) => Ok(lease::list()),
+            Self::Lease(Lease::Renew { id }) => Ok(lease::renew(id)),
+            Self::Lease(Lease::Revoke { id, once }) => Ok(lease::revoke(id).once(once)),
+            Self::Leader(leader) => leader::leader(&leader),
+            Self::Wait(wait) => cluster::wait(&wait),
+            Self::Status(status) if !status.all => Ok(status::status()),
+            Self::Members => Ok(status::members()),
+            Self::Nodes => Ok(status::nodes()),
+            Self::Member(member) => cluster::member(member),
+            Self::Access(it) => access::access(it),
+            Self::Mode(mode) => cluster::mode(mode),
+            Self::Upgrade(Upgrade::Finalize) => Ok(cluster::finalize()),
+            Self::Explain(explain) => cluster::explain(&explain),
+            Self::Live => Ok(cluster::check(Request::Live)),
+            Self::Ready => Ok(cluster::check(Request::Ready)),
+            Self::Health(health) => Ok(cluster::health(health.backup_within)),
+            Self::Metrics => Ok(Ask::new(Request::Metrics, |metrics: Metrics| {
+                Said::new(Text::plain(&metrics.text), metrics)
+            })),
+            Self::Sync(sync) => cluster::sync(&sync),
+            Self::Fault(fault) => fault::fault(fault),
+            _ => Err(Problem::usage("this command is not allowed in a batch")
+                .with_hint("see distdbctl batch --help")),
+        }
+    }
+}

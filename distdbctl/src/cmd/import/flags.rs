@@ -1,0 +1,52 @@
+//! The flags of `import`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args as ClapArgs, ValueEnum};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Import {
+    /// The input file; default, or '-': stdin
+    pub(crate) file: Option<PathBuf>,
+    /// What to do if a key exists
+    #[arg(long, value_enum, default_value_t = OnConflict::Fail)]
+    pub(crate) on_conflict: OnConflict,
+    /// Accept an export that is not whole, such as some of its lines
+    #[arg(long)]
+    pub(crate) partial: bool,
+    /// The format of the input; default: recognise it
+    #[arg(long, value_enum, value_name = "FORMAT", ignore_case = true)]
+    pub(crate) from: Option<Origin>,
+    /// Put this before each key, such as app/
+    #[arg(long)]
+    pub(crate) prefix: Option<OsString>,
+}
+
+/// The formats that `import` reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Origin {
+    /// The output of etcdctl get -w json
+    Etcd,
+    /// The output of consul kv export
+    Consul,
+    /// Lines of NAME=VALUE
+    #[value(alias = "dotenv")]
+    Env,
+    /// Objects with key and value, or flat ones; nothing is base64 but value_b64
+    #[value(alias = "ndjson")]
+    Json,
+    /// Objects in which each field is a key; nested ones are stored as JSON
+    Flat,
+}
+
+/// What `import` does with a key that exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum OnConflict {
+    /// Keep the existing value
+    Skip,
+    /// Replace it
+    Overwrite,
+    /// Stop with exit code 3, and name the key
+    Fail,
+}

@@ -1,0 +1,56 @@
+//! The flags of `queue`.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::{Args as ClapArgs, Subcommand};
+
+use crate::cmd::flags::Source;
+use crate::cmd::job_flags::name;
+use crate::term::arguments::ttl;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Queue {
+    /// Add an item at the end
+    Push(Push),
+    /// Run a command with the oldest free item on its stdin
+    Take(Take),
+    /// Print id, state, tries and value of each item
+    #[command(visible_alias = "ls")]
+    List {
+        /// The name of the queue
+        #[arg(value_parser = name)]
+        name: String,
+    },
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Push {
+    /// The name of the queue
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) source: Source,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Take {
+    /// The name of the queue
+    #[arg(value_parser = name)]
+    pub(crate) name: String,
+    /// Exit 1 instead of waiting if no item is free
+    #[arg(short = 'n', long)]
+    pub(crate) nonblock: bool,
+    /// Go on with the next item; with -n, until none is free
+    #[arg(long = "loop")]
+    pub(crate) repeats: bool,
+    /// Move an item to NAME.failed after this many tries
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) tries: u32,
+    /// The maximum time that a worker without contact keeps its item
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
+    pub(crate) ttl: Duration,
+    /// The command to run
+    #[arg(last = true, required = true, value_name = "CMD")]
+    pub(crate) command: Vec<OsString>,
+}

@@ -1,0 +1,7 @@
+//! Runs and guards users' commands, and waits for signals and timers.
+
+pub(crate) mod boottime;
+pub(crate) mod child;
+pub(crate) mod signals;
+pub(crate) mod stage;
+pub(crate) mod waiting;

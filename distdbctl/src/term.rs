@@ -1,0 +1,12 @@
+//! What a user types and sees: the flags that commands share, output, errors and exit codes.
+
+pub(crate) mod answer;
+pub(crate) mod arguments;
+pub(crate) mod escape;
+pub(crate) mod exit;
+pub(crate) mod flags;
+pub(crate) mod manual;
+pub(crate) mod output;
+pub(crate) mod problem;
+pub(crate) mod quoting;
+pub(crate) mod replacement;

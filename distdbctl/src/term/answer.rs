@@ -1,0 +1,145 @@
+//! What a command has to say, whichever way it is to be said.
+
+use common::ops::bytes::{self, Base64Bytes, TextBytes};
+use common::ops::reply::Item;
+use serde::Serialize;
+
+use crate::term::exit::Exit;
+use crate::term::problem::Problem;
+
+/// A table cell, or a dash if there is no value.
+pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {
+    cell.map_or("-".to_owned(), |cell| cell.to_string())
+}
+
+/// An answer. As JSON it is an object, as serde has it; as text it is what each type says.
+pub(crate) trait Answer: Object {
+    /// For people, and for scripts.
+    fn text(&self) -> Result<Text, Problem>;
+
+    /// An object, or several, a line each.
+    fn json(&self, lines: &mut Vec<u8>) {
+        self.object(lines);
+    }
+
+    /// What is to be said beside text.
+    fn note(&self, _is_verbose: bool) -> Option<String> {
+        None
+    }
+
+    fn exit(&self) -> Exit {
+        Exit::DONE
+    }
+}
+
+/// What serde can write.
+pub(crate) trait Object {
+    /// Appends it as a line of JSON.
+    fn object(&self, lines: &mut Vec<u8>);
+}
+
+impl<T: Serialize> Object for T {
+    fn object(&self, lines: &mut Vec<u8>) {
+        serde_json::to_writer(&mut *lines, self).expect("strings and numbers serialize");
+        lines.push(b'\n');
+    }
+}
+
+/// Text, before it is laid out. A batch has one line for all of it, and tells all.
+#[derive(Debug, Clone)]
+pub(crate) enum Text {
+    /// Lines of ours, as they are.
+    Plain(String),
+    /// Sentences, which are wrapped on a terminal.
+    Prose(String),
+    /// Lines that only `-v` shows.
+    Extra(String),
+    /// Bytes that somebody has stored, as they are.
+    Value(Vec<u8>),
+    /// The value before a write, if there was one, in place of what is told of others.
+    Previous(String, Option<Vec<u8>>),
+    /// Elements, a line each; where bytes count, the value that they make up.
+    Set(Vec<Vec<u8>>, Vec<u8>),
+    /// Lines of cells, in which is escaped what would end them.
+    Cells(Vec<Vec<Vec<u8>>>),
+    /// Rows below the names of their columns; for people with borders.
+    Table(&'static [&'static str], Vec<Vec<String>>),
+}
+
+impl Text {
+    pub(crate) const NOTHING: Self = Self::Cells(Vec::new());
+
+    pub(crate) fn plain(text: impl ToString) -> Self {
+        Self::Plain(text.to_string())
+    }
+
+    pub(crate) fn into_cells(self) -> Vec<Vec<u8>> {
+        match self {
+            Self::Plain(text) | Self::Prose(text) | Self::Extra(text) => vec![text.into_bytes()],
+            Self::Value(value) => vec![value],
+            Self::Previous(text, value) => [text.into_bytes()].into_iter().chain(value).collect(),
+            Self::Set(elements, _) => elements,
+            Self::Cells(lines) => lines.into_iter().flatten().collect(),
+            Self::Table(_, rows) => rows.into_iter().flatten().map(String::into_bytes).collect(),
+        }
+    }
+}
+
+/// The bytes that a node tells in one of two ways, if it does.
+pub(crate) fn value(
+    text: &Option<TextBytes>,
+    base64: &Option<Base64Bytes>,
+) -> Result<Option<Vec<u8>>, Problem> {
+    let value = bytes::join(text.clone(), base64.clone())?;
+    Ok(value.map(|value| value.as_bytes().to_vec()))
+}
+
+/// The value of an item.
+pub(crate) fn of(item: &Item) -> Result<Vec<u8>, Problem> {
+    value(&item.value, &item.value_b64).map(Option::unwrap_or_default)
+}
+
+/// An answer, or several of a kind, of which a text is told that is known already.
+#[derive(Debug, Serialize)]
+pub(crate) struct Said<R> {
+    replies: Vec<R>,
+    #[serde(skip)]
+    text: Text,
+    #[serde(skip)]
+    exit: Exit,
+}
+
+impl<R: Serialize> Said<R> {
+    pub(crate) fn new(text: Text, reply: R) -> Self {
+        Self::each(text, vec![reply])
+    }
+
+    /// As JSON, each has a line.
+    pub(crate) fn each(text: Text, replies: Vec<R>) -> Self {
+        Self { replies, text, exit: Exit::DONE }
+    }
+
+    /// The same, which is good news only if `is_well`.
+    pub(crate) fn if_well(self, is_well: bool) -> Self {
+        self.or(is_well, Exit::FOUND_SOMETHING)
+    }
+
+    /// The same, with that exit code unless `is_well`.
+    pub(crate) fn or(self, is_well: bool, exit: Exit) -> Self {
+        Self { exit: if is_well { self.exit } else { exit }, ..self }
+    }
+}
+
+impl<R: Serialize> Answer for Said<R> {
+    fn text(&self) -> Result<Text, Problem> {
+        Ok(self.text.clone())
+    }
+
+    fn json(&self, lines: &mut Vec<u8>) {
+        self.replies.iter().for_each(|reply| reply.object(lines));
+    }
+
+    fn exit(&self) -> Exit {
+        self.exit
+    }
+}

@@ -1,0 +1,128 @@
+//! The flags that all commands or all reads have.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::builder::{FalseyValueParser, NonEmptyStringValueParser};
+use clap::{Args as ClapArgs, ValueEnum};
+use common::ops::keys::Read;
+use serde::{Deserialize, Serialize};
+
+use crate::term::arguments::duration;
+
+// How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
+#[derive(Debug, Clone, Copy, Default, ClapArgs)]
+pub(crate) struct Freshness {
+    /// How fresh the answer must be
+    #[arg(long, value_enum, value_name = "HOW")]
+    read: Option<ReadLevel>,
+    /// What users of other stores try first.
+    #[arg(long, hide = true, conflicts_with = "read")]
+    stale: bool,
+}
+
+impl Freshness {
+    pub(crate) fn read(self) -> Option<Read> {
+        if self.stale { Some(Read::Stale) } else { self.read.map(Into::into) }
+    }
+}
+
+words! {
+    /// What `--read` takes.
+    ReadLevel: Read {
+        /// The latest state; the default in raft mode
+        Linearizable,
+        /// This node's copy, but not older than what the session has seen; the default with --session
+        Session,
+        /// This node's copy, even if it is old or the node is cut off
+        Stale,
+    }
+}
+
+/// The flags of all commands, before or after the command.
+#[derive(Debug, Clone, Default, ClapArgs)]
+pub(crate) struct Globals {
+    /// The daemon's control socket
+    #[arg(long, global = true, env = "DISTDB_SOCKET", value_name = "PATH")]
+    pub(crate) socket: Vec<OsString>,
+
+    /// The node's name; its socket is in the runtime directory
+    #[arg(long, global = true, env = "DISTDB_NODE", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) node: Vec<String>,
+
+    /// The directory with the sockets of the nodes
+    #[arg(long, global = true, env = "DISTDB_RUNTIME_DIR", value_name = "DIR")]
+    pub(crate) runtime_dir: Option<OsString>,
+
+    /// Use the node on another machine, over ssh
+    #[arg(short = 'H', long, global = true, env = "DISTDB_HOST", value_name = "[USER@]HOST", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) host: Option<String>,
+
+    /// Trust a socket that this user serves
+    #[arg(long, global = true, env = "DISTDB_DAEMON_USER", value_name = "USER")]
+    pub(crate) daemon_user: Option<String>,
+
+    /// Store in this file what was seen: later commands with it never see an older state
+    #[arg(long, global = true, env = "DISTDB_SESSION", value_name = "FILE")]
+    pub(crate) session: Option<OsString>,
+
+    /// How long to wait for an answer, including connecting and retries
+    #[arg(long, global = true, env = "DISTDB_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    pub(crate) timeout: Duration,
+    /// Whether somebody has said that, be it by the variable.
+    #[arg(skip)]
+    pub(crate) is_timeout_given: bool,
+
+    /// The format of stdout
+    #[arg(
+        short,
+        long,
+        global = true,
+        env = "DISTDB_OUTPUT",
+        value_name = "FORMAT",
+        value_enum,
+        default_value_t
+    )]
+    pub(crate) output: Format,
+
+    /// Print no messages on stderr; only the exit code counts
+    #[arg(short, long, global = true, env = "DISTDB_QUIET", value_parser = FalseyValueParser::new())]
+    pub(crate) quiet: bool,
+
+    /// Print more details
+    #[arg(short, long, global = true, env = "DISTDB_VERBOSE", value_parser = FalseyValueParser::new())]
+    pub(crate) verbose: bool,
+}
+
+/// What stdout looks like.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub(crate) enum Format {
+    /// Text, with tabs between columns
+    #[default]
+    Text,
+    /// One JSON object per line
+    Json,
+    /// The bytes of the value, unchanged
+    Raw,
+}
+
+/// Words of the command line for what `common` has a type of its own, told there in its own words.
+macro_rules! words {
+    ($(#[$about:meta])* $name:ident: $of:ty { $($(#[$help:meta])* $word:ident,)* }) => {
+        $(#[$about])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+        pub(crate) enum $name {
+            $($(#[$help])* $word,)*
+        }
+
+        impl From<$name> for $of {
+            fn from(word: $name) -> Self {
+                match word {
+                    $($name::$word => Self::$word,)*
+                }
+            }
+        }
+    };
+}
+
+pub(crate) use words;

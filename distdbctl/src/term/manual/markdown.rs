@@ -1,0 +1,101 @@
+//! The part of Markdown that the manual is written in. A paragraph, an item of a list and a row of
+//! a table are one line each; so reading it takes less code than driving a full parser would.
+
+/// A part of a page. Texts have marks within the line: see [`spans`].
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Block {
+    Heading(String),
+    Subheading(String),
+    Paragraph(String),
+    /// Labels and their texts. Tables are lists, too: these fit any width.
+    List(Vec<(String, String)>),
+    /// Lines that are shown as they are.
+    Code(Vec<String>),
+    /// Command lines, each wrapped by itself.
+    Synopsis(Vec<String>),
+}
+
+impl Block {
+    pub(crate) fn heading(text: &str) -> Self {
+        Self::Heading(text.to_owned())
+    }
+}
+
+/// `include` may replace a paragraph that is only a link; it is given the link's target.
+pub(crate) fn parse(text: &str, include: &dyn Fn(&str) -> Option<Vec<Block>>) -> Vec<Block> {
+    let (mut blocks, mut lines) = (Vec::new(), text.lines());
+    while let Some(line) = lines.next() {
+        let target = link(line).filter(|(_, _, rest)| rest.is_empty());
+        if let Some(included) = target.and_then(|(_, target, _)| include(target)) {
+            blocks.extend(included);
+        } else if let Some(heading) = line.strip_prefix("## ") {
+            blocks.push(Block::heading(heading));
+        } else if let Some(heading) = line.strip_prefix("### ") {
+            blocks.push(Block::Subheading(heading.to_owned()));
+        } else if line.starts_with("```") {
+            let code = lines.by_ref().take_while(|line| *line != "```");
+            blocks.push(Block::Code(code.map(str::to_owned).collect()));
+        } else if line.starts_with('|') {
+            let rows = lines.by_ref().skip(1).take_while(|line| !line.is_empty());
+            blocks.push(Block::List(rows.map(|it| row(line, it)).collect()));
+        } else if line.starts_with("- ") || line.starts_with("1. ") {
+            let items = [line].into_iter().chain(lines.by_ref().take_while(|it| !it.is_empty()));
+            let items = items.filter_map(|item| item.split_once(' '));
+            blocks.push(Block::List(items.map(|(mark, it)| (mark.into(), it.into())).collect()));
+        } else if !line.is_empty() && !line.starts_with("<!--") {
+            blocks.push(Block::Paragraph(line.to_owned()));
+        }
+    }
+    blocks
+}
+
+/// The first cell is the label. If there are several more, each is named by its column.
+fn row(header: &str, line: &str) -> (String, String) {
+    let cells = |line| str::trim_matches(line, '|').split('|').map(str::trim).collect::<Vec<_>>();
+    let (header, cells) = (cells(header), cells(line));
+    let named = header.iter().zip(&cells).skip(1).map(|(name, cell)| format!("{name}: {cell}."));
+    let text = if let [_, only] = cells[..] { vec![only.to_owned()] } else { named.collect() };
+    (cells[0].to_owned(), text.join(" "))
+}
+
+/// The pieces of a line, and whether each stands out: code, strong text and links do.
+pub(crate) fn spans(mut text: &str) -> Vec<(&str, bool)> {
+    let mut spans = Vec::new();
+    while let Some(at) = text.find(['`', '*', '[']) {
+        let (plain, marked) = text.split_at(at);
+        let between = |mark| marked.strip_prefix(mark)?.split_once(mark);
+        let found = between("`").or(between("**")).or(link(marked).map(|(it, _, rest)| (it, rest)));
+        let (inner, rest) = found.unwrap_or(marked.split_at(1));
+        spans.extend([(plain, false), (inner, found.is_some())]);
+        text = rest;
+    }
+    spans.push((text, false));
+    spans.retain(|(text, _)| !text.is_empty());
+    spans
+}
+
+/// Text and target of the link that `text` begins with, and what follows it.
+fn link(text: &str) -> Option<(&str, &str, &str)> {
+    let (inner, rest) = text.strip_prefix('[')?.split_once(']')?;
+    let (target, rest) = rest.strip_prefix('(')?.split_once(')')?;
+    Some((inner, target, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_without_its_partner_is_text() {
+        let shown =
+            |(text, is_bold)| if is_bold { format!("<{text}>") } else { String::from(text) };
+        let line = spans("`a*` **b** [c(7)](c.md) [KEY] '*'").into_iter().map(shown);
+        assert_eq!(line.collect::<String>(), "<a*> <b> <c(7)> [KEY] '*'");
+    }
+
+    #[test]
+    fn a_wide_table_names_its_columns_in_each_row() {
+        let blocks = parse("| | Reads | Writes |\n|---|---|---|\n| a | yes | no |\n", &|_| None);
+        assert_eq!(blocks, [Block::List(vec![("a".into(), "Reads: yes. Writes: no.".into())])]);
+    }
+}

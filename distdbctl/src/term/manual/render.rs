@@ -1,0 +1,143 @@
+//! Lays a page out: for a terminal, or as roff for `man`.
+
+use textwrap::core::display_width;
+use textwrap::{Options, WordSplitter};
+
+use crate::term::manual::Page;
+use crate::term::manual::markdown::{Block, spans};
+
+/// Longer lines are hard to read.
+const WIDTH_MAX: usize = 100;
+
+/// Leaves some room for the texts beside the longest labels.
+const WIDTH_MIN: usize = 40;
+
+/// A longer label stands above its text.
+const LABEL_MAX: usize = 22;
+
+/// Where the texts of a list begin.
+fn column(rows: &[(String, String)]) -> usize {
+    let width = |label| spans(label).iter().map(|(text, _)| display_width(text)).sum::<usize>();
+    let widths = rows.iter().map(|(label, _)| width(label));
+    let short: Vec<_> = widths.filter(|width| *width <= LABEL_MAX).collect();
+    match short.iter().max() {
+        Some(mark @ ..=2) => mark + 1,
+        Some(longest) if 2 * short.len() > rows.len() => (longest + 2).max(12),
+        Some(_) | None => 4,
+    }
+}
+
+/// Where text is shown.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Terminal {
+    pub(crate) width: usize,
+    /// Whether it may be bold.
+    pub(crate) is_styled: bool,
+}
+
+impl Terminal {
+    pub(crate) fn page(self, page: &Page) -> String {
+        let title = format!("`{}({})`: {}", page.name, page.section, page.summary);
+        format!("{}\n{}", self.fill(&title, "", 2), self.blocks(&page.blocks))
+    }
+
+    pub(crate) fn blocks(self, blocks: &[Block]) -> String {
+        let mut text = String::new();
+        for block in blocks {
+            let lines: String = match block {
+                Block::Heading(title) => self.fill(&format!("`{}`", title.to_uppercase()), "", 0),
+                Block::Subheading(title) => self.fill(&format!("`{title}`"), " ", 1),
+                Block::Paragraph(line) => self.fill(line, "  ", 2),
+                Block::List(rows) => rows.iter().map(|row| self.row(row, column(rows))).collect(),
+                Block::Code(lines) => lines.iter().map(|line| format!("    {line}\n")).collect(),
+                Block::Synopsis(lines) => lines.iter().map(|it| self.fill(it, "  ", 6)).collect(),
+            };
+            text += &lines;
+            if !lines.is_empty() && !matches!(block, Block::Heading(_) | Block::Subheading(_)) {
+                text.push('\n');
+            }
+        }
+        text.pop();
+        text
+    }
+
+    fn row(self, (label, text): &(String, String), column: usize) -> String {
+        let (label, column) = (self.fill(label, "  ", 2), column + 2);
+        let beside = label.trim_end();
+        match column.checked_sub(display_width(beside)) {
+            _ if text.is_empty() => label,
+            Some(gap @ 1..) => self.fill(text, &format!("{beside}{:gap$}", ""), column),
+            Some(0) | None => label + &self.fill(text, &" ".repeat(column), column),
+        }
+    }
+
+    /// Wraps a text. Its first line begins with `first`; the others are indented.
+    fn fill(self, text: &str, first: &str, indent: usize) -> String {
+        let styled = |(text, is_bold): (&str, bool)| match is_bold && self.is_styled {
+            true => format!("\x1b[1m{text}\x1b[0m"),
+            false => text.to_owned(),
+        };
+        let text: String = spans(text).into_iter().map(styled).collect();
+        let indent = " ".repeat(indent);
+        let options = Options::new(self.width.clamp(WIDTH_MIN, WIDTH_MAX))
+            .word_splitter(WordSplitter::NoHyphenation)
+            .initial_indent(first)
+            .subsequent_indent(&indent);
+        textwrap::fill(&text, options) + "\n"
+    }
+}
+
+/// The page for `man`.
+pub(crate) fn roff(page: &Page) -> String {
+    let Page { name, section, summary, blocks } = page;
+    let version = env!("CARGO_PKG_VERSION");
+    let mut text = format!(".TH {} {section} \"\" \"distdb {version}\"\n", name.to_uppercase());
+    // Neither hyphens nor stretched lines: flags and names must stay as one types them.
+    text += ".nr HY 0\n.nh\n.ds AD l\n.ad l\n";
+    text += &format!(".SH NAME\n{} \\- {}\n", escaped(name), escaped(summary));
+    for block in blocks {
+        text += &match block {
+            Block::Heading(title) => format!(".SH\n{}", line(&title.to_uppercase())),
+            Block::Subheading(title) => format!(".SS\n{}", line(title)),
+            Block::Paragraph(paragraph) => format!(".PP\n{}", line(paragraph)),
+            Block::Synopsis(lines) => format!(".PP\n{}", line(&lines.join("\n"))),
+            Block::List(rows) => {
+                let row = |(label, text): &(String, String)| {
+                    format!(".TP {}\n{}{}", column(rows), line(label), line(text))
+                };
+                rows.iter().map(row).collect()
+            }
+            Block::Code(lines) => {
+                let lines: String =
+                    lines.iter().map(|it| format!("\\&{}\n", escaped(it))).collect();
+                format!(".PP\n.RS 2\n.EX\n{lines}.EE\n.RE\n")
+            }
+        };
+    }
+    text
+}
+
+/// A line of text; `\&` keeps a dot at its start from being a request.
+fn line(text: &str) -> String {
+    let styled = |(text, is_bold)| match is_bold {
+        true => format!("\\fB{}\\fP", escaped(text)),
+        false => escaped(text),
+    };
+    let text: String = spans(text).into_iter().map(styled).collect();
+    format!("\\&{}\n", text.replace('\n', "\n.br\n\\&"))
+}
+
+/// Keeps roff from making typographic signs of what people copy into a shell.
+fn escaped(text: &str) -> String {
+    let sign = |sign: char| match sign {
+        '\\' => "\\e".to_owned(),
+        '-' => "\\-".to_owned(),
+        '\'' => "\\(aq".to_owned(),
+        '`' => "\\(ga".to_owned(),
+        '~' => "\\(ti".to_owned(),
+        '^' => "\\(ha".to_owned(),
+        ascii if ascii.is_ascii() => ascii.to_string(),
+        other => format!("\\[u{:04X}]", u32::from(other)),
+    };
+    text.chars().map(sign).collect()
+}

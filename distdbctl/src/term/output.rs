@@ -1,0 +1,287 @@
+//! The only place that prints. stdout has data and nothing else; messages go to stderr, one line
+//! each. Whatever reaches a terminal is made [`visible`] here, because anybody may have written a
+//! key or a value. Pipes and files get the bytes unchanged.
+
+use std::borrow::Cow;
+use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
+
+use common::identity::NodeName;
+use serde::{Deserialize, Serialize};
+
+use crate::term::answer::{Answer, Text};
+use crate::term::escape::{escape, visible};
+use crate::term::exit::Exit;
+use crate::term::flags::{Format, Globals};
+use crate::term::manual::markdown::Block;
+use crate::term::manual::render::Terminal;
+use crate::term::problem::{Code, OwnCode, Problem};
+
+/// What is written at once.
+const WRITE_BYTES: usize = 64 * 1024;
+
+/// What a command has to say.
+#[derive(Debug)]
+pub(crate) struct Output {
+    format: Format,
+    is_quiet: bool,
+    is_verbose: bool,
+    is_terminal: bool,
+    stdout: BufWriter<Stdout>,
+}
+
+/// How messages are said.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Voice {
+    format: Format,
+    is_quiet: bool,
+}
+
+impl Output {
+    /// That of a process that another of ours has started.
+    pub(crate) fn speaking(voice: Voice) -> Self {
+        let Voice { format, is_quiet } = voice;
+        Self::new(&Globals { output: format, quiet: is_quiet, ..Globals::default() })
+    }
+
+    pub(crate) fn voice(&self) -> Voice {
+        Voice { format: self.format, is_quiet: self.is_quiet }
+    }
+
+    pub(crate) fn new(globals: &Globals) -> Self {
+        Self {
+            format: globals.output,
+            is_quiet: globals.quiet,
+            is_verbose: globals.verbose,
+            is_terminal: io::stdout().is_terminal(),
+            stdout: BufWriter::with_capacity(WRITE_BYTES, io::stdout()),
+        }
+    }
+
+    pub(crate) fn format(&self) -> Format {
+        self.format
+    }
+
+    pub(crate) fn is_json(&self) -> bool {
+        self.format == Format::Json
+    }
+
+    pub(crate) fn is_verbose(&self) -> bool {
+        self.is_verbose
+    }
+
+    /// Whether somebody looks at stderr who may be shown how far things are.
+    pub(crate) fn has_spectator(&self) -> bool {
+        !self.is_quiet && !is_dumb() && io::stderr().is_terminal()
+    }
+
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.is_terminal
+    }
+
+    /// Whether stdout is text on a terminal.
+    pub(crate) fn is_for_people(&self) -> bool {
+        self.format == Format::Text && self.is_terminal
+    }
+
+    /// Bytes as they are, unless a terminal would obey them.
+    pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+        if self.is_terminal {
+            return self.styled(&visible(bytes));
+        }
+        self.stdout.write_all(bytes).map_err(|error| unwritable(&error))
+    }
+
+    /// Text with our own escape sequences. Any other text in it must be [`visible`] already.
+    pub(crate) fn styled(&mut self, text: &str) -> Result<(), Problem> {
+        self.stdout.write_all(text.as_bytes()).map_err(|error| unwritable(&error))
+    }
+
+    /// Like `bytes`, and a newline.
+    pub(crate) fn line(&mut self, bytes: &[u8]) -> Result<(), Problem> {
+        self.bytes(bytes)?;
+        self.bytes(b"\n")
+    }
+
+    /// A JSON object.
+    pub(crate) fn json(&mut self, object: &impl Serialize) -> Result<(), Problem> {
+        let line = serde_json::to_vec(object).expect("strings and numbers serialize");
+        self.line(&line)
+    }
+
+    /// A line of cells, escaped unless bytes are wanted as they are.
+    pub(crate) fn cells(&mut self, cells: &[impl AsRef<[u8]>]) -> Result<(), Problem> {
+        let mut line = Vec::new();
+        for (at, cell) in cells.iter().map(AsRef::as_ref).enumerate() {
+            if at > 0 {
+                line.push(b'\t');
+            }
+            match self.format {
+                Format::Raw => line.extend_from_slice(cell),
+                Format::Text | Format::Json => escape(cell, &mut line),
+            }
+        }
+        self.line(&line)
+    }
+
+    /// What a command has to say, in the way that is wanted; the exit code tells the same.
+    pub(crate) fn answer(&mut self, answer: &dyn Answer) -> Result<Exit, Problem> {
+        if self.format == Format::Json {
+            let mut lines = Vec::new();
+            answer.json(&mut lines);
+            return self.bytes(&lines).map(|()| answer.exit());
+        }
+        if let Some(note) = answer.note(self.is_verbose) {
+            self.note(&note);
+        }
+        match answer.text()? {
+            Text::Extra(_) if !self.is_verbose => {}
+            Text::Plain(text) if text.ends_with('\n') => self.bytes(text.as_bytes())?,
+            Text::Prose(text) if self.is_for_people() => {
+                let options =
+                    textwrap::Options::new(terminal().width).subsequent_indent("        ");
+                let text = visible(text.as_bytes());
+                let mut lines = text.lines().flat_map(|line| textwrap::wrap(line, &options));
+                lines.try_for_each(|line| self.line(line.as_bytes()))?;
+            }
+            Text::Plain(text) | Text::Prose(text) | Text::Extra(text) => {
+                self.line(text.as_bytes())?;
+            }
+            Text::Previous(_, None) => {}
+            Text::Value(value) | Text::Previous(_, Some(value)) | Text::Set(_, value)
+                if self.format == Format::Raw =>
+            {
+                self.bytes(&value)?;
+            }
+            Text::Value(value) | Text::Previous(_, Some(value)) => self.line(&value)?,
+            Text::Set(elements, _) => elements.iter().try_for_each(|it| self.cells(&[it]))?,
+            Text::Cells(lines) => lines.iter().try_for_each(|cells| self.cells(cells))?,
+            Text::Table(header, rows) => self.table(header, &rows)?,
+        }
+        Ok(answer.exit())
+    }
+
+    /// With borders on a terminal, else lines of cells, the first of which names them.
+    fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), Problem> {
+        if self.is_for_people() {
+            let width = terminal_size::terminal_size().map(|(width, _)| width.0);
+            // Escapes take room, so they come before the layout.
+            let shown = |cell: &String| visible(cell.replace('\n', r"\n").as_bytes()).into_owned();
+            let rows: Vec<_> = rows.iter().map(|row| row.iter().map(shown).collect()).collect();
+            return self.line(drawn(header, &rows, width).as_bytes());
+        }
+        self.cells(header)?;
+        rows.iter().try_for_each(|row| self.cells(row))
+    }
+
+    /// Lets readers have what was printed.
+    pub(crate) fn flush(&mut self) -> Result<(), Problem> {
+        self.stdout.flush().map_err(|error| unwritable(&error))
+    }
+
+    /// A message that does not change how the command ends.
+    pub(crate) fn note(&self, message: &str) {
+        if !self.is_quiet {
+            say(message);
+        }
+    }
+
+    /// Why the command failed.
+    pub(crate) fn fail(&mut self, problem: &Problem) -> Exit {
+        // What was found before the failure is still data; if it can't be printed, one reason
+        // is enough.
+        let _ = self.flush();
+        tell(&problem.with_warning(), self.is_json(), self.is_quiet);
+        problem.exit()
+    }
+}
+
+/// A table with borders. If the terminal is too narrow for it, each column becomes a line.
+fn drawn(header: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String {
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::UTF8_FULL_CONDENSED);
+    table.set_header(header).add_rows(rows);
+    let drawn = table.to_string();
+    let longest = drawn.lines().map(|line| line.chars().count()).max().unwrap_or(0);
+    let Some(width) = width.filter(|width| longest > usize::from(*width)) else { return drawn };
+    let column = |at: usize| {
+        let cells = rows.iter().map(move |row| row[at].as_str());
+        std::iter::once(header[at]).chain(cells)
+    };
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::UTF8_FULL_CONDENSED);
+    table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic).set_width(width);
+    table.set_header(column(0)).add_rows((1..header.len()).map(column));
+    table.to_string()
+}
+
+/// How help is laid out.
+pub(crate) fn terminal() -> Terminal {
+    let is_plain = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty()) || is_dumb();
+    let width = terminal_size::terminal_size().map(|(width, _)| width.0.into());
+    let width = width.or_else(|| std::env::var("COLUMNS").ok()?.parse().ok()).unwrap_or(80);
+    Terminal { width, is_styled: !is_plain && io::stdout().is_terminal() }
+}
+
+/// Whether the terminal can only print lines.
+pub(crate) fn is_dumb() -> bool {
+    std::env::var_os("TERM").is_none_or(|term| term == "dumb")
+}
+
+/// Prints help on stderr.
+pub(crate) fn complain(help: &[Block]) {
+    let mut terminal = terminal();
+    terminal.is_styled &= io::stderr().is_terminal();
+    write_styled_line(terminal.blocks(help).trim_end());
+}
+
+/// Prints a problem on stderr.
+pub(crate) fn tell(problem: &Problem, is_json: bool, is_quiet: bool) {
+    let is_expected = problem.code == Code::Own(OwnCode::ClosedPipe) && !problem.may_be_applied();
+    if is_quiet || is_expected {
+        return;
+    }
+    if is_json {
+        let object = serde_json::to_string(problem).expect("strings and numbers serialize");
+        write_line(&object);
+        return;
+    }
+    let acks = problem.acks.as_deref().map(acknowledged);
+    let parts = [Some(problem.message.clone()), acks, problem.hint.clone().map(String::from)];
+    say(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
+}
+
+/// Who has a write that not all have who should.
+fn acknowledged(nodes: &[NodeName]) -> String {
+    let nodes: Vec<_> = nodes.iter().map(NodeName::as_str).collect();
+    if nodes.is_empty() {
+        return "no node has acknowledged it".to_owned();
+    }
+    format!("acknowledged by {}", nodes.join(", "))
+}
+
+fn say(message: &str) {
+    let message = for_stderr(message);
+    // Control characters of a key or a path must not break the line.
+    let line: String = message.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
+    write_line(&format!("distdbctl: {line}"));
+}
+
+fn for_stderr(text: &str) -> Cow<'_, str> {
+    if io::stderr().is_terminal() { visible(text.as_bytes()) } else { text.into() }
+}
+
+fn write_line(line: &str) {
+    write_styled_line(&for_stderr(line));
+}
+
+/// `eprintln!` would panic where stderr is closed.
+fn write_styled_line(line: &str) {
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
+fn unwritable(error: &io::Error) -> Problem {
+    if error.kind() == io::ErrorKind::BrokenPipe {
+        return Problem::new(OwnCode::ClosedPipe, "stdout was closed");
+    }
+    Problem::new(OwnCode::Output, format!("can't write the output: {error}"))
+}

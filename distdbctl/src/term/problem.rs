@@ -1,0 +1,233 @@
+//! Why a command failed: what is said on stderr, and which exit code that is.
+
+use std::fmt;
+use std::num::NonZeroU64;
+
+use common::identity::NodeName;
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_input::variables::Variables;
+use serde::Serialize;
+
+use crate::term::exit::Exit;
+
+/// A command that failed. As JSON it is an error object like a node's.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct Problem {
+    pub(crate) code: Code,
+    /// Whether a write took effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) applied: Option<Applied>,
+    /// For a write with too few acknowledgements: the nodes that have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) acks: Option<Vec<NodeName>>,
+    /// For a causal write that took effect despite the failure: the client's new context.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) context: Option<Box<str>>,
+    /// In raft mode: the revision at which the node refused the request.
+    #[serde(skip)]
+    pub(crate) revision: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) floor: Option<NonZeroU64>,
+    /// One line for people.
+    pub(crate) message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retry_after_ms: Option<u64>,
+    /// What to do about it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hint: Option<Box<str>>,
+}
+
+/// A node's reason, or the client's own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Code {
+    Node(ErrorCode),
+    Own(OwnCode),
+}
+
+impl fmt::Display for Code {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node(code) => f.write_str(code.as_str()),
+            // All of these are spelled by serde, and lines of text rarely have one.
+            Self::Own(code) => code.serialize(f),
+        }
+    }
+}
+
+/// Errors that the client detects itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum OwnCode {
+    /// The command line is invalid.
+    Usage,
+    /// No daemon answers at the socket; one may later.
+    NoDaemon,
+    /// Other nodes exist, but there is no trace of the named one.
+    #[serde(rename = "no_daemon")]
+    UnknownNode,
+    /// The command does not say which daemon it is for; waiting would not help.
+    #[serde(rename = "no_daemon")]
+    Ambiguous,
+    /// The connection ended before the answer came.
+    Disconnected,
+    /// What `wait` waited for did not come.
+    #[serde(rename = "timeout")]
+    WaitedInVain,
+    /// Standard input or a file can't be read.
+    Input,
+    /// Standard output or a file can't be written.
+    Output,
+    /// A backup is damaged or cut off.
+    Damaged,
+    /// Stdout was closed. Silent, unless a write may have been applied.
+    ClosedPipe,
+    /// The node says something that this client does not understand.
+    Protocol,
+    /// A path can't be used.
+    Configuration,
+    /// Ctrl-C came first.
+    Interrupted,
+    /// The program of `watch` is there, but can't be run.
+    CannotRun,
+    /// The program of `watch` is not there.
+    CommandNotFound,
+}
+
+impl Problem {
+    pub(crate) fn new(code: OwnCode, message: impl Into<String>) -> Self {
+        let message = message.into();
+        let code = Code::Own(code);
+        let (applied, acks, context, floor) = Default::default();
+        let (revision, retry_after_ms, hint) = Default::default();
+        Self { code, applied, acks, context, revision, floor, message, retry_after_ms, hint }
+    }
+
+    pub(crate) fn usage(message: impl Into<String>) -> Self {
+        Self::new(OwnCode::Usage, message)
+    }
+
+    /// The system refuses a descriptor.
+    pub(crate) fn broken(errno: nix::Error, what: &str) -> Self {
+        let message = format!("can't set up {what}: {}", errno.desc());
+        Self::new(OwnCode::Configuration, message).with_hint("raise ulimit -n")
+    }
+
+    /// Whether it says that the lease of the request has ended.
+    pub(crate) fn is_lease_over(&self) -> bool {
+        matches!(self.code, Code::Node(ErrorCode::LeaseLost | ErrorCode::NotFound))
+    }
+
+    #[must_use]
+    pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into().into_boxed_str());
+        self
+    }
+
+    /// Adds the variables behind the flags and paths that the client's own message mentions.
+    #[must_use]
+    pub(crate) fn naming(mut self, variables: &Variables) -> Self {
+        use OwnCode::{Ambiguous, Configuration, Input, NoDaemon, Output, UnknownNode, Usage};
+        if let Code::Own(
+            Usage | NoDaemon | UnknownNode | Ambiguous | Configuration | Input | Output,
+        ) = self.code
+            && let Some(sources) = variables.sources(&self.message)
+        {
+            self.message += &format!(" ({sources})");
+        }
+        self
+    }
+
+    #[must_use]
+    pub(crate) fn applied(mut self, applied: Applied) -> Self {
+        self.applied = Some(applied);
+        self
+    }
+
+    /// Whether what was asked may have taken effect.
+    pub(crate) fn may_be_applied(&self) -> bool {
+        matches!(self.applied, Some(Applied::Yes | Applied::Unknown))
+    }
+
+    /// What the user must be told if the outcome is unknown. No message says it by itself.
+    pub(crate) fn warning(&self) -> Option<&'static str> {
+        (self.applied == Some(Applied::Unknown))
+            .then_some("it may have been applied; check before repeating")
+    }
+
+    /// The problem as it is printed: its hint starts with the warning, if there is one.
+    pub(crate) fn with_warning(&self) -> Self {
+        let parts: Vec<_> = self.warning().into_iter().chain(self.hint.as_deref()).collect();
+        Self { hint: (!parts.is_empty()).then(|| parts.join("; ").into()), ..self.clone() }
+    }
+
+    pub(crate) fn exit(&self) -> Exit {
+        let code = match self.code {
+            Code::Node(code) => return Exit::of(code, self.applied),
+            Code::Own(code) => code,
+        };
+        match code {
+            OwnCode::Usage => Exit::USAGE,
+            OwnCode::NoDaemon | OwnCode::Disconnected if self.may_be_applied() => {
+                Exit::OUTCOME_UNKNOWN
+            }
+            OwnCode::ClosedPipe if self.may_be_applied() => Exit::OUTCOME_UNKNOWN,
+            OwnCode::NoDaemon | OwnCode::UnknownNode | OwnCode::Ambiguous => Exit::NO_DAEMON,
+            OwnCode::Disconnected => Exit::UNAVAILABLE,
+            OwnCode::WaitedInVain => Exit::TIMED_OUT,
+            OwnCode::Input => Exit::NO_INPUT,
+            OwnCode::Damaged => Exit::FOUND_SOMETHING,
+            OwnCode::Output => Exit::NO_OUTPUT,
+            OwnCode::ClosedPipe => Exit::DONE,
+            OwnCode::Protocol => Exit::PROTOCOL,
+            OwnCode::Configuration => Exit::CONFIGURATION,
+            OwnCode::Interrupted => Exit::INTERRUPTED,
+            OwnCode::CannotRun => Exit::CANNOT_RUN,
+            OwnCode::CommandNotFound => Exit::COMMAND_NOT_FOUND,
+        }
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        let Failure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
+            failure;
+        let (code, context, revision) = (Code::Node(code), context.map(Into::into), 0);
+        Self { code, applied, acks, context, revision, floor, message, retry_after_ms, hint }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_object_of_a_node_comes_out_as_it_came() {
+        let failure = Failure::new(ErrorCode::NotReady, "it syncs").with_hint("wait synced");
+        let failure = Failure { acks: Some(vec!["node1".parse().unwrap()]), ..failure };
+        let json = serde_json::to_string(&failure).unwrap();
+        assert_eq!(serde_json::to_string(&Problem::from(failure)).unwrap(), json);
+    }
+
+    #[test]
+    fn only_an_unknown_outcome_gets_the_warning() {
+        let late = Problem::from(Failure::new(ErrorCode::Timeout, "late").with_hint("see why"));
+        let hint = |applied| late.clone().applied(applied).with_warning().hint.unwrap();
+        let warned = "it may have been applied; check before repeating; see why";
+        assert_eq!(&*hint(Applied::Unknown), warned);
+        assert_eq!(&*hint(Applied::Yes), "see why");
+        assert_eq!(&*hint(Applied::No), "see why");
+    }
+
+    #[test]
+    fn a_connection_lost_after_a_write_leaves_its_outcome_unknown() {
+        for (code, exit) in
+            [(OwnCode::Disconnected, Exit::UNAVAILABLE), (OwnCode::NoDaemon, Exit::NO_DAEMON)]
+        {
+            let lost = Problem::new(code, "gone");
+            assert_eq!(lost.exit(), exit);
+            assert_eq!(lost.applied(Applied::Unknown).exit(), Exit::OUTCOME_UNKNOWN);
+        }
+    }
+}

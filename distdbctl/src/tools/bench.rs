@@ -1,0 +1,123 @@
+//! `bench`: a closed-loop load generator. Each client has one request outstanding; the next
+//! follows the answer. One thread serves all clients, because the daemons under test share the
+//! processors with it.
+
+mod client;
+mod engine;
+mod fanout;
+pub(crate) mod flags;
+mod load;
+mod report;
+mod tally;
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use common::ops::failure::Applied;
+use common::ops::keys::Selection;
+use common::ops::reply;
+use common::ops::request::Request;
+use common::time::millis;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use serde::Serialize;
+
+use crate::client::{Client, sockets};
+use crate::term::answer::{Said, Text};
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+use crate::tools::bench::engine::{Engine, Limits};
+use crate::tools::bench::flags::{Bench, Operation};
+use crate::tools::bench::load::Load;
+use crate::tools::bench::report::Report;
+use crate::tools::bench::tally::Tally;
+
+/// The minimum number of clients that store the keys first, and delete them afterwards: who
+/// measures one client has not asked to wait for it.
+const HELPERS: usize = 64;
+
+pub(crate) fn bench(
+    globals: &Globals,
+    bench: &Bench,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let sockets = sockets::several(globals)?;
+    let nodes = sockets.len();
+    if bench.op == Operation::Watch {
+        let report = fanout::run(bench, &sockets, globals.timeout)?;
+        if !bench.keep {
+            let mut client = Client::at(&sockets[0], globals.timeout);
+            let selection = Selection::Key(fanout::watched(bench));
+            let _: reply::Delete = client.ask(&Request::delete(selection))?;
+        }
+        return print(&report, output).map(|()| Exit::DONE);
+    }
+    let clients = usize::from(bench.clients);
+    let mut engine = Engine::connect(sockets, clients, globals.timeout)?;
+    let mut limits = Limits { end: None, timeout: globals.timeout, applied: Applied::Unknown };
+    let helpers =
+        || Engine::connect(sockets::several(globals)?, clients.max(HELPERS), globals.timeout);
+    if bench.op != Operation::Put {
+        let tally = helpers().as_mut().unwrap_or(&mut engine).run(
+            &mut Load::fill(bench),
+            &limits,
+            |_, _| (),
+        )?;
+        if let Some(problem) = refused(&tally) {
+            return Err(problem);
+        }
+        limits.applied = Applied::No;
+    }
+    let started = Instant::now();
+    limits.end = Some(started + bench.duration);
+    let progress = progress(bench.duration, output);
+    let tally = engine.run(&mut Load::random(bench), &limits, |now, answers| {
+        show(&progress, now.duration_since(started), answers);
+    });
+    progress.finish_and_clear();
+    let tally = tally?;
+    let report = Report::new(bench, nodes, &tally);
+    print(&report, output)?;
+    if !bench.keep {
+        limits.end = None;
+        let mut engine = helpers().unwrap_or(engine); // Not all nodes may be there by now.
+        let cleared = engine.run(&mut Load::clear(bench), &limits, |_, _| ())?;
+        if let Some(problem) = refused(&cleared) {
+            output.note(&format!("could not delete all benchmark keys: {}", problem.message));
+        }
+    }
+    match refused(&tally) {
+        Some(problem) if tally.successes == 0 => return Err(problem),
+        Some(problem) => output.note(&problem.message),
+        None => {}
+    }
+    Ok(Exit::DONE)
+}
+
+fn print(report: &(impl Serialize + fmt::Display), output: &mut Output) -> Result<(), Problem> {
+    output.answer(&Said::new(Text::plain(report), report)).map(drop)
+}
+
+/// The error for a run with failed requests, based on the first of them.
+fn refused(tally: &Tally) -> Option<Problem> {
+    let problem = tally.first_failure.clone()?;
+    let message = format!("{} requests failed; first error: {problem}", tally.failed());
+    Some(Problem { message, ..problem })
+}
+
+fn progress(duration: Duration, output: &Output) -> ProgressBar {
+    if !output.has_spectator() {
+        return ProgressBar::hidden();
+    }
+    let bar = ProgressBar::with_draw_target(Some(millis(duration)), ProgressDrawTarget::stderr());
+    let style = ProgressStyle::with_template("{bar:40} {msg}");
+    bar.with_style(style.expect("the template is well-formed"))
+}
+
+fn show(progress: &ProgressBar, elapsed: Duration, answers: u64) {
+    if !progress.is_hidden() {
+        progress.set_position(millis(elapsed));
+        progress.set_message(format!("{:.0}/s", report::per_second(answers, elapsed)));
+    }
+}

@@ -1,0 +1,247 @@
+//! Sessions in causal mode: no cause is missing where its effect is seen, on whichever node.
+//!
+//! Each client is a session that moves from node to node. It reads a key, then overwrites or
+//! deletes exactly the values it saw. So the history alone shows what happened before what, without
+//! trusting the nodes' clocks. `judge` checks the reads against that order.
+
+mod judge;
+
+use std::time::{Duration, Instant};
+
+use common::clock::context::Context;
+use common::key::Key;
+use common::modes::{Mode, Resolver, Rule};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{self, Read, Selection};
+use common::ops::reply::{self, Delete, Get};
+use common::ops::request::Request;
+
+use crate::term::problem::Problem;
+use crate::tools::check::converge::{self, State};
+use crate::tools::check::diagram::{Shown, ms};
+use crate::tools::check::nodes::{Asked, Wire};
+use crate::tools::check::report::{Counts, Findings, Verdict, Violation};
+use crate::tools::check::run::{self, Gathered, Run, below};
+
+use judge::Judge;
+
+/// The percentages of reads and of overwrites; the rest are deletions.
+const GETS: usize = 50;
+const PUTS: usize = 42;
+
+/// The interval for polling the nodes.
+const LOOK: Duration = Duration::from_millis(100);
+
+pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
+    run.require(Mode::Causal)?;
+    if run.rule != Rule::Causal(Resolver::Siblings) {
+        let message = format!("{} has a resolver that hides concurrent values", run.prefix);
+        let hint = "use a prefix with --resolver siblings; see distdbctl mode list";
+        let failure = Failure::new(ErrorCode::ModeMismatch, message);
+        return Err(Problem::from(failure).with_hint(hint));
+    }
+    let began = Instant::now();
+    let Gathered { counts, noted: events, made, ran } = run.gather(|number, pace| {
+        let mut session = Session::new(run, number, began);
+        while pace.next() {
+            session.operate();
+        }
+        (session.counts, session.events)
+    });
+    let settled = run.settle(&made);
+    let last = settled.and_then(|()| last_state(run, &run.spared(&made)));
+    let (began, names) = (Instant::now(), run.names());
+    let judged = Judge::of(&names, events).and_then(|judge| match &last {
+        Ok(Last::One(state)) => judge.judge_last(state),
+        Ok(Last::Different(violation)) => Err(violation.clone()),
+        Err(_) => Ok(()),
+    });
+    let verdict = match (judged, last) {
+        (Err(violation), _) => Verdict::Violation(violation),
+        (Ok(()), Err(why)) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
+        (Ok(()), Ok(_)) => Verdict::Pass,
+    };
+    let verdict = verdict.given(counts);
+    Ok(Findings { counts, made, ran, judged: began.elapsed(), verdict })
+}
+
+/// What the nodes hold once all is quiet.
+enum Last {
+    One(State),
+    Different(Violation),
+}
+
+fn last_state(run: &Run, nodes: &[usize]) -> Result<Last, String> {
+    let deadline = Instant::now() + run.patience;
+    let mut wire = run.wire();
+    loop {
+        let states = nodes.iter().map(|node| converge::state(&mut wire, *node, &run.prefix));
+        let states = states.collect::<Option<Vec<State>>>();
+        let is_late = Instant::now() >= deadline;
+        match states {
+            Some(mut states) if states.windows(2).all(|pair| pair[0] == pair[1]) => {
+                return Ok(Last::One(states.swap_remove(0)));
+            }
+            Some(states) if is_late => {
+                return Ok(Last::Different(converge::difference(run, nodes, &states)));
+            }
+            None if is_late => return Err("could not read the keys of a node".to_owned()),
+            Some(_) | None => {}
+        }
+        if run.stop.look(LOOK) {
+            return Err("interrupted".to_owned());
+        }
+    }
+}
+
+/// What a session did or saw.
+#[derive(Debug, Clone)]
+struct Event {
+    client: usize,
+    node: usize,
+    key: Key,
+    invoked: Duration,
+    /// None where nobody knows whether it took effect.
+    returned: Option<Duration>,
+    deed: Deed,
+}
+
+#[derive(Debug, Clone)]
+enum Deed {
+    /// All concurrent values.
+    Read(Vec<String>),
+    /// A write that replaces the values in `seen`; `None` deletes them.
+    Write { value: Option<String>, seen: Vec<String> },
+}
+
+impl Event {
+    fn shown(&self, names: &[String], contradicts: bool) -> Shown {
+        let (asked, result) = match &self.deed {
+            Deed::Read(values) if values.is_empty() => ("get".to_owned(), "nothing".to_owned()),
+            Deed::Read(values) => ("get".to_owned(), values.join(" | ")),
+            Deed::Write { value: None, .. } => ("delete".to_owned(), "removed".to_owned()),
+            Deed::Write { value: Some(value), .. } => (format!("put {value}"), "stored".to_owned()),
+        };
+        let key = self.key.as_str();
+        // All keys of a run begin alike.
+        let own = key.rsplit_once('/').map_or(key, |(_, own)| own);
+        Shown {
+            client: self.client,
+            node: names[self.node].clone(),
+            key: key.to_owned(),
+            asked: format!("{own}: {asked}"),
+            invoked_ms: ms(self.invoked),
+            returned_ms: self.returned.map(ms),
+            result: if self.returned.is_some() { result } else { "no answer".to_owned() },
+            contradicts,
+        }
+    }
+}
+
+struct Session<'a> {
+    run: &'a Run,
+    wire: Wire,
+    number: usize,
+    began: Instant,
+    /// What it has seen.
+    context: Context,
+    writes: u64,
+    counts: Counts,
+    events: Vec<Event>,
+}
+
+impl<'a> Session<'a> {
+    fn new(run: &'a Run, number: usize, began: Instant) -> Self {
+        let (context, counts, events) = Default::default();
+        Self { run, wire: run.wire(), number, began, context, writes: 0, counts, events }
+    }
+
+    fn operate(&mut self) {
+        let (node, key) = (below(self.run.nodes.len()), below(self.run.keys.len()));
+        let key = self.run.keys[key].clone();
+        let dice = below(100);
+        let Some((values, context)) = self.read(node, &key) else { return };
+        if dice < GETS {
+            return;
+        }
+        if dice < GETS + PUTS || values.is_empty() {
+            let value = format!("{}.{}", self.number, self.writes);
+            let put = keys::Put::new(key.clone(), run::value(&value));
+            let request = Request::Put(keys::Put { context: Some(context), ..put });
+            let deed = Deed::Write { value: Some(value), seen: values };
+            self.write::<reply::Written>(node, key, request, deed, |put| put.context);
+        } else {
+            let delete = keys::Delete::new(Selection::Key(key.clone()));
+            let request = Request::Delete(keys::Delete { context: Some(context), ..delete });
+            let deed = Deed::Write { value: None, seen: values };
+            self.write::<Delete>(node, key, request, deed, |delete| delete.written.context);
+        }
+    }
+
+    fn read(&mut self, node: usize, key: &Key) -> Option<(Vec<String>, Context)> {
+        let request = Request::Get(keys::Get {
+            read: Some(Read::Session),
+            context: Some(self.context.clone()).filter(|context| !context.is_empty()),
+            ..keys::Get::new(key.clone())
+        });
+        let invoked = self.began.elapsed();
+        let Some(get) = self.wire.ask::<Get>(node, request).answered() else {
+            self.counts.refused += 1;
+            run::pause();
+            return None;
+        };
+        let returned = Some(self.began.elapsed());
+        self.counts.answered += 1;
+        let values = values_of(&get);
+        let context = self.see(get.context);
+        let deed = Deed::Read(values.clone());
+        let (client, key) = (self.number, key.clone());
+        self.events.push(Event { client, node, key, invoked, returned, deed });
+        Some((values, context))
+    }
+
+    fn write<R: serde::de::DeserializeOwned>(
+        &mut self,
+        node: usize,
+        key: Key,
+        request: Request,
+        deed: Deed,
+        context: impl FnOnce(R) -> Option<String>,
+    ) {
+        let (client, invoked) = (self.number, self.began.elapsed());
+        let returned = match self.wire.ask::<R>(node, request) {
+            Asked::Answered(_, result) => {
+                self.see(context(result));
+                self.counts.answered += 1;
+                Some(self.began.elapsed())
+            }
+            Asked::Unknown => {
+                self.counts.unknown += 1;
+                None
+            }
+            Asked::Refused(_) => {
+                self.counts.refused += 1;
+                return run::pause();
+            }
+        };
+        self.writes += 1;
+        self.events.push(Event { client, node, key, invoked, returned, deed });
+    }
+
+    /// Adds a context to what the session has seen.
+    fn see(&mut self, context: Option<String>) -> Context {
+        let context: Context = context.unwrap_or_default().parse().unwrap_or_default();
+        self.context.merge(&context);
+        context
+    }
+}
+
+/// All concurrent values of a key.
+fn values_of(get: &Get) -> Vec<String> {
+    let text = |value: &common::ops::bytes::TextBytes| value.as_str().to_owned();
+    if get.siblings.is_empty() {
+        let value = get.item.as_ref().and_then(|item| item.value.as_ref());
+        return value.map(text).into_iter().collect();
+    }
+    get.siblings.iter().filter_map(|sibling| sibling.value.as_ref().map(text)).collect()
+}

@@ -1,0 +1,188 @@
+//! Checks that all nodes converge once clients have stopped and faults are healed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::keys::{Range, Read};
+use common::ops::reply::{Get, List};
+use common::ops::request::Request;
+use common::ops::status::Status;
+use serde_json::Value;
+
+use crate::tools::check::nodes::Wire;
+use crate::tools::check::report::{Findings, Verdict, Violation};
+use crate::tools::check::run::{Gathered, Run};
+use crate::tools::check::writer::{self, Write};
+
+/// The interval for polling the nodes.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// After this long without a change, we assume that nobody else is writing.
+const QUIET: Duration = Duration::from_secs(1);
+
+pub(super) fn check(run: &Run) -> Findings {
+    let Gathered { counts, noted, made, ran } = writer::write(run);
+    let settled = run.settle(&made);
+    let began = Instant::now();
+    let verdict = match settled {
+        Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
+        Ok(()) => judge(run, &run.spared(&made), &values_put(noted)).given(counts),
+    };
+    Findings { counts, made, ran, judged: began.elapsed(), verdict }
+}
+
+/// What may be there: each value that was not refused, of each key.
+type Written = BTreeSet<(Key, String)>;
+
+fn values_put(writes: Vec<Write>) -> Written {
+    writes.into_iter().filter_map(|write| Some((write.key, write.value?))).collect()
+}
+
+/// What a node holds below the prefix.
+pub(super) type State = BTreeMap<Key, Value>;
+
+fn judge(run: &Run, nodes: &[usize], written: &Written) -> Verdict {
+    let deadline = Instant::now() + run.patience;
+    let mut wire = run.wire();
+    let mut quiet = Quiet::default();
+    loop {
+        let states: Option<Vec<State>> =
+            nodes.iter().map(|node| state(&mut wire, *node, &run.prefix)).collect();
+        let Some(states) = states else {
+            if Instant::now() >= deadline || run.stop.look(LOOK) {
+                return Verdict::Inconclusive("could not read the keys of a node".to_owned());
+            }
+            continue;
+        };
+        let is_one = states.windows(2).all(|pair| pair[0] == pair[1]);
+        let hashes = hashes(&mut wire, nodes);
+        let has_one_hash = hashes.windows(2).all(|pair| pair[0] == pair[1]);
+        if is_one && (has_one_hash || quiet.is_never()) {
+            return invented(&states[0], written).map_or(Verdict::Pass, Verdict::Violation);
+        }
+        quiet.see(&hashes);
+        if is_one && quiet.lasts() {
+            return Verdict::Violation(other_keys(run, nodes, &hashes));
+        }
+        if Instant::now() >= deadline {
+            return Verdict::Violation(difference(run, nodes, &states));
+        }
+        if run.stop.look(LOOK) {
+            return Verdict::Inconclusive("interrupted".to_owned());
+        }
+    }
+}
+
+/// Whether the whole states of the nodes stay as they are.
+#[derive(Debug, Default)]
+struct Quiet {
+    hashes: Vec<String>,
+    since: Option<Instant>,
+    changes: u32,
+}
+
+/// This many changes after our clients have finished mean that somebody else is writing.
+const CHANGES_MAX: u32 = 20;
+
+impl Quiet {
+    fn see(&mut self, hashes: &[String]) {
+        if self.hashes != hashes {
+            self.hashes = hashes.to_vec();
+            self.since = Some(Instant::now());
+            self.changes += 1;
+        }
+    }
+
+    fn lasts(&self) -> bool {
+        self.since.is_some_and(|since| since.elapsed() >= QUIET)
+    }
+
+    fn is_never(&self) -> bool {
+        self.changes > CHANGES_MAX
+    }
+}
+
+fn hashes(wire: &mut Wire, nodes: &[usize]) -> Vec<String> {
+    let mut hash = |node: &usize| {
+        let status: Option<Status> = wire.ask(*node, Request::Status).answered();
+        status.map(|status| status.state_hash).unwrap_or_default()
+    };
+    nodes.iter().map(&mut hash).collect()
+}
+
+/// All that a node itself holds below a prefix; none if it does not say.
+pub(super) fn state(wire: &mut Wire, node: usize, prefix: &str) -> Option<State> {
+    let read = Some(Read::Stale);
+    let range = Range { prefix: prefix.to_owned(), keys_only: true, read, ..Range::default() };
+    let list: List = wire.ask(node, Request::List(range)).answered()?;
+    let keys = list.items.into_iter().map(|item| item.key);
+    keys.map(|key| {
+        let get: Get = wire.ask(node, Request::get(key.clone(), read)).answered()?;
+        Some((key, comparable(&get)))
+    })
+    .collect()
+}
+
+/// What must be the same everywhere: values and who wrote them.
+fn comparable(get: &Get) -> Value {
+    let mut json = serde_json::to_value(get).expect("strings and numbers serialize");
+    if let Some(members) = json.as_object_mut() {
+        // What a node has seen, and how often it has seen a key written, is its own.
+        for own in ["context", "version", "create_revision"] {
+            members.remove(own);
+        }
+    }
+    json
+}
+
+fn invented(state: &State, written: &Written) -> Option<Violation> {
+    let values = state
+        .iter()
+        .flat_map(|(key, json)| values(json).into_iter().map(move |value| (key.clone(), value)));
+    let mut strange = values.filter(|held| !written.contains(held));
+    let (key, value) = strange.next()?;
+    let what = format!("{key} holds {value}, which nobody wrote");
+    Some(Violation { property: "nothing invented", what, ..Violation::default() })
+}
+
+fn other_keys(run: &Run, nodes: &[usize], hashes: &[String]) -> Violation {
+    let told =
+        nodes.iter().zip(hashes).map(|(node, hash)| format!("{} {hash}", run.nodes[*node].name));
+    let what = format!(
+        "the nodes still differ, in keys outside {}: {}",
+        run.prefix,
+        told.collect::<Vec<_>>().join(", "),
+    );
+    Violation { property: "one state", what, ..Violation::default() }
+}
+
+/// A line for each key and node.
+pub(super) fn difference(run: &Run, nodes: &[usize], states: &[State]) -> Violation {
+    let keys: BTreeSet<&Key> = states.iter().flat_map(BTreeMap::keys).collect();
+    let mut what = format!("after {} s nodes still differ\n", run.patience.as_secs());
+    for key in keys {
+        let is_one = states.windows(2).all(|pair| pair[0].get(key) == pair[1].get(key));
+        for (node, state) in nodes.iter().zip(states).filter(|_| !is_one) {
+            let held = state.get(key).map_or("nothing".to_owned(), told);
+            what += &format!("{key} at {}: {held}\n", run.nodes[*node].name);
+        }
+    }
+    if run.rule.mode() == Mode::Broadcast {
+        what += "Broadcast mode does not resend writes lost to a fault; run distdbctl sync";
+    }
+    Violation { property: "convergence", what, ..Violation::default() }
+}
+
+fn told(json: &Value) -> String {
+    format!("{} @{}", values(json).join(" | "), json["mod_revision"])
+}
+
+/// All concurrent values.
+pub(super) fn values(json: &Value) -> Vec<String> {
+    let siblings = json["siblings"].as_array();
+    let all = siblings.map_or_else(|| vec![json], |siblings| siblings.iter().collect());
+    let text = |value: &Value| value["value"].as_str().map(str::to_owned);
+    all.into_iter().filter_map(text).collect()
+}

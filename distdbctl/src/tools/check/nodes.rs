@@ -1,0 +1,163 @@
+//! The nodes of the cluster that is checked, and how its clients ask them.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use common::identity::NodeName;
+use common::ops::failure::{Applied, ErrorCode};
+use common::ops::reply::Header;
+use common::ops::request::{Call, Request};
+use common::ops::status::Hello;
+use nix::sys::socket::{getsockopt, sockopt};
+use nix::unistd::Pid;
+use serde::de::DeserializeOwned;
+
+use crate::client::connection::Connection;
+use crate::client::{Client, decode, sockets};
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode, Problem};
+
+/// A node that is asked.
+#[derive(Debug)]
+pub(super) struct Node {
+    pub(super) name: NodeName,
+    pub(super) path: PathBuf,
+    /// Whether it lets its links fail on request.
+    pub(super) has_faults: bool,
+}
+
+/// Those that are named, or else all that answer in the runtime directory.
+pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Problem> {
+    let mut nodes = Vec::new();
+    let mut clusters = Vec::new();
+    let mut silent = None;
+    for path in sockets::named_or_all(globals)? {
+        let hello: Hello = match Client::at(&path, globals.timeout).ask(&Request::Hello) {
+            Ok(hello) => hello,
+            Err(problem) => {
+                output.note(&format!("skipping a node: {problem}"));
+                silent = Some(problem);
+                continue;
+            }
+        };
+        let has_faults = hello.features.iter().any(|feature| feature == "faults");
+        clusters.push(hello.cluster);
+        nodes.push(Node { name: hello.node, path, has_faults });
+    }
+    clusters.dedup();
+    match silent {
+        Some(problem) if nodes.is_empty() => Err(problem),
+        Some(_) | None if clusters.len() > 1 => {
+            let hint = "select the nodes of one cluster: --node node1,node2";
+            Err(Problem::usage("the nodes belong to several clusters").with_hint(hint))
+        }
+        Some(_) | None => Ok(nodes),
+    }
+}
+
+impl Node {
+    /// The process that listens at the socket, as the kernel says; none unless it is a daemon.
+    pub(super) fn pid(&self, timeout: Duration) -> Option<Pid> {
+        let connection = Connection::open(&self.path, Instant::now() + timeout).ok()?;
+        let credentials = getsockopt(&connection.as_fd(), sockopt::PeerCredentials).ok()?;
+        let pid = credentials.pid();
+        // A socket that systemd has opened is another process's.
+        let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+        (name.trim_end() == "distdbd").then(|| Pid::from_raw(pid))
+    }
+}
+
+/// What is known of a request.
+#[derive(Debug)]
+pub(super) enum Asked<R> {
+    /// It was answered.
+    Answered(Header, R),
+    /// It surely took no effect.
+    Refused(Problem),
+    /// It may have taken effect, or may still do so.
+    Unknown,
+}
+
+impl<R> Asked<R> {
+    /// Converts the answer, if there is one.
+    pub(super) fn map<S>(self, see: impl FnOnce(R) -> S) -> Asked<S> {
+        match self {
+            Self::Answered(header, result) => Asked::Answered(header, see(result)),
+            Self::Refused(problem) => Asked::Refused(problem),
+            Self::Unknown => Asked::Unknown,
+        }
+    }
+
+    /// The answer, if there is one.
+    pub(super) fn answered(self) -> Option<R> {
+        match self {
+            Self::Answered(_, result) => Some(result),
+            Self::Refused(_) | Self::Unknown => None,
+        }
+    }
+}
+
+/// A client for each node. Nothing is asked twice.
+#[derive(Debug)]
+pub(super) struct Wire {
+    clients: Vec<Client>,
+}
+
+impl Wire {
+    pub(super) fn new(nodes: &[Node], timeout: Duration) -> Self {
+        Self { clients: nodes.iter().map(|node| Client::at(&node.path, timeout)).collect() }
+    }
+
+    /// Asks one node.
+    pub(super) fn ask<R: DeserializeOwned>(&mut self, node: usize, request: Request) -> Asked<R> {
+        let (client, is_write) = (&mut self.clients[node], request.is_write());
+        let line = client.ask_once(&Call::new(request), client.deadline());
+        understood(line, is_write)
+    }
+}
+
+fn understood<R: DeserializeOwned>(line: Result<Vec<u8>, Problem>, is_write: bool) -> Asked<R> {
+    match line.and_then(|line| decode::reply(&line)) {
+        Ok(reply) => Asked::Answered(reply.header, reply.result.expect("it is good news")),
+        Err(problem) if is_write && !is_surely_not_applied(&problem) => Asked::Unknown,
+        Err(problem) => Asked::Refused(problem),
+    }
+}
+
+/// Without `applied`, only a failed condition or a request that was never sent is sure.
+fn is_surely_not_applied(problem: &Problem) -> bool {
+    match (problem.applied, problem.code) {
+        (Some(applied), _) => applied == Applied::No,
+        (None, Code::Node(code)) => code == ErrorCode::ConditionFailed,
+        (None, Code::Own(code)) => code != OwnCode::Protocol,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::ops::reply;
+
+    use super::*;
+
+    fn fate(error: &str, is_write: bool) -> &'static str {
+        let line = format!(r#"{{"ok":false,"header":{{"node":"n"}},"error":{error}}}"#);
+        match understood::<reply::Written>(Ok(line.into_bytes()), is_write) {
+            Asked::Answered(..) => "answered",
+            Asked::Refused(_) => "refused",
+            Asked::Unknown => "unknown",
+        }
+    }
+
+    /// What nobody knows of must never count as what did not happen.
+    #[test]
+    fn a_write_has_failed_only_where_the_node_says_so() {
+        let error = |rest: &str| format!(r#"{{"code":"timeout","message":"late"{rest}}}"#);
+        assert_eq!(fate(&error(r#","applied":"no""#), true), "refused");
+        assert_eq!(fate(&error(r#","applied":"unknown""#), true), "unknown");
+        assert_eq!(fate(&error(r#","applied":"yes""#), true), "unknown");
+        assert_eq!(fate(&error(""), true), "unknown");
+        assert_eq!(fate(&error(""), false), "refused");
+        assert_eq!(fate("7", true), "unknown");
+    }
+}

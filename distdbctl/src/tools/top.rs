@@ -1,0 +1,227 @@
+//! `top`: the cluster, live. Our node fetches the report of each member; rates are the difference
+//! between two of them.
+
+mod page;
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use clap::Args as ClapArgs;
+use common::identity::NodeName;
+use common::ops::admin::Inspect;
+use common::ops::cluster::Fact;
+use common::ops::metrics::Activity;
+use common::ops::request::{Call, Request};
+use common::ops::status::{Members, PeerState, Status};
+use nix::sys::termios::{
+    LocalFlags, SetArg, SpecialCharacterIndices, Termios, tcgetattr, tcsetattr,
+};
+use serde::Deserialize;
+
+use crate::client::{Client, decode};
+use crate::process::signals::{End, Signals};
+use crate::process::waiting;
+use crate::term::answer::{Said, Text};
+use crate::term::arguments::duration;
+use crate::term::escape::visible;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::{self, Output};
+use crate::term::problem::Problem;
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Top {
+    /// The time between two updates
+    #[arg(short = 'd', long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
+    pub(crate) interval: Duration,
+}
+
+/// How often the screen is compared with what it should show.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// An update that is this late is pointed out.
+const LATE: Duration = Duration::from_secs(2);
+
+/// Each update costs each member a handshake.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<Exit, Problem> {
+    let client = Client::of_any(globals)?;
+    let mut source = Source { client, others: BTreeMap::new(), before: BTreeMap::new() };
+    let (first, interval) = (source.fetch()?, top.interval.max(INTERVAL_MIN));
+    if !output.is_for_people() || output::is_dumb() {
+        thread::sleep(interval);
+        let cluster = source.fetch()?;
+        let lines = page::lines(&cluster, (output::terminal().width, 24));
+        return output.answer(&Said::each(Text::Plain(lines.join("\n")), page::rows(&cluster)));
+    }
+    // Keys must work while a node hangs.
+    let (signals, (tell, updates)) = (Signals::catch()?, mpsc::sync_channel(0));
+    thread::spawn(move || {
+        thread::sleep(interval);
+        while tell.send(source.fetch()).is_ok() {
+            thread::sleep(interval);
+        }
+    });
+    live(first, &updates, interval, &signals, output).map(End::reach)
+}
+
+fn live(
+    mut cluster: Cluster,
+    updates: &Receiver<Result<Cluster, Problem>>,
+    interval: Duration,
+    signals: &Signals,
+    output: &mut Output,
+) -> Result<End, Problem> {
+    let (screen, stdin) = (Screen::enter(), io::stdin());
+    let keyboard = screen.before.is_some().then(|| stdin.as_fd());
+    let (mut first, mut is_paused, mut drawn) = (0, false, String::new());
+    let (mut updated_at, mut trouble) = (Instant::now(), None);
+    loop {
+        match updates.try_recv() {
+            Ok(Ok(new)) if !is_paused => {
+                (cluster, updated_at, trouble) = (new, Instant::now(), None);
+            }
+            Ok(Err(problem)) => trouble = Some(problem.message),
+            Ok(Ok(_)) | Err(_) => {}
+        }
+        let age = updated_at.elapsed();
+        let last = match trouble.as_deref().or((age > interval + LATE).then_some("waiting")) {
+            _ if is_paused => "paused   q quit   p go on".to_owned(),
+            Some(why) => format!("NOT CURRENT for {} s: {why}", age.as_secs()),
+            None => "q quit   p pause   j k scroll".to_owned(),
+        };
+        let frame = frame(&cluster, &mut first, &last);
+        if frame != drawn {
+            output.styled(&frame).and_then(|()| output.flush())?;
+            drawn = frame;
+        }
+        waiting::until_readable_by(
+            keyboard.into_iter().chain([signals.as_fd()]),
+            Some(Instant::now() + LOOK),
+        );
+        if let Some(signal) = signals.ending() {
+            return Ok(End::By(signal));
+        }
+        let mut keys = [0; 64];
+        // A terminal that is gone still reads as empty.
+        let read = keyboard.map_or(Ok(0), |it| tcgetattr(it).and(nix::unistd::read(it, &mut keys)));
+        let Ok(read) = read else { return Ok(End::With(Exit::DONE)) };
+        // The arrows end with A and B.
+        for key in &keys[..read] {
+            match key {
+                b'q' | b'Q' | 0x03 | 0x04 => return Ok(End::With(Exit::DONE)),
+                b'p' | b' ' => is_paused = !is_paused,
+                b'j' | b'B' => first += 1,
+                b'k' | b'A' => first = first.saturating_sub(1),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The page from its line `first` on. Each line is overwritten: to clear the screen would flicker.
+fn frame(cluster: &Cluster, first: &mut usize, last: &str) -> String {
+    let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
+    let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
+    let (lines, room) = (page::lines(cluster, (width, height)), height.saturating_sub(1));
+    *first = lines.len().saturating_sub(room).min(*first);
+    let shown = lines[*first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(room);
+    let drawn = |line: &str| erased(&page::cut(&visible(line.as_bytes()), width), width);
+    let shown: Vec<_> = shown.chain([last]).map(drawn).collect();
+    format!("\x1b[H{}", shown.join("\r\n"))
+}
+
+/// A line that erases what was behind it. After the last column, that would take its last sign.
+fn erased(line: &str, width: usize) -> String {
+    format!("{line}{}", if textwrap::core::display_width(line) < width { "\x1b[K" } else { "" })
+}
+
+/// The terminal while we draw: a screen of its own, no wrapping, no cursor, single keys.
+struct Screen {
+    before: Option<Termios>,
+}
+
+impl Screen {
+    fn enter() -> Self {
+        let before = tcgetattr(io::stdin()).ok();
+        if let Some(mut raw) = before.clone() {
+            raw.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHO | LocalFlags::ISIG);
+            // A read does not wait.
+            raw.control_chars[SpecialCharacterIndices::VMIN as usize] = 0;
+            raw.control_chars[SpecialCharacterIndices::VTIME as usize] = 0;
+            let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &raw);
+        }
+        let _ = io::stdout().write_all(b"\x1b[?1049h\x1b[?7l\x1b[?25l");
+        Self { before }
+    }
+}
+
+impl Drop for Screen {
+    fn drop(&mut self) {
+        let _ = io::stdout()
+            .write_all(b"\x1b[?25h\x1b[?7h\x1b[?1049l")
+            .and_then(|()| io::stdout().flush());
+        let _ = self.before.as_ref().map(|before| tcsetattr(io::stdin(), SetArg::TCSANOW, before));
+    }
+}
+
+/// What is used of a node's report.
+#[derive(Debug, Clone, Deserialize)]
+struct Report {
+    status: Status,
+    members: Members,
+    activity: Activity,
+    news: Vec<serde_json::Value>,
+    /// The slow disks and links that it knows of.
+    #[serde(default)]
+    findings: Vec<Fact>,
+}
+
+#[derive(Deserialize)]
+struct Inspected {
+    report: Report,
+}
+
+/// The cluster at one time.
+struct Cluster {
+    /// The report of the node that we are connected to.
+    own: Report,
+    /// Those of all members that answered, now and the time before.
+    reports: BTreeMap<NodeName, Report>,
+    before: BTreeMap<NodeName, Report>,
+}
+
+/// Where the reports come from.
+struct Source {
+    client: Client,
+    /// A connection for each other member, so that all are asked at once.
+    others: BTreeMap<NodeName, Client>,
+    before: BTreeMap<NodeName, Report>,
+}
+
+impl Source {
+    fn fetch(&mut self) -> Result<Cluster, Problem> {
+        let inspect = |member| Request::Inspect(Inspect { member, keys: true, activity: true });
+        let mut known = std::mem::take(&mut self.others);
+        let own = self.client.ask::<Inspected>(&inspect(None))?.report;
+        let deadline = self.client.deadline();
+        for peer in own.status.peers.iter().filter(|peer| peer.state != PeerState::Down) {
+            let mut client = known.remove(&peer.name).unwrap_or_else(|| self.client.another());
+            if client.send(&Call::new(inspect(Some(peer.name.to_string()))), deadline).is_ok() {
+                self.others.insert(peer.name.clone(), client);
+            }
+        }
+        let mut reports = BTreeMap::from([(own.status.node.clone(), own.clone())]);
+        for (name, client) in &mut self.others {
+            let answer = client.receive(deadline).and_then(|line| decode::result(&line));
+            reports.extend(answer.map(|Inspected { report }| (name.clone(), report)));
+        }
+        let before = std::mem::replace(&mut self.before, reports.clone());
+        Ok(Cluster { own, reports, before })
+    }
+}

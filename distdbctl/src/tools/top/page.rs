@@ -1,0 +1,221 @@
+//! The lines of `top`: plain text that fits 80 columns.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::identity::NodeName;
+use common::ops::cluster::Fact;
+use common::ops::metrics::{Activity, HeldLock, Histogram};
+use common::ops::status::{MemberStatus, PeerState, Status};
+use serde::Serialize;
+use textwrap::core::display_width;
+
+use crate::term::answer::or_dash;
+use crate::tools::top::{Cluster, Report};
+use crate::tools::trace::event::{Event, Names};
+
+/// The columns of a member, and the widths of those with numbers.
+const HEADER: &str = "NODE ROLE STATE WRITES/S AVG 99% READS/S AVG 99% LAG DISK";
+const WIDTHS: [usize; 8] = [9, 6, 6, 8, 6, 6, 6, 5];
+
+/// The width of a member's row without its name.
+const ROW_WIDTH: usize = 69;
+
+/// The headings, gaps and help below the members.
+const OTHER_LINES: usize = 5;
+
+/// A member. Figures are those of its own clients, since the update before.
+#[derive(Debug, Serialize)]
+pub(super) struct Row {
+    node: NodeName,
+    role: String,
+    state: &'static str,
+    suspected_by: Vec<NodeName>,
+    writes: Option<Rate>,
+    reads: Option<Rate>,
+    lag: Option<u64>,
+    disk_used_percent: Option<f64>,
+}
+
+#[derive(Debug, Clone, Copy, Serialize)]
+struct Rate {
+    per_second: f64,
+    mean_ms: Option<f64>,
+    /// Rounded up to the bound of a bucket; `None` if it is above all.
+    p99_ms: Option<f64>,
+}
+
+pub(super) fn rows(cluster: &Cluster) -> Vec<Row> {
+    cluster.own.members.members.iter().map(|member| row(cluster, member)).collect()
+}
+
+fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
+    let (report, before) = (cluster.reports.get(&member.name), cluster.before.get(&member.name));
+    let rate = |of: fn(&Activity) -> Histogram| {
+        let (now, before) = (&report?.activity, &before?.activity);
+        // Its time begins again with a restart.
+        let us = now.now_us.checked_sub(before.now_us).filter(|us| *us > 0)?;
+        let new = of(now).since(&of(before));
+        let (count, is_any) = (new.count() as f64, new.count() > 0);
+        Some(Rate {
+            per_second: count * 1e6 / us as f64,
+            mean_ms: is_any.then(|| new.sum_us as f64 / 1e3 / count),
+            p99_ms: new.p99_us().filter(|_| is_any).map(|us| us as f64 / 1e3),
+        })
+    };
+    let views = cluster.reports.iter().filter_map(|(name, report)| {
+        Some((name, report.status.peers.iter().find(|peer| peer.name == member.name)?))
+    });
+    let suspecting = views.clone().filter(|(_, peer)| {
+        peer.state == PeerState::Down || peer.suspicion.as_ref().is_some_and(|it| it.suspected)
+    });
+    let suspected_by: Vec<_> = suspecting.map(|(name, _)| name.clone()).collect();
+    let state = match (member.state, report) {
+        (PeerState::Up, None) => "silent",
+        (PeerState::Up, Some(_)) if !suspected_by.is_empty() => "suspect",
+        (PeerState::Up, Some(report)) if report.status.disk_full => "full",
+        (state, _) => state.as_str(),
+    };
+    Row {
+        node: member.name.clone(),
+        role: member.role.clone(),
+        state,
+        suspected_by,
+        writes: rate(|activity| activity.writes),
+        reads: rate(|activity| activity.reads),
+        lag: views.filter_map(|(_, peer)| peer.behind()).max(),
+        disk_used_percent: report.map(|report| (100.0 - report.activity.disk_free * 100.0).ceil()),
+    }
+}
+
+pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<String> {
+    let Status { node, leader, term, keys, revision, raft, .. } = &cluster.own.status;
+    let leader = match leader {
+        Some(name) => format!("leader {name}, term {term}"),
+        None if raft.is_some() => format!("no leader, term {term}"),
+        None => "broadcast mode".to_owned(),
+    };
+    let rows = rows(cluster);
+    let (up, all) = (rows.iter().filter(|row| row.state != "down").count(), rows.len());
+    let add = |sum, rate: Rate| sum + rate.per_second;
+    let writes = rows.iter().filter_map(|row| row.writes).fold(0.0, add);
+    let reads = rows.iter().filter_map(|row| row.reads).fold(0.0, add);
+    let mut lines = vec![
+        format!("{leader}, {up} of {all} up, as {node} sees it"),
+        format!("{writes:.0} writes/s, {reads:.0} reads/s, {keys} keys, revision {revision}"),
+        String::new(),
+    ];
+    lines.extend(members(&rows, width));
+    lines.extend(findings(cluster));
+    let room = (height.saturating_sub(lines.len() + OTHER_LINES) / 2).max(3);
+    lines.push(String::new());
+    lines.extend(prefixes_and_locks(cluster, width, room));
+    lines.extend([String::new(), "LAST EVENTS".to_owned()]);
+    lines.extend(events(cluster, room));
+    lines.iter().map(|line| cut(line.trim_end(), width)).collect()
+}
+
+fn members(rows: &[Row], width: usize) -> Vec<String> {
+    let longest = rows.iter().map(|row| row.node.as_str().len()).fold("NODE".len(), usize::max);
+    let room = longest.min(width.saturating_sub(ROW_WIDTH).max(8));
+    let line = |cells: Vec<String>| {
+        let start = format!("{:room$} {:9}{:7}", cut_inside(&cells[0], room), cells[1], cells[2]);
+        cells[3..].iter().zip(WIDTHS).fold(start, |line, (it, width)| format!("{line}{it:>width$}"))
+    };
+    let mut lines = vec![line(HEADER.split(' ').map(str::to_owned).collect())];
+    for row in rows {
+        let role = if row.role == "candidate" { "electing" } else { &row.role };
+        let words = [row.node.as_str(), role, row.state].map(str::to_owned);
+        let lag = row.lag.map(|lag| if lag < 100_000 { lag.to_string() } else { ">99k".into() });
+        let rest = [lag, row.disk_used_percent.map(|used| format!("{used}%"))].map(or_dash);
+        lines.push(line([&words[..], &cells(row.writes), &cells(row.reads), &rest].concat()));
+    }
+    lines.extend(rows.iter().filter(|row| !row.suspected_by.is_empty()).map(|row| {
+        let names: Vec<_> = row.suspected_by.iter().map(NodeName::as_str).collect();
+        format!("! {} is suspected by {}", row.node, names.join(", "))
+    }));
+    lines
+}
+
+/// Each disk and each link once, although several nodes may report it.
+fn findings(cluster: &Cluster) -> Vec<String> {
+    let mut lines = BTreeMap::new();
+    for Fact { what, is, .. } in cluster.reports.values().flat_map(|report| &report.findings) {
+        let subject = is.rsplit_once(" takes ").map_or(is.as_str(), |(subject, _)| subject);
+        let words: BTreeSet<&str> = subject.split(' ').collect();
+        lines.entry((what, words)).or_insert_with(|| format!("! {what}: {is}"));
+    }
+    lines.into_values().collect()
+}
+
+fn cells(rate: Option<Rate>) -> [String; 3] {
+    let time = |ms: f64| match ms {
+        ..9.95 => format!("{ms:.1}ms"),
+        ..999.5 => format!("{ms:.0}ms"),
+        _ => format!("{:.0}s", ms / 1e3),
+    };
+    let mean = rate.and_then(|it| it.mean_ms).map(time);
+    let p99 = rate.filter(|_| mean.is_some()).map(|it| it.p99_ms.map_or(">5s".to_owned(), time));
+    [rate.map(|it| format!("{:.0}", it.per_second)), mean, p99].map(or_dash)
+}
+
+/// Side by side.
+fn prefixes_and_locks(cluster: &Cluster, width: usize, room: usize) -> Vec<String> {
+    let mut rates = BTreeMap::<&str, f64>::new();
+    for (prefix, rate) in cluster.reports.values().flat_map(|report| &report.activity.prefixes) {
+        *rates.entry(if prefix.is_empty() { "(all keys)" } else { prefix }).or_default() += rate;
+    }
+    let mut rates: Vec<_> = rates.into_iter().collect();
+    rates.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    let Activity { locks, locks_held, .. } = &cluster.own.activity;
+    let left = (width * 2 / 5).saturating_sub(8);
+    let prefix = |(it, rate): &(&str, f64)| {
+        format!("{}{rate:>8.1}", cut(&format!("{it}{:left$}", ""), left))
+    };
+    let lock = |HeldLock { name, holder, waiting }: &HeldLock| {
+        let (name, holder) = (cut_inside(name.as_str(), width / 4), cut(holder, width / 5));
+        format!("{name} by {holder}, {waiting} wait")
+    };
+    let line = |at| {
+        let prefix = rates.get(at).map_or(" ".repeat(left + 8), prefix);
+        format!("{prefix}   {}", locks.get(at).map(lock).unwrap_or_default())
+    };
+    let header = format!("{:left$}{:>8}   LOCKS HELD: {locks_held}", "BUSIEST PREFIXES", "REQ/S");
+    [header].into_iter().chain((0..room.min(rates.len().max(locks.len()))).map(line)).collect()
+}
+
+/// The newest first.
+fn events(cluster: &Cluster, room: usize) -> Vec<String> {
+    let mut events = Vec::new();
+    for Report { news, activity, .. } in cluster.reports.values() {
+        let read = |line: &serde_json::Value| Event::read(line.clone(), Some(activity.now_us));
+        events.extend(news.iter().rev().filter_map(read));
+    }
+    events.sort_by_key(|event| event.age_us);
+    let mut names = Names::of(&events);
+    names.add(&cluster.own.members);
+    let line = |event: &Event| {
+        let age = match event.age_us? / 1_000_000 {
+            seconds @ ..120 => format!("{seconds}s"),
+            seconds @ ..7_200 => format!("{}m", seconds / 60),
+            seconds => format!("{}h", seconds / 3_600),
+        };
+        Some(format!("{age:>5} ago  {} {}", event.node, names.sentence(event)?))
+    };
+    events.iter().filter_map(line).take(room).collect()
+}
+
+/// At most `width` columns of signs, of which none can steer the terminal.
+pub(super) fn cut(text: &str, width: usize) -> String {
+    let mut text: String = text.replace(char::is_control, " ").chars().take(width).collect();
+    while display_width(&text) > width {
+        text.pop();
+    }
+    text
+}
+
+/// The same with the end kept, in which names tend to differ.
+fn cut_inside(text: &str, width: usize) -> String {
+    let Some(excess) = text.chars().count().checked_sub(width + 1) else { return text.to_owned() };
+    let end: String = text.chars().skip(width / 2 + excess + 2).collect();
+    format!("{}~{end}", cut(text, width / 2))
+}

@@ -1,0 +1,140 @@
+//! `trace`: what nodes have observed of late, in an order in which nothing comes before what caused
+//! it.
+
+mod diagram;
+pub(crate) mod event;
+mod words;
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args as ClapArgs;
+use common::ops::admin::Recent;
+use common::ops::request::Request;
+use common::ops::status::Members;
+use common::ops::trace;
+use event::{Event, Names};
+use serde_json::Value;
+
+use crate::client::{self, sockets};
+use crate::term::answer::{Said, Text};
+use crate::term::arguments::duration;
+use crate::term::exit::Exit;
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{OwnCode, Problem};
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct Trace {
+    /// How far back
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    pub(crate) last: Duration,
+    /// The maximum number of events; the newest are printed
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    pub(crate) limit: usize,
+    /// Draw a column for each node, and an arrow for each message
+    #[arg(long)]
+    pub(crate) diagram: bool,
+    /// Read these files, written by distdbd --trace or trace --output json, and ask no node
+    pub(crate) files: Vec<PathBuf>,
+}
+
+pub(crate) fn trace(
+    globals: &Globals,
+    trace: &Trace,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let (mut events, all_told) = if trace.files.is_empty() {
+        of_nodes(globals, trace, output)?
+    } else {
+        (of_files(&trace.files)?, true)
+    };
+    // Lamport's order; concurrent events go by the node's name, those of a node by their own order.
+    events.sort_by(|one, other| (one.lc, &one.node).cmp(&(other.lc, &other.node)));
+    let mut names = Names::of(&events);
+    if trace.files.is_empty() && all_told {
+        let sockets = sockets::named_or_all(globals)?;
+        let lists = client::ask_each::<Members>(&sockets, &Request::Members, globals.timeout);
+        lists.into_iter().flatten().for_each(|list| names.add(&list));
+    }
+    if !output.is_verbose() {
+        event::leave_out_routine(&mut events);
+    }
+    let is_plain = !output.is_verbose() && !output.is_json();
+    if is_plain {
+        events.retain(|event| words::sentence(&event.name, &event.line).is_some());
+    }
+    if is_plain && !trace.diagram {
+        event::sum_up_replication(&mut events);
+    }
+    let say = |event: &Event| match names.sentence(event).filter(|_| is_plain) {
+        Some(sentence) => vec![sentence],
+        None => vec![event.name.clone(), names.members(event)],
+    };
+    let told = &events[events.len().saturating_sub(trace.limit)..];
+    let text = if trace.diagram {
+        Text::Plain(diagram::draw(told, &names, |event| say(event).join(" ")).join("\n"))
+    } else {
+        Text::Cells(told.iter().map(|event| cells(event, say(event))).collect())
+    };
+    output.answer(&Said::each(text, told.iter().map(|event| &event.line).collect()))?;
+    Ok(if all_told { Exit::DONE } else { Exit::FOUND_SOMETHING })
+}
+
+fn cells(event: &Event, what: Vec<String>) -> Vec<Vec<u8>> {
+    let when = [event.lc.to_string(), event.node.clone(), event.age()];
+    when.into_iter().chain(what).map(String::into_bytes).collect()
+}
+
+/// Those that nodes tell. Tells as well whether all have answered.
+fn of_nodes(
+    globals: &Globals,
+    trace: &Trace,
+    output: &Output,
+) -> Result<(Vec<Event>, bool), Problem> {
+    let sockets = sockets::named_or_all(globals)?;
+    let request = Request::Trace(Recent { last: Some(trace.last), limit: None });
+    let answers = client::ask_each::<trace::Trace>(&sockets, &request, globals.timeout);
+    let (mut events, mut failed) = (Vec::new(), None);
+    for (path, answer) in sockets.iter().zip(answers) {
+        match answer {
+            Ok(told) => {
+                let read = |line| Event::read(line, Some(told.now_us));
+                let told: Option<Vec<_>> = told.events.into_iter().map(read).collect();
+                events.extend(told.ok_or_else(unreadable)?);
+            }
+            Err(problem) => {
+                output.note(&format!("{}: {problem}", path.display()));
+                failed = Some(problem);
+            }
+        }
+    }
+    match failed {
+        Some(problem) if events.is_empty() => Err(problem),
+        failed => Ok((events, failed.is_none())),
+    }
+}
+
+fn unreadable() -> Problem {
+    Problem::new(OwnCode::Protocol, "the node told an event that this distdbctl can't read")
+}
+
+/// Those that `distdbd --trace` has written, or this command with `--output json`.
+fn of_files(files: &[PathBuf]) -> Result<Vec<Event>, Problem> {
+    let mut events = Vec::new();
+    for file in files {
+        let name = file.display();
+        let wrong = |what| Problem::new(OwnCode::Input, format!("{name}: {what}"));
+        let text = File::open(file).and_then(|file| common::text::read_to_string(file, u64::MAX));
+        let text = text.map_err(|error| wrong(error.to_string()))?;
+        // A process that was killed may have left half a line.
+        let whole = text.rfind('\n').map_or("", |end| &text[..end]);
+        for (number, line) in whole.lines().enumerate().filter(|(_, it)| !it.trim().is_empty()) {
+            let event = serde_json::from_str::<Value>(line).ok();
+            let event = event.and_then(|line| Event::read(line, None));
+            events.push(event.ok_or_else(|| wrong(format!("line {} is no event", number + 1)))?);
+        }
+    }
+    Ok(events)
+}
