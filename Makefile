@@ -36,6 +36,7 @@ BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --p
     -p tests --bin sim --bin traces) --quiet
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
+    $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
     $(addprefix distdbd/debian/,config postinst prerm postrm)
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
@@ -50,7 +51,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade compare-etcd mutants bench bench-slow measure install deb deb-check static manual clean help
+    check-all compat soak upgrade compare-etcd etcd-clients mutants bench bench-slow measure install deb deb-check static manual clean help
 
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
@@ -181,6 +182,13 @@ compare-etcd: ## ask distdb and a real etcd the same OPS=20000 random things, fr
 	@.ci/tools cargo cc etcd
 	cargo build --release --locked -p distdbd
 	cargo run --release --locked --quiet -p tests --bin compare_etcd -- $(or $(SEED),1) $(OPS)
+
+etcd-clients: ## run Kubernetes, Patroni and other clients of etcd on etcd, then on distdb; ONLY=quick, AGAINST=etcd|distdb
+ifeq ($(DISTDB_BIN)$(filter etcd,$(AGAINST)),)
+	@.ci/tools cargo cc
+	cargo build --release --locked $(PROGRAMS) -p distdb-etcd
+endif
+	@AGAINST="$(AGAINST)" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/etcd-clients/run.sh "$(ONLY)"
 
 mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, drawn from SEED
 	$(BUILD_DEV) --quiet

@@ -1,0 +1,42 @@
+# The integration tests of aetcd, a gRPC client. Each test deletes all keys, so they run in turn.
+# shellcheck shell=bash disable=SC2154,SC2034  # scenario.sh shares its variables.
+
+# shellcheck source=tests/etcd-clients/pytest.bash
+source "$here/pytest.bash"
+
+# The files beside tests/integration are left out as well: they use no server.
+EXCLUDED=(
+    test_auth.py                                           # The gateway has no Auth service.
+    test_maintenance.py::test_snapshot                     # distdbctl makes the backups.
+    test_maintenance.py::test_hash                         # The hash is that of etcd's own files.
+    test_maintenance.py::test_create_alarm_all_members     # Clients can't raise an alarm.
+    test_maintenance.py::test_create_alarm_specific_member # It raises an alarm.
+    test_maintenance.py::test_list_alarms                  # It raises the alarms that it lists.
+    test_maintenance.py::test_disarm_alarm                 # It raises the alarm that it clears.
+)
+
+OPTIONS=(--with-cluster -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function)
+# On rare occasions, the HTTP/2 handshake with etcd stalls. A gateway gets no second try.
+[ "$store" != etcd ] || OPTIONS+=(--reruns 1 --only-rerun 'before receiving SETTINGS frame')
+
+# run_tests NAME ARGUMENT...: through a follower, which has the longer way.
+run_tests() {
+    TEST_ETCD_HTTP_URL=${urls[follower]} start_tests "$1" --rootdir "$PWD" "${OPTIONS[@]}" \
+        "${EXCLUDED[@]/#/--deselect=tests/integration/}" "${@:2}"
+    await_tests "$1"
+}
+
+# test_member_list expects the names that its authors' tool gives.
+member_name=pifpaf
+start_cluster
+eventually has_leader
+# The tests pass --endpoints, which etcdctl refuses beside this variable.
+unset ETCDCTL_ENDPOINTS
+cd "$programs/../aetcd" || exit
+
+before=(tests/integration/test_{kv,cluster,maintenance}.py)
+step 'keys, members and status'
+run_tests before "${before[@]}"
+kill_leader
+step 'leases, locks and watches'
+run_tests after tests/integration "${before[@]/#/--ignore=}"
