@@ -93,6 +93,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Served};
 use crate::ops::request::{Kind, Request};
 use crate::ops::rules::unknown;
+use crate::ops::served::BroadcastOp;
 use crate::protocol::{Answer, Input, Protocol, RequestId};
 use crate::storage::Room;
 use crate::time::{Time, Timers};
@@ -333,19 +334,24 @@ impl Broadcast {
         self.clock = self.clock.max(clock);
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the node answers all others itself")]
     fn on_request(&mut self, now: Time, id: RequestId, request: Request, effects: &mut Effects) {
-        let is_read = request.kind() == Kind::Read;
-        let outcome = match request {
-            Request::Put(put) => Some(self.put(put.key, put.value, effects)),
-            Request::Delete(delete) => self.delete(now, id, delete.selection, effects),
-            Request::Get(get) => Some(self.get(&get.key)),
-            Request::List(range) => Some(self.list(&range)),
-            Request::MemberRemove(it) => Some(self.remove_member(&it.member, it.dry_run, effects)),
-            Request::MemberRotateKey(it) => Some(self.rotate_key(it.member.as_deref(), effects)),
-            Request::UpgradeFinalize => Some(self.finalize(effects)),
-            Request::Sync(_) => self.repair(now, id, effects),
-            other => Some(Err(unknown(other.name()))),
+        let (is_read, name) = (request.kind() == Kind::Read, request.name());
+        let Some(op) = BroadcastOp::of(request) else {
+            return effects.answer(id, Answer::Reply(self.header(), Err(unknown(name))));
+        };
+        let outcome = match op {
+            BroadcastOp::Put(put) => Some(self.put(put.key, put.value, effects)),
+            BroadcastOp::Delete(delete) => self.delete(now, id, delete.selection, effects),
+            BroadcastOp::Get(get) => Some(self.get(&get.key)),
+            BroadcastOp::List(range) => Some(self.list(&range)),
+            BroadcastOp::MemberRemove(it) => {
+                Some(self.remove_member(&it.member, it.dry_run, effects))
+            }
+            BroadcastOp::MemberRotateKey(it) => {
+                Some(self.rotate_key(it.member.as_deref(), effects))
+            }
+            BroadcastOp::UpgradeFinalize => Some(self.finalize(effects)),
+            BroadcastOp::Sync(_) => self.repair(now, id, effects),
         };
         let Some(outcome) = outcome else { return }; // Answered when it is done.
         let served = is_read.then_some(Served::Local);

@@ -30,7 +30,8 @@
 //!
 //! - **A new operation**: its members in [`ops::keys`], [`ops::locks`] or [`ops::admin`], its line
 //!   in the table of [`ops::request`], and its effect in [`kv::state`] (raft) or [`causal`].
-//!   Parser, log, retries, rights and help follow from these.
+//!   Parser, log, retries, rights and help follow from these. It compiles once `ops/served.rs` names
+//!   the part that serves it, that part handles it, and `node/routing.rs` has its route.
 //! - **A new member of a request or an answer**: its struct in [`ops`], and the code that uses it.
 //! - **What a lab does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
 //!   [`raft_mode`] for clients.

@@ -14,6 +14,7 @@ mod explain;
 pub mod files;
 mod gathering;
 mod guard;
+mod host;
 mod inviting;
 mod joining;
 mod knowledge;
@@ -29,6 +30,7 @@ mod wait;
 mod watching;
 
 pub use advice::Findings;
+pub use host::HostFacts;
 pub use replay::ReplayError;
 pub use syncing::Submitted;
 

@@ -48,6 +48,8 @@ mod recorded;
 pub mod reply;
 pub mod request;
 pub(crate) mod rules;
+#[doc(hidden)] // Only for `distdbd`: each new operation changes it.
+pub mod served;
 pub mod status;
 pub mod trace;
 pub mod trust;

@@ -3,7 +3,6 @@
 //! writer. The end of their sync is an input, and the records of all inputs until then share the
 //! next one.
 
-mod additions;
 mod audit;
 pub(crate) mod backups;
 mod delivery;
@@ -15,6 +14,7 @@ mod inviting;
 mod loss;
 mod metrics;
 pub(crate) mod report;
+mod requests;
 mod waiting;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -25,9 +25,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use common::cluster::joining::Reception;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
-use common::ops::metrics::Metrics;
-use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use common::raft::Raft;
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
@@ -331,49 +328,6 @@ impl Driver {
                 }
             }
         }
-    }
-
-    /// Faults, metrics, recent events, reports and the pieces of backups are the daemon's.
-    /// Everything else goes to the core.
-    fn on_request(&mut self, id: RequestId, mut call: Call, effects: &mut Effects<Node>) {
-        if let Some(outcome) = self.loss.answer(&call.request) {
-            return effects.answer(id, Answer::Reply(self.node.header(), outcome));
-        }
-        audit::log(&self.node, &mut call);
-        if matches!(call.request, Request::Explain(_))
-            && self.explains_later()
-            && self.node.permit(&mut call).is_ok()
-            && let Request::Explain(asked) = &call.request
-        {
-            return self.explain_later(id, asked.clone(), call.timeout);
-        }
-        let is_ours = matches!(
-            call.request,
-            Request::Fault(_) | Request::Trace(_) | Request::BackupMore(_) | Request::Inspect(_)
-        );
-        let outcome = if is_ours && let Err(failure) = self.node.permit(&mut call) {
-            Err(failure)
-        } else if let Request::Fault(fault) = &call.request {
-            let is_member =
-                |name: &str| self.node.other_members().any(|member| member.name.as_str() == name);
-            self.faults.apply(fault.as_ref(), is_member).map(Reply::Fault)
-        } else if let Request::Trace(recent) = &call.request {
-            Ok(Reply::Trace(self.witness.recent(self.origin.elapsed(), recent.clone())))
-        } else if let Request::Metrics = call.request {
-            Ok(Reply::Metrics(Metrics { text: self.metrics() }))
-        } else if let Request::Inspect(inspect) = &call.request {
-            let Some(outcome) = self.inspect(id, inspect) else { return };
-            outcome
-        } else if let Request::BackupMore(more) = call.request {
-            let Err(failure) = self.backups.go_on(id, more) else { return };
-            Err(failure)
-        } else {
-            if let Request::Backup(backup) = &call.request {
-                self.backups.asked.insert(id, backup.clone());
-            }
-            return self.node.step(self.now(), Input::Request { id, call }, effects);
-        };
-        effects.answer(id, Answer::Reply(self.node.header(), outcome));
     }
 
     /// Tells the tasks of links, and systemd, the new state of the node.

@@ -20,6 +20,7 @@ use crate::ops::keys::{self, Range, Read, at_most};
 use crate::ops::reply::{Get, Header, Item, List, Reply, Served};
 use crate::ops::request::Request;
 use crate::ops::rules::unknown;
+use crate::ops::served::CausalRead;
 use crate::protocol::held::Needs;
 use crate::protocol::{Answer, RequestId};
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
@@ -50,7 +51,6 @@ const _: () = assert!(
 );
 
 impl Causal {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other is a read of this mode")]
     pub(super) fn read(
         &mut self,
         now: Time,
@@ -64,8 +64,12 @@ impl Causal {
             Some(Read::Linearizable) | None if has_context => Served::Session,
             Some(Read::Linearizable) | None => Served::Local,
         };
-        let (served, reply) = match request {
-            Request::Get(keys::Get { key, read, context, .. }) => {
+        let name = request.name();
+        let Some(op) = CausalRead::of(request) else {
+            return self.fail(id, unknown(name), effects);
+        };
+        let (served, reply) = match op {
+            CausalRead::Get(keys::Get { key, read, context, .. }) => {
                 let served = session(read, context.is_some());
                 let get = self.get(&key);
                 let is_durable = self.is_read_durable(id.connection, &key, context.as_ref());
@@ -79,19 +83,18 @@ impl Causal {
                 }
                 (served, Reply::Get(Box::new(get)))
             }
-            Request::List(range) => {
+            CausalRead::List(range) => {
                 let served = session(range.read, range.context.is_some());
                 (served, Reply::List(self.list(&range)))
             }
-            Request::Conflicts(asked) => {
+            CausalRead::Conflicts(asked) => {
                 let found = self.conflicts(&asked);
                 (Served::Local, Reply::Conflicts(found))
             }
-            Request::Sync(Sync { prefix, dry_run }) => {
+            CausalRead::Sync(Sync { prefix, dry_run }) => {
                 self.begin_repair(now, id, prefix, dry_run, effects);
                 return;
             }
-            other => return self.fail(id, unknown(other.name()), effects),
         };
         effects.answer(id, Answer::Reply(self.header(Some(served)), Ok(reply)));
     }

@@ -8,8 +8,7 @@ use crate::causal::deletion::DELETIONS_MAX;
 use crate::causal::read::SIBLINGS_BYTES_MAX;
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
-use crate::causal::{Causal, Effects};
-use crate::causal::{hybrid, resolver};
+use crate::causal::{Causal, Effects, hybrid, resolver};
 use crate::clock::Dot;
 use crate::clock::context::Context;
 use crate::key::Key;
@@ -23,6 +22,7 @@ use crate::ops::keys::{self, Selection};
 use crate::ops::reply::{Count, Delete, Reply, Written};
 use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
+use crate::ops::served::CausalWrite;
 use crate::protocol::RequestId;
 use crate::sizes::VALUE_BYTES_MAX;
 use crate::time::Time;
@@ -143,7 +143,6 @@ impl Causal {
     }
 
     /// Returns the reply and the write; `None` if the reply comes later.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no other is a write of this mode")]
     fn write_as_asked(
         &mut self,
         now: Time,
@@ -151,23 +150,28 @@ impl Causal {
         request: Request,
         effects: &mut Effects,
     ) -> Result<Option<Done>, Failure> {
-        let change = match request {
-            Request::Put(put) => self.put(put.key, put.value, put.context.as_ref())?,
-            Request::Resolve(it) => self.put(it.key, it.value, it.context.as_ref())?,
-            Request::Incr(it) => return self.incr(now, job, it.key, it.delta, effects),
-            Request::Add(it) => self.add(it.key, it.value)?,
-            Request::Remove(it) => {
+        let name = request.name();
+        let change = match CausalWrite::of(request).ok_or_else(|| unknown(name))? {
+            CausalWrite::Put(put) => self.put(put.key, put.value, put.context.as_ref())?,
+            CausalWrite::Resolve(it) => self.put(it.key, it.value, it.context.as_ref())?,
+            CausalWrite::Incr(it) => return self.incr(now, job, it.key, it.delta, effects),
+            CausalWrite::Add(it) => self.add(it.key, it.value)?,
+            CausalWrite::Remove(it) => {
                 let change = self.remove(it.key, &it.value, it.context.as_ref())?;
                 return Ok(Some(self.delete_one(now, job, change, effects)));
             }
-            Request::Delete(keys::Delete { selection: Selection::Key(key), context, .. }) => {
+            CausalWrite::Delete(keys::Delete {
+                selection: Selection::Key(key), context, ..
+            }) => {
                 let held = self.store.get(&key);
                 let basis = basis_of(context.as_ref());
                 let change = Change::of(key.clone(), None, held, basis, is_seen(context.as_ref()));
                 return Ok(Some(self.delete_one(now, job, change, effects)));
             }
-            Request::Delete(keys::Delete {
-                selection: Selection::Prefix(prefix), context, ..
+            CausalWrite::Delete(keys::Delete {
+                selection: Selection::Prefix(prefix),
+                context,
+                ..
             }) => {
                 if self.deletions.len() >= DELETIONS_MAX {
                     let message = "too many deletions are in progress on this node";
@@ -176,7 +180,6 @@ impl Causal {
                 self.begin_deletion(job, prefix, context);
                 return Ok(None);
             }
-            other => return Err(unknown(other.name())),
         };
         let (dot, revision) = self.write(now, change, &job.cause(0), effects);
         Ok(Some((Reply::Put(Written::at(revision)), Some(dot))))

@@ -36,6 +36,7 @@ use crate::ops::admin::ModeSet;
 use crate::ops::keys::Compact;
 use crate::ops::locks::{NamedLease, Unlock};
 use crate::ops::request::{OnceId, Request};
+use crate::ops::served::LogOp;
 use crate::term::Stamp;
 
 /// The most clients, and values in answers, that a command made for this removes, so that no commit
@@ -264,37 +265,31 @@ impl State {
         outcome.unwrap_or_else(Outcome::Refused)
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "no others go through the log")]
     fn do_asked(
         &mut self,
         request: &Request,
         step: &mut Execution<'_>,
     ) -> Result<Outcome, Refused> {
-        match request {
-            Request::Put(put) => self.put(put, step),
-            Request::Delete(delete) => self.delete(delete, step),
-            Request::Incr(incr) => self.incr(&incr.key, incr.delta, step),
-            Request::Txn(txn) => self.txn(txn, step),
-            Request::Compact(Compact::To(floor)) => self.compact(*floor),
-            Request::Compact(Compact::Older(ms)) => {
-                self.compact(self.first_within(self.log_ms, *ms))
-            }
-            Request::LeaseGrant(grant) => self.grant(grant.lease, grant.ttl_ms, step),
-            Request::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease, step),
-            Request::LeaseKeepAlive(NamedLease { lease }) => self.keep_alive(*lease),
-            Request::Lock(lock) | Request::Elect(lock) => self.lock(lock, step),
-            Request::Unlock(Unlock { name, by }) | Request::Resign(Unlock { name, by }) => {
+        match LogOp::of(request).ok_or(Refused::Unreadable)? {
+            LogOp::Put(put) => self.put(put, step),
+            LogOp::Delete(delete) => self.delete(delete, step),
+            LogOp::Incr(incr) => self.incr(&incr.key, incr.delta, step),
+            LogOp::Txn(txn) => self.txn(txn, step),
+            LogOp::Compact(Compact::To(floor)) => self.compact(*floor),
+            LogOp::Compact(Compact::Older(ms)) => self.compact(self.first_within(self.log_ms, *ms)),
+            LogOp::LeaseGrant(grant) => self.grant(grant.lease, grant.ttl_ms, step),
+            LogOp::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease, step),
+            LogOp::LeaseKeepAlive(NamedLease { lease }) => self.keep_alive(*lease),
+            LogOp::Lock(lock) | LogOp::Elect(lock) => self.lock(lock, step),
+            LogOp::Unlock(Unlock { name, by }) | LogOp::Resign(Unlock { name, by }) => {
                 Ok(self.unlock(name, *by, step))
             }
-            Request::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule, step),
-            Request::MemberInvite(invite) => self.invite(invite, step),
-            Request::MemberWithdraw(it) => self.close_invitation(it.invitation),
-            Request::AccessAllow(allow) => self.allow(allow),
-            Request::AccessRemove(it) => self.disallow(it),
-            Request::BackupDone => {
-                Ok(Outcome::BackedUp(*self.backup_ms.insert(step.author.unix_ms)))
-            }
-            _ => Err(Refused::Unreadable),
+            LogOp::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule, step),
+            LogOp::MemberInvite(invite) => self.invite(invite, step),
+            LogOp::MemberWithdraw(it) => self.close_invitation(it.invitation),
+            LogOp::AccessAllow(allow) => self.allow(allow),
+            LogOp::AccessRemove(it) => self.disallow(it),
+            LogOp::BackupDone => Ok(Outcome::BackedUp(*self.backup_ms.insert(step.author.unix_ms))),
         }
     }
 

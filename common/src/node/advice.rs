@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cluster::members::Member;
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{NodeId, NodeName};
+use crate::node::host::HostFacts;
 use crate::ops::cluster::Fact;
 use crate::ops::status::{PeerState, PeerStatus, Status};
 
@@ -23,12 +24,14 @@ pub struct Findings {
     pub has_just_started: bool,
     /// Whether the request had no time to wait for all answers.
     pub is_cut_short: bool,
+    pub host: HostFacts,
 }
 
 impl Findings {
     /// A survey, and nothing else.
     pub fn of(survey: Survey) -> Self {
-        Self { survey, command: None, has_just_started: false, is_cut_short: false }
+        let host = HostFacts::default();
+        Self { survey, command: None, has_just_started: false, is_cut_short: false, host }
     }
 }
 
@@ -42,6 +45,10 @@ pub(super) struct Advice<'a> {
 impl<'a> Advice<'a> {
     pub(super) fn new(own: Knowledge, findings: &'a Findings) -> Self {
         Self { running: findings.survey.running(&own), own, findings }
+    }
+
+    pub(super) fn host(&self) -> &HostFacts {
+        &self.findings.host
     }
 
     fn newest(&self) -> &Knowledge {

@@ -3,14 +3,12 @@
 
 use crate::causal::Causal;
 use crate::cluster::survey::Survey;
-use crate::key::Key;
 use crate::modes::Mode;
 use crate::node::Node;
 use crate::node::advice::{Advice, Findings};
+use crate::node::host::HostFacts;
 use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
-use crate::ops::failure::Failure;
-use crate::ops::reply::Reply;
 use crate::ops::status::{PeerState, PeerStatus, Status, Suspicion};
 use crate::raft::Standing;
 use crate::raft_mode::RaftMode;
@@ -18,15 +16,9 @@ use crate::time::Time;
 
 impl Node {
     /// The explanation by this node's own knowledge.
-    pub(super) fn explain(
-        &self,
-        now: Time,
-        key: Option<&Key>,
-        purpose: Option<Purpose>,
-    ) -> Result<Reply, Failure> {
-        let findings = Findings::of(Survey::new(&self.knowledge()));
-        let asked = admin::Explain { key: key.cloned(), purpose };
-        Ok(Reply::Explain(Box::new(self.explain_with(now, &asked, &findings))))
+    pub fn explain(&self, now: Time, asked: &admin::Explain, host: HostFacts) -> Explain {
+        let findings = Findings { host, ..Findings::of(Survey::new(&self.knowledge())) };
+        self.explain_with(now, asked, &findings)
     }
 
     /// The answer to `explain` after the other members were asked.
@@ -41,7 +33,7 @@ impl Node {
         let subject = key.map_or(what.to_owned(), |key| format!("{what} of {key}"));
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
-        let mut explained = match (mode, &self.raft_mode) {
+        let Explain { ok, verdict, facts, mut next } = match (mode, &self.raft_mode) {
             // Before it joins, its own mode is only that of a cluster it would found.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
@@ -58,7 +50,7 @@ impl Node {
                 let check = self.broadcast.readiness();
                 let mut facts = vec![fact("mode", "broadcast: this node alone decides", true)];
                 facts.push(fact("node", &check.reason, check.ok));
-                facts.extend(status.peers.iter().map(about_peer));
+                facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
                 let verb = if check.ok { "work" } else { "don't work" };
                 let next = (!check.ok).then(|| "distdbctl wait synced".to_owned());
                 Explain { ok: check.ok, verdict: format!("{subject} {verb}"), facts, next }
@@ -72,12 +64,10 @@ impl Node {
             },
         };
         let has_leader = status.leader.is_some();
-        if explained.ok
-            || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing)
-        {
-            explained.next = advice.about_refusals(explained.next, has_leader);
+        if ok || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing) {
+            next = advice.about_refusals(next, has_leader);
         }
-        explained
+        findings.host.explanation(ok, verdict, facts, next)
     }
 
     fn explain_causal(
@@ -93,7 +83,7 @@ impl Node {
         let is = ready.as_ref().map_or_else(|failure| failure.message.as_str(), |()| "serves");
         let mode = "causal: this node alone decides, then replicates to the others";
         let mut facts = vec![fact("mode", mode, true), fact("node", is, ready.is_ok())];
-        facts.extend(status.peers.iter().map(about_causal_peer));
+        facts.extend(status.peers.iter().map(|it| advice.host().about(it, causal_peer_health(it))));
         let disk = if status.disk_full {
             "full: this node accepts only deletions"
         } else {
@@ -115,8 +105,8 @@ impl Node {
     }
 }
 
-fn about_causal_peer(peer: &PeerStatus) -> Fact {
-    let Fact { what, mut is, mut ok } = about_peer(peer);
+fn causal_peer_health(peer: &PeerStatus) -> (String, bool) {
+    let (mut is, mut ok) = peer_health(peer);
     if let Some(Suspicion { level, suspected: true, .. }) = peer.suspicion {
         is = format!("{is}; suspected to have failed (phi {level:.1})");
         ok = false;
@@ -133,7 +123,7 @@ fn about_causal_peer(peer: &PeerStatus) -> Fact {
     if let Some(unacked @ 1..) = peer.unacked {
         is = format!("{is}; has yet to acknowledge {unacked} writes");
     }
-    Fact { what, is, ok }
+    (is, ok)
 }
 
 fn explain_raft(
@@ -183,7 +173,7 @@ fn explain_raft(
     let next = if ok { advice.reconnect() } else { next_step(raft_mode, status, advice, serves) };
     let mut facts = vec![fact("mode", "raft: a majority decides", true), node, leader];
     facts.extend([quorum, disk, room]);
-    facts.extend(status.peers.iter().map(about_peer));
+    facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
     facts.push(fact("log", &log, true));
     let verdict = if ok {
         format!("{subject} work")
@@ -195,14 +185,15 @@ fn explain_raft(
     Explain { ok, verdict, facts, next }
 }
 
-fn about_peer(peer: &PeerStatus) -> Fact {
+/// How a peer is, and whether that is well.
+fn peer_health(peer: &PeerStatus) -> (String, bool) {
     let contact = match peer.last_contact_ms {
         Some(ms) => format!("last contact {ms} ms ago"),
         None => "no contact since this node started".to_owned(),
     };
     let disk = if peer.disk_full { "; its disk is full" } else { "" };
     let is = format!("{} at {}, {contact}{disk}", peer.state.as_str(), peer.address);
-    fact(&format!("peer {}", peer.name), &is, peer.state == PeerState::Up && !peer.disk_full)
+    (is, peer.state == PeerState::Up && !peer.disk_full)
 }
 
 fn next_step(

@@ -6,22 +6,28 @@ use crate::causal::Causal;
 use crate::identity::NodeId;
 use crate::modes::Mode;
 use crate::node::Node;
+use crate::node::host::HostFacts;
+use crate::ops::admin::Explain;
 use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
-use crate::ops::status::{Check, Health, Hello, Limits, Members, PeerState, Status};
+use crate::ops::status::{
+    Check, Health, Hello, Limits, Members, PeerCredentials, PeerState, Status,
+};
 use crate::ops::{self, line};
 use crate::raft_mode::RaftMode;
 use crate::sizes;
 use crate::time::{Time, millis};
 
 impl Node {
-    pub(super) fn greet(&self) -> Reply {
+    /// The answer to `hello` for the client `peer`. With `has_faults`, the driver can inject them.
+    pub fn greet(&self, has_faults: bool, peer: Option<PeerCredentials>) -> Hello {
         let features = match self.raft_mode {
             Some(_) => [Mode::Broadcast, Mode::Causal, Mode::Raft].as_slice(),
             None => &[Mode::Broadcast],
         };
-        let features = features.iter().map(|mode| mode.as_str().to_owned()).collect();
-        Reply::Hello(Box::new(Hello {
+        let features = features.iter().map(|mode| mode.as_str());
+        let features = features.chain(has_faults.then_some("faults")).map(str::to_owned).collect();
+        Hello {
             protocol: ops::PROTOCOL,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node: self.config.name.clone(),
@@ -34,16 +40,27 @@ impl Node {
                 key_bytes: sizes::KEY_BYTES_MAX,
                 value_bytes: sizes::VALUE_BYTES_MAX,
             },
-            peer: None,
-        }))
+            peer,
+        }
     }
 
     /// The answers to `status`, `members` and `explain`.
     pub fn overview(&self, now: Time) -> [(&'static str, Result<Reply, Failure>); 3] {
+        self.overview_with(now, HostFacts::default())
+    }
+
+    /// The same with the facts of the host.
+    pub fn overview_with(
+        &self,
+        now: Time,
+        host: HostFacts,
+    ) -> [(&'static str, Result<Reply, Failure>); 3] {
+        let status = self.status_with(now, &host);
+        let explain = self.explain(now, &Explain::new(), host);
         [
-            ("status", Ok(Reply::Status(Box::new(self.status(now))))),
+            ("status", Ok(Reply::Status(Box::new(status)))),
             ("members", Ok(Reply::Members(self.members()))),
-            ("explain", self.explain(now, None, None)),
+            ("explain", Ok(Reply::Explain(Box::new(explain)))),
         ]
     }
 
@@ -52,7 +69,16 @@ impl Node {
         Reply::Check(self.unless_hanging(now, check))
     }
 
-    /// The answer to `status`.
+    /// The answer to `status`, with the facts of the host.
+    pub fn status_with(&self, now: Time, host: &HostFacts) -> Status {
+        let mut status = Status { wal_bytes: host.wal_bytes, ..self.status(now) };
+        for peer in status.peers.iter_mut().filter(|peer| peer.state == PeerState::Down) {
+            peer.reason = peer.reason.take().or_else(|| host.link_errors.get(&peer.name).cloned());
+        }
+        status
+    }
+
+    /// The status as far as the core knows it.
     pub fn status(&self, now: Time) -> Status {
         let mut status = self.broadcast.status(now);
         let Some(raft_mode) = &self.raft_mode else {

@@ -3,6 +3,7 @@
 use crate::causal::Causal;
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
+use crate::node::host::HostFacts;
 use crate::node::mismatch::check_once;
 use crate::ops::admin::Cancel;
 use crate::ops::backup::BackupPiece;
@@ -11,6 +12,7 @@ use crate::ops::keys::{Element, Range, Resolve, Selection};
 use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
+use crate::ops::served::NodeOp;
 use crate::ops::watching::EventKinds;
 use crate::protocol::held::Needs;
 use crate::protocol::{Answer, Effects, Input, RequestId};
@@ -18,7 +20,6 @@ use crate::raft_mode::{self, RaftMode};
 use crate::time::Time;
 
 impl Node {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all others are no protocol's")]
     pub(super) fn on_request(
         &mut self,
         now: Time,
@@ -30,56 +31,64 @@ impl Node {
             return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
         }
         self.guard(id, &call);
-        if call.request.takes_consensus() {
-            let target = self.check_consensus(&call.request).map(|()| Mode::Raft);
+        if let Some(target) = self.route(id, &call.request) {
             return self.pass_on(now, id, call, target, effects);
         }
-        let target = match &call.request {
-            Request::Put(put) => self.mode_to_put(&put.key, put.acks),
-            Request::Get(get) => self.mode_to_read(get.key.as_str(), get.read),
-            Request::Delete(delete) => self.mode_to_delete(&delete.selection, delete.acks),
-            Request::Incr(incr) => self.mode_to_count(&incr.key, incr.acks),
-            Request::Add(Element { key, .. })
-            | Request::Remove(Element { key, .. })
-            | Request::Resolve(Resolve { key, .. }) => self.mode_to_merge(call.request.name(), key),
-            Request::Conflicts(it) => self.mode_to_merge_all("conflicts", &it.prefix),
-            Request::List(range) => self.mode_to_list(id, range),
-            Request::Sync(sync) => self.mode_to_sync(sync.prefix.as_deref(), sync.dry_run),
-            Request::ModeSet(set) => {
-                self.check_mode_set(&set.prefix, set.rule).map(|()| Mode::Raft)
-            }
+        let needs = needs_of(&call.request);
+        if let Some(outcome) = self.answer_itself(now, id, call, effects) {
+            let answer = Answer::Reply(self.header(), outcome);
+            effects.needing(needs, |effects| effects.answer(id, answer));
+        }
+    }
+
+    /// The mode that serves a request; `None` if no protocol does. See [`crate::ops::served`].
+    fn route(&mut self, id: RequestId, request: &Request) -> Option<Result<Mode, Failure>> {
+        use Request as R;
+        let has_log = self.raft_mode.is_some();
+        let lacks_log = !has_log && self.cluster().is_some();
+        let by_consensus = |node: &Self| node.check_consensus(request).map(|()| Mode::Raft);
+        Some(match request {
+            _ if request.takes_consensus() => by_consensus(self),
+            R::Txn(_) | R::Compact(_) | R::History(_) | R::Diff(_) => by_consensus(self),
+            R::LeaseGrant(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) => by_consensus(self),
+            R::LeaseShow(_) | R::LeaseList(_) | R::Leader(_) => by_consensus(self),
+            R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_) => by_consensus(self),
+            R::Put(put) => self.mode_to_put(&put.key, put.acks),
+            R::Get(get) => self.mode_to_read(get.key.as_str(), get.read),
+            R::Delete(delete) => self.mode_to_delete(&delete.selection, delete.acks),
+            R::Incr(incr) => self.mode_to_count(&incr.key, incr.acks),
+            R::Add(Element { key, .. })
+            | R::Remove(Element { key, .. })
+            | R::Resolve(Resolve { key, .. }) => self.mode_to_merge(request.name(), key),
+            R::Conflicts(it) => self.mode_to_merge_all("conflicts", &it.prefix),
+            R::List(range) => self.mode_to_list(id, range),
+            R::Sync(sync) => self.mode_to_sync(sync.prefix.as_deref(), sync.dry_run),
+            R::ModeSet(set) => self.check_mode_set(&set.prefix, set.rule).map(|()| Mode::Raft),
             // Without a log, gossip tells who is a member, and the version.
-            Request::MemberRemove(_) | Request::UpgradeFinalize
-                if self.raft_mode.is_none() && self.cluster().is_some() =>
-            {
-                Ok(Mode::Broadcast)
+            R::MemberRemove(_) | R::UpgradeFinalize if lacks_log => Ok(Mode::Broadcast),
+            R::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
+            R::MemberInvite(_) | R::MemberWithdraw(_) | R::Invitations => {
+                (!lacks_log).then(|| self.check_joined().map(|()| Mode::Raft))?
             }
-            Request::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
-            Request::MemberInvite(_) | Request::MemberWithdraw(_) | Request::Invitations
-                if self.raft_mode.is_some() || self.cluster().is_none() =>
-            {
-                self.check_joined().map(|()| Mode::Raft)
+            R::Backup(_) | R::BackupDone => has_log.then_some(Ok(Mode::Raft))?,
+            R::MemberRemove(_)
+            | R::MemberSeats(_)
+            | R::UpgradeFinalize
+            | R::MemberPromote(_)
+            | R::TransferLeader(_)
+            | R::AccessAllow(_)
+            | R::AccessRemove(_)
+            | R::AccessList
+            | R::Modes => self.check_raft().map(|()| Mode::Raft),
+            // The node's own.
+            R::Hello | R::Status | R::Members | R::Live | R::Ready | R::Health => return None,
+            R::Explain(_) | R::AccessCheck(_) | R::Wait(_) | R::Cancel(_) => return None,
+            R::Watch(_) | R::FilteredWatch(_) => return None,
+            // The daemon's.
+            R::Metrics | R::Fault(_) | R::Trace(_) | R::Inspect(_) | R::BackupMore(_) => {
+                return None;
             }
-            Request::Backup(_) | Request::BackupDone if self.raft_mode.is_some() => Ok(Mode::Raft),
-            Request::MemberRemove(_)
-            | Request::MemberSeats(_)
-            | Request::UpgradeFinalize
-            | Request::MemberPromote(_)
-            | Request::TransferLeader(_)
-            | Request::AccessAllow(_)
-            | Request::AccessRemove(_)
-            | Request::AccessList
-            | Request::Modes => self.check_raft().map(|()| Mode::Raft),
-            _ => {
-                let needs = needs_of(&call.request);
-                if let Some(outcome) = self.answer_itself(now, id, call, effects) {
-                    let answer = Answer::Reply(self.header(), outcome);
-                    effects.needing(needs, |effects| effects.answer(id, answer));
-                }
-                return;
-            }
-        };
-        self.pass_on(now, id, call, target, effects);
+        })
     }
 
     fn pass_on(
@@ -227,12 +236,11 @@ impl Node {
             return;
         }
         self.with_raft_mode(effects, |raft_mode, inner| {
-            raft_mode.tell_holds(index, has_keys, inner)
+            raft_mode.tell_holds(index, has_keys, inner);
         });
     }
 
     /// Answers what the node knows itself. `None` if the answer comes later.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "all others are the driver's")]
     fn answer_itself(
         &mut self,
         now: Time,
@@ -243,30 +251,32 @@ impl Node {
         if let Err(failure) = self.check_version(&call.request) {
             return Some(Err(failure));
         }
-        Some(match call.request {
-            Request::Hello => Ok(self.greet()),
-            Request::MemberInvite(invite) => self.invite(now, &invite, effects),
-            Request::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
-            Request::Invitations => Ok(self.open_invitations(now)),
-            Request::AccessCheck(inquiry) => self.inquire(&inquiry),
-            Request::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
-            Request::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
-            Request::Live => Ok(self.live(now)),
-            Request::Cancel(Cancel { target }) => {
+        let name = call.request.name();
+        let Some(op) = NodeOp::of(call.request) else { return Some(Err(unknown(name))) };
+        Some(match op {
+            NodeOp::Hello => Ok(Reply::Hello(Box::new(self.greet(false, None)))),
+            NodeOp::MemberInvite(invite) => self.invite(now, &invite, effects),
+            NodeOp::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
+            NodeOp::Invitations => Ok(self.open_invitations(now)),
+            NodeOp::AccessCheck(inquiry) => self.inquire(&inquiry),
+            NodeOp::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
+            NodeOp::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
+            NodeOp::Live => Ok(self.live(now)),
+            NodeOp::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
             }
-            Request::Watch(watch) => self.watch(now, id, call.id, watch, EventKinds::ALL),
-            Request::FilteredWatch(it) => self.watch(now, id, call.id, it.watch, it.events),
-            Request::Wait(condition) => {
+            NodeOp::Watch(watch) => self.watch(now, id, call.id, watch, EventKinds::ALL),
+            NodeOp::FilteredWatch(it) => self.watch(now, id, call.id, it.watch, it.events),
+            NodeOp::Wait(condition) => {
                 return self.wait(now, id, call.id, condition, call.timeout, effects);
             }
-            Request::Status => Ok(Reply::Status(Box::new(self.status(now)))),
-            Request::Members => Ok(Reply::Members(self.members())),
-            Request::Ready => Ok(Reply::Check(self.unless_hanging(now, self.readiness()))),
-            Request::Health => Ok(Reply::Health(self.health(now))),
-            Request::Explain(it) => self.explain(now, it.key.as_ref(), it.purpose),
-            // The driver answers these: it has the links, their faults, and the recent events.
-            other => Err(unknown(other.name())),
+            NodeOp::Status => Ok(Reply::Status(Box::new(self.status(now)))),
+            NodeOp::Members => Ok(Reply::Members(self.members())),
+            NodeOp::Ready => Ok(Reply::Check(self.unless_hanging(now, self.readiness()))),
+            NodeOp::Health => Ok(Reply::Health(self.health(now))),
+            NodeOp::Explain(it) => {
+                Ok(Reply::Explain(Box::new(self.explain(now, &it, HostFacts::default()))))
+            }
         })
     }
 }

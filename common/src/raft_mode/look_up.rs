@@ -1,4 +1,4 @@
-//! Reads of history, leases and locks.
+//! Reads of the state: keys, their history, leases, locks and the tables of the cluster.
 
 use std::num::NonZeroU64;
 use std::ops::Bound;
@@ -6,67 +6,97 @@ use std::ops::Bound;
 use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::lease;
 use crate::kv::page::{Merged, PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
 use crate::kv::state::State;
-use crate::kv::store;
-use crate::ops::access::By;
+use crate::kv::{lease, store};
+use crate::ops::access::{AccessRules, By};
+use crate::ops::admin::ModeSet;
+use crate::ops::backup::BackupPiece;
 use crate::ops::bytes::{self, ESCAPE_BYTES};
+use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Diff, Get, History, Moment, Range, at_most};
 use crate::ops::locks::{Leader, LeaseList, LeaseShow};
 use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
 use crate::ops::request::Request;
 use crate::ops::rules::unknown;
+use crate::ops::served::QueryOp;
 use crate::ops::trust::OpenInvitations;
 use crate::raft_mode::RaftMode;
+use crate::raft_mode::outcome::refused;
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::term::Stamp;
 
 impl RaftMode {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the node answers all others")]
-    pub(super) fn look_back(&self, request: &Request) -> Result<Reply, Failure> {
+    pub(super) fn look_up(&self, request: &Request) -> Result<Reply, Failure> {
         let state = &self.state;
-        Ok(match request {
-            Request::Get(Get { key, at: Some(at), .. }) => {
-                let revision = self.revision_at(*at)?;
-                let held = state.history.at(&state.store, key, revision);
-                let item = held.map(|item| Item::from(item.row(key)));
-                Reply::Get(Box::new(reply::Get::of(item)))
-            }
-            Request::List(range @ Range { at: Some(at), .. }) => {
-                let revision = self.revision_at(*at)?;
-                let rows = rows_at(state, range, revision);
-                Reply::List(page(range, rows.map(|(key, item)| item.row(key))))
-            }
-            Request::History(History { key, from, limit, .. }) => {
+        Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
+            QueryOp::Get(get) => Reply::Get(Box::new(self.get(get)?)),
+            QueryOp::List(range) => Reply::List(self.list(range)?),
+            QueryOp::History(History { key, from, limit, .. }) => {
                 Reply::History(self.history_of(key, *from, *limit)?)
             }
-            Request::Diff(asked @ Diff { from, to, .. }) => {
+            QueryOp::Diff(asked @ Diff { from, to, .. }) => {
                 let (from, to) = (self.check_revision(*from)?, to.unwrap_or(state.revision));
                 let to = self.check_revision(to)?;
                 Reply::Diff(diff(state, asked, from, to))
             }
-            Request::LeaseShow(LeaseShow { lease: id, start }) => {
+            QueryOp::LeaseShow(LeaseShow { lease: id, start }) => {
                 let lease = state.leases.get(*id).ok_or_else(no_lease)?;
                 let (keys, next) = keys_of(lease, start.as_deref());
                 let (keys, more) = (Some(keys), next.is_some());
                 Reply::Lease(Lease { keys, more, next, ..told(state, *id, lease) })
             }
-            Request::LeaseList(LeaseList { start, .. }) => {
+            QueryOp::LeaseList(LeaseList { start, .. }) => {
                 let mut leases = state.leases.since(*start);
                 let page = leases.by_ref().take(PAGE_ITEMS_MAX);
                 let page = page.map(|(id, lease)| told(state, id, lease)).collect();
                 let next = leases.next().map(|(id, _)| id);
                 Reply::Leases(Leases { leases: page, more: next.is_some(), next })
             }
-            Request::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
-            Request::Invitations => {
+            QueryOp::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
+            QueryOp::ModeSet(ModeSet { prefix, rule, .. }) => {
+                state.check_mode(prefix, *rule).map_err(refused)?;
+                let mut modes = state.modes.clone();
+                modes.set(prefix.clone(), *rule);
+                Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) })
+            }
+            QueryOp::Modes => Reply::Modes(Modes { modes: state.modes.to_rows(), changed: None }),
+            QueryOp::Invitations => {
                 let now = Stamp { log_ms: state.log_ms, ..self.clock.stamp() };
                 Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))
             }
-            other => return Err(unknown(other.name())),
+            QueryOp::AccessList => {
+                Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
+            }
+            // The state is fresh enough now. The daemon takes it, with the keys of other modes.
+            QueryOp::Backup(_) => Reply::Backup(BackupPiece::default()),
         })
+    }
+
+    fn get(&self, Get { key, at, .. }: &Get) -> Result<reply::Get, Failure> {
+        let state = &self.state;
+        let held = match at {
+            Some(at) => state.history.at(&state.store, key, self.revision_at(*at)?),
+            None => {
+                state.check_raft(key.as_str()).map_err(refused)?;
+                state.store.get(key)
+            }
+        };
+        Ok(reply::Get::of(held.map(|item| Item::from(item.row(key)))))
+    }
+
+    fn list(&self, range: &Range) -> Result<reply::List, Failure> {
+        let state = &self.state;
+        if let Some(at) = range.at {
+            let rows = rows_at(state, range, self.revision_at(at)?);
+            return Ok(page(range, rows.map(|(key, item)| item.row(key))));
+        }
+        if state.modes.is_uniform(&range.prefix) {
+            state.check_raft(&range.prefix).map_err(refused)?;
+        }
+        let found = state.store.range(&range.prefix, range.start.as_deref());
+        Ok(page(range, found.map(|(key, item)| item.row(key))))
     }
 
     /// The revision at a point in history, if its state is still known.

@@ -6,6 +6,7 @@ use crate::ops::cluster::MemberChanged;
 use crate::ops::failure::{ErrorCode, Failure, disk_full};
 use crate::ops::request::Request;
 use crate::ops::rules::unknown;
+use crate::ops::served::LeaderOp;
 use crate::raft::configuration::{Change, Configuration, Member};
 use crate::raft::{NotNow, Way};
 use crate::raft_mode::apply::Origin;
@@ -36,7 +37,6 @@ impl From<NotNow> for Failure {
 
 impl RaftMode {
     /// Handles a request that only the leader can do, for a client of any node.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a leader does nothing else by itself")]
     pub(super) fn do_lead(
         &mut self,
         now: Time,
@@ -44,23 +44,25 @@ impl RaftMode {
         request: Request,
         effects: &mut Effects,
     ) {
-        let outcome = match request {
-            Request::MemberRemove(it) => {
-                self.change_member(now, origin, Change::Remove, &it, effects)
+        let Some(op) = LeaderOp::of(&request) else {
+            return self.respond(origin, refused(unknown(request.name())), Way::Early, effects);
+        };
+        let outcome = match op {
+            LeaderOp::MemberRemove(it) => {
+                self.change_member(now, origin, Change::Remove, it, effects)
             }
-            Request::MemberPromote(it) => {
-                self.change_member(now, origin, Change::Promote, &it, effects)
+            LeaderOp::MemberPromote(it) => {
+                self.change_member(now, origin, Change::Promote, it, effects)
             }
-            Request::TransferLeader(TransferLeader { member }) => {
+            LeaderOp::TransferLeader(TransferLeader { member }) => {
                 self.transfer(now, origin, member.as_deref(), effects)
             }
-            Request::MemberSeats(it) => self
+            LeaderOp::MemberSeats(it) => self
                 .next_seats(it.seats)
                 .and_then(|it| self.change_settings(now, origin, &it, effects)),
-            Request::UpgradeFinalize => {
+            LeaderOp::UpgradeFinalize => {
                 self.next_version().and_then(|it| self.change_settings(now, origin, &it, effects))
             }
-            other => Err(unknown(other.name())),
         };
         match outcome {
             Ok(Some(answered)) => self.respond(origin, answered, Way::Late, effects),

@@ -2,15 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::kv::page::page;
 use crate::modes::ModeRow;
-use crate::ops::access::AccessRules;
-use crate::ops::admin::ModeSet;
-use crate::ops::backup::BackupPiece;
 use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::{Get, Range};
-use crate::ops::reply::{self, Item, Reply, Served};
+use crate::ops::reply::{Reply, Served};
 use crate::ops::request::Request;
 use crate::protocol::{Answer, RequestId};
 use crate::raft::Way;
@@ -98,38 +93,6 @@ impl RaftMode {
                 self.check_changed(*change)?;
                 Ok(Reply::Modes(Modes { modes: self.mode_rows(), changed: Some(true) }))
             }
-        }
-    }
-
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others look back, or at no keys")]
-    fn look_up(&self, request: &Request) -> Result<Reply, Failure> {
-        let store = &self.state.store;
-        match request {
-            Request::Get(Get { key, at: None, .. }) => {
-                self.state.check_raft(key.as_str()).map_err(refused)?;
-                let found = store.get(key).map(|item| item.row(key));
-                Ok(Reply::Get(Box::new(reply::Get::of(found.map(Item::from)))))
-            }
-            Request::List(range @ Range { at: None, .. }) => {
-                if self.state.modes.is_uniform(&range.prefix) {
-                    self.state.check_raft(&range.prefix).map_err(refused)?;
-                }
-                let found = store.range(&range.prefix, range.start.as_deref());
-                Ok(Reply::List(page(range, found.map(|(key, item)| item.row(key)))))
-            }
-            Request::ModeSet(ModeSet { prefix, rule, .. }) => {
-                self.state.check_mode(prefix, *rule).map_err(refused)?;
-                let mut modes = self.state.modes.clone();
-                modes.set(prefix.clone(), *rule);
-                Ok(Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) }))
-            }
-            Request::Modes => Ok(Reply::Modes(Modes { modes: self.mode_rows(), changed: None })),
-            // The state is fresh enough now. The daemon takes it, with the keys of other modes.
-            Request::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
-            Request::AccessList => {
-                Ok(Reply::AccessRules(AccessRules { rules: self.state.rules.rows().collect() }))
-            }
-            other => self.look_back(other),
         }
     }
 

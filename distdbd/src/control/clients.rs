@@ -169,6 +169,11 @@ impl Clients {
         true
     }
 
+    /// Who is at the other end of a connection, as the kernel has told.
+    pub(crate) fn credentials(&self, connection: u64) -> Option<PeerCredentials> {
+        self.clients.get(&connection)?.credentials
+    }
+
     /// Whether this is a write that waits for its answer.
     pub(crate) fn is_write(&self, request: RequestId) -> bool {
         let client = self.clients.get(&request.connection);
@@ -362,10 +367,7 @@ impl Client {
         }
     }
 
-    fn reply(&mut self, id: Option<Id>, header: Header, mut outcome: Result<Reply, Failure>) {
-        if let Ok(Reply::Hello(hello)) = &mut outcome {
-            hello.peer = self.credentials;
-        }
+    fn reply(&mut self, id: Option<Id>, header: Header, outcome: Result<Reply, Failure>) {
         self.lines.push_back(Outgoing::Reply(id, header, outcome));
     }
 

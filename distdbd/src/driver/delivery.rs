@@ -1,7 +1,6 @@
 //! Carries out the effects of the core's steps.
 
 use std::io;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use common::identity::NodeId;
@@ -12,7 +11,6 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::disk::writer::Synced;
-use crate::driver::additions::Additions;
 use crate::driver::{Driver, inviting};
 use crate::peers::{PeerInput, snapshot, verify};
 use crate::{place, watchdog};
@@ -131,27 +129,10 @@ impl Driver {
         {
             inviting::add_token(invited, secret, &self.node);
         }
-        if let Answer::Reply(_, Ok(reply)) = &mut answer {
-            self.add_to(reply);
-        }
         if let Some(ended) = self.clients.answer(request, answer) {
             let mut effects = Effects::default();
             self.node.step(self.now(), Input::Abandoned(ended), &mut effects);
         }
-    }
-
-    /// Adds to a reply what only the daemon knows.
-    pub(super) fn add_to(&self, reply: &mut Reply) {
-        let shared = self.peers.shared();
-        let trouble = |name: &str| {
-            let mut members = self.node.other_members();
-            shared.troubles.of(members.find(|member| member.name.as_str() == name)?.id)
-        };
-        let has_faults = self.faults.are_enabled();
-        let wal_bytes = self.storage.wal_bytes();
-        let lacks_room = shared.lacks_room.load(Ordering::Relaxed);
-        let findings = &|| self.findings();
-        Additions { wal_bytes, lacks_room, has_faults, findings, trouble: &trouble }.add_to(reply);
     }
 
     /// Begins a task in the background, or does it at once if that takes no time.

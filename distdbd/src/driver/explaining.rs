@@ -82,6 +82,7 @@ impl Driver {
         findings.command = Some(without_join(words));
         findings.has_just_started = self.origin.elapsed() < START_TIME;
         findings.is_cut_short = is_cut_short;
+        findings.host = self.host_facts();
         let explained = self.node.explain_with(self.now(), &asked, &findings);
         let outcome = Ok(Reply::Explain(Box::new(explained)));
         effects.answer(id, Answer::Reply(self.node.header(), outcome));

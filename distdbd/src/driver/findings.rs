@@ -1,8 +1,11 @@
-//! Names the disks and links that are slow, and members whose disks have lost entries.
+//! What the daemon knows for `status` and `explain`: slow disks and links, members whose disks have
+//! lost entries, and why links are down.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use common::identity::{NodeId, NodeName};
+use common::node::HostFacts;
 use common::ops::cluster::Fact;
 
 use crate::driver::Driver;
@@ -22,6 +25,17 @@ pub(super) struct Measured {
 }
 
 impl Driver {
+    pub(super) fn host_facts(&self) -> HostFacts {
+        let (shared, members) = (self.peers.shared(), self.node.other_members());
+        let errors = members.filter_map(|it| Some((it.name.clone(), shared.troubles.of(it.id)?)));
+        let mut host = HostFacts::default();
+        host.wal_bytes = self.storage.wal_bytes();
+        host.lacks_space_for_snapshot = shared.lacks_room.load(Ordering::Relaxed);
+        host.warnings = self.findings();
+        host.link_errors = errors.collect();
+        host
+    }
+
     /// The other members.
     pub(super) fn measured(&self) -> Vec<Measured> {
         let (now, raft) = (self.now(), self.node.raft());

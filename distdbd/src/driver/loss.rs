@@ -6,8 +6,8 @@
 
 use std::io;
 
-use common::node::{Node, Record};
-use common::ops::cluster::{Explain, Fact};
+use common::node::{HostFacts, Node, Record};
+use common::ops::cluster::Fact;
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::reply::Reply;
 use common::ops::request::{Kind, Request};
@@ -43,18 +43,22 @@ impl Loss {
 
     /// The outcome of a request that the loss decides.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
-    pub(super) fn answer(&self, request: &Request) -> Option<Result<Reply, Failure>> {
+    pub(super) fn answer(
+        &self,
+        request: &Request,
+        host: impl FnOnce() -> HostFacts,
+    ) -> Option<Result<Reply, Failure>> {
         let what = self.what.as_ref()?;
         let reason = format!("{what}; {ADVICE}");
         Some(Ok(match request {
             Request::Ready => Reply::Check(Check { ok: false, reason }),
             Request::Health => Reply::Health(Health { ok: false, reason, backup_age_ms: None }),
-            Request::Explain(_) => Reply::Explain(Box::new(Explain {
-                ok: false,
-                verdict: "this node has lost its files, and refuses writes".to_owned(),
-                facts: vec![Fact { what: "disk".to_owned(), is: what.clone(), ok: false }],
-                next: Some(ADVICE.to_owned()),
-            })),
+            Request::Explain(_) => {
+                let verdict = "this node has lost its files, and refuses writes".to_owned();
+                let facts = vec![Fact { what: "disk".to_owned(), is: what.clone(), ok: false }];
+                let next = Some(ADVICE.to_owned());
+                Reply::Explain(Box::new(host().explanation(false, verdict, facts, next)))
+            }
             _ if matches!(request.kind(), Kind::Write | Kind::Lead) => {
                 return Some(Err(Failure::new(ErrorCode::NotReady, what).with_hint(ADVICE)));
             }

@@ -97,8 +97,7 @@ impl Driver {
                 "log": *LOG_END.lock().expect("no holder panics"),
             })
         };
-        for (name, mut outcome) in self.node.overview(self.now()) {
-            outcome.iter_mut().for_each(|reply| self.add_to(reply));
+        for (name, outcome) in self.node.overview_with(self.now(), self.host_facts()) {
             report[name] = outcome.map_or_else(|failure| json!(failure), |reply| json!(reply));
         }
         Report { report }

@@ -1,0 +1,69 @@
+//! The requests that the daemon answers itself ([`DaemonOp`]). All others go to the core.
+
+use common::node::Node;
+use common::ops::failure::Failure;
+use common::ops::metrics::Metrics;
+use common::ops::reply::Reply;
+use common::ops::request::{Call, Request};
+use common::ops::served::DaemonOp;
+use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
+
+use crate::driver::{Driver, audit};
+
+impl Driver {
+    pub(super) fn on_request(
+        &mut self,
+        id: RequestId,
+        mut call: Call,
+        effects: &mut Effects<Node>,
+    ) {
+        if let Some(outcome) = self.loss.answer(&call.request, || self.host_facts()) {
+            return effects.answer(id, Answer::Reply(self.node.header(), outcome));
+        }
+        audit::log(&self.node, &mut call);
+        if DaemonOp::of(&call.request).is_none() {
+            if let Request::Backup(backup) = &call.request {
+                self.backups.asked.insert(id, backup.clone());
+            }
+            return self.node.step(self.now(), Input::Request { id, call }, effects);
+        }
+        let outcome = self.node.permit(&mut call).and_then(|()| self.serve(id, &call));
+        if let Some(outcome) = outcome.transpose() {
+            effects.answer(id, Answer::Reply(self.node.header(), outcome));
+        }
+    }
+
+    /// `None` if the answer comes later.
+    fn serve(&mut self, id: RequestId, call: &Call) -> Result<Option<Reply>, Failure> {
+        let now = self.now();
+        Ok(Some(match DaemonOp::of(&call.request).expect("the others went to the core") {
+            DaemonOp::Hello => {
+                let peer = self.clients.credentials(id.connection);
+                Reply::Hello(Box::new(self.node.greet(self.faults.are_enabled(), peer)))
+            }
+            DaemonOp::Status => {
+                Reply::Status(Box::new(self.node.status_with(now, &self.host_facts())))
+            }
+            DaemonOp::Explain(asked) if self.explains_later() => {
+                self.explain_later(id, asked.clone(), call.timeout);
+                return Ok(None);
+            }
+            DaemonOp::Explain(asked) => {
+                Reply::Explain(Box::new(self.node.explain(now, asked, self.host_facts())))
+            }
+            DaemonOp::Metrics => Reply::Metrics(Metrics { text: self.metrics() }),
+            DaemonOp::Fault(fault) => {
+                let is_member =
+                    |name: &str| self.node.other_members().any(|it| it.name.as_str() == name);
+                Reply::Fault(self.faults.apply(fault.as_ref(), is_member)?)
+            }
+            DaemonOp::Trace(recent) => {
+                Reply::Trace(self.witness.recent(self.origin.elapsed(), recent.clone()))
+            }
+            DaemonOp::Inspect(inspect) => return self.inspect(id, inspect).transpose(),
+            DaemonOp::BackupMore(more) => {
+                return self.backups.go_on(id, more.clone()).map(|()| None);
+            }
+        }))
+    }
+}
