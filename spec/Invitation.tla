@@ -3,7 +3,7 @@
 (* only with the secret, and no more nodes than the invitation allows.     *)
 (* Of Raft there is only its promise: one log, whose uncommitted end a new *)
 (* leader may cut anywhere, and deposed leaders that see a prefix of it.   *)
-(* The code is common/src/raft_mode/joining.rs.                                 *)
+(* The code is common/src/raft_mode/leadership/joining.rs.                      *)
 EXTENDS Naturals, Sequences, FiniteSets
 
 CONSTANTS Holders,   \* keys of nodes that have the token

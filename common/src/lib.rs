@@ -34,7 +34,8 @@
 //!   the part that serves it, that part handles it, and `node/routing.rs` has its route.
 //! - **A new member of a request or an answer**: its struct in [`ops`], and the code that uses it.
 //! - **What a lab does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
-//!   [`raft_mode`] for clients.
+//!   [`raft_mode`] for clients. The first page of that module names its three parts.
+//! - **A fact for `status` or `explain` that only the daemon has**: [`node::HostFacts`].
 //! - **What a restart finds**: [`node::files`] over [`storage`].
 //! - **A limit in bytes**: [`sizes`]; they are derived from one another.
 //!

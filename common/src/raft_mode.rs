@@ -1,15 +1,9 @@
 //! Lab 3, raft mode: the part that serves clients, above the consensus of [`crate::raft`].
 //!
-//! Every node accepts requests, and answers its clients itself:
-//!
-//! - **Writes** go to the leader, which proposes them (`order`, `forward`). Each node applies what
-//!   is committed to its copy of the state (`apply`), and tells the client the outcome (`outcome`).
-//!   A client's writes keep their order, even if the leader changes. A write with a `request` tag
-//!   is executed once, however often it is sent (Raft §8).
-//! - **Reads** are linearizable on every node (`read`, `query`, `look_up`).
-//! - **Locks** are waited for at the node that was asked (`turns`).
-//! - **Members and leaders** change at the leader (`joining`, `members`, `handover`).
-//! - **Upkeep** are the leader's own proposals: the time, and the end of old history (`upkeep`).
+//! Every node accepts requests, and answers its clients itself. Writes go to the leader, which
+//! proposes them. A client's writes keep their order, even if the leader changes, and a write with a
+//! request id is executed once, however often it is sent (Raft §8). Reads are linearizable on every
+//! node. Locks are waited for at the node that was asked.
 //!
 //! ```text
 //!  client      leader                       follower
@@ -17,90 +11,82 @@
 //!    │           │ apply                        │ apply
 //!    │◀── ok ────│                              │
 //! ```
+//!
+//! [`RaftMode`] coordinates three parts. Each owns its state, and calls only those below it:
+//!
+//! - `leadership` is what a leader does for the clients of all nodes: admission of writes,
+//!   proposals, rounds of reads, handover, joining, changes of members, and maintenance.
+//! - `clients` has the requests of this node's clients: their order, their forwarding, and the
+//!   reads and claims that wait for the state.
+//! - `replica` has consensus and the state. Only it applies entries.
 
 mod answer;
-mod apply;
+mod clients;
 mod clock;
-mod forward;
-mod handover;
-mod joining;
+mod leadership;
 mod look_up;
-mod members;
 pub mod message;
-mod modes;
-mod order;
 mod outcome;
 mod query;
-mod read;
 mod replay;
+mod replica;
 mod report;
-mod request;
-mod room;
-mod settings;
+mod responder;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
-mod turns;
-mod upkeep;
 mod work;
 
 #[doc(hidden)]
 pub use RaftMode as Desk;
-pub use answer::has_keys;
+pub use answer::{awaits, has_keys};
 pub(crate) use look_up::compacted;
-pub use modes::awaits;
 pub(crate) use outcome::refused;
 pub(crate) use replay::Replay;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
+use crate::cluster::joining::Refusal;
 use crate::config::Config;
 use crate::identity::NodeId;
+use crate::kv::command::{Command, Origin};
 use crate::kv::journal::Journal;
-use crate::kv::state::State;
-use crate::ops::failure::Refusals;
-use crate::protocol::{self, Input, Protocol};
+use crate::kv::state::{Applied, State};
+use crate::modes::change::ModeChange;
+use crate::observe::Event;
+use crate::ops::Id;
+use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
 use crate::raft::{self, Raft, RecoverError, Standing, Way};
-use crate::raft_mode::apply::Proposed;
-use crate::raft_mode::clock::Clock;
-use crate::raft_mode::handover::Handover;
-use crate::raft_mode::joining::Joining;
-use crate::raft_mode::message::Message;
-use crate::raft_mode::read::Reads;
-use crate::raft_mode::request::Requests;
+use crate::raft_mode::clients::Clients;
+use crate::raft_mode::leadership::{Leadership, Leading, holds_writes};
+use crate::raft_mode::message::{Message, Newcomer};
+use crate::raft_mode::replica::Replica;
+use crate::raft_mode::responder::{Requester, Responder};
 use crate::raft_mode::snapshot::Snapshot;
-use crate::raft_mode::upkeep::Upkeep;
 use crate::time::{Time, Timers};
 
 type Effects = protocol::Effects<RaftMode>;
 
+/// The pause before the next part of old history is removed from memory.
+const SWEEP_PAUSE: Duration = Duration::from_millis(2);
+
+/// When a node repeats its report: a lost leader may have lost it, too.
+const REPORT_AGAIN: Duration = Duration::from_millis(300);
+
 /// A node's part in raft mode.
 #[derive(Debug)]
 pub struct RaftMode {
-    config: Config,
-    raft: Raft,
-    /// The result of all applied entries.
-    state: State,
-    journal: Journal,
-    clock: Clock,
+    replica: Replica,
+    clients: Clients,
+    leadership: Leadership,
     timers: Timers<Timer>,
-    requests: Requests,
-    /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
-    asked: BTreeMap<NodeId, u64>,
-    /// The newest version that each connected peer knows.
-    versions: BTreeMap<NodeId, u32>,
-    proposed: Proposed,
-    reads: Reads,
-    handover: Handover,
-    joining: Joining,
-    upkeep: Upkeep,
-    refusals: Refusals,
-    /// The term and the leader that the requests were last told of.
+    /// The term and the leader that the parts were last told of.
     led: (u64, Option<NodeId>),
     /// When this node last reported whether it holds keys that change their mode.
     holds_told: Option<Time>,
@@ -109,10 +95,10 @@ pub struct RaftMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     /// The regular work of a leader.
-    Upkeep,
+    Maintenance,
     /// Old history can be removed from memory.
     Sweep,
-    /// Work that the last commit had no room for continues.
+    /// Work that the last commit had no space for continues.
     Rest,
 }
 
@@ -123,18 +109,28 @@ impl Protocol for RaftMode {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "all others are for consensus")]
     fn step(&mut self, now: Time, input: Input<Message, Self::Snapshot>, effects: &mut Effects) {
-        self.clock.now = now;
+        self.replica.begin_step(now);
         let before = effects.observed();
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
-            Input::Request { id, call } => self.on_request(now, id, call, effects),
-            Input::Abandoned(request) => drop(self.requests.take(request)),
-            Input::Wall(unix_ms) => self.clock.tell(now, unix_ms),
+            Input::Request { id, call } => {
+                if self.clients.on_request(id, call, &mut Responder::early(&self.replica, effects))
+                {
+                    self.route(now, id, effects);
+                }
+            }
+            Input::Abandoned(request) => self.clients.on_abandoned(request),
+            Input::Wall(unix_ms) => self.replica.on_wall(now, unix_ms),
             Input::SnapshotReceived(snapshot) => self.on_snapshot(now, *snapshot, effects),
-            Input::Verified { node, outcome } => self.on_verified(now, node, outcome, effects),
-            Input::Stop => self.on_stop(effects),
+            Input::Verified { node, outcome } => {
+                self.leading(effects).on_verified(now, node, outcome);
+            }
+            Input::Stop => {
+                self.leading(effects).await_successor();
+                self.clients.on_stop(&mut Responder::early(&self.replica, effects));
+            }
             Input::Start => {
-                self.timers.set(Timer::Upkeep, now.next_beat(self.config.heartbeat_interval));
+                self.plan_maintenance(now);
                 self.step_raft(now, Input::Start, effects);
             }
             Input::Tick => {
@@ -142,19 +138,20 @@ impl Protocol for RaftMode {
                 self.on_tick(now, effects);
             }
             Input::Durable(group) => {
-                self.requests.may_go |= self.raft.is_backlog_full();
+                if self.replica.raft().is_backlog_full() {
+                    self.clients.wake();
+                }
                 self.step_raft(now, Input::Durable(group), effects);
             }
             Input::PeerDown(peer) => {
-                self.versions.remove(&peer);
+                self.replica.on_peer_down(peer);
                 self.step_raft(now, Input::PeerDown(peer), effects);
-                let lost = self.requests.on_unreachable(peer);
-                self.on_lost(lost, effects);
+                self.clients.on_unreachable(peer, &mut Responder::early(&self.replica, effects));
                 self.dispatch(now, effects);
             }
             Input::PeerUp(hello) => {
-                self.asked.remove(&hello.node);
-                self.versions.insert(hello.node, hello.protocol_max);
+                self.leadership.on_peer_up(hello.node);
+                self.replica.on_peer_up(hello.node, hello.protocol_max);
                 self.step_raft(now, Input::PeerUp(hello), effects);
             }
             other => {
@@ -168,24 +165,24 @@ impl Protocol for RaftMode {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         let before = effects.observed();
-        if self.requests.may_go {
+        if self.clients.may_go() {
             self.dispatch(now, effects);
         }
-        self.begin_reads(effects);
-        self.ask_leader(effects);
-        if self.is_history_long() || self.tells_too_much() {
-            self.look_after_state(effects);
+        self.leading(effects).begin_reads();
+        self.clients.forward_reads(&mut Responder::early(&self.replica, effects));
+        self.leading(effects).maintain_if_urgent();
+        if self.replica.sweep() {
+            self.timers.set_first(Timer::Sweep, now + SWEEP_PAUSE);
         }
-        self.sweep(now);
-        self.with_raft(effects, |raft, inner| raft.flush(now, inner));
-        self.heed_raft(now, Way::after_save(effects.saving), effects);
-        self.take_snapshot(effects);
+        self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
+        self.follow_raft(now, Way::after_save(effects.saving), effects);
+        self.replica.take_snapshot(effects);
         self.trace_state(before, effects);
     }
 
     fn deadline(&self) -> Option<Time> {
-        let own = [self.timers.next(), self.requests.pending.deadline()];
-        own.into_iter().chain([self.raft.deadline()]).flatten().min()
+        let own = [self.timers.next(), self.clients.deadline()];
+        own.into_iter().chain([self.replica.raft().deadline()]).flatten().min()
     }
 }
 
@@ -204,30 +201,19 @@ impl RaftMode {
     ) -> Result<Self, RecoverError> {
         let (covered, state) = Snapshot::split(snapshot, config.mode);
         let raft = Raft::recover(config.clone(), founds, covered, records)?;
-        let mut raft_mode = Self::over(config, raft, state);
-        raft_mode.apply_silently();
-        Ok(raft_mode)
+        let mut replica = Replica::new(config, raft, state);
+        replica.apply_silently();
+        Ok(Self::over(replica))
     }
 
-    /// An instance without clients; `state` is the result of the entries that `raft` has applied.
-    fn over(config: Config, raft: Raft, state: State) -> Self {
-        let draw = ChaCha8Rng::seed_from_u64(config.seed).next_u64();
+    /// An instance without clients.
+    fn over(replica: Replica) -> Self {
+        let draw = ChaCha8Rng::seed_from_u64(replica.config().seed).next_u64();
         Self {
-            journal: Journal::new(raft.applied_index(), &state),
-            config,
-            raft,
-            state,
-            clock: Clock::default(),
+            replica,
+            clients: Clients::new(draw),
+            leadership: Leadership::default(),
             timers: Timers::default(),
-            requests: Requests::new(draw),
-            asked: BTreeMap::new(),
-            versions: BTreeMap::new(),
-            proposed: Proposed::default(),
-            reads: Reads::default(),
-            handover: Handover::default(),
-            joining: Joining::default(),
-            upkeep: Upkeep::default(),
-            refusals: Refusals::default(),
             led: (0, None),
             holds_told: None,
         }
@@ -235,81 +221,80 @@ impl RaftMode {
 
     /// Consensus alone.
     pub fn raft(&self) -> &Raft {
-        &self.raft
+        self.replica.raft()
     }
 
     /// The state after all entries applied here.
     pub fn state(&self) -> &State {
-        &self.state
+        self.replica.state()
     }
 
     /// Its recent changes, for continuous backups.
     pub(crate) fn journal(&mut self) -> &mut Journal {
-        &mut self.journal
+        self.replica.journal()
     }
 
-    fn with_raft<T>(
-        &mut self,
-        effects: &mut Effects,
-        act: impl FnOnce(&mut Raft, &mut protocol::Effects<Raft>) -> T,
-    ) -> T {
-        let act = |inner: &mut _| act(&mut self.raft, inner);
-        effects.nested(Message::Raft, |record| record, |none| match none {}, act).0
-    }
-
-    fn step_raft(
+    /// A node asks this member to join the cluster.
+    ///
+    /// # Errors
+    ///
+    /// The reason why its last request was refused, or why this one can't be accepted.
+    pub fn receive(
         &mut self,
         now: Time,
-        input: Input<raft::message::Message, Infallible>,
+        newcomer: Newcomer,
         effects: &mut Effects,
-    ) {
-        self.with_raft(effects, |raft, inner| raft.step(now, input, inner));
-        self.heed_raft(now, Way::Early, effects);
+    ) -> Result<(), Refusal> {
+        self.replica.begin_step(now);
+        self.leading(effects).on_newcomer(newcomer)
     }
 
-    /// Acts on what consensus has found: entries are committed, reads are confirmed, or another
-    /// node leads.
-    fn heed_raft(&mut self, now: Time, way: Way, effects: &mut Effects) {
-        self.apply(way, effects);
-        self.answer_reads(way, effects);
-        self.heed_leader(now, effects);
-        self.end_handover(now, effects);
+    /// The change that this node has not agreed to yet. It is on the disk that the change has
+    /// begun: from then on the node refuses writes to these keys, even after a restart.
+    pub fn change_to_answer(&self) -> Option<&ModeChange> {
+        let node = self.replica.config().node;
+        let is_due = |at| self.replica.now().since(at) >= REPORT_AGAIN;
+        self.replica.state().modes.open_change().filter(|change| {
+            !change.agreed.contains(&node)
+                && self.replica.raft().saved_commit().0 >= change.index
+                && self.holds_told.is_none_or(is_due)
+        })
     }
 
-    /// Tells waiting requests of a new leader, and of the end of this node's own leadership.
-    fn heed_leader(&mut self, now: Time, effects: &mut Effects) {
-        let led = (self.raft.term(), self.raft.leader());
-        let before = std::mem::replace(&mut self.led, led);
-        if led == before {
-            return;
+    /// Reports whether this node holds keys that are to change their mode.
+    pub fn tell_holds(&mut self, change: u64, has_keys: bool, effects: &mut Effects) {
+        self.holds_told = Some(self.replica.now());
+        let holds = Command::Holds { change, node: self.replica.config().node, has_keys };
+        let command = holds.encode(&Origin::default());
+        if self.raft().leads() {
+            self.leading(effects).on_write(command, Requester::Itself);
+        } else if let Some(leader) = self.raft().leader() {
+            self.clients.forward_own(
+                leader,
+                command,
+                &mut Responder::early(&self.replica, effects),
+            );
         }
-        if before.1 == Some(self.config.node) {
-            self.resign(effects);
-        }
-        let Some(leader) = led.1 else { return };
-        if leader == self.config.node {
-            self.clock.begin_office(now, self.last_log_ms());
-            self.upkeep = Upkeep::new(now);
-            self.timers.set(Timer::Upkeep, now);
-        } else {
-            self.tell_successor(leader, effects);
-        }
-        self.on_new_leader(now, effects);
     }
 
-    /// This node has lost its leadership. The next leader may still commit its proposals.
-    fn resign(&mut self, effects: &mut Effects) {
-        for reader in self.reads.take_all() {
-            self.read_again(reader, effects);
-        }
-        self.await_successor(effects);
+    /// The former members, if there are new ones since the last call.
+    pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
+        self.replica.raft_mut().take_removed()
     }
 
-    /// Records the node's state, if there were any events since `before`.
-    fn trace_state(&self, before: usize, effects: &mut Effects) {
-        if self.config.is_traced && effects.observed() > before {
-            effects.observe(self.raft.observed_state());
-        }
+    /// If this node leads: shuts out a node that the log does not have.
+    pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
+        self.replica.with_raft(effects, |raft, inner| raft.expel(now, node, inner));
+    }
+
+    /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
+    pub(crate) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
+        self.clients.cancel(now, connection, name)
+    }
+
+    /// The state after the whole log, whether that is committed or not.
+    pub(crate) fn into_last_state(self) -> State {
+        self.replica.into_last_state()
     }
 
     fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {
@@ -318,29 +303,151 @@ impl RaftMode {
                 self.step_raft(now, Input::Message { from, message }, effects);
             }
             // It may tell a client that this node was removed, as requested.
-            Message::Answer { ask, outcome } => self.on_answer(ask, outcome, effects),
-            Message::Join(newcomer) => self.on_join(from, newcomer, effects),
-            Message::JoinRefused(newcomer, refusal) => self.joining.on_refused(*newcomer, refusal),
+            Message::Answer { ask, outcome } => {
+                self.clients.on_answer(
+                    ask,
+                    &outcome,
+                    &mut Responder::early(&self.replica, effects),
+                );
+            }
+            Message::Join(newcomer) => self.leading(effects).on_join(from, newcomer),
+            Message::JoinRefused(newcomer, refusal) => {
+                self.leadership.on_join_refused(*newcomer, refusal);
+            }
             // Consensus tells the peer that it was removed.
             Message::Ask { .. }
-                if self.raft.standing() == Standing::Removed || self.raft.has_removed(from) => {}
+                if self.replica.raft().standing() == Standing::Removed
+                    || self.replica.raft().has_removed(from) => {}
             Message::Ask { ask, term, what } => {
-                self.on_ask(now, from, (ask, term), what, effects);
+                self.leading(effects).on_ask(now, from, ask, term, what);
             }
         }
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
-        self.end_late_requests(now, effects);
+        while self.clients.expire(now, &mut Responder::early(&self.replica, effects)) {
+            self.dispatch(now, effects);
+        }
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Upkeep => {
-                    self.timers.set(Timer::Upkeep, now.next_beat(self.config.heartbeat_interval));
-                    self.look_after_state(effects);
+                Timer::Maintenance => {
+                    self.plan_maintenance(now);
+                    self.leading(effects).maintain();
                     self.dispatch(now, effects);
                 }
                 Timer::Sweep | Timer::Rest => {} // It is done before each commit.
             }
+        }
+    }
+
+    fn plan_maintenance(&mut self, now: Time) {
+        self.timers
+            .set(Timer::Maintenance, now.next_beat(self.replica.config().heartbeat_interval));
+    }
+
+    /// A snapshot has arrived, and is on the disk.
+    fn on_snapshot(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) {
+        let last = snapshot.last;
+        if self.replica.install(now, snapshot, effects) {
+            self.leading(effects).on_skipped(last);
+            self.clients.on_snapshot(&mut Responder::early(&self.replica, effects));
+            self.follow_raft(now, Way::Early, effects);
+        }
+    }
+
+    fn step_raft(
+        &mut self,
+        now: Time,
+        input: Input<raft::message::Message, Infallible>,
+        effects: &mut Effects,
+    ) {
+        self.replica.with_raft(effects, |raft, inner| raft.step(now, input, inner));
+        self.follow_raft(now, Way::Early, effects);
+    }
+
+    /// Acts on what consensus has found: entries are committed, reads are confirmed, or another
+    /// node leads.
+    fn follow_raft(&mut self, now: Time, way: Way, effects: &mut Effects) {
+        self.apply(way, effects);
+        self.leading(effects).answer_reads(way);
+        self.follow_leader(now, effects);
+        if self.leading(effects).end_handover() {
+            self.dispatch(now, effects);
+        }
+    }
+
+    /// Applies what is committed, and answers those who have waited for it.
+    fn apply(&mut self, way: Way, effects: &mut Effects) {
+        let before = self.raft().applied_index();
+        while let Some((id, applied)) = self.replica.apply_next() {
+            let result = applied.map(|Applied { outcome, duplicate, turns }| {
+                self.clients.on_decided(turns);
+                (outcome, duplicate)
+            });
+            self.leading(effects).on_applied(id, result, way);
+        }
+        let index = self.raft().applied_index();
+        if index != before {
+            let hash = self.replica.describe_state();
+            effects.observe(Event::Apply { index, hash });
+            self.clients.on_applied(&mut Responder::new(&self.replica, way, effects));
+        }
+    }
+
+    /// Tells the parts of a new leader, and of the end of this node's own leadership.
+    fn follow_leader(&mut self, now: Time, effects: &mut Effects) {
+        let (own, led) = (self.replica.config().node, (self.raft().term(), self.raft().leader()));
+        let before = std::mem::replace(&mut self.led, led);
+        if led == before {
+            return;
+        }
+        if before.1 == Some(own) {
+            self.leading(effects).resign();
+        }
+        let (term, Some(leader)) = led else { return };
+        if leader == own {
+            self.replica.on_elected(now);
+            self.leadership.on_elected(now);
+            self.timers.set(Timer::Maintenance, now);
+        } else {
+            self.leading(effects).on_successor(leader);
+        }
+        self.clients.on_new_leader(term);
+        self.dispatch(now, effects);
+    }
+
+    /// Routes the waiting requests, if there is a leader, and as far as this commit has space.
+    fn dispatch(&mut self, now: Time, effects: &mut Effects) {
+        if self.raft().leader().is_none() {
+            return;
+        }
+        for id in self.clients.take_waiting() {
+            let raft = self.raft();
+            let is_proposed = raft.leads() && !raft.room().is_full() && !holds_writes(raft);
+            if is_proposed && !effects.may_add(self.clients.log_bytes(id)) {
+                self.clients.defer(id);
+                self.timers.set_by(Timer::Rest, now);
+            } else {
+                self.route(now, id, effects);
+            }
+        }
+    }
+
+    fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
+        let out = &mut Responder::early(&self.replica, effects);
+        if let Some(duty) = self.clients.route(id, holds_writes(self.replica.raft()), out) {
+            self.leading(effects).on_duty(now, id, duty);
+        }
+    }
+
+    fn leading<'a>(&'a mut self, effects: &'a mut Effects) -> Leading<'a> {
+        self.leadership.over(&mut self.replica, &mut self.clients, effects)
+    }
+
+    /// Records the node's state, if there were any events since `before`.
+    fn trace_state(&self, before: usize, effects: &mut Effects) {
+        if self.replica.config().is_traced && effects.observed() > before {
+            effects.observe(self.replica.raft().observed_state());
         }
     }
 }

@@ -98,3 +98,8 @@ fn no_modules_of_a_program_import_one_another() {
     assert_no_circle("../distdbctl/src/cmd", "crate::cmd::");
     assert_no_circle("../distdbctl/src/term", "crate::term::");
 }
+
+#[test]
+fn no_parts_of_raft_mode_import_one_another() {
+    assert_no_circle("src/raft_mode", "crate::raft_mode::");
+}

@@ -1,7 +1,6 @@
 //! The clocks that a leader writes into its log entries.
 
-use crate::raft_mode::RaftMode;
-use crate::term::{Index, Stamp};
+use crate::term::Stamp;
 use crate::time::{Time, millis};
 
 /// The clocks of a node.
@@ -16,7 +15,7 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    pub(super) fn tell(&mut self, now: Time, unix_ms: u64) {
+    pub(super) fn set_wall(&mut self, now: Time, unix_ms: u64) {
         self.wall = Some((now, unix_ms));
     }
 
@@ -36,18 +35,5 @@ impl Clock {
         let (since, log_ms) = self.office;
         let log_ms = log_ms.saturating_add(millis(self.now.since(since)));
         Stamp { log_ms, unix_ms: self.unix_ms() }
-    }
-}
-
-impl RaftMode {
-    /// The log's clock after all entries, applied or not.
-    pub(super) fn last_log_ms(&self) -> u64 {
-        let log = self.raft.log();
-        let unapplied = self.raft.applied_index() + 1..=log.last().index.0;
-        let stamps = unapplied.filter_map(|index| {
-            let entry = log.get(Index(index))?;
-            entry.payload.command().map(|(stamp, _)| stamp.log_ms)
-        });
-        stamps.fold(self.state.log_ms, u64::max)
     }
 }

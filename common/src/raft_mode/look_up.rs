@@ -22,143 +22,141 @@ use crate::ops::request::Request;
 use crate::ops::rules::unknown;
 use crate::ops::served::QueryOp;
 use crate::ops::trust::OpenInvitations;
-use crate::raft_mode::RaftMode;
 use crate::raft_mode::outcome::refused;
+use crate::raft_mode::replica::Replica;
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::term::Stamp;
 
-impl RaftMode {
-    pub(super) fn look_up(&self, request: &Request) -> Result<Reply, Failure> {
-        let state = &self.state;
-        Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
-            QueryOp::Get(get) => Reply::Get(Box::new(self.get(get)?)),
-            QueryOp::List(range) => Reply::List(self.list(range)?),
-            QueryOp::History(History { key, from, limit, .. }) => {
-                Reply::History(self.history_of(key, *from, *limit)?)
-            }
-            QueryOp::Diff(asked @ Diff { from, to, .. }) => {
-                let (from, to) = (self.check_revision(*from)?, to.unwrap_or(state.revision));
-                let to = self.check_revision(to)?;
-                Reply::Diff(diff(state, asked, from, to))
-            }
-            QueryOp::LeaseShow(LeaseShow { lease: id, start }) => {
-                let lease = state.leases.get(*id).ok_or_else(no_lease)?;
-                let (keys, next) = keys_of(lease, start.as_deref());
-                let (keys, more) = (Some(keys), next.is_some());
-                Reply::Lease(Lease { keys, more, next, ..told(state, *id, lease) })
-            }
-            QueryOp::LeaseList(LeaseList { start, .. }) => {
-                let mut leases = state.leases.since(*start);
-                let page = leases.by_ref().take(PAGE_ITEMS_MAX);
-                let page = page.map(|(id, lease)| told(state, id, lease)).collect();
-                let next = leases.next().map(|(id, _)| id);
-                Reply::Leases(Leases { leases: page, more: next.is_some(), next })
-            }
-            QueryOp::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
-            QueryOp::ModeSet(ModeSet { prefix, rule, .. }) => {
-                state.check_mode(prefix, *rule).map_err(refused)?;
-                let mut modes = state.modes.clone();
-                modes.set(prefix.clone(), *rule);
-                Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) })
-            }
-            QueryOp::Modes => Reply::Modes(Modes { modes: state.modes.to_rows(), changed: None }),
-            QueryOp::Invitations => {
-                let now = Stamp { log_ms: state.log_ms, ..self.clock.stamp() };
-                Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))
-            }
-            QueryOp::AccessList => {
-                Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
-            }
-            // The state is fresh enough now. The daemon takes it, with the keys of other modes.
-            QueryOp::Backup(_) => Reply::Backup(BackupPiece::default()),
-        })
-    }
+pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Failure> {
+    let state = replica.state();
+    Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
+        QueryOp::Get(asked) => Reply::Get(Box::new(get(replica, asked)?)),
+        QueryOp::List(range) => Reply::List(list(replica, range)?),
+        QueryOp::History(History { key, from, limit, .. }) => {
+            Reply::History(history_of(replica, key, *from, *limit)?)
+        }
+        QueryOp::Diff(asked @ Diff { from, to, .. }) => {
+            let (from, to) = (check_revision(replica, *from)?, to.unwrap_or(state.revision));
+            let to = check_revision(replica, to)?;
+            Reply::Diff(diff(state, asked, from, to))
+        }
+        QueryOp::LeaseShow(LeaseShow { lease: id, start }) => {
+            let lease = state.leases.get(*id).ok_or_else(no_lease)?;
+            let (keys, next) = keys_of(lease, start.as_deref());
+            let (keys, more) = (Some(keys), next.is_some());
+            Reply::Lease(Lease { keys, more, next, ..told(state, *id, lease) })
+        }
+        QueryOp::LeaseList(LeaseList { start, .. }) => {
+            let mut leases = state.leases.since(*start);
+            let page = leases.by_ref().take(PAGE_ITEMS_MAX);
+            let page = page.map(|(id, lease)| told(state, id, lease)).collect();
+            let next = leases.next().map(|(id, _)| id);
+            Reply::Leases(Leases { leases: page, more: next.is_some(), next })
+        }
+        QueryOp::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
+        QueryOp::ModeSet(ModeSet { prefix, rule, .. }) => {
+            state.check_mode(prefix, *rule).map_err(refused)?;
+            let mut modes = state.modes.clone();
+            modes.set(prefix.clone(), *rule);
+            Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) })
+        }
+        QueryOp::Modes => Reply::Modes(Modes { modes: state.modes.to_rows(), changed: None }),
+        QueryOp::Invitations => {
+            let now = Stamp { log_ms: state.log_ms, ..replica.stamp() };
+            Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))
+        }
+        QueryOp::AccessList => {
+            Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
+        }
+        // The state is fresh enough now. The daemon takes it, with the keys of other modes.
+        QueryOp::Backup(_) => Reply::Backup(BackupPiece::default()),
+    })
+}
 
-    fn get(&self, Get { key, at, .. }: &Get) -> Result<reply::Get, Failure> {
-        let state = &self.state;
-        let held = match at {
-            Some(at) => state.history.at(&state.store, key, self.revision_at(*at)?),
-            None => {
-                state.check_raft(key.as_str()).map_err(refused)?;
-                state.store.get(key)
-            }
-        };
-        Ok(reply::Get::of(held.map(|item| Item::from(item.row(key)))))
-    }
+fn get(replica: &Replica, Get { key, at, .. }: &Get) -> Result<reply::Get, Failure> {
+    let state = replica.state();
+    let held = match at {
+        Some(at) => state.history.at(&state.store, key, revision_at(replica, *at)?),
+        None => {
+            state.check_raft(key.as_str()).map_err(refused)?;
+            state.store.get(key)
+        }
+    };
+    Ok(reply::Get::of(held.map(|item| Item::from(item.row(key)))))
+}
 
-    fn list(&self, range: &Range) -> Result<reply::List, Failure> {
-        let state = &self.state;
-        if let Some(at) = range.at {
-            let rows = rows_at(state, range, self.revision_at(at)?);
-            return Ok(page(range, rows.map(|(key, item)| item.row(key))));
-        }
-        if state.modes.is_uniform(&range.prefix) {
-            state.check_raft(&range.prefix).map_err(refused)?;
-        }
-        let found = state.store.range(&range.prefix, range.start.as_deref());
-        Ok(page(range, found.map(|(key, item)| item.row(key))))
+fn list(replica: &Replica, range: &Range) -> Result<reply::List, Failure> {
+    let state = replica.state();
+    if let Some(at) = range.at {
+        let rows = rows_at(state, range, revision_at(replica, at)?);
+        return Ok(page(range, rows.map(|(key, item)| item.row(key))));
     }
+    if state.modes.is_uniform(&range.prefix) {
+        state.check_raft(&range.prefix).map_err(refused)?;
+    }
+    let found = state.store.range(&range.prefix, range.start.as_deref());
+    Ok(page(range, found.map(|(key, item)| item.row(key))))
+}
 
-    /// The revision at a point in history, if its state is still known.
-    fn revision_at(&self, at: Moment) -> Result<u64, Failure> {
-        match at {
-            Moment::Revision(revision) => self.check_revision(revision),
-            Moment::UnixMs(unix_ms) => {
-                let behind = self.state.history.first_behind(unix_ms);
-                let revision = behind.map_or(self.state.revision, |behind| behind - 1);
-                self.check_revision(revision)
-            }
+/// The revision at a point in history, if its state is still known.
+fn revision_at(replica: &Replica, at: Moment) -> Result<u64, Failure> {
+    match at {
+        Moment::Revision(revision) => check_revision(replica, revision),
+        Moment::UnixMs(unix_ms) => {
+            let behind = replica.state().history.first_behind(unix_ms);
+            let revision = behind.map_or(replica.state().revision, |behind| behind - 1);
+            check_revision(replica, revision)
         }
     }
+}
 
-    fn check_revision(&self, revision: u64) -> Result<u64, Failure> {
-        let floor = self.state.history.floor();
-        if revision > self.state.revision {
-            let message = format!(
-                "revision {revision} does not exist yet; the latest is {}",
-                self.state.revision
-            );
-            return Err(Failure::bad_request(message));
-        }
-        if revision >= floor { Ok(revision) } else { Err(compacted(floor)) }
+fn check_revision(replica: &Replica, revision: u64) -> Result<u64, Failure> {
+    let floor = replica.state().history.floor();
+    if revision > replica.state().revision {
+        let message = format!(
+            "revision {revision} does not exist yet; the latest is {}",
+            replica.state().revision
+        );
+        return Err(Failure::bad_request(message));
     }
+    if revision >= floor { Ok(revision) } else { Err(compacted(floor)) }
+}
 
-    fn history_of(
-        &self,
-        key: &Key,
-        from: Option<u64>,
-        limit: Option<u64>,
-    ) -> Result<reply::History, Failure> {
-        let State { store, history, .. } = &self.state;
-        let floor = history.floor();
-        if from.is_some_and(|from| from < floor) {
-            return Err(compacted(floor));
-        }
-        let from = from.unwrap_or(floor);
-        let all: Vec<_> = history.of(store, key).take_while(|e| e.revision >= from).collect();
-        let limit = at_most(limit);
-        let (mut versions, mut bytes) = (Vec::new(), 0);
-        for event in all.iter().rev() {
-            if versions.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
-                let next = Some(event.revision);
-                return Ok(reply::History { versions, more: true, next, floor });
-            }
-            bytes += event.after.as_ref().map_or(0, |item| item.bytes().len());
-            bytes += event.author.actor.as_ref().map_or(0, Actor::bytes);
-            let (value, value_b64) =
-                event.after.as_ref().map_or((None, None), |item| bytes::split(item.value()));
-            versions.push(Version {
-                kind: event.kind,
-                revision: event.revision,
-                value,
-                value_b64,
-                version: event.after.as_ref().map(|item| item.version),
-                by: By::of(event.author.actor.as_ref()),
-                unix_ms: Some(event.author.unix_ms).filter(|ms| *ms > 0),
-            });
-        }
-        Ok(reply::History { versions, more: false, next: None, floor })
+fn history_of(
+    replica: &Replica,
+    key: &Key,
+    from: Option<u64>,
+    limit: Option<u64>,
+) -> Result<reply::History, Failure> {
+    let State { store, history, .. } = replica.state();
+    let floor = history.floor();
+    if from.is_some_and(|from| from < floor) {
+        return Err(compacted(floor));
     }
+    let from = from.unwrap_or(floor);
+    let all: Vec<_> = history.of(store, key).take_while(|e| e.revision >= from).collect();
+    let limit = at_most(limit);
+    let (mut versions, mut bytes) = (Vec::new(), 0);
+    for event in all.iter().rev() {
+        if versions.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
+            let next = Some(event.revision);
+            return Ok(reply::History { versions, more: true, next, floor });
+        }
+        bytes += event.after.as_ref().map_or(0, |item| item.bytes().len());
+        bytes += event.author.actor.as_ref().map_or(0, Actor::bytes);
+        let (value, value_b64) =
+            event.after.as_ref().map_or((None, None), |item| bytes::split(item.value()));
+        versions.push(Version {
+            kind: event.kind,
+            revision: event.revision,
+            value,
+            value_b64,
+            version: event.after.as_ref().map(|item| item.version),
+            by: By::of(event.author.actor.as_ref()),
+            unix_ms: Some(event.author.unix_ms).filter(|ms| *ms > 0),
+        });
+    }
+    Ok(reply::History { versions, more: false, next: None, floor })
 }
 
 /// The values of keys at a revision, from the start of a range on.

@@ -9,7 +9,7 @@ use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::invitation::Ticket;
 use crate::kv::outcome::Outcome;
 use crate::ops::cluster::{MemberChanged, Settings};
-use crate::ops::failure::{Applied, ErrorCode};
+use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::raft;
 use crate::raft::message::NUMBER_MAX;
@@ -97,6 +97,20 @@ pub enum Answered {
     },
     /// The settings after the request.
     Settings(Settings),
+}
+
+impl Answered {
+    /// A failure, in the form in which it is sent to the client's node.
+    pub(super) fn refused(failure: Failure) -> Self {
+        let Failure { code, applied, message, hint, retry_after_ms, .. } = failure;
+        Self::Refused {
+            code,
+            applied: applied.unwrap_or(Applied::No),
+            message,
+            hint,
+            retry_after_ms,
+        }
+    }
 }
 
 impl From<raft::message::Message> for Message {

@@ -1,65 +1,19 @@
-//! Answers writes by the outcomes of their commands.
+//! The failures for commands that the state has refused.
 
 use std::collections::BTreeSet;
 
 use crate::kv::command::{Command, Proposal};
-use crate::kv::outcome::{Distrust, Outcome, Refused};
+use crate::kv::outcome::{Distrust, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
 use crate::ops::compare::Target;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{Reply, Unlocked};
 use crate::ops::request::Request;
-use crate::protocol::RequestId;
-use crate::raft::Way;
-use crate::raft_mode::answer::{has_keys, lost};
-use crate::raft_mode::query::Query;
-use crate::raft_mode::request::RETRY_AFTER_MS;
+use crate::raft_mode::answer::{RETRY_AFTER_MS, has_keys};
 use crate::raft_mode::work::Work;
-use crate::raft_mode::{Effects, RaftMode};
-
-impl RaftMode {
-    /// Answers a write with its outcome.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need nothing but a reply")]
-    pub(super) fn complete(
-        &mut self,
-        id: RequestId,
-        outcome: Outcome,
-        duplicate: bool,
-        way: Way,
-        effects: &mut Effects,
-    ) {
-        match outcome {
-            // The commit index must be on the disk first.
-            Outcome::ModeSet => self.show(id, Query::ModesSet(None), Way::Late, effects),
-            Outcome::RulesSet => self.show(id, Query::RulesSet, Way::Late, effects),
-            Outcome::ModeAwaited { change } => {
-                self.show(id, Query::ModesSet(Some(change)), Way::Late, effects);
-            }
-            Outcome::Refused(why @ Refused::NotANumber) => {
-                let work = self.requests.pending.get(id).map(|pending| &pending.work);
-                let failure = work.and_then(incomparable).unwrap_or_else(|| refused(why));
-                self.fail(id, failure, way, effects);
-            }
-            Outcome::Refused(why) => self.fail(id, refused(why), way, effects),
-            Outcome::Claimed { token, is_granted } => {
-                self.on_claimed(id, (token, is_granted), way, effects);
-            }
-            Outcome::Unlocked { released } => {
-                let reply = Reply::Unlocked(Unlocked { released, duplicate });
-                self.on_unlocked(id, reply, way, effects);
-            }
-            other => match other.into_reply(duplicate) {
-                Some(reply) => self.succeed(id, reply, way, effects),
-                // No correct leader answers a client's write like this.
-                None => self.fail(id, lost(), way, effects),
-            },
-        }
-    }
-}
 
 /// If a transaction compares numbers: the failure for a value that is none, with the keys that may
 /// have it.
-fn incomparable(work: &Work) -> Option<Failure> {
+pub(super) fn incomparable(work: &Work) -> Option<Failure> {
     const NAMED_MAX: usize = 8;
     let Work::Write { command, .. } = work else { return None };
     let Command::Asked(Request::Txn(txn)) = Proposal::read(command)?.command else { return None };

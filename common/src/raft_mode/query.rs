@@ -1,18 +1,16 @@
-//! Reads of the state.
+//! What a read asks for, and whether the state can answer it yet.
 
-use std::sync::Arc;
-
-use crate::modes::ModeRow;
+use crate::key::Key;
+use crate::kv::state::State;
+use crate::modes::change::Stage;
 use crate::ops::cluster::Modes;
-use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::reply::{Reply, Served};
+use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::locks::Leader;
+use crate::ops::reply::Reply;
 use crate::ops::request::Request;
-use crate::protocol::{Answer, RequestId};
-use crate::raft::Way;
-use crate::raft_mode::outcome::refused;
-use crate::raft_mode::request::Pending;
-use crate::raft_mode::work::Work;
-use crate::raft_mode::{Effects, RaftMode};
+use crate::raft_mode::answer::{awaits, has_keys};
+use crate::raft_mode::look_up::look_up;
+use crate::raft_mode::replica::Replica;
 
 /// A query of the state.
 #[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
@@ -26,78 +24,70 @@ pub(super) enum Query {
     RulesSet,
 }
 
-impl RaftMode {
-    /// Answers a read that may be answered now.
-    pub(super) fn read_now(&mut self, id: RequestId, way: Way, effects: &mut Effects) {
-        let Some(Pending { work: Work::Read(query), .. }) = self.requests.pending.get(id) else {
-            return;
-        };
-        if let Some(name) = self.holder_awaited(query) {
-            self.requests.at_holder.insert((name.clone(), id));
-            return;
-        }
-        if self.awaits_change(query) {
-            self.requests.at_change.insert(id);
-            return;
-        }
-        let Some(pending) = self.requests.take(id) else { return };
-        let Work::Read(query) = &pending.work else { return };
-        let seen = pending.session.unwrap_or(0);
-        let outcome = self.check_standing().and_then(|()| self.check_reached(seen));
-        let outcome = outcome.and_then(|()| self.query(query));
-        let served = if pending.session.is_some() { Served::Session } else { Served::Linearizable };
-        let answer = Answer::Reply(self.header(Some(served)), outcome);
-        Self::answer(way, id, answer, effects);
-    }
-
-    /// Answers from this node's state. That is committed, so the answer may be sent at once.
-    pub(super) fn read_local(
-        &mut self,
-        id: RequestId,
-        work: &Work,
-        served: Served,
-        effects: &mut Effects,
-    ) {
-        let Work::Read(query) = work else { return };
-        let outcome = if self.knows_modes() { self.query(query) } else { Err(self.no_state()) };
-        let answer = Answer::Reply(self.header(Some(served)), outcome);
-        effects.answer_early(id, answer);
-    }
-
-    /// Checks that the cluster has reached a revision that a client has seen.
-    fn check_reached(&self, seen: u64) -> Result<(), Failure> {
-        let latest = self.state.revision;
-        if seen <= latest {
-            return Ok(());
-        }
-        let message = format!(
-            "the client has seen revision {seen}, but the cluster is at {latest}: it is a \
-             different cluster, or was restored from an older copy"
-        );
-        Err(Failure::bad_request(message).with_hint("start a new session or watch"))
-    }
-
-    /// The failure if this node has no state to read yet.
-    pub fn no_state(&self) -> Failure {
-        let message = format!("{} has not received the cluster's state yet", self.config.name);
-        Failure::new(ErrorCode::NotReady, message)
-            .retry_after_ms(100)
-            .with_hint("run distdbctl wait synced")
-    }
-
-    fn query(&self, query: &Query) -> Result<Reply, Failure> {
-        match query {
-            Query::Asked(request) => self.look_up(request),
-            Query::RulesSet => self.look_up(&Request::AccessList),
-            Query::ModesSet(change) => {
-                self.check_changed(*change)?;
-                Ok(Reply::Modes(Modes { modes: self.mode_rows(), changed: Some(true) }))
+impl Query {
+    /// The answer from this node's state.
+    pub(super) fn answer(&self, replica: &Replica) -> Result<Reply, Failure> {
+        match self {
+            Self::Asked(request) => look_up(replica, request),
+            Self::RulesSet => look_up(replica, &Request::AccessList),
+            Self::ModesSet(change) => {
+                check_changed(replica, *change)?;
+                let modes = replica.state().modes.to_rows();
+                Ok(Reply::Modes(Modes { modes, changed: Some(true) }))
             }
         }
     }
 
-    /// The mode table.
-    pub fn mode_rows(&self) -> Arc<[ModeRow]> {
-        self.state.modes.to_rows()
+    /// The lock for whose next holder it waits.
+    pub(super) fn holder_awaited(&self, state: &State) -> Option<&Key> {
+        let Self::Asked(Request::Leader(Leader { name, after: Some(after), .. })) = self else {
+            return None;
+        };
+        let token = state.locks.held(name).first.map_or(0, |(token, _)| token);
+        (token == *after).then_some(name)
     }
+
+    /// Whether it waits for an undecided change of modes.
+    pub(super) fn awaits_change(&self, state: &State) -> bool {
+        let open = state.modes.open_change().map(|change| change.index);
+        matches!(self, Self::ModesSet(Some(change)) if open == Some(*change))
+    }
+}
+
+/// Checks that the cluster has reached a revision that a client has seen.
+pub(super) fn check_reached(replica: &Replica, seen: u64) -> Result<(), Failure> {
+    let latest = replica.state().revision;
+    if seen <= latest {
+        return Ok(());
+    }
+    let message = format!(
+        "the client has seen revision {seen}, but the cluster is at {latest}: it is a \
+             different cluster, or was restored from an older copy"
+    );
+    Err(Failure::bad_request(message).with_hint("start a new session or watch"))
+}
+
+/// Whether the entry at `index` has changed the mode.
+fn check_changed(replica: &Replica, index: Option<u64>) -> Result<(), Failure> {
+    let Some(index) = index else { return Ok(()) };
+    let Some(change) = replica.state().modes.change().filter(|change| change.index == index) else {
+        let message = "the modes were changed again before this node saw the result";
+        let failure = Failure::new(ErrorCode::Timeout, message);
+        return Err(Failure { applied: Some(Applied::Unknown), ..failure });
+    };
+    let members = || replica.raft().configuration().members();
+    let failure = match change.stage {
+        Stage::Open | Stage::Done => return Ok(()),
+        Stage::HasKeys(node) => {
+            let name = members().find(|(member, _)| *member == node);
+            let name = name.map_or_else(|| node.to_string(), |(_, it)| it.name.to_string());
+            has_keys(&name)
+        }
+        Stage::Late => {
+            let silent = members().filter(|(member, _)| !change.agreed.contains(member));
+            let names: Vec<_> = silent.map(|(_, member)| member.name.to_string()).collect();
+            awaits(&change.prefix, &names)
+        }
+    };
+    Err(Failure { applied: Some(Applied::No), ..failure })
 }

@@ -1,10 +1,11 @@
-//! What a node tells operators about raft mode.
+//! What the node and its operators can ask about raft mode. Nothing here changes it.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::cluster::hello::PROTOCOL;
-use crate::identity::NodeId;
-use crate::modes::Mode;
+use crate::modes::{Mode, ModeRow};
+use crate::ops::failure::Failure;
+use crate::ops::reply::{Header, Served};
 use crate::ops::status::{RaftStatus, Status};
 use crate::raft::Standing;
 use crate::raft_mode::RaftMode;
@@ -12,27 +13,46 @@ use crate::storage::Room;
 use crate::time::{Time, millis};
 
 impl RaftMode {
-    /// The former members, if there are new ones since the last call.
-    pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
-        self.raft.take_removed()
+    /// Fails if this node is about to stop, has diverged or was removed: then it serves nothing.
+    ///
+    /// # Errors
+    ///
+    /// The reason.
+    pub fn check_standing(&self) -> Result<(), Failure> {
+        self.replica.check_standing()
+    }
+
+    /// The header of an answer in this mode.
+    pub fn header(&self, served: Option<Served>) -> Header {
+        self.replica.header(served)
+    }
+
+    /// The failure if this node has no state to read yet.
+    pub fn no_state(&self) -> Failure {
+        self.replica.no_state()
     }
 
     /// Whether this node knows the mode of each key. Modes may have changed before it joined, so it
     /// must have seen that it is a member.
     pub fn knows_modes(&self) -> bool {
-        self.raft.has_applied_as_member()
+        self.replica.knows_modes()
+    }
+
+    /// The mode table.
+    pub fn mode_rows(&self) -> Arc<[ModeRow]> {
+        self.state().modes.to_rows()
     }
 
     /// The mode of a key, or of a prefix without longer rows.
     pub fn mode_of(&self, key: &str) -> Mode {
-        self.state.modes.mode_of(key)
+        self.state().modes.mode_of(key)
     }
 
     /// Adds the status of the log and its state.
     pub fn report(&self, now: Time, status: &mut Status) {
-        let (raft, state) = (&self.raft, &self.state);
+        let (raft, state) = (self.raft(), self.state());
         let leader = raft.leader().and_then(|leader| raft.configuration().get(leader));
-        status.role = raft.role_of(self.config.node).to_owned();
+        status.role = raft.role_of(self.replica.config().node).to_owned();
         status.leader = leader.map(|member| member.name.clone());
         status.leader_contact_ms = raft.leader_silence(now).map(millis);
         status.term = raft.term();
@@ -46,13 +66,15 @@ impl RaftMode {
         status.stored_bytes += state.store.bytes();
         status.log_bytes = raft.log().bytes();
         status.disk_full = raft.room() != Room::Free;
-        let held_back_by = self.upgrade().held_back_by;
+        let held_back_by = self.replica.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),
             history_events: state.history.len() as u64,
             history_bytes: state.history.bytes(),
-            quota_bytes: self.config.keeping.quota_bytes,
-            quota_used_bytes: self.stored_of(self.config.keeping.quota_bytes.unwrap_or(u64::MAX)),
+            quota_bytes: self.replica.config().keeping.quota_bytes,
+            quota_used_bytes: self
+                .replica
+                .stored_of(self.replica.config().keeping.quota_bytes.unwrap_or(u64::MAX)),
             leases: state.leases.len() as u64,
             claims: state.locks.claims(),
             once_ids: state.once.len() as u64,
@@ -72,16 +94,16 @@ impl RaftMode {
 
     /// The hash of the state.
     pub fn state_hash(&self) -> u64 {
-        self.state.hash()
+        self.state().hash()
     }
 
     /// Whether the node can serve clients, with the reason.
     pub fn readiness(&self) -> Result<String, String> {
         let reason = self.participation()?;
-        if self.raft.falls_behind() {
+        if self.raft().falls_behind() {
             return Err(format!(
                 "the disk of {} is full, so it is falling behind",
-                self.config.name
+                self.replica.config().name
             ));
         }
         Ok(reason)
@@ -89,24 +111,24 @@ impl RaftMode {
 
     /// Whether the node takes part in the cluster, with the reason.
     pub(crate) fn participation(&self) -> Result<String, String> {
-        let name = &self.config.name;
-        if let Err(failure) = self.check_standing() {
+        let name = &self.replica.config().name;
+        if let Err(failure) = self.replica.check_standing() {
             return Err(failure.message);
         }
-        if !self.raft.is_member() {
+        if !self.raft().is_member() {
             return Err(format!("{name} is a new member and has not received the log yet"));
         }
-        let Some(leader) = self.raft.leader() else {
+        let Some(leader) = self.raft().leader() else {
             return Err(
                 "no leader is known; a majority of the voters may be unreachable".to_owned()
             );
         };
-        let leader = self.raft.configuration().get(leader).map(|member| member.name.to_string());
+        let leader = self.raft().configuration().get(leader).map(|member| member.name.to_string());
         let leader = leader.unwrap_or_else(|| "another".to_owned());
-        if self.raft.applied_index() == 0 {
+        if self.raft().applied_index() == 0 {
             return Err(format!("{name} has not received the cluster's state yet"));
         }
-        Ok(format!("{leader} leads in term {}", self.raft.term()))
+        Ok(format!("{leader} leads in term {}", self.raft().term()))
     }
 
     /// Whether the node can serve clients.
@@ -116,12 +138,33 @@ impl RaftMode {
 
     /// Whether the node's state agrees with the others', and it was not removed.
     pub fn is_in_good_standing(&self) -> bool {
-        self.raft.standing() == Standing::Good
+        self.raft().standing() == Standing::Good
     }
 
     /// Whether the node hears from the cluster: then it is up to date, except for messages under
     /// way.
     pub fn is_fresh(&self, now: Time) -> bool {
-        self.is_ready() && self.raft.is_fresh(now)
+        self.is_ready() && self.raft().is_fresh(now)
+    }
+
+    /// Whether the cluster accepts writes, as far as this node knows; if not, why.
+    pub(crate) fn takes_writes(&self, now: Time) -> Result<(), String> {
+        if let Some(quota) = self.replica.config().keeping.quota_bytes
+            && self.replica.stored_of(quota) >= quota
+        {
+            return Err(format!("the quota of {quota} bytes is used up"));
+        }
+        self.raft().has_room_for_writes(now)
+    }
+
+    /// The size of the log entries in the next frames, including those that may be proposed before
+    /// then.
+    pub(crate) fn unsaved_bytes(&self) -> u64 {
+        self.raft().unsaved_bytes() + self.leadership.held_bytes()
+    }
+
+    /// The most bytes that the next snapshot takes, including entries that are not applied yet.
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        self.state().saved_bytes() + self.raft().unapplied_bytes()
     }
 }

@@ -7,15 +7,10 @@ use serde::{Deserialize, Serialize};
 use crate::kv::state::State;
 use crate::kv::state::part::{self, Assembly};
 use crate::modes::Mode;
-use crate::observe::Event;
-use crate::protocol::Task;
-use crate::raft::Way;
 use crate::raft::configuration::Configuration;
 use crate::raft::message::NUMBER_MAX;
-use crate::raft_mode::{Effects, RaftMode};
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
 use crate::term::EntryId;
-use crate::time::Time;
 
 /// The state after an entry (Raft §7). A clone takes no time.
 #[derive(Debug, Clone)]
@@ -72,40 +67,6 @@ impl Content for Snapshot {
             return Err(SnapshotError::Damaged("its term, index or revision is out of range"));
         }
         Ok(Self { last: head.last, configuration: head.configuration, state })
-    }
-}
-
-impl RaftMode {
-    /// Takes a snapshot if one is due. It is a clone that shares its data with the state, and is
-    /// written while the node goes on.
-    pub(super) fn take_snapshot(&mut self, effects: &mut Effects) {
-        if let Some((last, configuration)) = self.raft.begin_snapshot() {
-            effects.observe(Event::TakeSnapshot { index: last.index.0 });
-            let snapshot = Snapshot { last, configuration, state: self.state.clone() };
-            effects.task(Task::WriteSnapshot(Box::new(snapshot)));
-        }
-    }
-
-    /// The state after the whole log, whether that is committed or not.
-    pub(crate) fn into_last_state(mut self) -> State {
-        self.raft.commit_all();
-        self.apply_silently();
-        self.state
-    }
-
-    /// A snapshot has arrived, and is on the disk.
-    pub(super) fn on_snapshot(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) {
-        let Snapshot { last, configuration, state } = snapshot;
-        if !self.with_raft(effects, |raft, inner| raft.install(now, last, configuration, inner)) {
-            return;
-        }
-        self.journal.skip_to(last.index.0, &state);
-        self.state = state;
-        self.describe_state();
-        self.forget_proposed(last, effects);
-        self.serve_reached(Way::Early, effects);
-        self.look_at_all_turns(Way::Early, effects);
-        self.heed_raft(now, Way::Early, effects);
     }
 }
 

@@ -1,20 +1,20 @@
 //! Raft mode as its clients see it. [`crate::raft::tests`] has the cluster, and its messages are
 //! delivered by hand.
 
+mod admission;
 mod data;
 mod joining;
 mod leases;
 mod locks;
+mod maintenance;
 mod members;
 mod order;
 mod reads;
 mod requests;
-mod room;
 mod sessions;
 mod sizes;
 mod snapshots;
 mod states;
-mod upkeep;
 mod versions;
 
 use std::time::Duration;

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use crate::access::Rules;
+use crate::key::Key;
 use crate::kv::command::{Command, Origin, Tag};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::keys::{Get, Range};
+use crate::ops::keys::{Get, Range, Read};
 use crate::ops::request::{Call, Kind, Request};
 use crate::raft::log::Entry;
 use crate::raft_mode::query::Query;
-use crate::raft_mode::read::Freshness;
 use crate::sizes::ENTRY_BYTES_MAX;
 
 /// The work for a request.
@@ -62,11 +62,41 @@ impl Work {
         matches!(self, Self::Write { is_tagged: true, .. } | Self::Read(_) | Self::Await(_))
     }
 
+    /// The lock for whose next holder it may wait.
+    pub(super) fn observed_lock(&self) -> Option<&Key> {
+        let Self::Read(Query::Asked(Request::Leader(it))) = self else { return None };
+        Some(&it.name)
+    }
+
     /// Whether it may change the state.
     pub(super) fn changes(&self) -> bool {
         match self {
             Self::Read(query) => matches!(query, Query::ModesSet(_) | Query::RulesSet),
             Self::Write { .. } | Self::Lead(_) | Self::Await(_) => true,
+        }
+    }
+}
+
+/// How fresh the state must be for an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Freshness {
+    /// It has every write that was acknowledged before the request came.
+    Linearizable,
+    /// It has this revision.
+    Session(u64),
+    /// It has this revision, and the client was told that the revision exists.
+    Seen(u64),
+    /// Any state.
+    Stale,
+}
+
+impl Freshness {
+    pub(super) fn of(read: Option<Read>, min_revision: Option<u64>) -> Self {
+        match read {
+            None | Some(Read::Linearizable) => Self::Linearizable,
+            Some(Read::Session) => Self::Session(min_revision.unwrap_or(0)),
+            Some(Read::Seen) => Self::Seen(min_revision.unwrap_or(0)),
+            Some(Read::Stale) => Self::Stale,
         }
     }
 }

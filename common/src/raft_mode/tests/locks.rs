@@ -109,7 +109,7 @@ fn a_snapshot_grants_what_waits_for_its_turn() {
     cluster.settle_among(&[1, 2]);
     cluster.beat_among(1, &[1, 2]);
     let leader = cluster.node(1);
-    let last = EntryId { term: Term(2), index: Index(leader.raft.applied_index()) };
+    let last = EntryId { term: Term(2), index: Index(leader.raft().applied_index()) };
     let (configuration, state) = (voters_up_to(3), leader.state().clone());
     let snapshot = Snapshot { last, configuration, state };
     cluster.step(3, Input::SnapshotReceived(Box::new(snapshot)));
@@ -143,7 +143,7 @@ fn a_claim_that_was_granted_meanwhile_is_not_given_up() {
     let Reply::Claimed(claimed) = cluster.kv_reply(waiting) else { panic!("its turn came") };
     let token = claimed.token;
     let withdraw = Command::Withdraw { name: key(), token }.encode(&Origin::default());
-    let mut state = cluster.node(1).state.clone();
+    let mut state = cluster.node(1).state().clone();
     state.apply(1_000, Default::default(), &withdraw);
     assert_eq!(state.locks.is_held(&key(), token), Some(true));
 }

@@ -6,7 +6,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use super::*;
 
 fn value(cluster: &Cluster, node: u64) -> Vec<u8> {
-    let item = cluster.node(node).state.store.get(&key());
+    let item = cluster.node(node).state().store.get(&key());
     item.expect("it was put").value().as_bytes().to_vec()
 }
 
@@ -23,7 +23,7 @@ fn a_write_that_comes_back_from_a_former_leader_stays_before_those_behind_it() {
     asked.into_iter().for_each(|message| cluster.receive(3, 1, message));
     cluster.settle();
     cluster.beat(2);
-    assert_eq!(cluster.node(3).state.revision, 3);
+    assert_eq!(cluster.node(3).state().revision, 3);
     assert_eq!(value(&cluster, 3), b"second");
 }
 
@@ -45,7 +45,7 @@ fn writes_keep_their_order_where_a_leader_hands_over_in_vain() {
     cluster.receive(3, 1, asked.remove(0));
     cluster.settle();
     cluster.beat(1);
-    assert_eq!(cluster.node(3).state.revision, 3);
+    assert_eq!(cluster.node(3).state().revision, 3);
     assert_eq!(value(&cluster, 3), b"second");
 }
 
@@ -111,7 +111,7 @@ impl Pipelines {
         loop {
             self.cluster.settle();
             let nodes = self.cluster.nodes.iter();
-            if let Some((leader, _)) = nodes.clone().find(|(_, node)| node.raft.leads()) {
+            if let Some((leader, _)) = nodes.clone().find(|(_, node)| node.raft().leads()) {
                 return *leader;
             }
             let next = nodes.min_by_key(|(_, node)| node.deadline()).map(|(node, _)| *node);
@@ -156,7 +156,7 @@ impl Pipelines {
     }
 
     fn judge(&self) -> usize {
-        let state = &self.cluster.node(1).state;
+        let state = self.cluster.node(1).state();
         let puts = state.store.iter().map(|(key, item)| (key.as_str(), item.mod_revision));
         let puts: Vec<_> = puts.collect();
         for pair in puts.windows(2) {

@@ -48,7 +48,7 @@ fn a_session_waits_until_the_node_has_what_it_has_seen() {
     cluster.beat(1);
     assert_eq!(cluster.revision_read(first), Some(3));
     assert_eq!(served(&cluster, first), Some(Served::Session));
-    assert!(cluster.node(3).requests.at_revision.is_empty());
+    assert_eq!(cluster.node(3).clients.waiting_sessions(), 0);
 }
 
 /// If a client was told a revision that the whole cluster lacks, it came from another cluster, or
@@ -63,7 +63,7 @@ fn who_has_seen_more_than_the_cluster_has_is_refused_at_once() {
         cluster.settle();
         let Some(Answer::Reply(_, Err(failure))) = cluster.answer(id) else { panic!("it waits") };
         assert_eq!(failure.code, ErrorCode::BadRequest);
-        assert!(cluster.node(node).requests.at_revision.is_empty());
+        assert_eq!(cluster.node(node).clients.waiting_sessions(), 0);
     }
 }
 
@@ -90,7 +90,7 @@ fn a_session_sees_the_key_for_whose_sake_its_write_was_refused() {
         panic!("{:?}", cluster.answer(refused));
     };
     assert_eq!(failure.code, ErrorCode::ConditionFailed);
-    assert_eq!((cluster.node(2).state.revision, header.revision), (1, Some(2)));
+    assert_eq!((cluster.node(2).state().revision, header.revision), (1, Some(2)));
 }
 
 /// X5: never an old answer. At the deadline, the read has certainly failed, and another node may
@@ -106,7 +106,7 @@ fn a_node_that_stays_behind_says_so_at_the_deadline() {
     }
     let Some(Answer::Reply(_, Err(failure))) = cluster.answer(id) else { panic!("no failure") };
     assert_eq!((failure.code, failure.applied), (ErrorCode::Behind, Some(Applied::No)));
-    assert!(cluster.node(3).requests.at_revision.is_empty());
+    assert_eq!(cluster.node(3).clients.waiting_sessions(), 0);
 }
 
 /// When a client has disconnected, its waiting requests are removed.
@@ -116,7 +116,7 @@ fn a_session_that_is_gone_leaves_nothing_behind() {
     let first = read(&mut cluster, 3, Some(7));
     let second = read(&mut cluster, 3, Some(8));
     cluster.step(3, Input::Abandoned(first));
-    assert_eq!(cluster.node(3).requests.at_revision.len(), 1);
+    assert_eq!(cluster.node(3).clients.waiting_sessions(), 1);
     cluster.step(3, Input::Abandoned(second));
-    assert!(cluster.node(3).requests.at_revision.is_empty());
+    assert_eq!(cluster.node(3).clients.waiting_sessions(), 0);
 }

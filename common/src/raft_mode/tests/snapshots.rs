@@ -57,7 +57,7 @@ fn a_read_is_served_from_a_snapshot() {
     asked.into_iter().for_each(|message| cluster.receive(2, 1, message));
     cluster.settle_among(&[1, 3]);
     let told = Message::Answer {
-        ask: cluster.node(2).requests.asks_made,
+        ask: cluster.node(2).clients.last_question(),
         outcome: message::Answered::ReadAt(Index(5)),
     };
     cluster.receive(1, 2, told);
@@ -80,7 +80,7 @@ fn who_is_too_far_behind_is_sent_a_snapshot() {
     cluster.restart(2);
     cluster.put(1, "w", None);
     cluster.settle_among(&[1, 3]);
-    cluster.nodes.get_mut(&1).expect("it is up").raft.take_snapshots_often();
+    cluster.nodes.get_mut(&1).expect("it is up").replica.raft_mut().take_snapshots_often();
     cluster.put(1, "x", None);
     cluster.settle_among(&[1, 3]);
     let is_it = |(node, task): &(u64, Task<Box<Snapshot>>)| {

@@ -7,8 +7,8 @@ use crate::ops::failure::ErrorCode;
 /// Changes a node's state, as a bug or a memory error might.
 fn differ(cluster: &mut Cluster, node: u64) {
     let raft_mode = cluster.nodes.get_mut(&node).expect("it is up");
-    raft_mode.state.revision += 1;
-    raft_mode.describe_state();
+    raft_mode.replica.state_mut().revision += 1;
+    raft_mode.replica.describe_state();
     for _ in 0..2 {
         cluster.beat(1);
     }

@@ -22,7 +22,7 @@ fn a_numeric_comparison_stays_out_of_the_log_until_the_upgrade_is_finalized() {
 #[test]
 fn a_leader_that_knows_only_version_1_is_not_sent_one() {
     let mut cluster = upgraded();
-    cluster.nodes.get_mut(&2).expect("it runs").versions.insert(NodeId(1), 1);
+    cluster.nodes.get_mut(&2).expect("it runs").replica.on_peer_up(NodeId(1), 1);
     let id = cluster.ask(2, comparison(), None);
     assert_eq!(cluster.take(2, 1), []);
     assert_eq!(outcome(&cluster, id).map_err(|it| it.code), Err(ErrorCode::Version));

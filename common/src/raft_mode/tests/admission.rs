@@ -183,7 +183,7 @@ fn what_ends_by_itself_has_room_whatever_clients_send() {
     assert_eq!(refusal(&cluster, refused).1, Some(Applied::No));
     cluster.now = cluster.now + REMEMBERED;
     (0..5).for_each(|_| cluster.beat(1));
-    assert!(cluster.node(1).state.sessions.is_empty());
+    assert!(cluster.node(1).state().sessions.is_empty());
 }
 
 /// Each term takes some of the reserve. Without any, no leader could serve reads.

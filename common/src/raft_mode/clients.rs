@@ -1,0 +1,543 @@
+//! The requests of this node's clients, from their arrival to their answers.
+//!
+//! ```text
+//!             ┌──────────── no leader, or another one ───────────┐
+//!             ▼                                                  │
+//!  client ─▶ waiting ─┬─ this node leads ──▶ here ───────────────┤
+//!                     └─ another leads ────▶ asked ──────────────┤
+//!                                                                └─▶ answered
+//! ```
+//!
+//! `pending` keeps a client's writes in order on that way.
+//!
+//! If the leader is lost, a request waits again if it was certainly not carried out, or if it has a
+//! request id. Other requests fail with an unknown outcome. Requests are answered at their deadline
+//! at the latest.
+
+mod forwarding;
+mod grants;
+mod pending;
+mod reads;
+mod timeout;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::identity::NodeId;
+use crate::key::Key;
+use crate::kv::lock::Turn;
+use crate::kv::outcome::{Outcome, Refused};
+use crate::kv::session;
+use crate::ops::Id;
+use crate::ops::cluster::Transferred;
+use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::reply::{Claimed, Header, Reply, Served, Unlocked};
+use crate::ops::request::{Call, Request};
+use crate::protocol::RequestId;
+use crate::raft::log::Entry;
+use crate::raft_mode::answer::{RETRY_AFTER_MS, lost};
+use crate::raft_mode::clients::forwarding::Forwarding;
+use crate::raft_mode::clients::grants::Grants;
+use crate::raft_mode::clients::pending::{Pending, Requests};
+use crate::raft_mode::clients::reads::Reads;
+use crate::raft_mode::message::{Answered, Ask};
+use crate::raft_mode::outcome::{incomparable, refused};
+use crate::raft_mode::query::{Query, check_reached};
+use crate::raft_mode::replica::Replica;
+use crate::raft_mode::responder::Responder;
+use crate::raft_mode::work::{Freshness, Work};
+use crate::time::Time;
+
+/// The timeout of a request that has none.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The timeout of a claim to a lock that has none.
+const FOREVER: Duration = Duration::from_secs(366 * 24 * 3_600);
+
+/// The requests of this node's clients. It reads the replica, and knows nothing of leading.
+///
+/// Invariant: a request is answered once, when it is removed from all four parts.
+#[derive(Debug)]
+pub(super) struct Clients {
+    requests: Requests,
+    forwarding: Forwarding,
+    reads: Reads,
+    grants: Grants,
+}
+
+/// What this node has to do for a request, as the leader.
+#[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
+pub(super) enum Duty {
+    Write(Bytes),
+    Read,
+    Lead(Request),
+}
+
+impl Clients {
+    /// `draw` is a random number.
+    pub(super) fn new(draw: u64) -> Self {
+        let (requests, reads, grants) = Default::default();
+        Self { requests, forwarding: Forwarding::new(draw), reads, grants }
+    }
+
+    /// Answers a request at once, or keeps it. Returns whether it needs the leader.
+    pub(super) fn on_request(
+        &mut self,
+        id: RequestId,
+        call: Call,
+        out: &mut Responder<'_>,
+    ) -> bool {
+        self.accept(id, call, out).unwrap_or_else(|failure| {
+            out.answer(id, out.replica().header(None), Err(failure));
+            false
+        })
+    }
+
+    fn accept(
+        &mut self,
+        id: RequestId,
+        call: Call,
+        out: &mut Responder<'_>,
+    ) -> Result<bool, Failure> {
+        let replica = out.replica();
+        replica.check_standing()?;
+        replica.check_version(&call.request)?;
+        let timeout = if call.request.is_long() { FOREVER } else { TIMEOUT };
+        let timeout = call.timeout.unwrap_or(timeout);
+        let lock = grants::claim_of(&call.request);
+        // Request ids are no longer remembered then, and repeating a claim is harmless.
+        let is_remembered = call.tag.is_some() && lock.is_none();
+        let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
+        let (name, feature) = (call.id.clone(), call.request.newest_feature());
+        let (work, freshness) = Work::of(call, &replica.state().rules);
+        work.check_size()?;
+        let session = match freshness {
+            Freshness::Stale => {
+                read_local(id, &work, Served::Stale, out);
+                return Ok(false);
+            }
+            Freshness::Session(revision) | Freshness::Seen(revision)
+                if replica.has_reached(revision) =>
+            {
+                read_local(id, &work, Served::Session, out);
+                return Ok(false);
+            }
+            Freshness::Session(revision) | Freshness::Seen(revision) => Some(revision),
+            Freshness::Linearizable => None,
+        };
+        if !self.requests.admits(id) {
+            let message = "too many requests are waiting on this node";
+            return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS));
+        }
+        self.requests.add(
+            id,
+            Pending::new(name, work, feature, session, lock),
+            replica.now() + timeout,
+        );
+        if let Some(revision) = session {
+            self.reads.await_revision(id, revision);
+        }
+        Ok(!matches!(freshness, Freshness::Session(_)))
+    }
+
+    /// Forwards a request to the leader, or lets it wait. If this node leads, returns its duty;
+    /// with `holds_writes`, it takes no writes at the moment.
+    pub(super) fn route(
+        &mut self,
+        id: RequestId,
+        holds_writes: bool,
+        out: &mut Responder<'_>,
+    ) -> Option<Duty> {
+        let (replica, pending) = (out.replica(), self.requests.get(id)?);
+        let (term, own) = (replica.raft().term(), replica.config().node);
+        let is_write = matches!(pending.work, Work::Write { .. });
+        let may_go = |leader: &NodeId| {
+            !is_write || self.requests.follows(id, term) && !(*leader == own && holds_writes)
+        };
+        let Some(leader) = replica.raft().leader().filter(may_go) else {
+            self.requests.wait(id);
+            return None;
+        };
+        let feature = pending.feature.filter(|_| leader != own);
+        if let Some(Err(failure)) = feature.map(|it| replica.check_leader(leader, it)) {
+            self.fail_try(id, failure, out);
+            return None;
+        }
+        let duty = match &pending.work {
+            Work::Write { command, .. } => Duty::Write(command.clone()),
+            Work::Read(_) => Duty::Read,
+            Work::Lead(request) => Duty::Lead(request.clone()),
+            Work::Await(_) => return None,
+        };
+        if leader == own {
+            return Some(duty);
+        }
+        self.requests.give(id, term);
+        match duty {
+            Duty::Write(command) => {
+                self.forwarding.ask(leader, vec![id], Ask::Propose(command), out);
+            }
+            Duty::Lead(it) => self.forwarding.ask(leader, vec![id], Ask::Lead(Box::new(it)), out),
+            Duty::Read => self.forwarding.collect_read(id),
+        }
+        None
+    }
+
+    /// This node has accepted a request as the leader of `term`.
+    pub(super) fn on_accepted(&mut self, id: RequestId, term: u64) {
+        self.requests.give(id, term);
+    }
+
+    /// Whether waiting requests may have become ready to be routed.
+    pub(super) fn may_go(&self) -> bool {
+        self.requests.may_go()
+    }
+
+    /// Waiting requests are to be routed with the next commit.
+    pub(super) fn wake(&mut self) {
+        self.requests.wake();
+    }
+
+    /// The requests that no leader has. The caller routes or defers each.
+    pub(super) fn take_waiting(&mut self) -> BTreeSet<RequestId> {
+        self.requests.take_waiting()
+    }
+
+    /// Leaves a request for the next commit.
+    pub(super) fn defer(&mut self, id: RequestId) {
+        self.requests.wait(id);
+        self.requests.wake();
+    }
+
+    /// The bytes that a request takes in the log.
+    pub(super) fn log_bytes(&self, request: RequestId) -> usize {
+        match self.requests.get(request).map(|pending| &pending.work) {
+            Some(Work::Write { command, .. }) => Entry::OVERHEAD + command.len(),
+            Some(Work::Read(_) | Work::Lead(_) | Work::Await(_)) | None => 0,
+        }
+    }
+
+    /// Sends one question for all reads that were collected.
+    pub(super) fn forward_reads(&mut self, out: &mut Responder<'_>) {
+        let (replica, reads) = (out.replica(), self.forwarding.take_reads());
+        if reads.is_empty() {
+            return;
+        }
+        match replica.raft().leader().filter(|leader| *leader != replica.config().node) {
+            Some(leader) => self.forwarding.ask(leader, reads, Ask::Read, out),
+            None => reads.into_iter().for_each(|id| self.on_passed_back(id, replica)),
+        }
+    }
+
+    /// Forwards a command of this node itself. No client waits for the answer.
+    pub(super) fn forward_own(&mut self, leader: NodeId, command: Bytes, out: &mut Responder<'_>) {
+        self.forwarding.ask(leader, Vec::new(), Ask::Propose(command), out);
+    }
+
+    /// Another node has answered a question.
+    pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut Responder<'_>) {
+        for id in self.forwarding.on_answer(ask) {
+            self.on_outcome(id, outcome.clone(), out);
+        }
+    }
+
+    /// The leader, which may be this node, has dealt with a request.
+    pub(super) fn on_outcome(&mut self, id: RequestId, outcome: Answered, out: &mut Responder<'_>) {
+        match outcome {
+            Answered::Applied { outcome, duplicate, revision } => {
+                self.requests.on_applied(id, revision);
+                self.complete(id, outcome, duplicate, out);
+            }
+            Answered::ReadAt(index) if index.0 <= out.replica().raft().applied_index() => {
+                self.read_now(id, out);
+            }
+            Answered::ReadAt(_) if self.requests.get(id).is_none() => {}
+            Answered::ReadAt(index) => {
+                self.requests.await_index(id, index);
+                self.reads.await_index(id, index);
+            }
+            Answered::Member(changed) => self.succeed(id, Reply::MemberChanged(changed), out),
+            Answered::Transferred(leader) => {
+                self.succeed(id, Reply::Transferred(Transferred { leader }), out);
+            }
+            Answered::Settings(it) => self.succeed(id, Reply::Settings(it), out),
+            Answered::NotLeader => self.on_passed_back(id, out.replica()),
+            Answered::Refused { code, applied, message, hint, retry_after_ms } => {
+                let applied = Some(applied);
+                let failure =
+                    Failure { applied, hint, retry_after_ms, ..Failure::new(code, message) };
+                self.fail_try(id, failure, out);
+            }
+        }
+    }
+
+    /// A leader has returned a request: it was not carried out.
+    fn on_passed_back(&mut self, id: RequestId, replica: &Replica) {
+        // There is no other leader in its term: wait for news of a later one.
+        if self.requests.retry(id) != Some(replica.raft().term()) {
+            self.requests.wake();
+        }
+    }
+
+    pub(super) fn on_unreachable(&mut self, node: NodeId, out: &mut Responder<'_>) {
+        for id in self.forwarding.on_unreachable(node) {
+            self.on_lost(id, out);
+        }
+    }
+
+    /// The leader that had a request is gone. It is tried again if a repetition is harmless.
+    pub(super) fn on_lost(&mut self, id: RequestId, out: &mut Responder<'_>) {
+        if self.requests.get(id).is_some_and(|pending| pending.work.is_repeatable()) {
+            self.requests.retry_uncertain(id);
+        } else {
+            self.fail(id, lost(), out);
+        }
+    }
+
+    /// There is a new leader: requests given to earlier ones wait again if a repetition is harmless.
+    pub(super) fn on_new_leader(&mut self, term: u64) {
+        let is_repeatable =
+            |id: &RequestId| self.requests.get(*id).is_none_or(|it| it.work.is_repeatable());
+        for id in self.forwarding.on_new_term(term, is_repeatable) {
+            self.requests.retry_uncertain(id);
+        }
+    }
+
+    /// An entry has granted or ended these claims. They are answered by [`Self::on_applied`].
+    pub(super) fn on_decided(&mut self, decisions: Vec<Turn>) {
+        self.grants.on_decided(decisions);
+    }
+
+    /// Entries were applied: answers the reads and the claims that have waited for them.
+    pub(super) fn on_applied(&mut self, out: &mut Responder<'_>) {
+        self.serve_reached(out);
+        for decision in self.grants.take_decisions() {
+            for id in self.grants.of(decision.token) {
+                self.decide(id, decision.token, decision.is_granted, out);
+            }
+            for id in self.reads.take_observers(decision.name) {
+                self.read_now(id, out);
+            }
+        }
+    }
+
+    /// The same after a snapshot has replaced the state.
+    pub(super) fn on_snapshot(&mut self, out: &mut Responder<'_>) {
+        self.serve_reached(out);
+        for (token, id) in self.grants.on_snapshot() {
+            if let Some((name, _)) = self.requests.get(id).and_then(|it| it.lock.clone()) {
+                self.check_claim(id, &name, token, out);
+            }
+        }
+        for id in self.reads.take_all_observers() {
+            self.read_now(id, out);
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.requests.deadline()
+    }
+
+    /// Answers the requests that have reached their deadline, until one is a waiting claim. Then it
+    /// returns true: the write that withdraws the claim has to be routed.
+    pub(super) fn expire(&mut self, now: Time, out: &mut Responder<'_>) -> bool {
+        while let Some(id) = self.requests.next_late(now) {
+            if let Some(token) = self.requests.withdraw(now, id) {
+                self.grants.forget(id, token);
+                return true;
+            }
+            if let Some(pending) = self.requests.get(id) {
+                let awaits_holder = self.reads.awaits_holder(id, &pending.work);
+                let failure = timeout::late(out.replica(), pending, awaits_holder);
+                self.fail(id, failure, out);
+            }
+        }
+        false
+    }
+
+    /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
+    pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
+        self.requests.cancel(now, connection, name)
+    }
+
+    pub(super) fn on_abandoned(&mut self, id: RequestId) {
+        self.take(id);
+    }
+
+    pub(super) fn on_stop(&mut self, out: &mut Responder<'_>) {
+        for (id, pending) in self.requests.take_all() {
+            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
+            let applied = if pending.may_be_applied() { Applied::Unknown } else { Applied::No };
+            let failure = Failure { applied: Some(applied), ..failure };
+            out.answer(id, out.replica().header(None), Err(failure));
+        }
+    }
+
+    /// Answers a write with its outcome.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others need nothing but a reply")]
+    pub(super) fn complete(
+        &mut self,
+        id: RequestId,
+        outcome: Outcome,
+        duplicate: bool,
+        out: &mut Responder<'_>,
+    ) {
+        match outcome {
+            // The commit index must be on the disk first.
+            Outcome::ModeSet => self.show(id, Query::ModesSet(None), &mut out.late()),
+            Outcome::RulesSet => self.show(id, Query::RulesSet, &mut out.late()),
+            Outcome::ModeAwaited { change } => {
+                self.show(id, Query::ModesSet(Some(change)), &mut out.late());
+            }
+            Outcome::Refused(why @ Refused::NotANumber) => {
+                let work = self.requests.get(id).map(|pending| &pending.work);
+                let failure = work.and_then(incomparable).unwrap_or_else(|| refused(why));
+                self.fail(id, failure, out);
+            }
+            Outcome::Refused(why) => self.fail(id, refused(why), out),
+            Outcome::Claimed { token, is_granted } => {
+                self.on_claimed(id, token, is_granted, out);
+            }
+            Outcome::Unlocked { released } => {
+                let reply = Reply::Unlocked(Unlocked { released, duplicate });
+                self.on_unlocked(id, reply, out);
+            }
+            other => match other.into_reply(duplicate) {
+                Some(reply) => self.succeed(id, reply, out),
+                // No correct leader answers a client's write like this.
+                None => self.fail(id, lost(), out),
+            },
+        }
+    }
+
+    /// Answers once this node has applied a change of modes or rules, so that it holds for the
+    /// client's next request.
+    fn show(&mut self, id: RequestId, query: Query, out: &mut Responder<'_>) {
+        if self.requests.get(id).is_none() {
+            return;
+        }
+        self.requests.become_read(id, query);
+        if out.replica().raft().leads() {
+            self.read_now(id, out);
+        } else {
+            self.forwarding.collect_read(id);
+        }
+    }
+
+    fn serve_reached(&mut self, out: &mut Responder<'_>) {
+        while let Some(id) = self.reads.next_reached(out.replica()) {
+            self.read_now(id, out);
+        }
+        for id in self.reads.take_decided(out.replica().state()) {
+            self.read_now(id, out);
+        }
+    }
+
+    /// Answers a read for which the state is fresh enough.
+    fn read_now(&mut self, id: RequestId, out: &mut Responder<'_>) {
+        let replica = out.replica();
+        let Some(Pending { work: Work::Read(query), .. }) = self.requests.get(id) else { return };
+        if self.reads.await_event(id, query, replica.state()) {
+            return;
+        }
+        let Some(pending) = self.take(id) else { return };
+        let Work::Read(query) = &pending.work else { return };
+        let seen = pending.session.unwrap_or(0);
+        let outcome = replica.check_standing().and_then(|()| check_reached(replica, seen));
+        let outcome = outcome.and_then(|()| query.answer(replica));
+        let served = if pending.session.is_some() { Served::Session } else { Served::Linearizable };
+        out.answer(id, replica.header(Some(served)), outcome);
+    }
+
+    fn on_claimed(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut Responder<'_>) {
+        if is_granted {
+            self.decide(id, token, true, out);
+        } else if let Some(name) = self.requests.await_grant(out.replica().now(), id, token) {
+            self.grants.wait(id, token);
+            self.check_claim(id, &name, token, out);
+        }
+    }
+
+    fn check_claim(&mut self, id: RequestId, name: &Key, token: u64, out: &mut Responder<'_>) {
+        if let Some(is_granted) = grants::is_granted(out.replica().state(), name, token) {
+            self.decide(id, token, is_granted, out);
+        }
+    }
+
+    /// Answers a claim that was granted, or has ended.
+    fn decide(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut Responder<'_>) {
+        if !is_granted {
+            let message =
+                "the claim ended while waiting for the lock: its lease ended, or it was released";
+            self.fail(id, Failure::new(ErrorCode::LeaseLost, message), out);
+        } else if let Some(&(_, lease)) = self.requests.get(id).and_then(|it| it.lock.as_ref()) {
+            self.succeed(id, Reply::Claimed(Claimed { token, lease }), out);
+        }
+    }
+
+    /// A lock was released, or a claim withdrawn.
+    fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut Responder<'_>) {
+        if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
+            let message = "gave up waiting for the lock; the claim was withdrawn";
+            let failure = Failure::new(ErrorCode::Busy, message);
+            self.fail(id, Failure { applied: Some(Applied::No), ..failure }, out);
+        } else {
+            self.succeed(id, reply, out);
+        }
+    }
+
+    /// This attempt had no effect, but an earlier one through another leader may have had one.
+    pub(super) fn fail_try(&mut self, id: RequestId, failure: Failure, out: &mut Responder<'_>) {
+        let is_uncertain = self.requests.get(id).is_some_and(|p| p.is_uncertain);
+        let applied = if is_uncertain { Some(Applied::Unknown) } else { failure.applied };
+        self.fail(id, Failure { applied, ..failure }, out);
+    }
+
+    fn fail(&mut self, id: RequestId, failure: Failure, out: &mut Responder<'_>) {
+        self.reply(id, Err(failure), out);
+    }
+
+    fn succeed(&mut self, id: RequestId, reply: Reply, out: &mut Responder<'_>) {
+        self.reply(id, Ok(reply), out);
+    }
+
+    /// Answers a request. The leader may tell the outcome of a write before this node has applied
+    /// it; the header's revision must then still be at least that of the reply.
+    fn reply(&mut self, id: RequestId, outcome: Result<Reply, Failure>, out: &mut Responder<'_>) {
+        if let Some(pending) = self.take(id) {
+            let header = out.replica().header(None);
+            let revision = header.revision.max(Some(pending.judged_at));
+            out.answer(id, Header { revision, ..header }, outcome);
+        }
+    }
+
+    fn take(&mut self, id: RequestId) -> Option<Pending> {
+        let pending = self.requests.take(id)?;
+        self.reads.forget(id, &pending);
+        if let Work::Await(token) = pending.work {
+            self.grants.forget(id, token);
+        }
+        Some(pending)
+    }
+}
+
+/// Answers from this node's state. That is committed, so the answer may be sent at once.
+fn read_local(id: RequestId, work: &Work, served: Served, out: &mut Responder<'_>) {
+    let (replica, Work::Read(query)) = (out.replica(), work) else { return };
+    let outcome =
+        if replica.knows_modes() { query.answer(replica) } else { Err(replica.no_state()) };
+    out.answer(id, replica.header(Some(served)), outcome);
+}
+
+#[cfg(test)]
+impl Clients {
+    pub(super) fn last_question(&self) -> u64 {
+        self.forwarding.last()
+    }
+
+    pub(super) fn waiting_sessions(&self) -> usize {
+        self.reads.sessions()
+    }
+}

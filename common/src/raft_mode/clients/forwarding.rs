@@ -1,0 +1,98 @@
+//! The requests that this node has forwarded to a leader. (Raft §8: "the server will reject the
+//! client's request and supply information about the most recent leader". Here the server asks the
+//! leader itself.)
+
+use std::collections::BTreeMap;
+
+use crate::identity::NodeId;
+use crate::protocol::RequestId;
+use crate::raft_mode::message::{Ask, Message};
+use crate::raft_mode::responder::Responder;
+use crate::term::Term;
+
+/// More questions than a process ever asks, so that each process can have its own range of numbers.
+const ASKS_MAX: u64 = 1_000_000_000;
+
+/// The open questions to leaders.
+///
+/// Invariant: their numbers only grow, so a leader can ignore duplicates (R26).
+#[derive(Debug)]
+pub(super) struct Forwarding {
+    /// Reads for the next question: they share one.
+    reads: Vec<RequestId>,
+    open: BTreeMap<u64, Asked>,
+    /// The number of the last question.
+    last: u64,
+}
+
+/// A question to another node.
+#[derive(Debug)]
+struct Asked {
+    node: NodeId,
+    /// The term in which that node leads.
+    term: Term,
+    requests: Vec<RequestId>,
+}
+
+impl Forwarding {
+    /// The number of the first question is random, so that an answer for an earlier process of this
+    /// node is not taken for a new one.
+    pub(super) fn new(draw: u64) -> Self {
+        let last = draw % (u64::MAX / ASKS_MAX) * ASKS_MAX;
+        Self { reads: Vec::new(), open: BTreeMap::new(), last }
+    }
+
+    pub(super) fn collect_read(&mut self, id: RequestId) {
+        self.reads.push(id);
+    }
+
+    pub(super) fn take_reads(&mut self) -> Vec<RequestId> {
+        std::mem::take(&mut self.reads)
+    }
+
+    /// Sends a question. Without `requests`, its answer is ignored.
+    pub(super) fn ask(
+        &mut self,
+        node: NodeId,
+        requests: Vec<RequestId>,
+        what: Ask,
+        out: &mut Responder<'_>,
+    ) {
+        self.last += 1;
+        let (ask, term) = (self.last, Term(out.replica().raft().term()));
+        if !requests.is_empty() {
+            self.open.insert(ask, Asked { node, term, requests });
+        }
+        out.send(node, Message::Ask { ask, term, what });
+    }
+
+    /// Closes a question that was answered, and returns its requests.
+    pub(super) fn on_answer(&mut self, ask: u64) -> Vec<RequestId> {
+        self.open.remove(&ask).map(|asked| asked.requests).unwrap_or_default()
+    }
+
+    /// Closes the questions to a node that was disconnected, and returns their requests.
+    pub(super) fn on_unreachable(&mut self, node: NodeId) -> Vec<RequestId> {
+        self.close(|asked| asked.node == node)
+    }
+
+    /// Closes the questions to leaders before `term` whose requests can all be repeated, and
+    /// returns these.
+    pub(super) fn on_new_term(
+        &mut self,
+        term: u64,
+        is_repeatable: impl Fn(&RequestId) -> bool,
+    ) -> Vec<RequestId> {
+        self.close(|asked| asked.term.0 < term && asked.requests.iter().all(&is_repeatable))
+    }
+
+    fn close(&mut self, is_over: impl Fn(&Asked) -> bool) -> Vec<RequestId> {
+        let closed = self.open.extract_if(.., |_, asked| is_over(asked));
+        closed.flat_map(|(_, asked)| asked.requests).collect()
+    }
+
+    #[cfg(test)]
+    pub(super) fn last(&self) -> u64 {
+        self.last
+    }
+}

@@ -1,0 +1,73 @@
+//! The claims that wait for a lock.
+//!
+//! A claim goes through the log like any write. If the lock is not free, the request waits at the
+//! node that was asked. This node sees in its own state when the claim is granted, so a release
+//! wakes only the next holders. At the claim's deadline, it is first withdrawn through the log, and
+//! then the client is told that the lock is busy: no client holds a lock without knowing it. If the
+//! claim got the lock meanwhile, the client keeps it, and is told so.
+
+use std::collections::BTreeSet;
+
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::kv::lock::Turn;
+use crate::kv::state::State;
+use crate::ops::request::Request;
+use crate::protocol::RequestId;
+
+/// The waiting claims of this node's clients. Each is also a pending request.
+#[derive(Debug, Default)]
+pub(super) struct Grants {
+    /// By their tokens. A client that has lost its connection may repeat a claim before the old
+    /// connection is closed, so a token may have several requests.
+    waiting: BTreeSet<(u64, RequestId)>,
+    /// The claims of all nodes that were granted, or have ended, since the last check.
+    decisions: Vec<Turn>,
+}
+
+impl Grants {
+    pub(super) fn wait(&mut self, id: RequestId, token: u64) {
+        self.waiting.insert((token, id));
+    }
+
+    pub(super) fn forget(&mut self, id: RequestId, token: u64) {
+        self.waiting.remove(&(token, id));
+    }
+
+    pub(super) fn on_decided(&mut self, decisions: Vec<Turn>) {
+        self.decisions.extend(decisions);
+    }
+
+    pub(super) fn take_decisions(&mut self) -> Vec<Turn> {
+        std::mem::take(&mut self.decisions)
+    }
+
+    /// The requests that wait with this token.
+    pub(super) fn of(&self, token: u64) -> Vec<RequestId> {
+        let id = |number| RequestId { connection: number, sequence: number };
+        self.waiting.range((token, id(0))..=(token, id(u64::MAX))).map(|(_, id)| *id).collect()
+    }
+
+    /// A snapshot has replaced the entries with the decisions. Returns all waiting claims, which
+    /// must be looked up in its state.
+    pub(super) fn on_snapshot(&mut self) -> BTreeSet<(u64, RequestId)> {
+        self.decisions.clear();
+        self.waiting.clone()
+    }
+}
+
+/// Whether a claim was granted or has ended; `None` while it waits. The state may be older or newer
+/// than the claim.
+pub(super) fn is_granted(state: &State, name: &Key, token: u64) -> Option<bool> {
+    match state.locks.is_held(name, token) {
+        Some(true) => Some(true),
+        None if state.revision >= token => Some(false),
+        Some(false) | None => None,
+    }
+}
+
+/// The lock and the lease of a request that claims one.
+pub(super) fn claim_of(request: &Request) -> Option<(Key, LeaseId)> {
+    let (Request::Lock(lock) | Request::Elect(lock)) = request else { return None };
+    Some((lock.name.clone(), lock.lease))
+}

@@ -1,0 +1,244 @@
+//! The requests that are not answered yet, and the order of a client's writes.
+//!
+//! The writes of a connection take effect in the order in which the client sent them, even if the
+//! leader changes. Two rules ensure that:
+//!
+//! 1. A write is given to a leader only if the same leader got the previous write in the same term,
+//!    or if that one was answered. If not, it waits.
+//! 2. A leader returns no writes while it leads, and accepts none that were meant for another term.
+//!    So a node that gets a write back also gets all later ones back.
+//!
+//! So a returned write is again ahead of the later ones: these wait here, or have yet to come back.
+//! A write that was lost with its leader may be in the next leader's log, and is then ahead of
+//! everything that the next leader is given.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::kv::command::{Command, Origin};
+use crate::ops::Id;
+use crate::ops::version::Feature;
+use crate::protocol::RequestId;
+use crate::protocol::waiting::Waiting;
+use crate::raft_mode::query::Query;
+use crate::raft_mode::work::Work;
+use crate::term::Index;
+use crate::time::Time;
+
+/// The most requests that wait for an answer. Further ones are refused.
+const PENDING_MAX: usize = 20_000;
+
+/// The requests that are not answered yet. Only these methods change one.
+///
+/// Invariant: each request in `waiting` is in `all`.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    all: Waiting<Pending>,
+    /// Those that no leader has.
+    waiting: BTreeSet<RequestId>,
+    /// Whether any of them may have become ready to go since the last check.
+    may_go: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Pending {
+    /// What its client calls it.
+    name: Option<Id>,
+    /// A cancelled claim is withdrawn as soon as it is in the log.
+    pub(super) is_cancelled: bool,
+    pub(super) work: Work,
+    /// What it uses that version 1 lacks.
+    pub(super) feature: Option<&'static Feature>,
+    /// For a session's read: the revision that the state must reach.
+    pub(super) session: Option<u64>,
+    /// For a read: the entry that the state must have.
+    pub(super) index: Option<Index>,
+    /// For a claim: its lock and its lease.
+    pub(super) lock: Option<(Key, LeaseId)>,
+    /// For a claim: its time was over, and it is being withdrawn.
+    pub(super) is_withdrawn: bool,
+    /// The term of the leader that has the request.
+    given: Option<u64>,
+    /// The revision of the state to which the leader applied it.
+    pub(super) judged_at: u64,
+    /// Whether an earlier leader may have applied it. It is only tried again if that is harmless.
+    pub(super) is_uncertain: bool,
+}
+
+impl Pending {
+    pub(super) fn new(
+        name: Option<Id>,
+        work: Work,
+        feature: Option<&'static Feature>,
+        session: Option<u64>,
+        lock: Option<(Key, LeaseId)>,
+    ) -> Self {
+        Self {
+            name,
+            is_cancelled: false,
+            work,
+            feature,
+            session,
+            index: None,
+            lock,
+            is_withdrawn: false,
+            given: None,
+            judged_at: 0,
+            is_uncertain: false,
+        }
+    }
+
+    pub(super) fn may_be_applied(&self) -> bool {
+        self.work.changes() && (self.given.is_some() || self.is_uncertain)
+    }
+}
+
+/// The timeout for withdrawing a claim.
+const WITHDRAWAL: Duration = Duration::from_secs(5);
+
+impl Requests {
+    pub(super) fn admits(&self, id: RequestId) -> bool {
+        self.all.has_place(id, PENDING_MAX)
+    }
+
+    pub(super) fn add(&mut self, id: RequestId, pending: Pending, deadline: Time) {
+        self.all.add(id, pending, Some(deadline));
+    }
+
+    pub(super) fn get(&self, id: RequestId) -> Option<&Pending> {
+        self.all.get(id)
+    }
+
+    /// Removes a request that was answered or abandoned.
+    pub(super) fn take(&mut self, id: RequestId) -> Option<Pending> {
+        let pending = self.all.take(id)?;
+        // The next write may have waited for this one.
+        self.may_go |= matches!(pending.work, Work::Write { .. });
+        self.waiting.remove(&id);
+        Some(pending)
+    }
+
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = (RequestId, Pending)> + use<> {
+        self.waiting.clear();
+        self.all.take_all()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.all.deadline()
+    }
+
+    pub(super) fn next_late(&mut self, now: Time) -> Option<RequestId> {
+        self.all.next_late(now)
+    }
+
+    /// Whether [`Self::take_waiting`] is due.
+    pub(super) fn may_go(&self) -> bool {
+        self.may_go
+    }
+
+    pub(super) fn wake(&mut self) {
+        self.may_go = true;
+    }
+
+    /// The requests that no leader has. The caller routes each, or lets it [`Self::wait`] again.
+    pub(super) fn take_waiting(&mut self) -> BTreeSet<RequestId> {
+        self.may_go = false;
+        std::mem::take(&mut self.waiting)
+    }
+
+    pub(super) fn wait(&mut self, id: RequestId) {
+        self.waiting.insert(id);
+    }
+
+    /// Whether the leader of `term` got the previous write, if that is not answered.
+    pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
+        let mut before = self.all.before(request).rev();
+        let write = before.find(|(_, pending)| matches!(pending.work, Work::Write { .. }));
+        write.is_none_or(|(_, pending)| pending.given == Some(term))
+    }
+
+    /// The leader of `term` gets a request.
+    pub(super) fn give(&mut self, id: RequestId, term: u64) {
+        self.change(id, |pending| pending.given = Some(term));
+    }
+
+    /// Lets a request wait for the next leader. Returns the term of the leader that had it.
+    pub(super) fn retry(&mut self, request: RequestId) -> Option<u64> {
+        let pending = self.all.get_mut(request)?;
+        self.waiting.insert(request);
+        pending.given.take()
+    }
+
+    /// The same, if the leader that had it may have carried it out.
+    pub(super) fn retry_uncertain(&mut self, id: RequestId) {
+        self.change(id, |pending| pending.is_uncertain = true);
+        self.retry(id);
+    }
+
+    /// The leader has applied a write at this revision.
+    pub(super) fn on_applied(&mut self, id: RequestId, revision: u64) {
+        self.change(id, |pending| pending.judged_at = revision);
+    }
+
+    /// A read waits for the state to have this entry.
+    pub(super) fn await_index(&mut self, id: RequestId, index: Index) {
+        self.change(id, |pending| pending.index = Some(index));
+    }
+
+    /// A write was applied, and its answer is the result of a query.
+    pub(super) fn become_read(&mut self, id: RequestId, query: Query) {
+        self.change(id, |pending| {
+            pending.work = Work::Read(query);
+            pending.is_uncertain = true; // Then a failure never says that nothing was done.
+        });
+    }
+
+    /// A claim was applied, and waits for its lock. Returns the name of that.
+    pub(super) fn await_grant(&mut self, now: Time, id: RequestId, token: u64) -> Option<Key> {
+        let pending = self.all.get_mut(id)?;
+        let (name, _) = pending.lock.clone()?;
+        pending.given = None;
+        pending.is_uncertain = true; // A failure must not say that nothing was done.
+        pending.work = Work::Await(token);
+        if pending.is_cancelled {
+            self.all.postpone(id, now);
+        }
+        Some(name)
+    }
+
+    /// If the request waits for a lock, it becomes the write that withdraws the claim. Returns the
+    /// token of that.
+    pub(super) fn withdraw(&mut self, now: Time, id: RequestId) -> Option<u64> {
+        let pending = self.all.get_mut(id)?;
+        let (&Work::Await(token), Some((name, _))) = (&pending.work, pending.lock.clone()) else {
+            return None;
+        };
+        let command = Command::Withdraw { name, token }.encode(&Origin::default());
+        // Withdrawing a claim twice is harmless.
+        pending.work = Work::Write { command, is_tagged: true };
+        pending.is_withdrawn = true;
+        self.all.postpone(id, now + WITHDRAWAL);
+        self.retry(id);
+        Some(token)
+    }
+
+    /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
+    pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
+        let all = &mut self.all;
+        let waits = |it: &Pending| !it.is_cancelled && (it.lock.is_some() || !it.work.changes());
+        let found = all.find(connection, |it| it.name.as_ref() == Some(name) && waits(it));
+        let Some((id, pending)) = found else { return false };
+        pending.is_cancelled = true;
+        let is_under_way = matches!(pending.work, Work::Write { .. }) && pending.may_be_applied();
+        all.postpone(id, if is_under_way { now + WITHDRAWAL } else { now });
+        true
+    }
+
+    fn change(&mut self, id: RequestId, change: impl FnOnce(&mut Pending)) {
+        if let Some(pending) = self.all.get_mut(id) {
+            change(pending);
+        }
+    }
+}

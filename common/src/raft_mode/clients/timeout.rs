@@ -1,0 +1,70 @@
+//! Why a request was not answered in time.
+
+use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::raft_mode::clients::pending::Pending;
+use crate::raft_mode::replica::Replica;
+
+/// The failure for a request whose time is over. It tells whether the request may have taken
+/// effect.
+pub(super) fn late(replica: &Replica, pending: &Pending, awaits_holder: bool) -> Failure {
+    if pending.may_be_applied() {
+        let message = "timed out waiting for the write to commit";
+        let failure = Failure::new(ErrorCode::Timeout, message);
+        return Failure { applied: Some(Applied::Unknown), ..failure };
+    }
+    if pending.is_cancelled {
+        return Failure::new(ErrorCode::Timeout, "the request was cancelled");
+    }
+    if awaits_holder {
+        return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
+    }
+    let has_reason =
+        replica.raft().room().is_full() || replica.raft().is_disk_stalled(replica.now());
+    if pending.index.is_some() && replica.raft().leader().is_some() && !has_reason {
+        let message =
+            format!("{} has not caught up with the leader in time", replica.config().name);
+        let hint = "try another node; distdbctl explain names slow links";
+        return Failure::new(ErrorCode::Behind, message).with_hint(hint);
+    }
+    match pending.session {
+        Some(revision) => behind(replica, revision),
+        None => unavailable(replica),
+    }
+}
+
+/// The failure for a session's read that this node can't serve yet.
+fn behind(replica: &Replica, revision: u64) -> Failure {
+    let (name, reached) = (&replica.config().name, replica.state().revision);
+    let message = format!("{name} is at revision {reached}, but the session has seen {revision}");
+    let hint = "try another node; distdbctl explain shows why this one is behind";
+    Failure::new(ErrorCode::Behind, message).with_hint(hint)
+}
+
+/// The failure if nothing can be committed, with the reason.
+fn unavailable(replica: &Replica) -> Failure {
+    let hint = "distdbctl explain shows why";
+    if replica.raft().leads() {
+        let message = "a majority of the voters did not respond in time";
+        return Failure::new(ErrorCode::NoQuorum, message).with_hint(hint);
+    }
+    if !replica.raft().is_member() {
+        let message = format!("{} has not been admitted to the cluster yet", replica.config().name);
+        return Failure::new(ErrorCode::NotReady, message).with_hint(hint);
+    }
+    if replica.raft().room().is_full() && replica.raft().leader().is_some() {
+        let name = &replica.config().name;
+        let message = format!("the disk of {name} is full, so it is falling behind the leader");
+        let hint = "free disk space, or try another node";
+        return Failure::new(ErrorCode::Behind, message).with_hint(hint);
+    }
+    if replica.raft().is_disk_stalled(replica.now()) && replica.raft().leader().is_some() {
+        let name = &replica.config().name;
+        let message = format!("{name} is waiting for its disk, so it is falling behind the leader");
+        return Failure::new(ErrorCode::Behind, message).with_hint("try another node");
+    }
+    let message = match replica.raft().leader() {
+        Some(_) => "the leader did not answer in time",
+        None => "no leader is known; a majority of the voters may be unreachable",
+    };
+    Failure::new(ErrorCode::NoLeader, message).with_hint(hint)
+}

@@ -1,0 +1,418 @@
+//! What a node does as the leader, for its own clients and for those of other nodes.
+//!
+//! Each part below has its own state and one rule, and sends nothing. [`Leading`] connects them with
+//! consensus, and sends each outcome to its requester.
+
+mod admission;
+mod handover;
+mod joining;
+mod maintenance;
+mod members;
+mod proposals;
+mod rounds;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::cluster::joining::Refusal;
+use crate::identity::NodeId;
+use crate::kv::command::{Command, Origin};
+use crate::kv::outcome::Outcome;
+use crate::observe::Event;
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::request::Request;
+use crate::protocol::RequestId;
+use crate::raft::configuration::Configuration;
+use crate::raft::{Raft, Way};
+use crate::raft_mode::Effects;
+use crate::raft_mode::answer::lost;
+use crate::raft_mode::clients::{Clients, Duty};
+use crate::raft_mode::leadership::admission::Admission;
+use crate::raft_mode::leadership::handover::Handover;
+use crate::raft_mode::leadership::joining::Joining;
+use crate::raft_mode::leadership::maintenance::Maintenance;
+use crate::raft_mode::leadership::members::Plan;
+use crate::raft_mode::leadership::proposals::{Proposal, Proposals};
+use crate::raft_mode::leadership::rounds::Rounds;
+use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
+use crate::raft_mode::replica::Replica;
+use crate::raft_mode::responder::{Requester, Responder};
+use crate::term::{EntryId, Term};
+use crate::time::Time;
+
+/// The state of a leader. Some of it outlasts the term: the next leader may still commit this one's
+/// proposals.
+#[derive(Debug, Default)]
+pub(super) struct Leadership {
+    admission: Admission,
+    proposals: Proposals,
+    rounds: Rounds,
+    handover: Handover,
+    joining: Joining,
+    maintenance: Maintenance,
+    /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
+    asked: BTreeMap<NodeId, u64>,
+}
+
+impl Leadership {
+    /// Lends what a leader acts on.
+    pub(super) fn over<'a>(
+        &'a mut self,
+        replica: &'a mut Replica,
+        clients: &'a mut Clients,
+        effects: &'a mut Effects,
+    ) -> Leading<'a> {
+        Leading { parts: self, replica, clients, effects }
+    }
+
+    pub(super) fn on_elected(&mut self, now: Time) {
+        self.maintenance = Maintenance::new(now);
+        self.admission.on_elected();
+    }
+
+    pub(super) fn on_peer_up(&mut self, peer: NodeId) {
+        self.asked.remove(&peer);
+    }
+
+    /// The leader has refused a node that has asked this member.
+    pub(super) fn on_join_refused(&mut self, newcomer: Newcomer, refusal: Refusal) {
+        self.joining.on_refused(newcomer, refusal);
+    }
+
+    /// The size of the writes that wait to be proposed.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.handover.held_bytes()
+    }
+}
+
+/// Whether a leader lets new writes wait: for the next leader (R27), or for its disk.
+pub(super) fn holds_writes(raft: &Raft) -> bool {
+    raft.is_transferring() || raft.is_backlog_full()
+}
+
+/// A leader during one step.
+pub(super) struct Leading<'a> {
+    parts: &'a mut Leadership,
+    replica: &'a mut Replica,
+    clients: &'a mut Clients,
+    effects: &'a mut Effects,
+}
+
+impl Leading<'_> {
+    /// A client of this node needs the leader.
+    pub(super) fn on_duty(&mut self, now: Time, id: RequestId, duty: Duty) {
+        let (requester, term) = (Requester::Client(id), self.replica.raft().term());
+        match duty {
+            Duty::Read => self.parts.rounds.queue(requester),
+            Duty::Lead(request) => {
+                self.clients.on_accepted(id, term);
+                self.lead(now, requester, &request);
+            }
+            Duty::Write(command) => {
+                let Err(failure) = self.admit(&command) else {
+                    self.clients.on_accepted(id, term);
+                    self.propose(command, requester);
+                    return;
+                };
+                let out = &mut Responder::early(self.replica, self.effects);
+                match self.replica.state().recall(&command) {
+                    Some(outcome) => self.clients.complete(id, outcome, true, out),
+                    None => self.clients.fail_try(id, failure, out),
+                }
+            }
+        }
+    }
+
+    /// Another node forwards a request of its client.
+    pub(super) fn on_ask(&mut self, now: Time, node: NodeId, ask: u64, term: Term, what: Ask) {
+        let last = self.parts.asked.entry(node).or_default();
+        if ask <= *last {
+            return;
+        }
+        *last = ask;
+        let requester = Requester::Peer { node, ask };
+        if !self.replica.raft().leads() || term.0 != self.replica.raft().term() {
+            return self.respond(requester, Answered::NotLeader, Way::Early);
+        }
+        match what {
+            Ask::Propose(command) => self.on_write(command, requester),
+            Ask::Read => self.parts.rounds.queue(requester),
+            Ask::Lead(request) => self.lead(now, requester, &request),
+        }
+    }
+
+    /// A write that is not from a client of this node. It may have to wait, like theirs.
+    pub(super) fn on_write(&mut self, command: Bytes, requester: Requester) {
+        if let Err(failure) = self.admit(&command) {
+            let state = self.replica.state();
+            let answered = match state.recall(&command) {
+                Some(outcome) => {
+                    Answered::Applied { outcome, duplicate: true, revision: state.revision }
+                }
+                None => Answered::refused(failure),
+            };
+            self.respond(requester, answered, Way::Early);
+        } else if holds_writes(self.replica.raft()) {
+            self.parts.handover.hold(command, requester);
+        } else {
+            self.propose(command, requester);
+        }
+    }
+
+    /// Proposes the maintenance that is due.
+    pub(super) fn maintain(&mut self) {
+        let Some(command) = self.parts.maintenance.due(self.replica) else { return };
+        let command = command.encode(&Origin::default());
+        if admission::check_free_space(self.replica, &command, 0).is_ok() {
+            self.propose(command, Requester::Itself);
+            self.parts.maintenance.on_proposed(self.replica.raft().log().last().index);
+        }
+    }
+
+    /// The same, if it can't wait for the next heartbeat.
+    pub(super) fn maintain_if_urgent(&mut self) {
+        if maintenance::is_urgent(self.replica) {
+            self.maintain();
+        }
+    }
+
+    /// An entry was applied: answers the proposals that it decides.
+    pub(super) fn on_applied(
+        &mut self,
+        id: EntryId,
+        mut result: Option<(Outcome, bool)>,
+        way: Way,
+    ) {
+        self.parts.admission.on_applied(id.index);
+        while let Some((proposed, Proposal { requester, change })) =
+            self.parts.proposals.take_up_to(id.index)
+        {
+            let revision = self.replica.state().revision;
+            let answered = match (result.take_if(|_| proposed == id), change) {
+                (Some((outcome, duplicate)), _) => {
+                    Answered::Applied { outcome, duplicate, revision }
+                }
+                (None, Some(change)) if proposed == id => *change,
+                // A different entry was committed at this index: this one will never be applied
+                // (R12).
+                _ => Answered::NotLeader,
+            };
+            self.respond(requester, answered, way);
+        }
+        self.pass_back_outdated(id, way);
+    }
+
+    /// A snapshot has skipped the entries up to `last`: their clients won't learn the outcomes.
+    pub(super) fn on_skipped(&mut self, last: EntryId) {
+        while let Some((_, Proposal { requester, .. })) =
+            self.parts.proposals.take_up_to(last.index)
+        {
+            if let Requester::Client(id) = requester {
+                self.clients.on_lost(id, &mut Responder::early(self.replica, self.effects));
+            } else {
+                self.respond(requester, Answered::refused(lost()), Way::Early);
+            }
+        }
+        self.pass_back_outdated(last, Way::Early);
+    }
+
+    pub(super) fn begin_reads(&mut self) {
+        if let Some(round) = self.parts.rounds.begin(self.replica.raft_mut()) {
+            self.effects.observe(Event::BeginRead { round: round.number, index: round.index.0 });
+        }
+    }
+
+    /// Answers the reads whose round was acknowledged by a majority.
+    pub(super) fn answer_reads(&mut self, way: Way) {
+        while let Some((round, readers)) = self.parts.rounds.next_confirmed(self.replica.raft()) {
+            self.effects.observe(Event::ServeRead { round: round.number, index: round.index.0 });
+            for reader in readers {
+                if let Requester::Peer { node, .. } = reader {
+                    // The node must first know that this much is committed.
+                    self.replica.raft_mut().tell_commit(node);
+                }
+                self.respond(reader, Answered::ReadAt(round.index), way);
+            }
+        }
+    }
+
+    /// This node has lost its leadership. Its reads go to the next leader, since they are harmless.
+    pub(super) fn resign(&mut self) {
+        for reader in self.parts.rounds.take_all() {
+            self.respond(reader, Answered::NotLeader, Way::Early);
+        }
+        self.await_successor();
+    }
+
+    /// Passes the held writes back, because the next leader may accept them.
+    pub(super) fn await_successor(&mut self) {
+        self.parts.handover.on_resigned();
+        for (_, requester) in self.parts.handover.take_held() {
+            self.respond(requester, Answered::NotLeader, Way::Early);
+        }
+    }
+
+    /// Another node leads now.
+    pub(super) fn on_successor(&mut self, leader: NodeId) {
+        let Some(member) = self.replica.raft().configuration().get(leader) else { return };
+        let name = member.name.clone();
+        for requester in self.parts.handover.on_successor() {
+            self.respond(requester, Answered::Transferred(name.clone()), Way::Early);
+        }
+    }
+
+    /// If nobody has taken over in time, this node goes on. Returns whether it has released the
+    /// writes that it held.
+    pub(super) fn end_handover(&mut self) -> bool {
+        let raft = self.replica.raft();
+        if self.parts.handover.is_idle() || !raft.leads() || raft.is_transferring() {
+            return false;
+        }
+        for requester in self.parts.handover.on_failed() {
+            let message = "the other node did not take over within an election timeout";
+            let outcome = Answered::refused(Failure::new(ErrorCode::Timeout, message));
+            self.respond(requester, outcome, Way::Early);
+        }
+        if holds_writes(self.replica.raft()) {
+            return false;
+        }
+        for (command, requester) in self.parts.handover.take_held() {
+            self.on_write(command, requester);
+        }
+        true
+    }
+
+    /// A node asks this member to join the cluster. The leader decides.
+    pub(super) fn on_newcomer(&mut self, newcomer: Newcomer) -> Result<(), Refusal> {
+        if let Some(refusal) = self.parts.joining.take_refusal(&newcomer) {
+            return Err(refusal);
+        }
+        match self.replica.raft().leader() {
+            Some(leader) if leader == self.replica.config().node => self.on_join(leader, newcomer),
+            Some(leader) => self.send(leader, Message::Join(newcomer)),
+            None => return Err(Refusal::for_now("the contacted node knows of no leader")),
+        }
+        Ok(())
+    }
+
+    /// The member `via` forwards a node's request to join.
+    pub(super) fn on_join(&mut self, via: NodeId, newcomer: Newcomer) {
+        match joining::next_step(self.replica, &newcomer) {
+            Ok(Some(_)) => {
+                if let Some(task) = self.parts.joining.verify(newcomer, via) {
+                    self.effects.task(task);
+                }
+            }
+            Ok(None) => {}
+            Err(refusal) => self.refuse_join(via, newcomer, refusal),
+        }
+    }
+
+    /// The address of a node that wants to join was checked.
+    pub(super) fn on_verified(&mut self, now: Time, node: NodeId, outcome: Result<(), String>) {
+        let Some((newcomer, via)) = self.parts.joining.on_verified(node) else { return };
+        let outcome = outcome.map_err(Refusal::for_now);
+        match outcome.and_then(|()| joining::next_step(self.replica, &newcomer)) {
+            Ok(Some(next)) => {
+                let invitation = newcomer.ticket.invitation;
+                let used = Command::Redeem { invitation, node, key: newcomer.key };
+                self.propose(used.encode(&Origin::default()), Requester::Itself);
+                self.configure(now, next);
+            }
+            Ok(None) => {}
+            Err(refusal) => self.refuse_join(via, newcomer, refusal),
+        }
+    }
+
+    fn refuse_join(&mut self, via: NodeId, who: Newcomer, why: Refusal) {
+        if via == self.replica.config().node {
+            self.parts.joining.on_refused(who, why);
+        } else {
+            self.send(via, Message::JoinRefused(Box::new(who), why));
+        }
+    }
+
+    /// Handles a request that only the leader can do, for a client of any node.
+    fn lead(&mut self, now: Time, requester: Requester, request: &Request) {
+        let plan = members::plan(self.replica, now, request);
+        if let Err(failure) = plan.and_then(|plan| self.carry_out(now, requester, plan)) {
+            self.respond(requester, Answered::refused(failure), Way::Early);
+        }
+    }
+
+    fn carry_out(&mut self, now: Time, requester: Requester, plan: Plan) -> Result<(), Failure> {
+        match plan {
+            Plan::Answer(answered) => self.respond(requester, answered, Way::Late),
+            Plan::Configure(next, answered) => {
+                let entry = self.configure(now, next);
+                self.parts.proposals.add(entry, requester, Some(answered));
+            }
+            Plan::Transfer(target) => {
+                let chosen = self.hand_over(now, target)?;
+                if target.is_some_and(|target| target != chosen) {
+                    let message = "leadership is already being transferred to another node";
+                    return Err(Failure::new(ErrorCode::Busy, message).retry_after_ms(500));
+                }
+                self.parts.handover.on_requested(requester);
+            }
+            Plan::Leave => {
+                self.hand_over(now, None)?;
+                self.respond(requester, Answered::NotLeader, Way::Late);
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets another member lead. Returns which one.
+    fn hand_over(&mut self, now: Time, target: Option<NodeId>) -> Result<NodeId, Failure> {
+        let chosen = self
+            .replica
+            .with_raft(self.effects, |raft, inner| raft.begin_transfer(now, target, inner));
+        chosen.ok_or_else(|| {
+            let message = "no voter that could take over has responded recently";
+            if self.replica.raft().is_yet_to_hear(now) {
+                return Failure::new(ErrorCode::NotReady, message).retry_after_ms(100);
+            }
+            Failure::new(ErrorCode::NoQuorum, message)
+        })
+    }
+
+    fn admit(&mut self, command: &Bytes) -> Result<(), Failure> {
+        self.parts.admission.check(self.replica, command, self.parts.handover.held_bytes())
+    }
+
+    /// The caller has checked that this node leads.
+    fn propose(&mut self, command: Bytes, requester: Requester) {
+        let stamp = self.replica.stamp();
+        let entry = self.replica.raft_mut().propose(stamp, command.clone());
+        self.parts.admission.on_proposed(entry.index, &command);
+        self.effects.observe(Event::Propose { entry });
+        self.parts.proposals.add(entry, requester, None);
+    }
+
+    fn configure(&mut self, now: Time, next: Configuration) -> EntryId {
+        self.replica
+            .with_raft(self.effects, |raft, inner| raft.propose_configuration(now, next, inner))
+    }
+
+    fn pass_back_outdated(&mut self, applied: EntryId, way: Way) {
+        for requester in self.parts.proposals.take_outdated(applied) {
+            self.respond(requester, Answered::NotLeader, way);
+        }
+    }
+
+    /// Sends the outcome of a request to where it came from.
+    fn respond(&mut self, requester: Requester, outcome: Answered, way: Way) {
+        let out = &mut Responder::new(self.replica, way, self.effects);
+        match requester {
+            Requester::Client(id) => self.clients.on_outcome(id, outcome, out),
+            Requester::Peer { node, ask } => out.send(node, Message::Answer { ask, outcome }),
+            Requester::Itself => {}
+        }
+    }
+
+    fn send(&mut self, to: NodeId, message: Message) {
+        Responder::early(self.replica, self.effects).send(to, message);
+    }
+}

@@ -1,0 +1,59 @@
+//! What waits while leadership is handed over ([`crate::raft`]): the requests that asked for it, and
+//! writes.
+
+use bytes::Bytes;
+
+use crate::raft_mode::responder::Requester;
+
+/// Invariant: `held_bytes` is the size of the commands in `held`.
+#[derive(Debug, Default)]
+pub(super) struct Handover {
+    /// The requests that asked for it.
+    requesters: Vec<Requester>,
+    /// Writes forwarded by other nodes meanwhile, or while the leader's backlog is full.
+    held: Vec<(Bytes, Requester)>,
+    held_bytes: u64,
+    /// Requests that wait for the name of the next leader.
+    successor_awaited: Vec<Requester>,
+}
+
+impl Handover {
+    /// Adds a request that is answered at the end of the transfer.
+    pub(super) fn on_requested(&mut self, requester: Requester) {
+        self.requesters.push(requester);
+    }
+
+    pub(super) fn hold(&mut self, command: Bytes, requester: Requester) {
+        self.held_bytes += command.len() as u64;
+        self.held.push((command, requester));
+    }
+
+    pub(super) fn take_held(&mut self) -> Vec<(Bytes, Requester)> {
+        self.held_bytes = 0;
+        std::mem::take(&mut self.held)
+    }
+
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.held_bytes
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.requesters.is_empty() && self.held.is_empty()
+    }
+
+    /// Nobody has taken over in time. Returns the requests that asked for it.
+    pub(super) fn on_failed(&mut self) -> Vec<Requester> {
+        std::mem::take(&mut self.requesters)
+    }
+
+    /// This node has lost its leadership: the requests for a transfer are answered once the next
+    /// leader is known.
+    pub(super) fn on_resigned(&mut self) {
+        self.successor_awaited.append(&mut self.requesters);
+    }
+
+    /// Returns the requests that have waited for the next leader.
+    pub(super) fn on_successor(&mut self) -> Vec<Requester> {
+        std::mem::take(&mut self.successor_awaited)
+    }
+}

@@ -1,0 +1,124 @@
+//! The leader's own proposals: it writes the time while there are leases, and removes old history.
+//! All this goes through the log, so that the members stay equal.
+
+use std::time::Duration;
+
+use crate::config::Keeping;
+use crate::kv::command::Command;
+use crate::ops::keys::Compact;
+use crate::ops::request::Request;
+use crate::raft_mode::leadership::admission::answers_max;
+use crate::raft_mode::replica::Replica;
+use crate::term::Index;
+use crate::time::{Time, millis};
+
+/// How often the time is written while there are leases. They may end this much too late.
+const TICK: Duration = Duration::from_millis(250);
+
+/// The same while a disk is full and no lease is about to end: each tick takes some of the reserve.
+const FULL_TICK: Duration = Duration::from_secs(30);
+
+/// When a leader last proposed something on its own.
+#[derive(Debug, Default)]
+pub(super) struct Maintenance {
+    ticked: Time,
+    /// The last proposal: the next one waits until it is applied.
+    proposed: Index,
+}
+
+impl Maintenance {
+    pub(super) fn new(now: Time) -> Self {
+        Self { ticked: now, proposed: Index(0) }
+    }
+
+    /// The command that is due, but only one entry at a time: a leader without a majority must not
+    /// fill its log.
+    pub(super) fn due(&mut self, replica: &Replica) -> Option<Command> {
+        let now = replica.now();
+        let first = replica.raft().leads_since()?;
+        let is_settled = replica.raft().applied_index() >= first.max(self.proposed).0;
+        if !is_settled || replica.raft().is_transferring() {
+            return None;
+        }
+        // Every entry has the time. Also, with a long heartbeat interval a tick would be due each
+        // time.
+        if let Some(floor) = floor_due(replica) {
+            return Some(Command::Asked(Request::Compact(Compact::To(floor))));
+        }
+        if let Some(change) = agreed_change(replica) {
+            return Some(Command::Agreed { change });
+        }
+        if are_answers_large(replica) {
+            let left = replica.state().sessions.outcome_bytes() / 2;
+            return Some(Command::ForgetValues(left));
+        }
+        let due =
+            [replica.state().forgets_at(), replica.state().leases.ends_at()].into_iter().flatten();
+        let is_over = due.min().is_some_and(|at| at <= replica.stamp().log_ms);
+        let needs_clock =
+            !replica.state().leases.is_empty() || replica.state().modes.open_change().is_some();
+        let tick = match replica.raft().is_any_full(now) {
+            true if is_over => Some(FULL_TICK / 6), // What ends frees space.
+            true => needs_clock.then_some(FULL_TICK),
+            false => (is_over || needs_clock).then_some(TICK),
+        };
+        tick.filter(|tick| now.since(self.ticked) >= *tick)?;
+        self.ticked = now;
+        Some(Command::Tick)
+    }
+
+    pub(super) fn on_proposed(&mut self, index: Index) {
+        self.proposed = index;
+    }
+}
+
+/// Whether something has outgrown its limit, and can't wait for the next heartbeat.
+pub(super) fn is_urgent(replica: &Replica) -> bool {
+    is_history_long(replica) || are_answers_large(replica)
+}
+
+/// Whether the remembered answers of writes exceed their limit.
+fn are_answers_large(replica: &Replica) -> bool {
+    let Some(quota) = replica.config().keeping.quota_bytes else { return false };
+    let sessions = &replica.state().sessions;
+    // Below half of the quota there is enough space for them.
+    let holds_up =
+        || replica.state().passing_bytes() > quota / 2 && replica.stored_of(quota) > quota / 8 * 7;
+    sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
+}
+
+/// Whether history exceeds its limit: a tenth of the quota, or what keys leave of nine tenths.
+fn is_history_long(replica: &Replica) -> bool {
+    let Keeping { bytes, quota_bytes, .. } = &replica.config().keeping;
+    let left_of =
+        |quota: u64| (quota / 10 * 9).saturating_sub(replica.stored_of(quota)).max(quota / 10);
+    replica.state().history.bytes() > quota_bytes.map_or(*bytes, left_of).min(*bytes)
+}
+
+/// The revision at which history should begin, if that is later than now.
+fn floor_due(replica: &Replica) -> Option<u64> {
+    let history = &replica.state().history;
+    let Keeping { age, events, .. } = &replica.config().keeping;
+    // Changes above the age limit are removed; of the rest, only the last ones up to the count
+    // limit stay.
+    let by_age = replica.state().first_within(replica.stamp().log_ms, millis(*age));
+    let by_count = history.nth_from_end(usize::try_from(*events).unwrap_or(usize::MAX));
+    let is_long = is_history_long(replica) || replica.raft().check_disks(replica.now()).is_err();
+    // A large revision, such as the deletion of many keys, is removed as a whole if more than
+    // half of it is due.
+    let half = is_long.then(|| history.nth_from_end(history.len().div_ceil(2))).flatten();
+    let by_bytes = half.map(|revision| (revision + 1).min(replica.state().revision));
+    let floor = [by_count, by_bytes].into_iter().flatten().fold(by_age, u64::max);
+    // A few changes are not worth an entry.
+    let forgets = if is_long { 0 } else { history.len() as u64 / 64 };
+    let has_changes = history.since(history.floor()).next().is_some();
+    let is_worth_it = floor > history.floor() + forgets && has_changes;
+    (is_worth_it && !history.has_forgotten()).then_some(floor)
+}
+
+/// The change that all members have agreed to, including those that have joined meanwhile.
+fn agreed_change(replica: &Replica) -> Option<u64> {
+    let change = replica.state().modes.open_change()?;
+    let mut members = replica.raft().configuration().members();
+    members.all(|(member, _)| change.agreed.contains(&member)).then_some(change.index)
+}

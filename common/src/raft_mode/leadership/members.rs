@@ -1,0 +1,190 @@
+//! Judges the requests that only the leader does: changes of the members, of the leader, and of the
+//! cluster's settings. Nothing is changed here.
+//!
+//! Nodes of two neighbouring versions run side by side. The newer ones do nothing that the older
+//! ones don't know, until an operator raises the cluster's version, which needs all members.
+
+use crate::identity::NodeId;
+use crate::ops::admin::OfMember;
+use crate::ops::cluster::{MemberChanged, Settings};
+use crate::ops::failure::{ErrorCode, Failure, disk_full};
+use crate::ops::request::Request;
+use crate::ops::rules::unknown;
+use crate::ops::served::LeaderOp;
+use crate::raft::NotNow;
+use crate::raft::configuration::{Change, Configuration, MEMBERS_MAX, Member};
+use crate::raft_mode::message::Answered;
+use crate::raft_mode::replica::Replica;
+use crate::time::Time;
+
+/// A learner that lacks more entries than this is not promoted, not even on request: it could not
+/// vote for anything until it has them (M6).
+const PROMOTE_LAG_MAX: u64 = 1_000;
+
+/// What the leader does for a request.
+pub(super) enum Plan {
+    /// Nothing has to change.
+    Answer(Answered),
+    /// It proposes this configuration, and gives the answer once that is committed.
+    Configure(Configuration, Answered),
+    /// It hands over to this member, or to any.
+    Transfer(Option<NodeId>),
+    /// It hands over, and passes the request back.
+    Leave,
+}
+
+pub(super) fn plan(replica: &Replica, now: Time, request: &Request) -> Result<Plan, Failure> {
+    match LeaderOp::of(request).ok_or_else(|| unknown(request.name()))? {
+        LeaderOp::MemberRemove(it) => change_member(replica, now, Change::Remove, it),
+        LeaderOp::MemberPromote(it) => change_member(replica, now, Change::Promote, it),
+        LeaderOp::TransferLeader(it) => transfer(replica, now, it.member.as_deref()),
+        LeaderOp::MemberSeats(it) => change_settings(replica, now, &next_seats(replica, it.seats)?),
+        LeaderOp::UpgradeFinalize => {
+            change_settings(replica, now, &Change::Version(replica.upgrade().target()?))
+        }
+    }
+}
+
+impl From<NotNow> for Failure {
+    fn from(why: NotNow) -> Self {
+        match why {
+            NotNow::Follower => Self::new(ErrorCode::NoLeader, "this node is not the leader"),
+            NotNow::NothingCommitted => {
+                let message = "the leader has not committed anything yet";
+                Self::new(ErrorCode::NotReady, message).retry_after_ms(100)
+            }
+            NotNow::OtherChange => {
+                let message = "another membership change is still in progress";
+                Self::new(ErrorCode::Busy, message).retry_after_ms(100)
+            }
+        }
+    }
+}
+
+fn change_member(
+    replica: &Replica,
+    now: Time,
+    change: fn(NodeId) -> Change,
+    OfMember { member, dry_run }: &OfMember,
+) -> Result<Plan, Failure> {
+    let node = member_called(replica, member)?;
+    let change = change(node);
+    let Some(next) = replica.raft().configuration().after(&change) else {
+        return Err(Failure::bad_request(format!("{member} is already a voter")));
+    };
+    if matches!(change, Change::Promote(_)) && next.voters().count() > next.seats() {
+        let message = format!("all {} seats are taken", next.seats());
+        let failure = Failure::new(ErrorCode::ConditionFailed, message);
+        return Err(failure.with_hint("add one with distdbctl member seats"));
+    }
+    let told = consequences(replica, now, node, &next);
+    if !told.safe && replica.raft().is_yet_to_hear(now) {
+        let message = "the leader was just elected and has not heard from all voters yet";
+        return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
+    }
+    if *dry_run {
+        return Ok(Plan::Answer(Answered::Member(told)));
+    }
+    replica.raft().check_change()?;
+    check_reserves(replica, now, &next)?;
+    if !told.safe {
+        return Err(Failure::new(ErrorCode::NoQuorum, format!("refused: {}", told.summary)));
+    }
+    if matches!(change, Change::Promote(_)) {
+        check_lag(replica, node, member)?;
+    }
+    if node == replica.config().node {
+        // "... a leader that is removed": it hands over first, and the new leader gets the
+        // request (M5).
+        return Ok(Plan::Leave);
+    }
+    Ok(Plan::Configure(next, Answered::Member(MemberChanged { changed: true, ..told })))
+}
+
+fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<Plan, Failure> {
+    let target = member.map(|member| member_called(replica, member)).transpose()?;
+    if target == Some(replica.config().node) {
+        return Ok(Plan::Answer(Answered::Transferred(replica.config().name.clone())));
+    }
+    if target.is_some_and(|target| !replica.raft().configuration().is_voter(target)) {
+        return Err(Failure::bad_request("only a voter can become leader"));
+    }
+    check_reserves(replica, now, replica.raft().configuration())?;
+    Ok(Plan::Transfer(target))
+}
+
+fn change_settings(replica: &Replica, now: Time, change: &Change) -> Result<Plan, Failure> {
+    replica.raft().check_change()?;
+    let current = replica.raft().configuration();
+    let Some(next) = current.after(change) else {
+        return Ok(Plan::Answer(settings(current, false)));
+    };
+    check_reserves(replica, now, &next)?;
+    let answer = settings(&next, true);
+    Ok(Plan::Configure(next, answer))
+}
+
+fn next_seats(replica: &Replica, seats: Option<usize>) -> Result<Change, Failure> {
+    let seats = seats.unwrap_or(replica.raft().configuration().seats());
+    let wrong = || Failure::bad_request(format!("field `seats`: expected 1 to {MEMBERS_MAX}"));
+    (1..=MEMBERS_MAX).contains(&seats).then_some(Change::Seats(seats)).ok_or_else(wrong)
+}
+
+/// Full disks still have space to remove a member or to move the leader, but not without end.
+fn check_reserves(replica: &Replica, now: Time, voters: &Configuration) -> Result<(), Failure> {
+    let checked = replica.raft().check_reserves(now, voters);
+    checked.map_err(|message| disk_full(message, replica.raft().full_for(now)))
+}
+
+fn member_called(replica: &Replica, member: &str) -> Result<NodeId, Failure> {
+    let is_it = |(node, known): &(NodeId, &Member)| {
+        known.name.as_str() == member || node.to_string() == member
+    };
+    let found = replica.raft().configuration().members().find(is_it).map(|(node, _)| node);
+    found.ok_or_else(|| {
+        Failure::new(ErrorCode::NotFound, format!("no member is named {member:?}"))
+            .with_hint("see distdbctl member list")
+    })
+}
+
+fn check_lag(replica: &Replica, node: NodeId, member: &str) -> Result<(), Failure> {
+    let lag = replica.raft().lag_of(node).unwrap_or(0);
+    if lag <= PROMOTE_LAG_MAX {
+        return Ok(());
+    }
+    let message =
+        format!("{member} is {lag} entries behind; it becomes a voter once it has caught up");
+    Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(1_000))
+}
+
+/// How a change of the members affects the quorum.
+fn consequences(replica: &Replica, now: Time, node: NodeId, next: &Configuration) -> MemberChanged {
+    let before = replica.raft().configuration();
+    let voters_before = before.voters().count();
+    let (voters_after, quorum_after) = (next.voters().count(), next.majority());
+    let reachable_after =
+        next.voters().filter(|voter| replica.raft().is_heard(now, *voter)).count();
+    let safe = voters_after > 0 && reachable_after >= quorum_after;
+    let member = before.get(node).expect("it was found there").name.clone();
+    let then = if safe { "writes go on" } else { "writes would stop" };
+    let summary = format!(
+        "{member}: voters {voters_before} -> {voters_after}, quorum {} -> {quorum_after}, \
+             {reachable_after} of the {voters_after} reachable; {then}",
+        before.majority()
+    );
+    MemberChanged {
+        member,
+        changed: false,
+        voters_before,
+        voters_after,
+        quorum_after,
+        reachable_after,
+        safe,
+        summary,
+    }
+}
+
+fn settings(of: &Configuration, changed: bool) -> Answered {
+    let (seats, voters, version) = (of.seats(), of.voters().count(), of.version());
+    Answered::Settings(Settings { seats, voters, version, changed })
+}

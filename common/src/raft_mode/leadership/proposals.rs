@@ -1,0 +1,57 @@
+//! The entries that this node has proposed, and who waits for each.
+
+use std::collections::BTreeMap;
+
+use crate::raft_mode::message::Answered;
+use crate::raft_mode::responder::Requester;
+use crate::term::{EntryId, Index, Term};
+
+/// Proposals that wait to be applied, by their log positions. An entry that was removed from this
+/// log may still be in another one, and be committed. The entry that is committed at a position
+/// decides.
+#[derive(Debug, Default)]
+pub(super) struct Proposals {
+    waiting: BTreeMap<(Index, Term), Proposal>,
+    /// The latest term with an applied entry.
+    applied: Term,
+}
+
+impl Proposals {
+    pub(super) fn add(&mut self, entry: EntryId, requester: Requester, change: Option<Answered>) {
+        let proposal = Proposal { requester, change: change.map(Box::new) };
+        self.waiting.insert((entry.index, entry.term), proposal);
+    }
+
+    /// Removes the next proposal at or before `index`.
+    pub(super) fn take_up_to(&mut self, index: Index) -> Option<(EntryId, Proposal)> {
+        let first = self.waiting.first_entry()?;
+        let (index_of_it, term) = *first.key();
+        if index_of_it > index {
+            return None;
+        }
+        Some((EntryId { term, index: index_of_it }, first.remove()))
+    }
+
+    /// Removes the proposals that can never be applied, because an entry of a later `term` is
+    /// committed at `index`: from there on no log can have entries of earlier terms (§5.4.3, Leader
+    /// Completeness).
+    pub(super) fn take_outdated(&mut self, EntryId { term, index }: EntryId) -> Vec<Requester> {
+        if term <= self.applied {
+            return Vec::new();
+        }
+        self.applied = term;
+        let is_outdated = |(_, its): &(Index, Term), _: &mut Proposal| *its < term;
+        let behind = (index.next(), Term(0))..;
+        self.waiting
+            .extract_if(behind, is_outdated)
+            .map(|(_, proposal)| proposal.requester)
+            .collect()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Proposal {
+    pub(super) requester: Requester,
+    /// What to answer if it changes the members.
+    pub(super) change: Option<Box<Answered>>,
+}

@@ -1,0 +1,71 @@
+//! Where the outcomes of requests go.
+
+use crate::identity::NodeId;
+use crate::ops::failure::Failure;
+use crate::ops::reply::{Header, Reply};
+use crate::protocol::{Answer, Recipients, RequestId};
+use crate::raft::Way;
+use crate::raft_mode::Effects;
+use crate::raft_mode::message::Message;
+use crate::raft_mode::replica::Replica;
+
+/// Who asked the leader for something.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requester {
+    /// A client of this node.
+    Client(RequestId),
+    /// Another node, which forwarded it.
+    Peer { node: NodeId, ask: u64 },
+    /// This node itself: no client waits for it.
+    Itself,
+}
+
+/// Sends answers and messages, either at once or after the next sync.
+pub(super) struct Responder<'a> {
+    replica: &'a Replica,
+    way: Way,
+    effects: &'a mut Effects,
+}
+
+impl<'a> Responder<'a> {
+    pub(super) fn new(replica: &'a Replica, way: Way, effects: &'a mut Effects) -> Self {
+        Self { replica, way, effects }
+    }
+
+    /// One that sends at once.
+    pub(super) fn early(replica: &'a Replica, effects: &'a mut Effects) -> Self {
+        Self::new(replica, Way::Early, effects)
+    }
+
+    /// The same, but it waits for the next sync.
+    pub(super) fn late(&mut self) -> Responder<'_> {
+        Responder::new(self.replica, Way::Late, self.effects)
+    }
+
+    /// The state that the answers are about.
+    pub(super) fn replica(&self) -> &'a Replica {
+        self.replica
+    }
+
+    pub(super) fn answer(
+        &mut self,
+        to: RequestId,
+        header: Header,
+        outcome: Result<Reply, Failure>,
+    ) {
+        let answer = Answer::Reply(header, outcome);
+        match self.way {
+            Way::Early => self.effects.answer_early(to, answer),
+            Way::Late => self.effects.answer(to, answer),
+        }
+    }
+
+    /// Sends a message to a node, if it is connected.
+    pub(super) fn send(&mut self, to: NodeId, message: Message) {
+        match self.way {
+            _ if !self.replica.raft().is_connected(to) => {}
+            Way::Early => self.effects.send_early(Recipients::One(to), message),
+            Way::Late => self.effects.send(to, message),
+        }
+    }
+}
