@@ -5,13 +5,13 @@
 //!                   outlet.rs: socket ◀── Lines ◀──────────────────── Clients
 //! ```
 
+pub(crate) mod budget;
 pub(crate) mod clients;
 mod connection;
 mod flow;
 mod incoming;
 mod length;
 mod outlet;
-pub(crate) mod room;
 pub(crate) mod scrapes;
 mod share;
 pub(crate) mod socket;
@@ -32,9 +32,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::control::budget::{Budget, Taken};
 use crate::control::clients::Client;
 use crate::control::flow::Flow;
-use crate::control::room::{Room, Taken};
 use crate::control::users::Peer;
 
 /// The most requests that wait for the driver. While there are so many, connections are not read.
@@ -49,7 +49,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) enum ClientInput {
     /// A client has connected.
     Opened { connection: u64, client: Client },
-    /// A client has sent a request, which has taken some room.
+    /// A client has sent a request, which has taken some space.
     Request { id: RequestId, call: Call, taken: Taken },
     /// A request that was worked on beside the loop has its answer.
     Answered { id: RequestId, outcome: Result<Reply, Failure> },
@@ -60,7 +60,7 @@ pub(crate) enum ClientInput {
 }
 
 impl ClientInput {
-    /// The room that it takes, in bytes.
+    /// The budget that it takes, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Request { taken, .. } => taken.bytes,
@@ -77,7 +77,7 @@ pub(crate) struct Control {
     pub(crate) listener: UnixListener,
     pub(crate) node: NodeName,
     pub(crate) inputs: mpsc::Sender<ClientInput>,
-    pub(crate) room: Arc<Room>,
+    pub(crate) budget: Arc<Budget>,
     pub(crate) stop: CancellationToken,
     /// The writers that must finish before the process ends.
     pub(crate) writers: TaskTracker,
@@ -107,11 +107,11 @@ impl Control {
         }
     }
 
-    /// Serves a client as the user that the kernel reports, if that user has a place left.
+    /// Serves a client as the user that the kernel reports, if that user has a permit left.
     fn admit(&self, stream: UnixStream, connection: u64) -> io::Result<()> {
         let peer = Peer::of(&stream)?;
-        let Some(flow) = Flow::new(&self.room, peer.credentials.uid) else {
-            self.room.refused.fetch_add(1, Ordering::Relaxed);
+        let Some(flow) = Flow::new(&self.budget, peer.credentials.uid) else {
+            self.budget.refused.fetch_add(1, Ordering::Relaxed);
             let message = "too many clients are connected, in all or of this user";
             let failure = Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100);
             return stream.into_std()?.write_all(&refusal(self.node.clone(), failure));

@@ -29,8 +29,8 @@ use common::node::files::{RECORD, name_in_record};
 use common::storage::{Disk, StorageError, is_full};
 use nix::sys::statvfs::statvfs;
 
+use crate::directories;
 use crate::disk::temporary::Temporary;
-use crate::place;
 use crate::process::Failure;
 
 /// A node's data directory. This process holds its lock as long as this exists.
@@ -50,7 +50,7 @@ impl DataDir {
     /// says that the copy has replaced the original.
     pub(crate) fn open(path: PathBuf, sync: bool, is_moved: bool) -> Result<Self, Failure> {
         former::check(&path)?;
-        let mut lock = place::take(&path, 0o700).map_err(Failure::at_start)?;
+        let mut lock = directories::take(&path, 0o700).map_err(Failure::at_start)?;
         copied::check(&path, &mut lock, is_moved)?;
         if sync {
             // A process that died may have left directory entries that are not synced.
@@ -74,8 +74,8 @@ impl DataDir {
         let inode = |file: &str| fs::metadata(self.path.join(file)).map(id);
         let is_gone = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
         let held = self.lock.metadata().map(id).ok()?;
-        if inode(place::LOCK).map_or_else(is_gone, |found| found != held) {
-            return Some(place::LOCK);
+        if inode(directories::LOCK).map_or_else(is_gone, |found| found != held) {
+            return Some(directories::LOCK);
         }
         if let Some((name, file)) = &self.open
             && let (Ok(found), Ok(held)) = (inode(name), file.metadata().map(id))
@@ -185,8 +185,8 @@ pub(crate) fn space(path: &Path) -> io::Result<(u64, u64)> {
 /// Checks that the node could open this data directory, without locking or changing it.
 pub(crate) fn check(path: &Path, name: &NodeName, is_moved: bool) -> Result<(), Failure> {
     former::check(path)?;
-    place::check_takeable(path).map_err(Failure::Configuration)?;
-    let lock = path.join(place::LOCK);
+    directories::check_takeable(path).map_err(Failure::Configuration)?;
+    let lock = path.join(directories::LOCK);
     if lock.exists() {
         let opened = OpenOptions::new().read(true).write(true).open(&lock);
         let opened = opened.with_context(|| format!("can't open {}", lock.display()));

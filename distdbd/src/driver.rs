@@ -43,12 +43,12 @@ use crate::disk::writer::Synced;
 use crate::driver::backups::Backups;
 use crate::driver::explaining::Explaining;
 use crate::driver::waiting::{Waiting, Wake};
+use crate::event_sink::EventSink;
 use crate::fault::Faults;
 use crate::peers::{PeerInput, Peers, View};
 use crate::process::{EndSignals, Supervisor};
-use crate::upkeep::{Upkeep, Written};
+use crate::snapshotter::{Snapshotter, Written};
 use crate::watchdog;
-use crate::witness::Witness;
 
 /// The most inputs of one commit: enough to share its costs, but not so many that clients wait
 /// long.
@@ -79,7 +79,7 @@ pub(crate) struct Driver {
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) loss: loss::Loss,
-    pub(crate) upkeep: Upkeep,
+    pub(crate) snapshotter: Snapshotter,
     pub(crate) written: mpsc::Receiver<Written>,
     /// The origin of the core's time.
     pub(crate) origin: Instant,
@@ -111,7 +111,7 @@ pub(crate) struct Driver {
     pub(crate) stop: CancellationToken,
     pub(crate) client_writers: TaskTracker,
     pub(crate) supervisor: Supervisor,
-    pub(crate) witness: Witness,
+    pub(crate) event_sink: EventSink,
     /// The flags, for bug reports.
     pub(crate) settings: Vec<String>,
     /// When the process must end; `None` before that has begun.
@@ -160,7 +160,7 @@ impl Driver {
                     let (kind, mark) = outcome?;
                     self.node.step(self.now(), Input::written(kind, mark), &mut effects);
                 }
-                Wake::Deadline | Wake::Drained | Wake::Room => {}
+                Wake::Deadline | Wake::Drained | Wake::Writable => {}
             }
             self.drain(bytes, &mut effects).await?;
             if let Ok(synced) = self.synced.try_recv() {
@@ -201,8 +201,8 @@ impl Driver {
         let (before, behind): (Vec<u64>, Vec<u64>) =
             self.node.catching_up().partition(|connection| *connection <= self.fed);
         let in_turn = behind.into_iter().chain(before);
-        let with_room = in_turn.filter(|connection| self.clients.has_room(*connection));
-        for connection in with_room.take(FED_MAX).collect::<Vec<_>>() {
+        let writable = in_turn.filter(|connection| self.clients.is_writable(*connection));
+        for connection in writable.take(FED_MAX).collect::<Vec<_>>() {
             self.node.step(self.now(), Input::Room { connection }, effects);
             self.fed = connection;
         }
@@ -305,7 +305,7 @@ impl Driver {
         match input {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
             ClientInput::Request { id, mut call, taken } => {
-                self.must_yield |= taken.turn.is_some();
+                self.must_yield |= taken.time_slice.is_some();
                 let secret = inviting::draw_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));

@@ -7,9 +7,9 @@
 //! - [`tls`] encrypts the links and shows who is at their ends; [`proof`] shows who is invited.
 //! - [`start`] decides between resuming, founding and joining; [`restore`] founds from a backup, and
 //!   [`recover`] continues without the majority; [`preflight`] only checks whether a start would work.
-//! - [`disk`] has the files of a node, [`upkeep`] writes snapshots in the background, and [`place`]
+//! - [`disk`] has the files of a node, [`snapshotter`] writes snapshots in the background, and [`directories`]
 //!   finds the directories.
-//! - [`process`] and [`watchdog`] deal with systemd and shells, [`witness`] and [`logging`] with logs
+//! - [`process`] and [`watchdog`] deal with systemd and shells, [`event_sink`] and [`logging`] with logs
 //!   and traces, [`meter`] with metrics, and [`fault`] with failures for tests.
 //!
 //! Everything runs in one thread, except the work on snapshots. Switching to another thread would
@@ -19,25 +19,25 @@
 mod args;
 mod control;
 mod descriptors;
+mod directories;
 mod disk;
 mod driver;
+mod event_sink;
 mod fault;
 mod logging;
 mod meter;
 mod peers;
-mod place;
 mod preflight;
 mod process;
 mod proof;
 mod recorder;
 mod recover;
 mod restore;
+mod snapshotter;
 mod start;
 mod tls;
 mod trace;
-mod upkeep;
 mod watchdog;
-mod witness;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -64,22 +64,22 @@ use crate::control::clients::Clients;
 use crate::control::socket::{self, Access, Socket};
 use crate::control::{ClientInput, Control};
 use crate::descriptors::Descriptors;
+use crate::directories::SocketDir;
 use crate::disk::keyring::Keyring;
 use crate::disk::queued::QueuedDisk;
 use crate::driver::Driver;
 use crate::driver::backups::Backups;
 use crate::driver::report;
+use crate::event_sink::EventSink;
 use crate::fault::Faults;
 use crate::meter::Meter;
 use crate::peers::dial::Dialler;
 use crate::peers::join::Seeds;
 use crate::peers::{Peers, Shared, View, accept, address};
-use crate::place::SocketDir;
 use crate::process::{EndSignals, Failure, Supervisor};
 use crate::recover::Recover;
+use crate::snapshotter::{Files, Snapshotter};
 use crate::start::Start;
-use crate::upkeep::{Files, Upkeep};
-use crate::witness::Witness;
 
 /// Returns memory to the system after clients have disconnected.
 #[global_allocator]
@@ -152,9 +152,9 @@ fn conclude<A>(
 
 fn run(args: &Args) -> Result<(), Failure> {
     args.check().map_err(Failure::Configuration)?;
-    let runtime_dir = place::runtime_dir(args).map_err(Failure::Configuration)?;
+    let runtime_dir = directories::runtime_dir(args).map_err(Failure::Configuration)?;
     let socket_dir = runtime_dir.join(args.node.as_str());
-    let data_dir = place::data_dir(args).map_err(Failure::Configuration)?;
+    let data_dir = directories::data_dir(args).map_err(Failure::Configuration)?;
     let socket_path = socket_dir.join("control.sock");
     socket::check_path(&socket_path).map_err(Failure::Configuration)?;
     let access = Access::new(args.socket_mode, args.socket_group.as_deref());
@@ -210,7 +210,7 @@ impl PeerPort {
         let bound = listener.local_addr().context("can't determine the listening address")?;
         let address = advertised(args, bound);
         let file = socket_dir.join("peer.addr");
-        place::publish(&file, &format!("{bound}\n"))
+        directories::publish(&file, &format!("{bound}\n"))
             .with_context(|| format!("can't write {}", file.display()))?;
         Ok(Self { listener, address })
     }
@@ -308,16 +308,16 @@ async fn serve(
     let signals = EndSignals::listen().context("can't handle signals").map_err(Failure::Broken)?;
     let disk_bytes = storage.disk().total_bytes();
     let mut node = core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
-    let witness = Witness::new(args.node.clone(), node.hello().node, args.trace.as_deref())
+    let event_sink = EventSink::new(args.node.clone(), node.hello().node, args.trace.as_deref())
         .context("can't open the trace file of --trace")
         .map_err(Failure::at_start)?;
-    node.hear(witness.clock());
+    node.hear(event_sink.clock());
     let faults = Faults::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
     let files = Files { path: Arc::from(storage.disk().path()), sync: args.fsync == Fsync::Always };
     let queued = storage.through(QueuedDisk::start).context("can't start the log writer");
     let (storage, synced) = queued.map_err(Failure::Broken)?;
-    let (upkeep, written) = Upkeep::start(files.clone());
+    let (snapshotter, written) = Snapshotter::start(files.clone());
     let (shared, peer_inputs, dial_events) =
         Shared::new(view_receiver, faults.clone(), files, descriptors.probes);
     tokio::spawn(accept::accept(peer_port.listener, shared.clone(), descriptors.handshakes));
@@ -333,7 +333,7 @@ async fn serve(
         keyring,
         full_since: None,
         loss: Default::default(),
-        upkeep,
+        snapshotter,
         written,
         origin: Instant::now(),
         clients,
@@ -356,7 +356,7 @@ async fn serve(
         stop,
         client_writers,
         supervisor: Supervisor::default(),
-        witness,
+        event_sink,
         settings: report::settings(args),
         ending: None,
     };
@@ -372,17 +372,17 @@ fn serve_clients(
     clients_max: usize,
 ) -> (Clients, CancellationToken, TaskTracker) {
     let (stop, writers) = (CancellationToken::new(), TaskTracker::new());
-    let room = Arc::new(control::room::Room::new(clients_max));
+    let budget = Arc::new(control::budget::Budget::new(clients_max));
     let control = Control {
         listener,
         node: args.node.clone(),
         inputs: inputs.clone(),
-        room: Arc::clone(&room),
+        budget: Arc::clone(&budget),
         stop: stop.clone(),
         writers: writers.clone(),
     };
     tokio::spawn(control.accept());
-    (Clients::new(room, Meter::new(args.slow_request)), stop, writers)
+    (Clients::new(budget, Meter::new(args.slow_request)), stop, writers)
 }
 
 /// Runs until the node stops, or its invitation is denied.

@@ -55,10 +55,11 @@ use crate::peers::link::{Encoded, Link};
 use crate::peers::pulse::Timing;
 use crate::peers::strangers::Strangers;
 use crate::peers::survey::Surveyed;
+use crate::snapshotter::Files;
 use crate::tls::NodeKey;
-use crate::upkeep::Files;
 
-/// The serial of inputs that come from another connection of a peer. They count for its current link.
+/// The serial of inputs that come from another connection of a peer. They count for its current
+/// link.
 const ANY_LINK: u64 = 0;
 
 /// The most batches of messages that wait for the driver. While there are so many, links are not
@@ -265,7 +266,7 @@ pub(crate) struct Shared {
     /// A place to receive one snapshot at a time.
     pub(crate) receiving: Arc<Semaphore>,
     /// Whether the last of these did not fit on the disk.
-    pub(crate) lacks_room: Arc<AtomicBool>,
+    pub(crate) lacks_space: Arc<AtomicBool>,
     /// Places for checking the addresses of joining nodes.
     probes: Arc<Semaphore>,
     /// Places for long frames.
@@ -296,7 +297,7 @@ impl Shared {
             files,
             joining: Arc::default(),
             receiving: snapshot::receiving(),
-            lacks_room: Arc::default(),
+            lacks_space: Arc::default(),
             probes: Arc::new(Semaphore::new(probes_max)),
             long_frames: Arc::new(Semaphore::new(LONG_FRAMES_MAX)),
             drained: Arc::default(),
@@ -367,8 +368,9 @@ impl Peers {
         let _ = self.shared.dial.send(event);
     }
 
-    /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer gets
-    /// all of its own in one piece, unless they are long. `sync` is the time of this node's syncs.
+    /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer
+    /// gets all of its own in one piece, unless they are long. `sync` is the time of this node's
+    /// syncs.
     pub(crate) fn send(
         &mut self,
         clock: u64,
@@ -387,7 +389,8 @@ impl Peers {
         for Envelope { to, message } in &messages {
             frame::encode(message, frame);
             let mut encoded = Encoded { message, frame, stamp, parcel: None };
-            // Every mode has these heartbeats. The second kind stands in while they wait for a disk.
+            // Every mode has these heartbeats. The second kind stands in while they wait for a
+            // disk.
             let is_beat = matches!(
                 message,
                 Message::Broadcast(Broadcast::Heartbeat(_) | Broadcast::SyncRefused { .. })
@@ -416,7 +419,8 @@ impl Peers {
         self.links.get(&peer).map(|link| link.pulses.timing()).unwrap_or_default()
     }
 
-    /// Whether anything waited for any link when messages were last sent. Only sending adds to that.
+    /// Whether anything waited for any link when messages were last sent. Only sending adds to
+    /// that.
     pub(crate) fn have_backlog(&self) -> bool {
         self.have_backlog
     }

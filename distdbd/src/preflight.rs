@@ -17,7 +17,7 @@ use crate::peers::address;
 use crate::peers::join::Seeds;
 use crate::process::Failure;
 use crate::trace::Trace;
-use crate::{disk, place, restore, start};
+use crate::{directories, disk, restore, start};
 
 /// Every refusal is a [`Failure::Configuration`].
 pub(crate) fn check(
@@ -48,7 +48,7 @@ fn check_serving(
     socket_path: &Path,
     access: &Access,
 ) -> anyhow::Result<()> {
-    place::SocketDir::check(socket_path.parent().unwrap_or(socket_path))?;
+    directories::SocketDir::check(socket_path.parent().unwrap_or(socket_path))?;
     socket::check_vacant(socket_path)?;
     access.check()?;
     // The start creates these directories before it opens the trace.

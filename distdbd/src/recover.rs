@@ -20,6 +20,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use crate::args::Args;
+use crate::directories;
 use crate::disk::keyring::Keyring;
 use crate::disk::untouched::Untouched;
 use crate::disk::{self, DataDir};
@@ -27,7 +28,6 @@ use crate::fault::Faults;
 use crate::peers::address::seen_from;
 use crate::peers::survey::{Caller, Surveyor, reacts};
 use crate::peers::{self, View};
-use crate::place;
 use crate::process::Failure;
 
 /// How long a member has to show that it runs. Members dial a missing one each second.
@@ -64,7 +64,7 @@ pub(crate) struct Recover {
 impl Recover {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let Self { args, .. } = self;
-        let path = place::data_dir(args).map_err(Failure::Configuration)?;
+        let path = directories::data_dir(args).map_err(Failure::Configuration)?;
         if !path.join(RECORD).exists() {
             let message = anyhow!("{} has no data; use the node's usual flags", path.display());
             return Err(Failure::Configuration(message));

@@ -13,7 +13,7 @@ use common::observe::{Line, Observed};
 use common::time::micros;
 use serde::Deserialize;
 
-use crate::place;
+use crate::directories;
 
 /// The beginning of every line.
 const BEGINNING: &[u8] = b"{\"v\":2,";
@@ -51,7 +51,7 @@ impl Trace {
     pub(crate) fn check(path: &Path) -> io::Result<()> {
         match OpenOptions::new().read(true).write(true).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                place::check_writable(path.parent().unwrap_or(path))
+                directories::check_writable(path.parent().unwrap_or(path))
             }
             opened => end_of(&mut opened?).map(drop),
         }

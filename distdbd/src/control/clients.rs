@@ -19,10 +19,10 @@ use common::ops::watching::WatchLine;
 use common::protocol::{Answer, RequestId};
 use rustc_hash::FxHashMap;
 
+use crate::control::budget::{Budget, Taken};
 use crate::control::flow::Flow;
 use crate::control::length::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
 use crate::control::outlet::{Lines, Outgoing, Outlet, QUEUE_BYTES};
-use crate::control::room::{Room, Taken};
 use crate::meter::{Meter, Stopwatch};
 
 /// The most unread lines for each watch of a connection. A client with more is too slow, and its
@@ -42,12 +42,12 @@ const CATCH_UP_LINES: usize = 1_000;
 // A client that reads must not lose a watch just because of what is sent before the watch asks.
 const _: () = assert!(CATCH_UP_LINES + UNREAD_LINES_MAX < WATCH_LINES_MAX);
 
-/// How long a list request keeps its place: it may be waiting for a majority, while others need
+/// How long a list request keeps its permit: it may be waiting for a majority, while others need
 /// none.
 const LIST_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The same for a request's part of its user's turn.
-const TURN_TIME_MAX: Duration = Duration::from_millis(5);
+/// The same for a request's part of its user's time slice.
+const TIME_SLICE_MAX: Duration = Duration::from_millis(5);
 
 /// The driver's end of a connection. If it is dropped, the connection ends after everything was
 /// written.
@@ -77,7 +77,7 @@ struct Waiting {
     is_write: bool,
     /// Set if the answer may be long: whether this node answers alone.
     tells: Option<bool>,
-    /// It had a place among the lists, and lost it because it took too long.
+    /// It had a permit among the lists, and lost it because it took too long.
     is_displaced: bool,
     /// If a watch is ended here, the revision at which it can be resumed.
     resume: u64,
@@ -87,7 +87,7 @@ struct Waiting {
 /// All connections, with their waiting requests.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    room: Arc<Room>,
+    budget: Arc<Budget>,
     pub(crate) meter: Meter,
     clients: FxHashMap<u64, Client>,
     /// Connections with unsent lines of this commit.
@@ -99,16 +99,16 @@ pub(crate) struct Clients {
     unanswered: usize,
     /// Requests of closed connections that the node still has.
     abandoned: Vec<RequestId>,
-    /// The requests that have a place among the lists, and since when.
+    /// The requests that have a permit among the lists, and since when.
     lists: VecDeque<(Instant, RequestId)>,
-    /// The requests that have a part of a turn, and until when.
-    turns: VecDeque<(Instant, RequestId)>,
+    /// The requests that have a part of a time slice, and until when.
+    time_slices: VecDeque<(Instant, RequestId)>,
 }
 
 impl Clients {
-    pub(crate) fn new(room: Arc<Room>, meter: Meter) -> Self {
+    pub(crate) fn new(budget: Arc<Budget>, meter: Meter) -> Self {
         Self {
-            room,
+            budget,
             meter,
             clients: FxHashMap::default(),
             written_to: Vec::new(),
@@ -117,7 +117,7 @@ impl Clients {
             unanswered: 0,
             abandoned: Vec::new(),
             lists: VecDeque::new(),
-            turns: VecDeque::new(),
+            time_slices: VecDeque::new(),
         }
     }
 
@@ -127,7 +127,11 @@ impl Clients {
 
     /// How many clients are connected, how many can be, and how many were refused.
     pub(crate) fn connections(&self) -> (usize, usize, usize) {
-        (self.clients.len(), self.room.connections_max, self.room.refused.load(Ordering::Relaxed))
+        (
+            self.clients.len(),
+            self.budget.connections_max,
+            self.budget.refused.load(Ordering::Relaxed),
+        )
     }
 
     fn close(&mut self, connection: u64) {
@@ -155,8 +159,8 @@ impl Clients {
         if taken.list.is_some() && !call.request.is_write() {
             self.lists.push_back((Instant::now(), request));
         }
-        if taken.turn.is_some() {
-            self.turns.push_back((Instant::now() + TURN_TIME_MAX, request));
+        if taken.time_slice.is_some() {
+            self.time_slices.push_back((Instant::now() + TIME_SLICE_MAX, request));
         }
         let (id, resume) = (call.id.clone(), 0);
         let is_displaced = call.request.lists() && taken.list.is_none();
@@ -197,14 +201,14 @@ impl Clients {
         }
         let (id, stopwatch, is_watch) = (waiting.id.clone(), waiting.stopwatch, waiting.is_watch);
         let (tells, resume) = (waiting.tells.is_some(), waiting.resume);
-        let has_place = !waiting.is_displaced || {
+        let has_permit = !waiting.is_displaced || {
             waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
         };
-        waiting.taken.turn = None;
+        waiting.taken.time_slice = None;
         waiting.resume = next_of(&answer).unwrap_or(resume);
-        let has_room = client.has_room();
-        let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !has_room;
+        let is_writable = client.is_writable();
+        let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !is_writable;
         if answer.is_last() || is_slow {
             client.answered.extend(client.waiting.remove(&request.sequence));
             client.watches -= usize::from(is_watch);
@@ -214,7 +218,7 @@ impl Clients {
             self.meter.end(stopwatch, outcome.as_ref().err().map(|failure| failure.code));
         }
         match answer {
-            Answer::Reply(header, Ok(_)) if !has_place => {
+            Answer::Reply(header, Ok(_)) if !has_permit => {
                 let failure =
                     Failure::new(ErrorCode::Overloaded, "too many list requests are in progress");
                 client.reply(id, header, Err(failure.retry_after_ms(100)));
@@ -232,7 +236,7 @@ impl Clients {
     /// Sends answers: short ones at once. Long ones have to wait while clients have too many unread
     /// ones.
     pub(crate) fn flush(&mut self) {
-        self.free_places();
+        self.free_permits();
         let mut queued = 0;
         for connection in std::mem::take(&mut self.written_to) {
             let is_long = |client: &Client| client.bytes > SHORT_BYTES_MAX;
@@ -249,22 +253,22 @@ impl Clients {
         }
     }
 
-    /// When [`Self::flush`] is due, for a user who may wait for a turn.
+    /// When [`Self::flush`] is due, for a user who may wait for a time slice.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.turns.front().map(|(until, _)| *until)
+        self.time_slices.front().map(|(until, _)| *until)
     }
 
-    /// Frees the turns and the places of requests that take too long.
-    fn free_places(&mut self) {
-        while let Some((until, request)) = self.turns.front() {
+    /// Frees the time slices and the permits of requests that take too long.
+    fn free_permits(&mut self) {
+        while let Some((until, request)) = self.time_slices.front() {
             let client = self.clients.get_mut(&request.connection);
             if let Some(waiting) = client.and_then(|it| it.waiting.get_mut(&request.sequence)) {
                 if Instant::now() < *until {
                     break;
                 }
-                waiting.taken.turn = None;
+                waiting.taken.time_slice = None;
             }
-            self.turns.pop_front();
+            self.time_slices.pop_front();
         }
         while let Some((since, request)) = self.lists.front()
             && since.elapsed() > LIST_TIME_MAX
@@ -286,7 +290,7 @@ impl Clients {
         if !client.lines.is_empty() {
             self.later.push_back(connection);
         }
-        if self.room.is_clogged() {
+        if self.budget.is_clogged() {
             self.end_slowest();
         }
         queued
@@ -305,7 +309,7 @@ impl Clients {
         let mut slow: Vec<_> = behind.map(|(id, it)| (rank(&it.flow), *id)).collect();
         slow.sort_unstable();
         for (_, connection) in slow {
-            if self.room.is_clear() {
+            if self.budget.is_clear() {
                 break;
             }
             let client = &self.clients[&connection];
@@ -320,7 +324,7 @@ impl Clients {
     }
 
     /// Whether a client has read most of the lines of its watches.
-    pub(crate) fn has_room(&self, connection: u64) -> bool {
+    pub(crate) fn is_writable(&self, connection: u64) -> bool {
         self.clients.get(&connection).is_some_and(|client| {
             client.flow.watch_bytes.load(Ordering::Relaxed) < CATCH_UP_BYTES
                 && client.flow.watch_lines.load(Ordering::Relaxed) < CATCH_UP_LINES
@@ -379,7 +383,7 @@ impl Client {
         self.lines.push_back(Outgoing::Watch(line, bytes));
     }
 
-    fn has_room(&self) -> bool {
+    fn is_writable(&self) -> bool {
         let bytes_max = CONNECTION_BYTES_MAX.min(WATCH_BYTES_MAX * self.watches);
         let bytes = self.flow.watch_bytes.load(Ordering::Relaxed);
         self.flow.watch_lines.load(Ordering::Relaxed) < WATCH_LINES_MAX * self.watches

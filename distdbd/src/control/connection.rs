@@ -22,12 +22,12 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio_util::task::TaskTracker;
 
 use crate::control::ClientInput;
+use crate::control::budget::{Taken, unless_wanted};
 use crate::control::clients::Client;
 use crate::control::flow::Flow;
 use crate::control::incoming::Incoming;
 use crate::control::outlet::{Outgoing, Outlet};
-use crate::control::room::{Taken, unless_wanted};
-use crate::control::share::Place;
+use crate::control::share::Permit;
 use crate::control::users::Peer;
 
 /// The memory for a request beyond its line, in all tables.
@@ -36,8 +36,8 @@ const REQUEST_BYTES: usize = 1024;
 /// A line is about as much work as a short request for each so many bytes.
 const SHORT_REQUEST_BYTES: usize = 512;
 
-/// How long a request without a timeout waits for room.
-const ROOM_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long a request without a timeout waits for space.
+const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// How often to check whether a client that has finished sending still reads.
 const HANGUP_POLL: Duration = Duration::from_secs(1);
@@ -109,7 +109,7 @@ enum Next {
     /// The client has finished sending.
     Finish,
     Close,
-    /// The same, because others need its place for a long line.
+    /// The same, because others need its permit for a long line.
     GiveWay,
     /// The client has disconnected.
     Leave,
@@ -140,9 +140,9 @@ impl Reader {
                 ));
                 return Next::Close;
             }
-            incoming.make_room(&self.flow.share).await;
-            let Incoming { bytes, place, .. } = &mut incoming;
-            match unless_wanted(place.as_ref(), pin!(self.stream.read_buf(bytes))).await {
+            incoming.make_space(&self.flow.share).await;
+            let Incoming { bytes, permit, .. } = &mut incoming;
+            match unless_wanted(permit.as_ref(), pin!(self.stream.read_buf(bytes))).await {
                 None => return Next::GiveWay,
                 Some(Ok(0)) if incoming.bytes.is_empty() => return Next::Finish,
                 // The last line may lack its newline.
@@ -155,21 +155,21 @@ impl Reader {
 
     /// Handles all complete lines.
     async fn take_lines(&mut self, incoming: &mut Incoming) -> Next {
-        let Incoming { bytes, searched, place } = incoming;
+        let Incoming { bytes, searched, permit } = incoming;
         let mut taken = 0;
         while *searched < bytes.len() {
             // A request without an id is answered before the next is looked at. Most clients wait
             // for that themselves, and then this task need not wake for the answer.
             let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
-            if unless_wanted(place.as_ref(), pin!(answered)).await.is_none() {
+            if unless_wanted(permit.as_ref(), pin!(answered)).await.is_none() {
                 return Next::GiveWay;
             }
             let Some(at) = memchr::memchr(b'\n', &bytes[*searched..]) else { break };
             let line = &bytes[taken..*searched + at];
             taken += line.len() + 1;
             *searched = taken;
-            self.flow.room.crowd.pace(&self.flow.share, line.len()).await;
-            let next = unless_wanted(place.as_ref(), pin!(self.on_line(line))).await;
+            self.flow.budget.crowd.pace(&self.flow.share, line.len()).await;
+            let next = unless_wanted(permit.as_ref(), pin!(self.on_line(line))).await;
             match next {
                 Some(Next::Read) => {}
                 Some(next) => return next,
@@ -181,11 +181,11 @@ impl Reader {
         Next::Read
     }
 
-    /// Other clients needed the place of this connection's long line. The refusal has no id, so it
+    /// Other clients needed the permit of this connection's long line. The refusal has no id, so it
     /// must not be taken for the answer to an accepted request without one.
     async fn give_way(&self) {
         let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
-        if tokio::time::timeout(ROOM_TIME_MAX, answered).await.is_ok() {
+        if tokio::time::timeout(ADMISSION_TIME_MAX, answered).await.is_ok() {
             self.refuse(overloaded(
                 "a large request arrived too slowly while other clients were waiting",
             ));
@@ -205,24 +205,24 @@ impl Reader {
                 // Who does not read the refusals can't add to them.
                 self.until(|flow| flow.unread.allows(flow.unread.bytes())).await;
                 self.decline(line, id, failure).await;
-                return if close { Next::Close } else { self.leave_room().await };
+                return if close { Next::Close } else { self.await_capacity().await };
             }
         };
         let is_last = self.flow.outstanding.load(Ordering::Relaxed) + 1 >= OUTSTANDING_MAX;
         if is_last && call.request.is_watch() {
-            // It may last forever, and there would be no room for the request that cancels it.
+            // It may last forever, and there would be no space for the request that cancels it.
             let failure = overloaded("this connection has too many open watches and requests");
             self.decline(line, call.id, failure).await;
-            return self.leave_room().await;
+            return self.await_capacity().await;
         }
         if let Request::AccessCheck(it) = &mut call.request {
             it.subject = self.flow.share.names.called(it.who.clone(), self.node.clone()).await;
         }
-        let Some(taken) = self.find_room(line, &call).await else {
+        let Some(taken) = self.await_admission(line, &call).await else {
             let failure =
                 overloaded("the limit for open requests is reached, of this node or user");
             self.decline(line, call.id, failure).await;
-            return self.leave_room().await;
+            return self.await_capacity().await;
         };
         let is_nameless = call.id.is_none();
         self.sequence += 1;
@@ -235,21 +235,21 @@ impl Reader {
         if self.inputs.send(ClientInput::Request { id, call, taken }).await.is_err() {
             return Next::Close;
         }
-        self.leave_room().await
+        self.await_capacity().await
     }
 
-    /// Takes room for a request. If there is not enough, waits until other requests of the
+    /// Takes space for a request. If there is not enough, waits until other requests of the
     /// connection are answered.
-    async fn find_room(&self, line: &[u8], call: &Call) -> Option<Taken> {
+    async fn await_admission(&self, line: &[u8], call: &Call) -> Option<Taken> {
         let read_at = Some(Instant::now());
         if call.request.tells() {
             let is_local = call.request.is_local();
             self.until(|flow| flow.may_tell(is_local)).await;
         }
-        let (share, patience) = (&self.flow.share, call.timeout.unwrap_or(ROOM_TIME_MAX));
+        let (share, patience) = (&self.flow.share, call.timeout.unwrap_or(ADMISSION_TIME_MAX));
         let request = match matches!(call.request, Request::Cancel(_)) {
-            true => Place::default(), // It frees one.
-            false => share.requests.take_within(patience.min(ROOM_TIME_MAX)).await?,
+            true => Permit::default(), // It frees one.
+            false => share.requests.take_within(patience.min(ADMISSION_TIME_MAX)).await?,
         };
         let list = if call.request.lists() {
             Some(share.lists.take_within(patience).await?)
@@ -257,37 +257,37 @@ impl Reader {
             None
         };
         let bytes = line.len() + REQUEST_BYTES;
-        let mut has_room = self.flow.asked.take(bytes);
-        if !has_room {
+        let mut is_admitted = self.flow.asked.take(bytes);
+        if !is_admitted {
             let taken = self.until(|flow| {
-                has_room = flow.asked.take(bytes);
-                has_room || flow.outstanding.load(Ordering::Relaxed) == 0
+                is_admitted = flow.asked.take(bytes);
+                is_admitted || flow.outstanding.load(Ordering::Relaxed) == 0
             });
-            let _ = tokio::time::timeout(ROOM_TIME_MAX, taken).await;
+            let _ = tokio::time::timeout(ADMISSION_TIME_MAX, taken).await;
         }
-        if !has_room {
+        if !is_admitted {
             return None;
         }
         let is_costly = list.is_some() || call.request.administers();
-        let turn = self.turn(if is_costly { usize::MAX } else { line.len() }).await;
-        Some(Taken { bytes, list, _request: request, turn, read_at })
+        let time_slice = self.time_slice(if is_costly { usize::MAX } else { line.len() }).await;
+        Some(Taken { bytes, list, _request: request, time_slice, read_at })
     }
 
-    /// Waits for the user's turn, with a line of so many bytes.
-    async fn turn(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.flow.room.crowd.turn(&self.flow.share, 1 + bytes / SHORT_REQUEST_BYTES).await
+    /// Waits for the user's time slice, with a line of so many bytes.
+    async fn time_slice(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.flow.budget.crowd.time_slice(&self.flow.share, 1 + bytes / SHORT_REQUEST_BYTES).await
     }
 
-    /// Answers a line without the driver. Reading it was work, too, so it takes a turn.
+    /// Answers a line without the driver. Reading it was work, too, so it takes a time slice.
     async fn decline(&self, line: &[u8], id: Option<Id>, failure: Failure) {
         self.reply(Outgoing::Reply(id, self.header(), Err(failure)));
-        if let Some(_turn) = self.turn(line.len()).await {
+        if let Some(_time_slice) = self.time_slice(line.len()).await {
             tokio::task::yield_now().await;
         }
     }
 
     /// Waits until there are fewer unanswered requests than allowed.
-    async fn leave_room(&self) -> Next {
+    async fn await_capacity(&self) -> Next {
         self.until(|flow| flow.outstanding.load(Ordering::Relaxed) < OUTSTANDING_MAX).await;
         Next::Read
     }
@@ -337,7 +337,7 @@ impl Reader {
     }
 
     /// Answers the earlier requests, but reads nothing more, and soon ends all watches. The client
-    /// must read everything in time. If not, it is disconnected, since it would take up room and a
+    /// must read everything in time. If not, it is disconnected, since it would take up space and a
     /// descriptor forever.
     async fn close(&self) {
         let is_written = |flow: &Flow| flow.outstanding.load(Ordering::Relaxed) == 0;

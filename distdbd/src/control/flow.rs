@@ -7,9 +7,9 @@ use common::sizes::ANSWER_BYTES_MAX;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::control::budget::{Budget, Part};
 use crate::control::outlet::Lines;
-use crate::control::room::{Part, Room};
-use crate::control::share::{Place, Share};
+use crate::control::share::{Permit, Share};
 
 /// If a client has this much to read, now or soon, no more long answers are made for it.
 const TOLD_BYTES_MAX: usize = ANSWER_BYTES_MAX;
@@ -23,7 +23,7 @@ const ANSWER_BYTES_MIN: usize = 64 * 1024;
 /// The queue of unread lines has no limit of its own: these counters limit it.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    pub(super) room: Arc<Room>,
+    pub(super) budget: Arc<Budget>,
     pub(super) share: Arc<Share>,
     /// The size of unanswered requests.
     pub(super) asked: Part,
@@ -49,17 +49,17 @@ pub(crate) struct Flow {
     /// Cancelled when the client has disconnected, or the process ends.
     pub(crate) broken: CancellationToken,
     /// The connection's slot. It is held as long as any end of the socket.
-    _slot: Place,
+    _slot: Permit,
 }
 
 impl Flow {
     /// `None` if the user may not have another connection.
-    pub(super) fn new(room: &Arc<Room>, uid: u32) -> Option<Arc<Self>> {
-        let share = room.share(uid);
+    pub(super) fn new(budget: &Arc<Budget>, uid: u32) -> Option<Arc<Self>> {
+        let share = budget.share(uid);
         let slot = share.connections.try_take()?;
-        let (asked, unread) = room.parts(&share);
+        let (asked, unread) = budget.parts(&share);
         Some(Arc::new(Self {
-            room: Arc::clone(room),
+            budget: Arc::clone(budget),
             share,
             asked,
             unread,

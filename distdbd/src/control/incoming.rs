@@ -2,13 +2,13 @@
 
 use common::sizes::LINE_BYTES_MAX;
 
-use crate::control::room::LongLine;
+use crate::control::budget::LongLine;
 use crate::control::share::Share;
 
 /// The size of the first read. Each connection has such a buffer, idle or not.
 const FIRST_BYTES: usize = 1024;
 
-/// A longer line needs one of the places for long lines.
+/// A longer line needs one of the permits for long lines.
 const SHORT_LINE_BYTES: usize = 4 * 1024;
 
 /// Bytes that were received but not handled yet.
@@ -17,23 +17,23 @@ pub(super) struct Incoming {
     pub(super) bytes: Vec<u8>,
     /// There is no newline before this position.
     pub(super) searched: usize,
-    pub(super) place: Option<LongLine>,
+    pub(super) permit: Option<LongLine>,
 }
 
 impl Incoming {
-    /// Makes room for the next read. Waits for a place if the line is long, and frees it after the
-    /// line.
-    pub(super) async fn make_room(&mut self, share: &Share) {
-        let Self { bytes, place, .. } = self;
-        if place.is_some() && bytes.len() < SHORT_LINE_BYTES {
+    /// Makes space for the next read. Waits for a permit if the line is long, and frees it after
+    /// the line.
+    pub(super) async fn make_space(&mut self, share: &Share) {
+        let Self { bytes, permit, .. } = self;
+        if permit.is_some() && bytes.len() < SHORT_LINE_BYTES {
             *bytes = bytes.to_vec();
-            *place = None;
+            *permit = None;
         }
         if bytes.len() < bytes.capacity() {
             return;
         }
-        if place.is_none() && bytes.len() >= SHORT_LINE_BYTES {
-            *place = Some(LongLine::take(share).await);
+        if permit.is_none() && bytes.len() >= SHORT_LINE_BYTES {
+            *permit = Some(LongLine::take(share).await);
         }
         let more = bytes.len().max(FIRST_BYTES).min(LINE_BYTES_MAX + 1 - bytes.len());
         bytes.reserve_exact(more);

@@ -237,7 +237,7 @@ mod tests {
     use tokio::net::UnixStream;
 
     use super::*;
-    use crate::control::room::Room;
+    use crate::control::budget::Budget;
 
     fn reply(id: u64) -> Outgoing {
         let header = Header::of("node1".parse().expect("a name"));
@@ -252,7 +252,7 @@ mod tests {
         const LINES: usize = 20_000;
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let (_read_half, write_half) = ours.into_split();
-        let flow = Flow::new(&Arc::new(Room::new(1)), 0).expect("a place");
+        let flow = Flow::new(&Arc::new(Budget::new(1)), 0).expect("a place");
         flow.outstanding.store(LINES, Ordering::Relaxed);
         let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
         let writing = tokio::spawn(writer.run());

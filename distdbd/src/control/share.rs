@@ -1,10 +1,11 @@
 //! Keeps one user from starving another.
 //!
-//! **Places.** Of connections, open requests, long lines and lists, one uid gets at most a quarter,
-//! and all together three quarters. The rest is kept for root and the daemon's own user.
+//! **Permits.** Of connections, open requests, long lines and lists, one uid gets at most a
+//! quarter, and all together three quarters. The rest is kept for root and the daemon's own user.
 //!
-//! **Turns.** Only a few requests of each uid are worked on at a time, however many connections it
-//! has. A costly request takes the whole turn. One that has to wait soon stops counting.
+//! **Time slices.** Only a few requests of each uid are worked on at a time, however many
+//! connections it has. A costly request takes the whole time slice. One that has to wait soon stops
+//! counting.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
@@ -16,9 +17,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::control::users::Names;
 
 /// The short requests of a user at a time.
-pub(super) const TURN: u32 = 128;
+pub(super) const TIME_SLICE: u32 = 128;
 
-/// While several users are active, a turn is so many times shorter; less so for root.
+/// While several users are active, a time slice is so many times shorter; less so for root.
 const CROWDED_COST: u32 = 8;
 
 /// While several users are active, longer lines of one user are taken at 10 MB a second.
@@ -28,7 +29,7 @@ const PACED_BYTES_PER_MS: usize = 10_000;
 /// How long a user counts as active after a request.
 const ACTIVE: Duration = Duration::from_secs(1);
 
-/// A number of places, for all users.
+/// A number of permits, for all users.
 #[derive(Debug)]
 pub(super) struct Pool {
     all: Option<Arc<Semaphore>>,
@@ -37,42 +38,42 @@ pub(super) struct Pool {
 }
 
 impl Pool {
-    /// There are `all` places, if they are limited. Users get their quarters of `divided`.
+    /// There are `all` permits, if they are limited. Users get their quarters of `divided`.
     pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
         let quarter = all.unwrap_or(divided).min(divided) / 4;
-        let places = |count| Arc::new(Semaphore::new(count));
-        Self { all: all.map(places), unprivileged: places(3 * quarter), quarter }
+        let permits = |count| Arc::new(Semaphore::new(count));
+        Self { all: all.map(permits), unprivileged: permits(3 * quarter), quarter }
     }
 
-    pub(super) fn for_user(&self, is_privileged: bool) -> Places {
+    pub(super) fn for_user(&self, is_privileged: bool) -> Permits {
         let own = [Arc::new(Semaphore::new(self.quarter)), Arc::clone(&self.unprivileged)];
-        Places(own.into_iter().filter(|_| !is_privileged).chain(self.all.clone()).collect())
+        Permits(own.into_iter().filter(|_| !is_privileged).chain(self.all.clone()).collect())
     }
 }
 
-/// The limits that a user has to pass for a place, the narrowest first.
+/// The limits that a user has to pass for a permit, the narrowest first.
 #[derive(Debug)]
-pub(super) struct Places(Vec<Arc<Semaphore>>);
+pub(super) struct Permits(Vec<Arc<Semaphore>>);
 
-/// A place; it is free again when this is dropped.
+/// A permit; it is free again when this is dropped.
 #[derive(Debug, Default)]
-pub(super) struct Place(Vec<OwnedSemaphorePermit>);
+pub(super) struct Permit(Vec<OwnedSemaphorePermit>);
 
-impl Places {
-    pub(super) async fn take(&self) -> Place {
-        let mut place = Place::default();
+impl Permits {
+    pub(super) async fn take(&self) -> Permit {
+        let mut permit = Permit::default();
         for limit in &self.0 {
-            place.0.push(Arc::clone(limit).acquire_owned().await.expect("it is never closed"));
+            permit.0.push(Arc::clone(limit).acquire_owned().await.expect("it is never closed"));
         }
-        place
+        permit
     }
 
-    pub(super) fn try_take(&self) -> Option<Place> {
+    pub(super) fn try_take(&self) -> Option<Permit> {
         let taken = self.0.iter().map(|limit| Arc::clone(limit).try_acquire_owned().ok());
-        taken.collect::<Option<_>>().map(Place)
+        taken.collect::<Option<_>>().map(Permit)
     }
 
-    pub(super) async fn take_within(&self, patience: Duration) -> Option<Place> {
+    pub(super) async fn take_within(&self, patience: Duration) -> Option<Permit> {
         match self.try_take() {
             None => tokio::time::timeout(patience, self.take()).await.ok(),
             taken => taken,
@@ -80,7 +81,7 @@ impl Places {
     }
 }
 
-impl Place {
+impl Permit {
     /// Whether somebody else may be waiting for it.
     pub(super) fn is_wanted(&self) -> bool {
         self.0.iter().any(|permit| permit.semaphore().available_permits() == 0)
@@ -93,14 +94,14 @@ pub(super) struct Share {
     pub(super) uid: u32,
     pub(super) is_privileged: bool,
     pub(super) names: Names,
-    pub(super) connections: Places,
-    pub(super) requests: Places,
-    pub(super) long_lines: Places,
-    pub(super) lists: Places,
+    pub(super) connections: Permits,
+    pub(super) requests: Permits,
+    pub(super) long_lines: Permits,
+    pub(super) lists: Permits,
     /// In bytes: its open requests, and its unread answers.
     pub(super) asked: Arc<AtomicUsize>,
     pub(super) unread: Arc<AtomicUsize>,
-    pub(super) turn: Arc<Semaphore>,
+    pub(super) time_slice: Arc<Semaphore>,
     pub(super) next_long_line: tokio::sync::Mutex<Instant>,
 }
 
@@ -109,20 +110,24 @@ pub(super) struct Share {
 pub(super) struct Crowd(Mutex<(Option<u32>, Option<Instant>)>);
 
 impl Crowd {
-    /// Waits until the user's turn has room for the work of `cost` short requests.
-    pub(super) async fn turn(&self, share: &Share, cost: usize) -> Option<OwnedSemaphorePermit> {
+    /// Waits until the user's time slice has space for the work of `cost` short requests.
+    pub(super) async fn time_slice(
+        &self,
+        share: &Share,
+        cost: usize,
+    ) -> Option<OwnedSemaphorePermit> {
         let factor = match self.meets_others(share.uid) {
             true if share.is_privileged => CROWDED_COST / 4,
             true => CROWDED_COST,
             false if share.is_privileged => return None,
             false => 1,
         };
-        let cost = u32::try_from(cost).unwrap_or(TURN).saturating_mul(factor).min(TURN);
-        Arc::clone(&share.turn).acquire_many_owned(cost).await.ok()
+        let cost = u32::try_from(cost).unwrap_or(TIME_SLICE).saturating_mul(factor).min(TIME_SLICE);
+        Arc::clone(&share.time_slice).acquire_many_owned(cost).await.ok()
     }
 
-    /// Waits before a line that is more work than a turn. Such work can't be divided, so it is made
-    /// rare while others are active.
+    /// Waits before a line that is more work than a time slice. Such work can't be divided, so it
+    /// is made rare while others are active.
     pub(super) async fn pace(&self, share: &Share, bytes: usize) {
         if bytes > PACED_BYTES && !share.is_privileged && self.meets_others(share.uid) {
             let mut due = share.next_long_line.lock().await;
@@ -150,9 +155,9 @@ mod tests {
     fn a_user_gets_a_quarter_and_root_keeps_one() {
         let pool = Pool::new(Some(16), 16);
         let taken = [false, false, false, false, true].map(|is_privileged| {
-            let places = pool.for_user(is_privileged);
-            std::iter::from_fn(|| places.try_take()).collect::<Vec<_>>()
+            let permits = pool.for_user(is_privileged);
+            std::iter::from_fn(|| permits.try_take()).collect::<Vec<_>>()
         });
-        assert_eq!(taken.map(|places| places.len()), [4, 4, 4, 0, 4]);
+        assert_eq!(taken.map(|permits| permits.len()), [4, 4, 4, 0, 4]);
     }
 }

@@ -66,10 +66,10 @@ pub(crate) fn check_path(path: &Path) -> anyhow::Result<()> {
 /// Checks that nothing but a socket is in the way. Connecting to a normal file fails like
 /// connecting to a stale socket, and it must not be replaced.
 pub(crate) fn check_vacant(path: &Path) -> anyhow::Result<()> {
-    for place in [path, &path.with_extension("new")] {
-        let found = fs::symlink_metadata(place);
+    for permit in [path, &path.with_extension("new")] {
+        let found = fs::symlink_metadata(permit);
         let is_strange = found.is_ok_and(|found| !found.file_type().is_socket());
-        ensure!(!is_strange, "{} exists and is not a socket; move it away", place.display());
+        ensure!(!is_strange, "{} exists and is not a socket; move it away", permit.display());
     }
     Ok(())
 }

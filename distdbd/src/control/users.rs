@@ -71,7 +71,7 @@ impl Names {
 
     /// The user or `@group` that a client asks about, with the groups that a login would get.
     pub(super) async fn called(&self, who: String, node: NodeName) -> Option<Arc<User>> {
-        let _turn = self.0.lock().await;
+        let _time_slice = self.0.lock().await;
         spawn_blocking(move || called(&who, &node)).await.ok()?.ok().map(Arc::new)
     }
 }

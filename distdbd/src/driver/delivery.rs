@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use crate::disk::writer::Synced;
 use crate::driver::{Driver, inviting};
 use crate::peers::{PeerInput, snapshot, verify};
-use crate::{place, watchdog};
+use crate::{directories, watchdog};
 
 /// How often to check whether a full disk has room again.
-pub(super) const ROOM_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Driver {
     /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
@@ -74,7 +74,7 @@ impl Driver {
         bytes: usize,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
-        let is_known = self.full_since.is_some_and(|since| since.elapsed() < ROOM_INTERVAL);
+        let is_known = self.full_since.is_some_and(|since| since.elapsed() < SPACE_INTERVAL);
         if is_known || self.loss.has_happened() {
             return Ok(());
         }
@@ -83,7 +83,7 @@ impl Driver {
         {
             Ok(room) => self.full_since = room.is_full().then(Instant::now),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.on_loss(place::LOCK, effects);
+                self.on_loss(directories::LOCK, effects);
             }
             Err(error) => return Err(error),
         }
@@ -93,7 +93,7 @@ impl Driver {
     fn deliver(&mut self, outbox: Outbox<Node>) -> io::Result<bool> {
         let Outbox { messages, disconnects, answers, tasks, events } = outbox;
         // The trace must have the events before their effects can be seen elsewhere.
-        let is_news = watchdog::at_disk(|| self.witness.observe(self.origin.elapsed(), events))?;
+        let is_news = watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
         // A token may be used at once, so the peer port must know its invitation.
         let is_news = is_news || !self.secrets.is_empty();
         let (node, now) = (&self.node, self.now());
@@ -157,7 +157,7 @@ impl Driver {
             Task::Release(kind, mark) => {
                 self.storage.release(kind, mark)?;
                 // The disk may have room again, so it is checked at once.
-                let before = |_| Instant::now().checked_sub(ROOM_INTERVAL);
+                let before = |_| Instant::now().checked_sub(SPACE_INTERVAL);
                 self.full_since = self.full_since.and_then(before);
             }
             Task::Retire => self.leave(),
@@ -186,7 +186,7 @@ impl Driver {
 
     fn write(&self, snapshot: Snapshot) {
         let owner = self.storage.owner().expect("there is a log, so there is an owner");
-        self.upkeep.write(owner, snapshot);
+        self.snapshotter.write(owner, snapshot);
     }
 
     fn address_of(&self, peer: NodeId) -> Option<String> {

@@ -30,7 +30,7 @@ impl Driver {
         let errors = members.filter_map(|it| Some((it.name.clone(), shared.troubles.of(it.id)?)));
         let mut host = HostFacts::default();
         host.wal_bytes = self.storage.wal_bytes();
-        host.lacks_space_for_snapshot = shared.lacks_room.load(Ordering::Relaxed);
+        host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
         host.warnings = self.findings();
         host.link_errors = errors.collect();
         host

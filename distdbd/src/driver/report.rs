@@ -87,13 +87,13 @@ impl Driver {
     pub(super) fn own_report(&self, purpose: Purpose) -> Report {
         let recent = Recent { last: None, limit: Some(LINES_MAX) };
         let mut report = if purpose == Purpose::Activity {
-            let news = self.witness.news(NEWS_MAX);
+            let news = self.event_sink.news(NEWS_MAX);
             json!({ "activity": self.activity(), "news": news, "findings": self.findings() })
         } else {
             json!({
                 "version": env!("CARGO_PKG_VERSION"),
                 "settings": self.settings,
-                "trace": self.witness.recent(self.origin.elapsed(), recent),
+                "trace": self.event_sink.recent(self.origin.elapsed(), recent),
                 "log": *LOG_END.lock().expect("no holder panics"),
             })
         };

@@ -58,7 +58,7 @@ impl Driver {
                 Reply::Fault(self.faults.apply(fault.as_ref(), is_member)?)
             }
             DaemonOp::Trace(recent) => {
-                Reply::Trace(self.witness.recent(self.origin.elapsed(), recent.clone()))
+                Reply::Trace(self.event_sink.recent(self.origin.elapsed(), recent.clone()))
             }
             DaemonOp::Inspect(inspect) => return self.inspect(id, inspect).transpose(),
             DaemonOp::BackupMore(more) => {

@@ -10,10 +10,10 @@ use tokio::time::{Instant, Sleep};
 use crate::control::ClientInput;
 use crate::disk::writer::Synced;
 use crate::driver::Driver;
-use crate::driver::delivery::ROOM_INTERVAL;
+use crate::driver::delivery::SPACE_INTERVAL;
 use crate::peers::PeerInput;
 use crate::process::EndSignals;
-use crate::upkeep::Written;
+use crate::snapshotter::Written;
 
 /// How often to check whether a slow client has read the lines of its watches.
 const HUNGER_INTERVAL: Duration = Duration::from_millis(5);
@@ -39,7 +39,7 @@ pub(super) enum Wake {
     Deadline,
     Drained,
     /// A client may have room for more lines.
-    Room,
+    Writable,
     Signal(&'static str),
 }
 
@@ -53,7 +53,7 @@ impl Wake {
             | Self::Synced(_)
             | Self::Deadline
             | Self::Drained
-            | Self::Room
+            | Self::Writable
             | Self::Signal(_) => 0,
         }
     }
@@ -77,11 +77,11 @@ impl Waiting {
 impl Driver {
     pub(super) async fn wait(&mut self, signals: &mut EndSignals, waiting: &mut Waiting) -> Wake {
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
-        let room = self.full_since.map(|since| since + ROOM_INTERVAL);
+        let room = self.full_since.map(|since| since + SPACE_INTERVAL);
         let turn = self.clients.deadline().into_iter().chain(self.held.deadline()).min();
         let turn = turn.map(Instant::from_std);
-        let (is_hungry, has_room) = self.hunger();
-        let look = (is_hungry && !has_room).then(|| Instant::now() + HUNGER_INTERVAL);
+        let (is_hungry, is_writable) = self.hunger();
+        let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
         let round = waiting.wait_max.map(|wait| Instant::now() + wait);
         let deadline = [deadline, room, look, turn, round, self.ending].into_iter().flatten().min();
         let Waiting { alarm, short, .. } = waiting;
@@ -89,7 +89,7 @@ impl Driver {
         if let Some(deadline) = deadline.filter(|it| *it < alarm.deadline() || alarm.is_elapsed()) {
             alarm.as_mut().reset(deadline);
         }
-        let (begun, has_work) = (Instant::now(), has_room || self.clients.has_more());
+        let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
         let has_work = has_work || self.can_release();
         if *short == SHORT_WAITS && !has_work {
             let awake = if self.node.is_syncing() { SYNC_AWAKE_TIME_MAX } else { AWAKE_TIME_MAX };
@@ -106,7 +106,7 @@ impl Driver {
             () = alarm, if deadline.is_some() => Wake::Deadline,
             () = self.drained.notified(), if !self.held.is_empty() => Wake::Drained,
             // Let the tasks of all connections run before the next part.
-            () = tokio::task::yield_now(), if has_work => Wake::Room,
+            () = tokio::task::yield_now(), if has_work => Wake::Writable,
         };
         let waited = begun.elapsed();
         self.clients.meter.idle += waited;
@@ -132,6 +132,6 @@ impl Driver {
     fn hunger(&self) -> (bool, bool) {
         let mut hungry = self.node.catching_up().peekable();
         let is_hungry = hungry.peek().is_some();
-        (is_hungry, hungry.any(|connection| self.clients.has_room(connection)))
+        (is_hungry, hungry.any(|connection| self.clients.is_writable(connection)))
     }
 }

@@ -141,8 +141,8 @@ async fn take(
         }
         Err(error) => Err(error),
     };
-    let lacks_room = matches!(&outcome, Err(TransferError::Io(it) | TransferError::Snapshot(SnapshotError::Io(it))) if is_full(it));
-    shared.lacks_room.store(lacks_room, Ordering::Relaxed);
+    let lacks_space = matches!(&outcome, Err(TransferError::Io(it) | TransferError::Snapshot(SnapshotError::Io(it))) if is_full(it));
+    shared.lacks_space.store(lacks_space, Ordering::Relaxed);
     if let Err(error) = outcome {
         tracing::warn!(peer = %name, %error, "snapshot transfer failed");
     }

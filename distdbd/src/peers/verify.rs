@@ -12,7 +12,7 @@ pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Share
     let place = Arc::clone(&shared.probes).try_acquire_owned();
     tokio::spawn(async move {
         let outcome = match place {
-            Ok(_place) => probe(&address, key, &shared).await.map_err(|error| {
+            Ok(_permit) => probe(&address, key, &shared).await.map_err(|error| {
                 tracing::debug!(id = %node, address, %error, "can't reach a joining node");
                 // The details of a failure are kept secret: whoever gave the address may want to
                 // explore the network.

@@ -14,7 +14,7 @@ use super::*;
 fn connect(clients: &mut Clients, connection: u64) -> (UnixStream, Arc<Flow>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (_, write_half) = ours.into_split();
-    let flow = Flow::new(&clients.room, 0).expect("a place");
+    let flow = Flow::new(&clients.budget, 0).expect("a place");
     let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
     tokio::spawn(writer.run());
     clients.open(connection, Client::new(outlet, Arc::clone(&flow), None));
@@ -44,7 +44,7 @@ fn key() -> Key {
 /// Even after many answers of 1 MB.
 #[tokio::test]
 async fn a_short_answer_does_not_wait_for_long_ones() {
-    let mut clients = Clients::new(Arc::new(Room::new(1_000)), Meter::default());
+    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let mut all = Vec::new();
     for connection in 1..=20 {
@@ -63,7 +63,7 @@ async fn a_short_answer_does_not_wait_for_long_ones() {
 /// The name of the leader, with a value of 1 MB, is sent to all waiting clients at the same time.
 #[tokio::test]
 async fn only_some_of_many_long_answers_are_written_at_a_time() {
-    let mut clients = Clients::new(Arc::new(Room::new(1_000)), Meter::default());
+    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
     let (_theirs, flow) = connect(&mut clients, 1);
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let (value, value_b64) = split(value);
@@ -85,7 +85,7 @@ async fn only_some_of_many_long_answers_are_written_at_a_time() {
 /// A client that does not read its answers is disconnected, and others are not affected.
 #[tokio::test]
 async fn who_reads_nothing_goes_before_others_suffer() {
-    let mut clients = Clients::new(Arc::new(Room::new(1_000)), Meter::default());
+    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
     let (mut slow, unread) = connect(&mut clients, 1);
     let (mut other, _) = connect(&mut clients, 2);
     unread.unread.add(UNREAD_BYTES_MAX + 1);
@@ -93,24 +93,24 @@ async fn who_reads_nothing_goes_before_others_suffer() {
     clients.flush();
     assert_eq!(slow.read(&mut [0]).await.expect("it is closed"), 0);
     assert_eq!(other.read(&mut [0]).await.expect("it is served"), 1);
-    assert!(!clients.clients.contains_key(&1) && !clients.room.is_clogged());
+    assert!(!clients.clients.contains_key(&1) && !clients.budget.is_clogged());
 }
 
-/// A list that waits for a majority does not block others, and is answered when there is room for
+/// A list that waits for a majority does not block others, and is answered when there is space for
 /// it.
 #[tokio::test]
 async fn a_list_that_waits_for_long_gives_its_place_to_others() {
-    let room = Arc::new(Room::new(16));
-    let mut clients = Clients::new(Arc::clone(&room), Meter::default());
+    let budget = Arc::new(Budget::new(16));
+    let mut clients = Clients::new(Arc::clone(&budget), Meter::default());
     let _client = connect(&mut clients, 1);
     let ids = [1, 2].map(|sequence| RequestId { connection: 1, sequence });
     for id in ids {
-        let taken = Taken { list: room.share(0).lists.try_take(), ..Taken::default() };
+        let taken = Taken { list: budget.share(0).lists.try_take(), ..Taken::default() };
         assert!(clients.expect(id, &Call::new(Request::List(Range::new())), taken));
     }
     tokio::time::sleep(LIST_TIME_MAX + Duration::from_millis(10)).await;
     clients.flush();
-    let mut others: Vec<_> = std::iter::from_fn(|| room.share(0).lists.try_take()).collect();
+    let mut others: Vec<_> = std::iter::from_fn(|| budget.share(0).lists.try_take()).collect();
     assert_eq!(others.len(), LISTS_MAX);
     let made = ids.map(|id| {
         let header = Header::of("node1".parse().expect("a name"));

@@ -1,23 +1,23 @@
 use tokio::io::AsyncWriteExt;
 
 use super::*;
-use crate::control::room::Room;
+use crate::control::budget::Budget;
 
 /// Long enough to see that nothing more arrives.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// A client's end, the driver's inputs from it, and the room that it takes.
-fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<Room>) {
+/// A client's end, the driver's inputs from it, and the budget that it takes.
+fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<Budget>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (inputs, driver) = mpsc::channel(1_000);
-    let (node, room) = ("node1".parse().expect("a name"), Arc::new(Room::new(1)));
-    let (peer, flow) = (Peer::of(&ours).expect("ids"), Flow::new(&room, 0).expect("a place"));
+    let (node, budget) = ("node1".parse().expect("a name"), Arc::new(Budget::new(1)));
+    let (peer, flow) = (Peer::of(&ours).expect("ids"), Flow::new(&budget, 0).expect("a place"));
     tokio::spawn(serve(ours, peer, flow, 1, node, inputs, &TaskTracker::new()));
-    (theirs, driver, room)
+    (theirs, driver, budget)
 }
 
 /// If answers may be long, a client that may not read them gets only as many requests accepted
-/// as it has room for.
+/// as it has space for.
 #[tokio::test]
 async fn what_may_be_told_at_length_is_asked_a_few_at_a_time() {
     for op in [
@@ -42,10 +42,10 @@ async fn what_may_be_told_at_length_is_asked_a_few_at_a_time() {
 }
 
 /// A client whose requests are no longer read, and that does not read its answers, is soon
-/// disconnected: it must not take up room, or the place of another.
+/// disconnected: it must not take up space, or the permit of another.
 #[tokio::test]
 async fn who_is_closed_holds_nothing() {
-    let (mut theirs, mut driver, room) = connect();
+    let (mut theirs, mut driver, budget) = connect();
     let opened = driver.recv().await;
     // The answer is too long for the socket's buffer.
     let unknown = format!("{{\"id\":\"{}\",\"op\":\"?\"}}\n", "x".repeat(1_000));
@@ -53,22 +53,22 @@ async fn who_is_closed_holds_nothing() {
     theirs.write_all(b"?\n").await.expect("it is read");
     let closed = driver.recv().await;
     assert!(matches!(closed, Some(ClientInput::Closed { connection: 1 })), "{closed:?}");
-    assert!(room.unread_bytes() > 0, "the client does not read");
+    assert!(budget.unread_bytes() > 0, "the client does not read");
     drop(opened);
-    let freed = room.share(0).connections.take_within(CLOSE_TIME_MAX).await;
+    let freed = budget.share(0).connections.take_within(CLOSE_TIME_MAX).await;
     assert!(freed.is_some(), "its socket is still there");
-    assert_eq!(room.unread_bytes(), 0);
+    assert_eq!(budget.unread_bytes(), 0);
 }
 
 /// A refusal without an id would be read as the answer to the put, which may yet be applied.
 #[tokio::test]
 async fn giving_way_does_not_overtake_the_answer_to_a_request_without_id() {
-    let (mut theirs, mut driver, room) = connect();
+    let (mut theirs, mut driver, budget) = connect();
     let put = format!("{{\"op\":\"put\",\"key\":\"k\",\"value\":\"{}\"}}", "v".repeat(6_000));
     theirs.write_all(format!("{put}\n{{\"op\":\"live\"}}\n").as_bytes()).await.expect("it is read");
     let (_opened, _asked) = (driver.recv().await, driver.recv().await);
-    let places = &room.share(0).long_lines;
-    let _others: Vec<_> = std::iter::from_fn(|| places.try_take()).collect();
-    assert!(places.take_within(ROOM_TIME_MAX).await.is_some(), "it gives way");
+    let permits = &budget.share(0).long_lines;
+    let _others: Vec<_> = std::iter::from_fn(|| permits.try_take()).collect();
+    assert!(permits.take_within(ADMISSION_TIME_MAX).await.is_some(), "it gives way");
     assert!(tokio::time::timeout(QUIET, theirs.read_u8()).await.is_err(), "nothing is said yet");
 }

@@ -2,14 +2,14 @@
 //!
 //! A request counts from the time when its line is read until it is answered. Each connection may
 //! take only a part of what is still free (dynamic thresholds: Choudhury and Hahne 1998). So a
-//! greedy client leaves room for others, and a client that needs little always finds room. One
+//! greedy client leaves space for others, and a client that needs little always finds space. One
 //! user may take half of it, and all together three quarters; see [`super::share`].
 //!
 //! An answer counts until its client has read it. If there are too many, clients are disconnected:
 //! first those of the user with the most, and of these the ones that have read nothing for longest.
 //!
 //! A line counts when it is complete. Until then, a short one only takes the buffer that every
-//! connection has. For long ones there are a few places, which soon become free: a client must
+//! connection has. For long ones there are a few permits, which soon become free: a client must
 //! finish its line within [`LONG_LINE_TIME_MAX`] while others wait, or it is disconnected.
 
 use std::collections::HashMap;
@@ -22,17 +22,17 @@ use common::sizes::{ASKED_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use crate::control::share::{Crowd, Place, Pool, Share, TURN};
+use crate::control::share::{Crowd, Permit, Pool, Share, TIME_SLICE};
 use crate::control::users::{Names, is_privileged};
 
-/// How long a client may take to send a long line while others wait for its place. Normal clients
+/// How long a client may take to send a long line while others wait for its permit. Normal clients
 /// need milliseconds.
 const LONG_LINE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The size of requests that every connection may always have: a short line or two.
 const ALWAYS_BYTES: usize = 8 * 1024;
 
-/// A connection may take one part in so many of the free room.
+/// A connection may take one part in so many of the free budget.
 const PARTS: usize = 4;
 
 /// The connections, and the open requests, that are divided among users.
@@ -41,14 +41,14 @@ const DIVIDED: usize = 16_384;
 /// With more users than this, those without a connection are forgotten.
 const USERS_KEPT: usize = 256;
 
-/// The room that is taken at the moment.
+/// The budget that is taken at the moment.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct Budget {
     asked: Arc<AtomicUsize>,
     unread: Arc<AtomicUsize>,
     connections: Pool,
     pub(super) connections_max: usize,
-    /// The connections that found no place.
+    /// The connections that found no permit.
     pub(super) refused: AtomicUsize,
     requests: Pool,
     long_lines: Pool,
@@ -57,30 +57,30 @@ pub(crate) struct Room {
     pub(super) crowd: Crowd,
 }
 
-/// The room that a request takes until it is answered.
+/// The budget that a request takes until it is answered.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
     /// Its share of the connection's part.
     pub(crate) bytes: usize,
-    /// A place for an answer with many keys.
-    pub(super) list: Option<Place>,
-    pub(super) _request: Place,
-    /// Its part of the user's turn.
-    pub(crate) turn: Option<OwnedSemaphorePermit>,
+    /// A permit for an answer with many keys.
+    pub(super) list: Option<Permit>,
+    pub(super) _request: Permit,
+    /// Its part of the user's time slice.
+    pub(crate) time_slice: Option<OwnedSemaphorePermit>,
     /// When it began to wait for all this.
     pub(crate) read_at: Option<std::time::Instant>,
 }
 
 impl Taken {
     /// The request has to wait for long: gives back what other requests need to be read at all.
-    /// A write keeps its place among the lists, since its answer can't be refused afterwards.
+    /// A write keeps its permit among the lists, since its answer can't be refused afterwards.
     pub(crate) fn let_others_pass(&mut self, is_write: bool) {
-        self.turn = None;
+        self.time_slice = None;
         self.list.take_if(|_| !is_write);
     }
 }
 
-impl Room {
+impl Budget {
     pub(crate) fn new(connections: usize) -> Self {
         Self {
             asked: Arc::default(),
@@ -115,7 +115,7 @@ impl Room {
             lists: self.lists.for_user(is_privileged),
             asked: Arc::default(),
             unread: Arc::default(),
-            turn: Arc::new(Semaphore::new(TURN as usize)),
+            time_slice: Arc::new(Semaphore::new(TIME_SLICE as usize)),
             next_long_line: Instant::now().into_std().into(),
         };
         Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
@@ -186,11 +186,11 @@ impl Part {
     /// Takes more bytes if the connection may have them. Returns whether it could.
     #[must_use]
     pub(super) fn take(&self, bytes: usize) -> bool {
-        let has_room = self.allows(self.bytes() + bytes);
-        if has_room {
+        let is_writable = self.allows(self.bytes() + bytes);
+        if is_writable {
             self.add(bytes);
         }
-        has_room
+        is_writable
     }
 
     /// Counts bytes without checking the limit.
@@ -215,32 +215,32 @@ impl Drop for Part {
     }
 }
 
-/// A place for a long line.
+/// A permit for a long line.
 #[derive(Debug)]
 pub(super) struct LongLine {
-    place: Place,
+    permit: Permit,
     since: Instant,
 }
 
 impl LongLine {
     pub(super) async fn take(share: &Share) -> Self {
-        Self { place: share.long_lines.take().await, since: Instant::now() }
+        Self { permit: share.long_lines.take().await, since: Instant::now() }
     }
 }
 
-/// Runs `future`. If it holds `place` for too long while others wait for it, gives up and returns
+/// Runs `future`. If it holds `permit` for too long while others wait for it, gives up and returns
 /// `None`.
 pub(super) async fn unless_wanted<T>(
-    place: Option<&LongLine>,
+    permit: Option<&LongLine>,
     future: impl Future<Output = T>,
 ) -> Option<T> {
     let mut future = pin!(future);
-    let Some(place) = place else { return Some(future.await) };
-    let mut until = place.since + LONG_LINE_TIME_MAX;
+    let Some(permit) = permit else { return Some(future.await) };
+    let mut until = permit.since + LONG_LINE_TIME_MAX;
     loop {
         match tokio::time::timeout_at(until, &mut future).await {
             Ok(output) => return Some(output),
-            Err(_) if place.place.is_wanted() => return None,
+            Err(_) if permit.permit.is_wanted() => return None,
             Err(_) => until = Instant::now() + LONG_LINE_TIME_MAX,
         }
     }
@@ -250,56 +250,56 @@ pub(super) async fn unless_wanted<T>(
 mod tests {
     use super::*;
 
-    /// A client that takes as much as it can leaves most of the room to others. Even after many
-    /// such clients there is room for a short request.
+    /// A client that takes as much as it can leaves most of the budget to others. Even after many
+    /// such clients there is space for a short request.
     #[test]
     fn greedy_clients_leave_room_for_others() {
-        let room = Room::new(1);
-        let greedy: Vec<_> = (0..1_000).map(|_| room.parts(&room.share(0)).0).collect();
+        let budget = Budget::new(1);
+        let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(0)).0).collect();
         for part in &greedy {
             while part.take(5_000) {}
         }
         assert!(greedy[0].bytes() <= ASKED_BYTES_MAX / PARTS);
-        assert!(room.parts(&room.share(0)).0.take(5_000));
-        assert!(room.asked.load(Ordering::Relaxed) <= ASKED_BYTES_MAX + 1_001 * ALWAYS_BYTES);
+        assert!(budget.parts(&budget.share(0)).0.take(5_000));
+        assert!(budget.asked.load(Ordering::Relaxed) <= ASKED_BYTES_MAX + 1_001 * ALWAYS_BYTES);
     }
 
     #[test]
     fn a_user_with_many_connections_leaves_another_room_for_the_longest_line() {
-        let room = Room::new(1);
-        let greedy: Vec<_> = (0..1_000).map(|_| room.parts(&room.share(70_001)).0).collect();
+        let budget = Budget::new(1);
+        let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(70_001)).0).collect();
         for part in &greedy {
             while part.take(5_000) {}
         }
-        assert!(room.parts(&room.share(70_002)).0.take(common::sizes::LINE_BYTES_MAX));
+        assert!(budget.parts(&budget.share(70_002)).0.take(common::sizes::LINE_BYTES_MAX));
     }
 
     #[test]
     fn what_a_client_had_is_free_when_it_has_gone() {
-        let room = Room::new(1);
-        let (_, unread) = room.parts(&room.share(0));
+        let budget = Budget::new(1);
+        let (_, unread) = budget.parts(&budget.share(0));
         unread.add(UNREAD_BYTES_MAX + 1);
-        assert!(room.is_clogged());
+        assert!(budget.is_clogged());
         unread.give_back(usize::MAX);
         unread.give_back(1_000);
-        assert!(room.is_clear());
+        assert!(budget.is_clear());
         unread.add(UNREAD_BYTES_MAX);
-        assert!(!room.is_clear());
+        assert!(!budget.is_clear());
         drop(unread);
-        assert!(room.is_clear());
+        assert!(budget.is_clear());
     }
 
-    /// A line that stalls is given up only if others want its place.
+    /// A line that stalls is given up only if others want its permit.
     #[tokio::test]
     async fn a_stalled_line_goes_when_others_want_its_place() {
-        let room = Room::new(1);
-        let stalled = LongLine::take(&room.share(0)).await;
+        let budget = Budget::new(1);
+        let stalled = LongLine::take(&budget.share(0)).await;
         let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());
         let kept = tokio::time::timeout(LONG_LINE_TIME_MAX * 2, line()).await;
         assert!(kept.is_err(), "nobody wanted it");
         let mut others = Vec::new();
         for _ in 1..LONG_LINES_MAX {
-            others.push(LongLine::take(&room.share(0)).await);
+            others.push(LongLine::take(&budget.share(0)).await);
         }
         assert!(line().await.is_none());
     }

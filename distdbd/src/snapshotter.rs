@@ -17,9 +17,9 @@ use crate::disk;
 /// How long after a failure for lack of room the node is told, and then tries the next snapshot.
 /// The pause grows with each failure, and with the time that the attempt took, since a large
 /// snapshot has written much by then.
-const ROOM_PAUSE_MIN: Duration = Duration::from_millis(100);
-const ROOM_PAUSE_MAX: Duration = Duration::from_secs(10);
-const ROOM_PAUSE_SHARE: u32 = 64;
+const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
+const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
+const SPACE_PAUSE_SHARE: u32 = 64;
 
 /// The most results that wait for the driver. There is one snapshot of each kind at a time, so this
 /// is plenty.
@@ -50,11 +50,11 @@ impl Files {
 
 /// Accepts snapshots to be written.
 #[derive(Debug)]
-pub(crate) struct Upkeep {
+pub(crate) struct Snapshotter {
     snapshots: mpsc::UnboundedSender<(Owner, Snapshot)>,
 }
 
-impl Upkeep {
+impl Snapshotter {
     /// Starts the task. The channel returns for each snapshot how far it goes, or why the disk has
     /// failed.
     pub(crate) fn start(files: Files) -> (Self, mpsc::Receiver<Written>) {
@@ -76,7 +76,7 @@ async fn run(
     outcomes: mpsc::Sender<Written>,
 ) {
     let mut waiting = VecDeque::new();
-    let mut pauses = [ROOM_PAUSE_MIN; 2];
+    let mut pauses = [SPACE_PAUSE_MIN; 2];
     loop {
         while let Ok(next) = coming.try_recv() {
             put(&mut waiting, next);
@@ -95,10 +95,10 @@ async fn run(
         let next = &mut pauses[kind as usize];
         let pause = if matches!(outcome, Ok((_, None))) {
             let pause = *next;
-            *next = ROOM_PAUSE_MAX.min(pause * 2);
-            pause.max(begun.elapsed() * ROOM_PAUSE_SHARE)
+            *next = SPACE_PAUSE_MAX.min(pause * 2);
+            pause.max(begun.elapsed() * SPACE_PAUSE_SHARE)
         } else {
-            *next = ROOM_PAUSE_MIN;
+            *next = SPACE_PAUSE_MIN;
             Duration::ZERO
         };
         // There may be room for the other kind meanwhile.
@@ -178,11 +178,11 @@ mod tests {
     async fn the_newest_of_each_kind_is_written() {
         let dir = tempfile::tempdir().expect("a directory");
         let files = Files { path: Arc::from(dir.path()), sync: false };
-        let (upkeep, mut outcomes) = Upkeep::start(files.clone());
+        let (snapshotter, mut outcomes) = Snapshotter::start(files.clone());
         let owner = Owner { cluster: ClusterId(1), node: NodeId(2) };
         // There is only one thread, so nothing is taken before this waits.
         for snapshot in [raft(5), raft(7), causal(3), raft(9), causal(20)] {
-            upkeep.write(owner, snapshot);
+            snapshotter.write(owner, snapshot);
         }
         for expected in [(Kind::Raft, 9), (Kind::Causal, 20)] {
             let outcome = outcomes.recv().await.expect("it runs").expect("room");

@@ -16,7 +16,7 @@ use crate::trace::Trace;
 
 /// The receivers of events.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct EventSink {
     node: NodeName,
     id: NodeId,
     recorder: Recorder,
@@ -40,7 +40,7 @@ impl Names {
     }
 }
 
-impl Witness {
+impl EventSink {
     pub(crate) fn new(node: NodeName, id: NodeId, trace: Option<&Path>) -> io::Result<Self> {
         let trace = trace.map(Trace::open).transpose()?;
         Ok(Self { node, id, recorder: Recorder::default(), trace, names: Names::default() })
