@@ -95,7 +95,7 @@ use crate::ops::request::{Kind, Request};
 use crate::ops::rules::unknown;
 use crate::ops::served::BroadcastOp;
 use crate::protocol::{Answer, Input, Protocol, RequestId};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::time::{Time, Timers};
 
 /// How many election timeouts a node looks for a ready member before it serves without one.
@@ -188,7 +188,7 @@ impl Protocol for Broadcast {
             // The node itself handles clients' connections.
             Input::Abandoned(_) => {}
             Input::Durable(_) => self.is_syncing = false,
-            Input::Disk(room) => self.disk_full = room != Room::Free,
+            Input::Disk(room) => self.disk_full = room != FreeSpace::Free,
             Input::KeyMade(key) => self.on_key_made(key, effects),
             Input::Removed => self.on_removed(effects),
             Input::Verified { node, outcome } => self.on_verified(node, outcome, effects),

@@ -127,7 +127,7 @@ use crate::observe::CausalEvent;
 use crate::ops::failure::Refusals;
 use crate::protocol::held::{Saving, Wait};
 use crate::protocol::{Input, Protocol};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 use crate::time::{Time, Timers};
 
@@ -187,9 +187,9 @@ pub struct Causal {
     owed: u64,
     snapshots: Snapshots,
     timers: Timers<Timer>,
-    room: Room,
+    room: FreeSpace,
     /// When the disk last had room.
-    had_room: Time,
+    had_space: Time,
     refusals: Refusals,
     /// The number of heartbeats.
     beats: u64,
@@ -273,7 +273,7 @@ impl Protocol for Causal {
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trace_members(effects);
         let is_postponed = effects.saving == Saving::Postponed;
-        if !is_postponed || self.steps.have_room() {
+        if !is_postponed || self.steps.have_space() {
             self.do_the_rest(now, effects);
         }
         if std::mem::take(&mut self.are_acks_due) {

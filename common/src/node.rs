@@ -12,6 +12,7 @@ mod advice;
 mod backup;
 mod explain;
 pub mod files;
+mod free_space;
 mod gathering;
 mod guard;
 mod host;
@@ -23,7 +24,6 @@ mod mixed;
 mod nested;
 mod replay;
 mod report;
-mod room;
 mod routing;
 mod syncing;
 mod wait;
@@ -57,7 +57,7 @@ use crate::protocol::{self, Answer, Effects, Protocol};
 use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};
 use crate::storage::snapshot::Kind;
-use crate::storage::{Capacity, Room};
+use crate::storage::{Capacity, FreeSpace};
 use crate::time::Time;
 
 /// The highest Lamport clock: JSON readers can't represent larger numbers exactly.
@@ -170,7 +170,7 @@ pub struct Node {
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
     /// The room on the disk that the protocols were last told of.
-    room: Room,
+    room: FreeSpace,
     /// The bytes that the last commit lacked.
     lacked: usize,
     /// The most bytes for log and next snapshots, and when the disk was last asked.
@@ -227,7 +227,7 @@ impl Node {
             Input::Newcomer(hello, ticket) => self.on_newcomer(now, *hello, ticket, effects),
             Input::Reception(reception) => self.on_reception(now, reception, effects),
             Input::Removed => self.on_removed(now, effects),
-            Input::Room { connection } => self.on_room(connection, effects),
+            Input::Room { connection } => self.on_writable(connection, effects),
             Input::Stop => self.on_stop(now, effects),
             Input::SnapshotReceived(Snapshot::Causal(_)) => {} // These are never sent to peers.
             Input::SnapshotReceived(Snapshot::Raft(snapshot)) => {
@@ -311,7 +311,7 @@ impl Node {
             mixed,
             guard: Guard::default(),
             clock,
-            room: Room::Free,
+            room: FreeSpace::Free,
             lacked: 0,
             capacity: None,
             syncing: Syncing::default(),
@@ -328,8 +328,8 @@ impl Node {
         cluster::hello::Hello { mode: self.config.mode, protocol_min, ..hello }
     }
 
-    /// The version that all members know, as far as this node has heard: it writes and sends nothing
-    /// of a later one.
+    /// The version that all members know, as far as this node has heard: it writes and sends
+    /// nothing of a later one.
     pub fn cluster_version(&self) -> u32 {
         self.raft().map(Raft::version).or(self.broadcast.version()).unwrap_or(0).max(1)
     }

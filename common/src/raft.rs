@@ -76,6 +76,7 @@ mod contact;
 mod delay;
 mod election;
 mod feeding;
+mod free_space;
 pub mod log;
 mod membership;
 pub mod message;
@@ -85,7 +86,6 @@ pub mod record;
 mod recovery;
 mod replication;
 mod report;
-mod room;
 mod saving;
 mod seats;
 #[cfg(test)]
@@ -124,7 +124,7 @@ use crate::raft::read::Rounds;
 use crate::raft::record::Record;
 use crate::raft::saving::{Saved, Syncing, Unsaved};
 use crate::raft::transfer::Transfer;
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 use crate::term::{Index, Term};
 use crate::time::{Time, Timers};
@@ -168,10 +168,10 @@ pub struct Raft {
     snapshots: Snapshots,
     standing: Standing,
     /// The room on the disk; and the term, first entry and size of what it had no room for.
-    room: Room,
+    room: FreeSpace,
     lacked: (Term, Index, u64),
     /// By the leader's last message: whether the cluster accepts writes, and its commit index.
-    leader_has_room: bool,
+    leader_has_space: bool,
     leader_commit: Index,
     /// The node is about to stop: it won't become leader.
     is_retiring: bool,
@@ -218,7 +218,7 @@ struct Leader {
     agreement: BTreeMap<NodeId, Compared>,
     since: Time,
     /// When the disks last had room for more keys.
-    had_room: Time,
+    had_space: Time,
     disk: OwnDisk,
 }
 

@@ -423,7 +423,7 @@ impl RaftMode {
         }
         for id in self.clients.take_waiting() {
             let raft = self.raft();
-            let is_proposed = raft.leads() && !raft.room().is_full() && !holds_writes(raft);
+            let is_proposed = raft.leads() && !raft.free_space().is_full() && !holds_writes(raft);
             if is_proposed && !effects.may_add(self.clients.log_bytes(id)) {
                 self.clients.defer(id);
                 self.timers.set_by(Timer::Rest, now);

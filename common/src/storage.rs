@@ -40,7 +40,7 @@ pub trait Disk {
     /// after `Ok`, it is the new one.
     fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()>;
 
-    /// Creates a file with so many zeros, durably, and reserves room on the disk for all of them.
+    /// Creates a file with so many zeros, durably, and reserves space on the disk for all of them.
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()>;
 
     /// Does the same in the background. Returns whether the file is there; if not, call it again
@@ -130,9 +130,15 @@ impl Wrong {
     }
 }
 
+#[doc(hidden)]
+pub use FreeSpace as Room;
+
+#[doc(hidden)]
+pub use MAINTENANCE_BYTES as UPKEEP_BYTES;
+
 /// What a node may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Room {
+pub enum FreeSpace {
     /// Everything.
     Free,
     /// The disk is full. This many bytes of the reserve are left for what must be written anyway.
@@ -144,19 +150,19 @@ pub enum Room {
 }
 
 /// The part of the reserve that clients can't use. It is for entries that expire remembered writes:
-/// without them, useless attempts to make room could block the cluster for good.
-pub const UPKEEP_BYTES: u64 = 8 * 1_024;
+/// without them, useless attempts to free space could block the cluster for good.
+pub const MAINTENANCE_BYTES: u64 = 8 * 1_024;
 
 // Half of the smallest segment is reserved, minus a header and the votes.
-const _: () = assert!(UPKEEP_BYTES * 3 < SEGMENT_BYTES_MIN / 2);
+const _: () = assert!(MAINTENANCE_BYTES * 3 < SEGMENT_BYTES_MIN / 2);
 
-impl Room {
+impl FreeSpace {
     /// Whether the disk is full.
     pub fn is_full(self) -> bool {
         matches!(self, Self::Reserve(_))
     }
 
-    /// Whether there is room for so many bytes that do not store new data.
+    /// Whether there is space for so many bytes that do not store new data.
     pub fn takes(self, bytes: u64) -> bool {
         match self {
             Self::Free | Self::Tight => true,
@@ -172,7 +178,7 @@ impl Room {
     }
 }
 
-/// The room for logs and snapshots, in bytes.
+/// The space for logs and snapshots, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Capacity {
     /// In total.

@@ -144,7 +144,7 @@ impl Driver {
             let bytes = wake.bytes();
             let mut effects = Effects::default();
             self.look_for_files(&mut effects);
-            self.look_for_room(bytes, &mut effects)?;
+            self.check_free_space(bytes, &mut effects)?;
             match wake {
                 Wake::Signal(name) if self.ending.is_some() => {
                     tracing::warn!(signal = name, "exiting immediately");
@@ -216,13 +216,13 @@ impl Driver {
             let mut is_idle = true;
             if let Ok(input) = self.peer_inputs.try_recv() {
                 bytes += input.bytes();
-                self.look_for_room(input.bytes(), effects)?;
+                self.check_free_space(input.bytes(), effects)?;
                 self.on_peer(input, effects)?;
                 is_idle = false;
             }
             if let Some(input) = self.next_client_input() {
                 bytes += input.bytes();
-                self.look_for_room(input.bytes(), effects)?;
+                self.check_free_space(input.bytes(), effects)?;
                 self.on_client(input, effects);
                 is_idle = false;
             }

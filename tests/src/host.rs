@@ -195,8 +195,8 @@ impl Host {
         }
     }
 
-    /// Lets the first start found a cluster, as `distdbd --bootstrap` does. One without a log begins
-    /// at version 1, so that it can be finalized.
+    /// Lets the first start found a cluster, as `distdbd --bootstrap` does. One without a log
+    /// begins at version 1, so that it can be finalized.
     pub fn bootstrap(&mut self, id: NodeId, cluster: ClusterId) {
         let broadcast = broadcast::Record::bootstrap(id, self.name.clone(), cluster);
         self.founding = Some(Identity { broadcast, mode: self.setup.mode, founder: true });
@@ -311,7 +311,7 @@ impl Host {
         }
         let has_log = storage.wal_bytes() > 0;
         let mut copying = Copying { storage, records: Vec::new() };
-        let outcome = expect_room(has_log, node.submit(now, effects, &mut copying));
+        let outcome = expect_free_space(has_log, node.submit(now, effects, &mut copying));
         outcome.map(|submitted| (submitted, copying.records))
     }
 
@@ -333,7 +333,7 @@ impl Host {
             node.step(now, start, &mut effects);
         }
         for input in inputs {
-            node.look_for_room(now, storage, bytes_of(&input), &mut effects)?;
+            node.check_free_space(now, storage, bytes_of(&input), &mut effects)?;
             node.step(now, input, &mut effects);
         }
         if clients_read {
@@ -341,7 +341,7 @@ impl Host {
                 node.step(now, Input::Room { connection }, &mut effects);
             }
         }
-        node.look_for_room(now, storage, 0, &mut effects)?;
+        node.check_free_space(now, storage, 0, &mut effects)?;
         Ok(effects)
     }
 
@@ -356,7 +356,7 @@ impl Host {
     /// A node that has a log took something for which there is no room.
     pub fn commit(&mut self, effects: Effects<Node>) -> io::Result<Outbox<Node>> {
         let storage = &mut self.process().storage;
-        expect_room(storage.wal_bytes() > 0, effects.commit(storage))
+        expect_free_space(storage.wal_bytes() > 0, effects.commit(storage))
     }
 
     fn process(&mut self) -> &mut Process {
@@ -367,7 +367,7 @@ impl Host {
     }
 }
 
-fn expect_room<T>(has_log: bool, outcome: io::Result<T>) -> io::Result<T> {
+fn expect_free_space<T>(has_log: bool, outcome: io::Result<T>) -> io::Result<T> {
     let is_surprised = has_log && outcome.as_ref().is_err_and(is_full);
     assert!(!is_surprised, "what a node takes finds room");
     outcome

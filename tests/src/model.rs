@@ -1,5 +1,5 @@
-//! The state as plain as can be: maps, and a full copy of the keys for each revision. What changed is
-//! what differs between two copies; what a lease has, and who holds a lock, is looked for.
+//! The state as plain as can be: maps, and a full copy of the keys for each revision. What changed
+//! is what differs between two copies; what a lease has, and who holds a lock, is looked for.
 
 mod commands;
 mod leases;
@@ -15,7 +15,7 @@ use common::key::Key;
 use common::kv::command::{Command, Origin, Proposal, Tag};
 use common::kv::history::Author;
 use common::kv::lock::Claim;
-use common::kv::lock::Turn;
+use common::kv::lock::GrantEvent;
 use common::kv::once::ONCE_MS;
 use common::kv::outcome::{Outcome, Refused};
 use common::kv::state::Applied;
@@ -71,7 +71,7 @@ pub(crate) struct Model {
     /// Of the command that is being done.
     pub(crate) index: u64,
     pub(crate) author: Author,
-    turns: Vec<Turn>,
+    turns: Vec<GrantEvent>,
 }
 
 impl Model {
@@ -139,8 +139,8 @@ impl Model {
         Err(format!("{proposal:?} does {applied:?}, and {expected:?} by the model"))
     }
 
-    /// What was done under the same tag; or else under the same `once`, and then it counts as done under
-    /// the tag.
+    /// What was done under the same tag; or else under the same `once`, and then it counts as done
+    /// under the tag.
     fn known(&mut self, payload: &[u8], proposal: &Proposal<'_>) -> Option<Outcome> {
         let Proposal { origin, bytes, .. } = proposal;
         if let Some((known, outcome)) = origin.tag.and_then(|tag| self.tags.get(&tag)) {
@@ -231,7 +231,7 @@ impl Model {
             let held = before.get(&name).cloned().unwrap_or_default();
             for token in holders.difference(&held) {
                 let name = name.clone();
-                self.turns.push(Turn { name, token: *token, is_granted: true });
+                self.turns.push(GrantEvent { name, token: *token, is_granted: true });
             }
             if holders.difference(&held).next().is_some() {
                 self.valid.insert(name, holders);
@@ -243,7 +243,7 @@ impl Model {
         let mut any = false;
         for (name, claims) in &mut self.claims {
             for (token, _) in claims.extract_if(.., |(t, claim)| is_over(name, *t, claim.lease)) {
-                self.turns.push(Turn { name: name.clone(), token, is_granted: false });
+                self.turns.push(GrantEvent { name: name.clone(), token, is_granted: false });
                 any = true;
             }
         }

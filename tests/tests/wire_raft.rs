@@ -17,7 +17,7 @@ use common::raft::log::{Entry, Payload};
 use common::raft::message::{Append, Appended, Message};
 use common::raft::record::{Record, Tail};
 use common::raft_mode::message::{Answered, Ask, Message as ModeMessage, Newcomer};
-use common::storage::Room;
+use common::storage::FreeSpace;
 use common::term::{Ballot, EntryId, Index, Match, Stamp, Term};
 
 fn hex<T: serde::Serialize>(value: &T) -> String {
@@ -81,10 +81,10 @@ fn replication_keeps_its_bytes() {
     let appended = |outcome, checkpoint, room| {
         Message::Appended(Appended { term, round: 9, outcome, checkpoint, room })
     };
-    let (checkpoint, room) = (Some((Index(256), 1)), Room::Free);
+    let (checkpoint, room) = (Some((Index(256), 1)), FreeSpace::Free);
     assert_message(appended(Match::Up(Index(7)), checkpoint, room), "010003020900070180020100");
     let conflict = Match::Conflict { prev: Index(7), hint: id(1, 3) };
-    assert_message(appended(conflict, None, Room::Reserve(5)), "010003020901070103000105");
+    assert_message(appended(conflict, None, FreeSpace::Reserve(5)), "010003020901070103000105");
 }
 
 #[test]

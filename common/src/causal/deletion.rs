@@ -14,7 +14,7 @@ use crate::kv::command::Tag;
 use crate::ops::acks::Acks;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::protocol::RequestId;
-use crate::storage::UPKEEP_BYTES;
+use crate::storage::MAINTENANCE_BYTES;
 use crate::time::Time;
 
 /// The most keys that are deleted in one commit.
@@ -120,12 +120,13 @@ impl Causal {
         let actor = deletion.actor.as_ref().map_or(0, Actor::bytes);
         for (place, (key, dots)) in keys.into_iter().take(KEYS_MAX).enumerate() {
             let bytes = if dots.is_empty() { 0 } else { Write::weight_of(&key, actor, dots.len()) };
-            let has_reserve = self.room.takes((self.steps.bytes() + bytes) as u64 + UPKEEP_BYTES);
+            let has_reserve =
+                self.room.takes((self.steps.bytes() + bytes) as u64 + MAINTENANCE_BYTES);
             if !has_reserve && place == 0 {
                 self.deletions.all.push_front(deletion);
                 return false;
             }
-            if place > 0 && !self.steps.have_room() || !has_reserve || !effects.may_add(bytes) {
+            if place > 0 && !self.steps.have_space() || !has_reserve || !effects.may_add(bytes) {
                 is_done = false;
                 break;
             }

@@ -124,7 +124,7 @@ impl Causal {
             if self.clock.contains(write.dot) {
                 // The last acknowledgement may have been lost: send it again (L2).
                 self.peers.get_mut(&from).expect("looked up").is_ack_urgent = true;
-            } else if is_due(&self.clock, &write) && self.steps.have_room() {
+            } else if is_due(&self.clock, &write) && self.steps.have_space() {
                 self.deliver(now, from, write, effects);
             } else {
                 let dot = write.dot;
@@ -148,7 +148,7 @@ impl Causal {
 
     /// Applies waiting writes that have become due, as far as the commit has room.
     pub(super) fn deliver_waiting(&mut self, now: Time, effects: &mut Effects) {
-        while self.steps.have_room()
+        while self.steps.have_space()
             && !self.room.is_full()
             && let Some(write) = self.incoming.take_ready(&self.clock)
         {

@@ -1,7 +1,7 @@
 //! The donor's side of a state transfer.
 
 use crate::causal::message::{Message, SyncChunk};
-use crate::causal::patch::Place;
+use crate::causal::patch::Cursor;
 use crate::causal::store::Store;
 use crate::causal::tree::{Bucket, BucketSet};
 use crate::causal::version::VERSION_BYTES_MAX;
@@ -117,7 +117,7 @@ impl Causal {
         now: Time,
         from: NodeId,
         session: u64,
-        (buckets, after): (Option<BucketSet>, Option<Place>),
+        (buckets, after): (Option<BucketSet>, Option<Cursor>),
         effects: &mut Effects,
     ) {
         let Some(gift) = self.gift_of(now, from, session, effects) else { return };
@@ -128,7 +128,8 @@ impl Causal {
     }
 
     /// A member has received this node's heartbeats up to `beat`. If these don't include one that
-    /// was sent after the last answer, that answer is still under way, and the member can't ask yet.
+    /// was sent after the last answer, that answer is still under way, and the member can't ask
+    /// yet.
     pub(super) fn await_delivery_to(&mut self, now: Time, member: NodeId, beat: u64) {
         if let Some(gift) = self.gifts.get_mut(&member).filter(|gift| beat <= gift.beat) {
             gift.asked = now;
@@ -154,7 +155,7 @@ impl Gift {
     }
 
     /// The next chunk after a place.
-    fn chunk(&self, after: Option<Place>) -> SyncChunk {
+    fn chunk(&self, after: Option<Cursor>) -> SyncChunk {
         let (mut entries, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut left = self.store.behind(after.as_ref());
         for (key, version) in left.by_ref().take(CHUNK_VERSIONS) {
@@ -167,7 +168,7 @@ impl Gift {
                 break;
             }
         }
-        let last = left.next().and(last).map(|(key, version)| Place::of(key, version));
+        let last = left.next().and(last).map(|(key, version)| Cursor::of(key, version));
         drop(left);
         SyncChunk { session: self.session, after, entries, last }
     }

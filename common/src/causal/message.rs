@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::causal::patch::Place;
+use crate::causal::patch::Cursor;
 use crate::causal::tree::BucketSet;
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, Write};
@@ -66,7 +66,7 @@ pub enum Message {
         /// The buckets; only in the first of these requests.
         buckets: Option<BucketSet>,
         /// The last place that the asker has.
-        after: Option<Place>,
+        after: Option<Cursor>,
     },
     /// A part of the sender's state, in the order of keys.
     SyncChunk(SyncChunk),
@@ -110,11 +110,11 @@ pub struct SyncChunk {
     /// That of the request.
     pub session: u64,
     /// That of the request, to recognise duplicates.
-    pub after: Option<Place>,
+    pub after: Option<Cursor>,
     /// The versions in the requested buckets.
     pub entries: Vec<(Key, Version)>,
     /// The last place that was checked; `None` in the last part.
-    pub last: Option<Place>,
+    pub last: Option<Cursor>,
 }
 
 /// The most single writes that an acknowledgement names beyond its clock.
@@ -141,7 +141,7 @@ impl Message {
             }
             Self::SyncFetch { buckets, .. } => buckets.as_ref().is_none_or(BucketSet::is_plausible),
             Self::SyncChunk(chunk) => {
-                let place = |(key, version): &'_ (Key, Version)| Place::of(key, version);
+                let place = |(key, version): &'_ (Key, Version)| Cursor::of(key, version);
                 let are_sorted = chunk.entries.is_sorted_by(|one, next| place(one) < place(next));
                 are_sorted && chunk.entries.iter().all(|(_, version)| version.is_plausible())
             }

@@ -122,9 +122,9 @@ impl Causal {
                            restored from an older copy, or another member was removed too early";
             let failure = Failure::bad_request(message).with_hint("start a new session");
             self.fail(id, failure, effects);
-        } else if !is_held_up && (self.steps.have_room() || !call.request.is_write()) {
+        } else if !is_held_up && (self.steps.have_space() || !call.request.is_write()) {
             self.carry_out(now, id, call, deadline, effects);
-        } else if !self.parked.all.has_place(id, PARKED_MAX) {
+        } else if !self.parked.all.admits(id, PARKED_MAX) {
             let failure =
                 Failure::new(ErrorCode::Overloaded, "too many requests are waiting on this node");
             let failure = failure.retry_after_ms(100);
@@ -173,7 +173,7 @@ impl Causal {
             }
             let Wait { call, deadline, .. } = self.parked.take(id).expect("it was just seen");
             self.carry_out(now, id, call, deadline, effects);
-            if !self.steps.have_room() {
+            if !self.steps.have_space() {
                 break;
             }
         }

@@ -8,14 +8,17 @@ use crate::clock::{Dot, VectorClock};
 use crate::key::Key;
 use crate::sizes::DOT_BYTES;
 
-/// The place of a version in a state: ordered by key, then by dot.
+#[doc(hidden)]
+pub use Cursor as Place;
+
+/// The position of a version in a state: ordered by key, then by dot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Place {
+pub struct Cursor {
     pub key: Key,
     pub dot: Dot,
 }
 
-impl Place {
+impl Cursor {
     /// That of a version.
     pub fn of(key: &Key, version: &Version) -> Self {
         Self { key: key.clone(), dot: version.dot }

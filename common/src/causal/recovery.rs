@@ -18,7 +18,7 @@ use crate::clock::VectorClock;
 use crate::config::Config;
 use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::time::{Time, Timers};
 
 /// Why a node can't restart from its disk.
@@ -153,8 +153,8 @@ impl Causal {
             owed: 0,
             snapshots: Snapshots::default(),
             timers: Timers::default(),
-            room: Room::Free,
-            had_room: Time::default(),
+            room: FreeSpace::Free,
+            had_space: Time::default(),
             refusals: Default::default(),
             beats: 0,
             beats_sent: 0,

@@ -10,7 +10,7 @@ use crate::modes::Resolver;
 use crate::ops::failure::{Applied, ErrorCode, Failure, Refusals, disk_full};
 use crate::ops::reply::{Count, Delete, Reply, Written};
 use crate::ops::request::Request;
-use crate::storage::{Room, UPKEEP_BYTES};
+use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 use crate::time::Time;
 
 /// The most requests that wait for acknowledgements.
@@ -52,12 +52,12 @@ impl Causal {
             return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
         }
         let taken = self.steps.bytes() + self.log_bytes(request);
-        let is_taken = !request.stores() && self.room.takes(taken as u64 + UPKEEP_BYTES);
-        if self.room != Room::Free && !is_taken {
+        let is_taken = !request.stores() && self.room.takes(taken as u64 + MAINTENANCE_BYTES);
+        if self.room != FreeSpace::Free && !is_taken {
             let message = format!("the disk of {} is full", self.config.name);
             // Deletions of other nodes may wait behind puts that don't fit.
             let hint = "delete keys at this node, or free disk space; writes then resume";
-            let lacking = now.since(self.had_room).max(self.refusals.add(now));
+            let lacking = now.since(self.had_space).max(self.refusals.add(now));
             return Err(disk_full(message, lacking).with_hint(hint));
         }
         self.refusals = Refusals::default();

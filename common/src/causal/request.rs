@@ -193,7 +193,7 @@ impl Causal {
         let held = self.store.get(&key);
         let basis = basis_of(context);
         let change = Change::of(key.clone(), Some(value), held, basis, is_seen(context));
-        check_room(held, &change)?;
+        check_space(held, &change)?;
         Ok(change)
     }
 
@@ -203,7 +203,7 @@ impl Causal {
         let held = self.store.get(&key);
         let is_it = |version: &Version| *version.value == *value.as_bytes();
         let change = Change::of(key.clone(), Some(value.clone()), held, Basis::Some, is_it);
-        check_room(held, &change)?;
+        check_space(held, &change)?;
         let bytes: usize = held.iter().map(|version| version.value.len() + 1).sum();
         if change.replaces.is_empty() && bytes + value.as_bytes().len() > SET_BYTES_MAX {
             let message = format!(
@@ -360,7 +360,7 @@ fn is_seen(context: Option<&Context>) -> impl Fn(&Version) -> bool + '_ {
 }
 
 /// Checks the limits for the number and size of a key's versions.
-fn check_room(held: &[Version], change: &Change) -> Result<(), Failure> {
+fn check_space(held: &[Version], change: &Change) -> Result<(), Failure> {
     let others = held.iter().filter(|version| !change.replaces.contains(&version.dot));
     let bytes: usize = others.clone().map(|version| version.value.len()).sum();
     let count = others.count();

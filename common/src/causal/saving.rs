@@ -10,7 +10,7 @@ use crate::observe::{CausalDetail, CausalEvent};
 use crate::protocol::Task;
 use crate::protocol::held::Saving;
 use crate::sizes::{CAUSAL_COMMIT_BYTES, CAUSAL_RECORD_BYTES_MAX, FRAME_BYTES_MAX};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::storage::snapshot::{Kind, PASSED_MAX, is_due, is_passed};
 use crate::time::{Time, millis};
 
@@ -60,7 +60,7 @@ impl Steps {
     }
 
     /// Whether the commit has room for more. Other steps wait for the next one.
-    pub(super) fn have_room(&self) -> bool {
+    pub(super) fn have_space(&self) -> bool {
         self.bytes < CAUSAL_COMMIT_BYTES
     }
 }
@@ -73,12 +73,12 @@ impl Causal {
 
     /// The room on the disk has changed. Without room, no writes of others are accepted; they are
     /// told so, and send them again later.
-    pub(super) fn on_disk(&mut self, now: Time, room: Room, effects: &mut Effects) {
-        if self.room == Room::Free {
-            self.had_room = now;
+    pub(super) fn on_disk(&mut self, now: Time, room: FreeSpace, effects: &mut Effects) {
+        if self.room == FreeSpace::Free {
+            self.had_space = now;
         }
         self.room = room;
-        if room != Room::Free {
+        if room != FreeSpace::Free {
             // The log is in each snapshot. Members that lack the dropped part get a state transfer.
             let before = self.traced_bases();
             self.log.shrink();
@@ -130,7 +130,7 @@ impl Causal {
             self.end_late_deletions(now, effects);
         }
         self.unpark(now, effects);
-        self.is_rest_due = !self.steps.have_room() || effects.lacks_room();
+        self.is_rest_due = !self.steps.have_space() || effects.lacks_room();
         if self.is_rest_due || is_deleting && self.deletions.len() > 0 {
             self.timers.set(Timer::Rest, now);
         } else if self.deletions.len() > 0 {

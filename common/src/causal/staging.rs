@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::causal::Causal;
 use crate::causal::message::SyncChunk;
-use crate::causal::patch::{Patch, Place};
+use crate::causal::patch::{Cursor, Patch};
 use crate::causal::store::Store;
 use crate::causal::tree::{Bucket, BucketSet};
 use crate::causal::version::Version;
@@ -30,7 +30,7 @@ pub(super) struct Staged {
     pub(super) buckets: BucketSet,
     pub(super) store: Store,
     /// All versions up to here were merged.
-    pub(super) cursor: Option<Place>,
+    pub(super) cursor: Option<Cursor>,
     /// Writes applied since then that the donor has not seen.
     pub(super) meanwhile: Vec<Arc<Write>>,
     pub(super) meanwhile_bytes: usize,
@@ -94,7 +94,7 @@ impl Staged {
     pub(super) fn take(&mut self, chunk: SyncChunk) -> Option<Taken> {
         let SyncChunk { mut entries, mut last, .. } = chunk;
         let has_moved = last.is_none() || last > self.cursor;
-        let is_behind = |place: &Option<Place>, key: &Key, version: &Version| {
+        let is_behind = |place: &Option<Cursor>, key: &Key, version: &Version| {
             place.as_ref().is_none_or(|place| !place.reaches(key, version))
         };
         let is_sound = |(key, version): &(Key, Version)| {
@@ -120,24 +120,24 @@ impl Staged {
     }
 
     /// This node's versions up to `last` that were not merged yet.
-    fn held(&self, last: Option<&Place>) -> impl Iterator<Item = (&Key, &Version)> {
+    fn held(&self, last: Option<&Cursor>) -> impl Iterator<Item = (&Key, &Version)> {
         let held = self.store.behind(self.cursor.as_ref());
         held.take_while(move |(key, version)| last.is_none_or(|last| last.reaches(key, version)))
     }
 
     /// Where to stop merging if this node has too many versions up to `last`.
-    fn limit(&self, last: Option<&Place>) -> Option<Place> {
+    fn limit(&self, last: Option<&Cursor>) -> Option<Cursor> {
         let mut bytes = 0;
         let is_enough = |(count, (key, _)): &(usize, (&Key, &Version))| {
             bytes += key.as_str().len() + 2 * DOT_BYTES;
             count + 1 >= JOIN_VERSIONS || bytes >= JOIN_BYTES
         };
         let found = self.held(last).enumerate().find(is_enough);
-        found.map(|(_, (key, version))| Place::of(key, version))
+        found.map(|(_, (key, version))| Cursor::of(key, version))
     }
 
     /// Merges the donor's versions up to `last` in the buckets that differ.
-    fn join(&self, entries: Vec<(Key, Version)>, last: Option<&Place>) -> Patch {
+    fn join(&self, entries: Vec<(Key, Version)>, last: Option<&Cursor>) -> Patch {
         // If both have seen the same writes, the one with fewer versions has lost some.
         let nothing = VectorClock::default();
         let is_same = self.ours == self.theirs;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::causal::patch::{Patch, Place};
+use crate::causal::patch::{Cursor, Patch};
 use crate::causal::tree::{Bucket, HashTree};
 use crate::causal::version::Version;
 use crate::causal::write::Write;
@@ -143,7 +143,7 @@ impl Store {
     /// The versions of all keys after the place `after`.
     pub fn behind<'a>(
         &'a self,
-        after: Option<&'a Place>,
+        after: Option<&'a Cursor>,
     ) -> impl Iterator<Item = (&'a Key, &'a Version)> {
         let keys = self.keys.range("", after.map(|place| place.key.as_str()));
         let all =

@@ -27,7 +27,7 @@ use crate::ops::keys::{Conflicts, Delete, Element, Get, Incr, Put, Read, Resolve
 use crate::ops::reply::Reply;
 use crate::ops::request::{Call, Request, RequestTag};
 use crate::protocol::{Answer, RequestId};
-use crate::storage::{Room, Save, UPKEEP_BYTES};
+use crate::storage::{FreeSpace, MAINTENANCE_BYTES, Save};
 use crate::value::Value;
 
 const HEARTBEAT: Duration = Duration::from_millis(100);

@@ -48,9 +48,12 @@ struct Queue {
     former: OrdSet<u64>,
 }
 
+#[doc(hidden)]
+pub use GrantEvent as Turn;
+
 /// A claim was granted, or has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Turn {
+pub struct GrantEvent {
     pub name: Key,
     pub token: u64,
     /// Whether it was granted; if not, it has ended.
@@ -168,7 +171,13 @@ impl Locks {
     }
 
     /// Adds a claim at the end of the queue. Returns whether it is granted.
-    pub fn claim(&mut self, name: Key, token: u64, claim: Claim, turns: &mut Vec<Turn>) -> bool {
+    pub fn claim(
+        &mut self,
+        name: Key,
+        token: u64,
+        claim: Claim,
+        turns: &mut Vec<GrantEvent>,
+    ) -> bool {
         self.add(&name, token, claim);
         self.grant(&name, turns);
         self.is_held(&name, token) == Some(true)
@@ -188,7 +197,7 @@ impl Locks {
     }
 
     /// Ends a claim, if it exists, and grants those that were waiting for it. Returns its lease.
-    pub fn end(&mut self, name: &Key, token: u64, turns: &mut Vec<Turn>) -> Option<LeaseId> {
+    pub fn end(&mut self, name: &Key, token: u64, turns: &mut Vec<GrantEvent>) -> Option<LeaseId> {
         let queue = self.all.get_mut(name)?;
         let claim = queue.claims.remove(&token)?;
         if queue.holders.remove(&token).is_some() {
@@ -196,7 +205,7 @@ impl Locks {
         }
         self.claims -= 1;
         self.bytes -= weight(name, &claim);
-        turns.push(Turn { name: name.clone(), token, is_granted: false });
+        turns.push(GrantEvent { name: name.clone(), token, is_granted: false });
         if queue.claims.is_empty()
             && let Some(first) = queue.former.get_min()
         {
@@ -207,12 +216,12 @@ impl Locks {
     }
 
     /// Grants all claims that can be. Earlier holders' tokens become invalid.
-    pub fn grant(&mut self, name: &Key, turns: &mut Vec<Turn>) {
+    pub fn grant(&mut self, name: &Key, turns: &mut Vec<GrantEvent>) {
         let Some(queue) = self.all.get_mut(name) else { return };
         while let Some(token) = queue.next() {
             queue.holders.insert(token);
             self.fences.insert(token, name.clone());
-            turns.push(Turn { name: name.clone(), token, is_granted: true });
+            turns.push(GrantEvent { name: name.clone(), token, is_granted: true });
             for lost in std::mem::take(&mut queue.former) {
                 self.fences.remove(&lost);
             }

@@ -26,7 +26,7 @@ use crate::invitation::Invitations;
 use crate::kv::command::{Command, Proposal};
 use crate::kv::history::{Author, History};
 use crate::kv::lease::Leases;
-use crate::kv::lock::{Locks, Turn};
+use crate::kv::lock::{GrantEvent, Locks};
 use crate::kv::once::{self, Once};
 use crate::kv::outcome::{Distrust, OUTCOME_BYTES_MAX, Outcome, Refused};
 use crate::kv::session::{Known, Sessions};
@@ -76,14 +76,14 @@ pub struct Applied {
     /// Whether an earlier command with the same tag had already done it.
     pub duplicate: bool,
     /// The claims to locks that were granted or have ended.
-    pub turns: Vec<Turn>,
+    pub turns: Vec<GrantEvent>,
 }
 
 /// The entry that is being applied.
 struct Execution<'a> {
     index: u64,
     author: Author,
-    turns: &'a mut Vec<Turn>,
+    turns: &'a mut Vec<GrantEvent>,
     /// The longest outcome that it may have, in bytes.
     outcome_max: u64,
 }
@@ -155,7 +155,7 @@ impl State {
         index: u64,
         author: Author,
         proposal: &Proposal<'_>,
-        turns: &mut Vec<Turn>,
+        turns: &mut Vec<GrantEvent>,
     ) -> (Outcome, bool) {
         let tag = proposal.origin.tag;
         match self.known(proposal) {
@@ -189,7 +189,7 @@ impl State {
         index: u64,
         author: Author,
         proposal: &Proposal<'_>,
-        turns: &mut Vec<Turn>,
+        turns: &mut Vec<GrantEvent>,
     ) -> (Outcome, bool) {
         let Proposal { origin, command, bytes } = proposal;
         if let Command::Asked(request) = command

@@ -27,7 +27,7 @@ use crate::kv::history::{Event, History};
 use crate::kv::store::Item;
 pub use crate::kv::watch::groups::LIVE_BYTES_MAX;
 use crate::kv::watch::groups::{Groups, Teller};
-use crate::kv::watch::lagging::Place;
+use crate::kv::watch::lagging::Position;
 use crate::kv::watch::newest::{Notes, Unread};
 use crate::modes::Mode;
 use crate::ops::Id;
@@ -59,7 +59,7 @@ struct Follower {
     /// The kinds of events that it gets.
     kinds: EventKinds,
     /// In raft mode, while it is catching up: where it continues.
-    next: Option<Place>,
+    next: Option<Position>,
     /// In the other modes: what was sent since the client last read.
     unread: Unread,
 }
@@ -123,7 +123,7 @@ impl Watches {
         }
         let Some(follower) = self.all.get_mut(&request) else { return };
         self.live.entry(Mode::Raft).or_default().remove(request, follower);
-        follower.next = Some(Place::at(from));
+        follower.next = Some(Position::at(from));
         if from <= self.position {
             self.catching_up.insert(request);
         } else {

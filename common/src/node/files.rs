@@ -48,7 +48,7 @@ use crate::node::Identity;
 use crate::raft;
 use crate::storage::snapshot::Kind;
 use crate::storage::wal::{self, Wal};
-use crate::storage::{Capacity, Disk, Needed, Owner, Room, TEMPORARY};
+use crate::storage::{Capacity, Disk, FreeSpace, Needed, Owner, TEMPORARY};
 
 /// The name of the record's file.
 pub const RECORD: &str = "node";
@@ -77,13 +77,13 @@ pub struct Storage<D: Disk> {
 
 impl<D: Disk> Storage<D> {
     /// Makes room for a commit of so many bytes, if the log may take `log_bytes_max` in all.
-    /// Returns what may be written; see [`crate::node::Node::look_for_room`].
+    /// Returns what may be written; see [`crate::node::Node::check_free_space`].
     ///
     /// # Errors
     ///
     /// The disk has failed. A full disk is no error.
-    pub fn reserve(&mut self, bytes: u64, log_bytes_max: u64) -> io::Result<Room> {
-        let Some(log) = &mut self.log else { return Ok(Room::Free) };
+    pub fn reserve(&mut self, bytes: u64, log_bytes_max: u64) -> io::Result<FreeSpace> {
+        let Some(log) = &mut self.log else { return Ok(FreeSpace::Free) };
         log.reserve(&mut self.disk, bytes, log_bytes_max)
     }
 

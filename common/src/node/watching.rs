@@ -121,7 +121,7 @@ impl Node {
     }
 
     /// A client has read enough to get more.
-    pub(super) fn on_room(&mut self, connection: u64, effects: &mut Effects<Self>) {
+    pub(super) fn on_writable(&mut self, connection: u64, effects: &mut Effects<Self>) {
         self.watches.on_read(connection);
         if let Some(raft_mode) = &self.raft_mode {
             let history = &raft_mode.state().history;

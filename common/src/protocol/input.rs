@@ -6,7 +6,7 @@ use crate::identity::{NodeId, PublicKey};
 use crate::invitation::Ticket;
 use crate::ops::request::Call;
 use crate::protocol::{Group, RequestId};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 
 /// An input of a protocol.
@@ -33,7 +33,7 @@ pub enum Input<M, S> {
     /// This group of records is on the disk.
     Durable(Group),
     /// The room on the disk has changed, or was measured again.
-    Disk(Room),
+    Disk(FreeSpace),
     /// A snapshot up to this log index is on the disk.
     SnapshotWritten(u64),
     /// A snapshot of causal mode up to this position is on the disk.

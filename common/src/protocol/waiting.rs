@@ -26,7 +26,7 @@ impl<W> Default for Waiting<W> {
 impl<W> Waiting<W> {
     /// Whether there is room for another one. Even a full table takes a few of each connection:
     /// greedy clients must not shut out others.
-    pub(crate) fn has_place(&self, request: RequestId, count_max: usize) -> bool {
+    pub(crate) fn admits(&self, request: RequestId, count_max: usize) -> bool {
         self.len() < count_max || self.before(request).take(ALWAYS_WAITING).count() < ALWAYS_WAITING
     }
 
@@ -121,9 +121,9 @@ mod tests {
         let mut waiting = Waiting::default();
         let id = |connection, sequence| RequestId { connection, sequence };
         (0..100).for_each(|sequence| waiting.add(id(1, sequence), (), None));
-        assert!(!waiting.has_place(id(1, 100), 100));
+        assert!(!waiting.admits(id(1, 100), 100));
         for sequence in 0..10 {
-            if waiting.has_place(id(2, sequence), 100) {
+            if waiting.admits(id(2, sequence), 100) {
                 waiting.add(id(2, sequence), (), None);
             }
         }

@@ -2,10 +2,10 @@
 
 use crate::identity::NodeId;
 use crate::observe::Event;
+use crate::raft::free_space::cost;
 use crate::raft::log::Payload;
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::replication::send;
-use crate::raft::room::cost;
 use crate::raft::{Effects, Raft, Way};
 use crate::term::{EntryId, Index, Match, Term};
 use crate::time::Time;
@@ -48,7 +48,7 @@ impl Raft {
         self.leader_heard = now;
         self.await_leader(now);
         let Append { term, prev, entries, commit, round, has_room } = append;
-        (self.leader_has_room, self.leader_commit) = (has_room, commit);
+        (self.leader_has_space, self.leader_commit) = (has_room, commit);
         let count = entries.len();
         let outcome = match self.take(prev, entries, has_room) {
             Ok(outcome) => outcome,
@@ -118,7 +118,7 @@ impl Raft {
                 at = index;
                 continue;
             }
-            if !self.has_room_for(&entry, has_room) {
+            if !self.has_space_for(&entry, has_room) {
                 let rest = entries.map(|entry| cost(entry.bytes())).sum::<u64>();
                 self.lacked = (self.term, index, cost(entry.bytes()) + rest);
                 break; // It acknowledges the entries before.

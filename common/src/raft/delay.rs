@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::raft::{Effects, Raft, Role};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
@@ -99,7 +99,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return None };
         let voters = self.configuration();
         let mut delays: Vec<_> = (leader.progress.iter())
-            .filter(|(id, it)| voters.is_voter(**id) && it.room == Room::Free)
+            .filter(|(id, it)| voters.is_voter(**id) && it.room == FreeSpace::Free)
             .filter(|(id, _)| self.is_heard(now, **id))
             .map(|(id, it)| (it.delay.at(now), *id))
             .collect();

@@ -240,7 +240,7 @@ impl Raft {
             is_notice_due: false,
             agreement: BTreeMap::new(),
             since: now,
-            had_room: now,
+            had_space: now,
             disk: OwnDisk::default(),
         }));
         self.timers.cancel(Timer::Election);

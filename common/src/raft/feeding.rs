@@ -19,9 +19,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::identity::NodeId;
+use crate::raft::free_space::APPEND_BYTES_MAX;
 use crate::raft::message::{Append, Message};
 use crate::raft::replication::send;
-use crate::raft::room::APPEND_BYTES_MAX;
 use crate::raft::{Effects, Raft, Role, Timer, Way};
 use crate::term::{Index, Match};
 use crate::time::Time;
@@ -103,7 +103,7 @@ impl Raft {
             let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
             entries.truncate(usize::try_from(commit.0 - after.0).unwrap_or(usize::MAX));
             let fed =
-                Append { term, prev, entries, commit, round: 0, has_room: self.leader_has_room };
+                Append { term, prev, entries, commit, round: 0, has_room: self.leader_has_space };
             self.tell(observer, Message::Fed(fed), self.way_in_term(), effects);
         }
     }

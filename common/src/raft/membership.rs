@@ -6,12 +6,12 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::protocol::Task;
 use crate::raft::configuration::{Change, Configuration};
+use crate::raft::free_space::cost;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::{Pace, Progress};
-use crate::raft::room::cost;
 use crate::raft::{Effects, Raft, Role, Standing, Timer, Way};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
@@ -138,8 +138,8 @@ impl Raft {
         let matched = progress.match_index();
         // Another voter without room could leave no majority with room.
         if matched > Index(0)
-            && progress.room == Room::Free
-            && self.room == Room::Free
+            && progress.room == FreeSpace::Free
+            && self.room == FreeSpace::Free
             && progress.catch_up.is_over(now, matched, last, within)
             && let Some(after) = self.configuration().after(&Change::Promote(node))
         {

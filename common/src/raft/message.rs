@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::identity::NodeId;
 use crate::raft::log::Entry;
 use crate::sizes::ENTRY_BYTES_MAX;
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::{Ballot, EntryId, Index, Match, Term};
 
 /// Higher numbers come only from faulty peers: no cluster gets this far (R25).
@@ -88,7 +88,7 @@ pub struct Appended {
     /// Its last checkpoint: an index, and the hash of its state there.
     pub checkpoint: Option<(Index, u64)>,
     /// The room on the follower's disk.
-    pub room: Room,
+    pub room: FreeSpace,
 }
 
 /// The largest credible difference between two terms. Elections never get this far apart; a faulty

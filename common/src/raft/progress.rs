@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::raft::delay::Delay;
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -49,7 +49,7 @@ pub(super) struct Progress {
     /// For a learner: whether it has caught up.
     pub(super) catch_up: CatchUp,
     /// The room on its disk, by its last answer.
-    pub(super) room: Room,
+    pub(super) room: FreeSpace,
     /// The leader's commit index and `match_index` at the last heartbeat.
     marks: (Index, Index),
     /// For an observer: the heartbeats without progress, and those until a voter may feed it again.
@@ -98,7 +98,7 @@ impl Progress {
             commit_sent: Index(0),
             messages: 0,
             catch_up: CatchUp { target: last, since: now },
-            room: Room::Free,
+            room: FreeSpace::Free,
             marks: (last, Index(0)),
             stuck_beats: 0,
             direct_beats: 0,

@@ -14,7 +14,7 @@ use crate::raft::log::{Entry, Log, Payload};
 use crate::raft::record::Record;
 use crate::raft::saving::{Saved, Unsaved};
 use crate::raft::{Raft, Role, Standing};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, Timers};
 
@@ -154,9 +154,9 @@ impl Raft {
             timers: Timers::default(),
             snapshots: Snapshots::of(last.index),
             standing: Standing::Good,
-            room: Room::Free,
+            room: FreeSpace::Free,
             lacked: Default::default(),
-            leader_has_room: true,
+            leader_has_space: true,
             leader_commit: Index(0),
             is_retiring: false,
             leader_heard: Time::default(),

@@ -8,10 +8,10 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::protocol::Recipients;
 use crate::protocol::held::Saving;
+use crate::raft::free_space::{cost, entries_for};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::progress::{Pace, Progress};
-use crate::raft::room::{cost, entries_for};
 use crate::raft::{Effects, Raft, Role, Timer, Way, trace};
 use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
@@ -67,7 +67,7 @@ impl Raft {
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.is_notice_due = false;
-            leader.had_room = if has_room { now } else { leader.had_room };
+            leader.had_space = if has_room { now } else { leader.had_space };
         }
     }
 

@@ -9,7 +9,7 @@ use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;
 use crate::raft::progress::Progress;
 use crate::raft::{Raft, Role, Standing};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -94,8 +94,14 @@ impl Raft {
     }
 
     /// The room on this node's disk.
-    pub fn room(&self) -> Room {
+    pub fn free_space(&self) -> FreeSpace {
         self.room
+    }
+
+    /// The released name of [`Self::free_space`].
+    #[doc(hidden)]
+    pub fn room(&self) -> FreeSpace {
+        self.free_space()
     }
 
     /// The connected peers.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::identity::{NodeId, NodeName};
 use crate::raft::configuration::Change;
 use crate::raft::{Effects, Raft, Role};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -42,7 +42,7 @@ impl Raft {
     /// while it is catching up.
     fn has_reservation(&self, now: Time, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let has_room = leader.progress.get(&node).is_some_and(|it| it.room == Room::Free);
+        let has_room = leader.progress.get(&node).is_some_and(|it| it.room == FreeSpace::Free);
         let is_coming = |since: &Time| {
             now.since(*since) < self.seat_patience() || has_room && self.is_heard(now, node)
         };

@@ -401,6 +401,6 @@ pub(crate) fn append(term: u64, prev: (u64, u64), terms: &[u64], commit: u64) ->
 }
 
 pub(crate) fn appended(term: u64, outcome: Match, round: u64) -> Message {
-    let (term, room) = (Term(term), Room::Free);
+    let (term, room) = (Term(term), FreeSpace::Free);
     Message::Appended(Appended { term, round, outcome, checkpoint: None, room })
 }

@@ -7,7 +7,7 @@ use crate::raft::delay::SLOW_TIME_MIN;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role, Way};
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
 
@@ -64,7 +64,7 @@ impl Raft {
             let is_fast = |it: &Progress| {
                 it.delay.at(now) < SLOW_TIME_MIN && it.match_index() >= self.commit_index
             };
-            progress.map(|it| (it.room == Room::Free, is_fast(it), it.match_index()))
+            progress.map(|it| (it.room == FreeSpace::Free, is_fast(it), it.match_index()))
         })
     }
 

@@ -27,7 +27,7 @@ use bytes::Bytes;
 
 use crate::identity::NodeId;
 use crate::key::Key;
-use crate::kv::lock::Turn;
+use crate::kv::lock::GrantEvent;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::session;
 use crate::ops::Id;
@@ -296,7 +296,8 @@ impl Clients {
         }
     }
 
-    /// There is a new leader: requests given to earlier ones wait again if a repetition is harmless.
+    /// There is a new leader: requests given to earlier ones wait again if a repetition is
+    /// harmless.
     pub(super) fn on_new_leader(&mut self, term: u64) {
         let is_repeatable =
             |id: &RequestId| self.requests.get(*id).is_none_or(|it| it.work.is_repeatable());
@@ -306,7 +307,7 @@ impl Clients {
     }
 
     /// An entry has granted or ended these claims. They are answered by [`Self::on_applied`].
-    pub(super) fn on_decided(&mut self, decisions: Vec<Turn>) {
+    pub(super) fn on_decided(&mut self, decisions: Vec<GrantEvent>) {
         self.grants.on_decided(decisions);
     }
 

@@ -274,7 +274,7 @@ impl Replica {
         self.knows_modes() && self.state.revision >= revision
     }
 
-    /// What counts for the quota. History does not, because it is cut when room is needed.
+    /// What counts for the quota. History does not, because it is cut when space is needed.
     /// Remembered answers, which also expire on their own, count only above half of the quota.
     pub(super) fn stored_of(&self, quota: u64) -> u64 {
         let passing = self.state.passing_bytes();
@@ -282,8 +282,8 @@ impl Replica {
         self.state.bytes() - self.state.history.bytes() - passing + counted
     }
 
-    /// Checks that all members know a request. Writes are left to the leader: this node may not have
-    /// heard yet that the version was raised.
+    /// Checks that all members know a request. Writes are left to the leader: this node may not
+    /// have heard yet that the version was raised.
     pub(super) fn check_version(&self, request: &Request) -> Result<(), Failure> {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }

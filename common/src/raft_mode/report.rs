@@ -9,7 +9,7 @@ use crate::ops::reply::{Header, Served};
 use crate::ops::status::{RaftStatus, Status};
 use crate::raft::Standing;
 use crate::raft_mode::RaftMode;
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::time::{Time, millis};
 
 impl RaftMode {
@@ -65,7 +65,7 @@ impl RaftMode {
         status.keys += state.store.keys();
         status.stored_bytes += state.store.bytes();
         status.log_bytes = raft.log().bytes();
-        status.disk_full = raft.room() != Room::Free;
+        status.disk_full = raft.free_space() != FreeSpace::Free;
         let held_back_by = self.replica.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),
@@ -154,7 +154,7 @@ impl RaftMode {
         {
             return Err(format!("the quota of {quota} bytes is used up"));
         }
-        self.raft().has_room_for_writes(now)
+        self.raft().has_space_for_writes(now)
     }
 
     /// The size of the log entries in the next frames, including those that may be proposed before

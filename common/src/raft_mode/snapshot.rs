@@ -79,7 +79,7 @@ mod tests {
     use crate::kv::store::Writing;
     use crate::term::Index;
 
-    /// R25: there must be room for entries after the last index.
+    /// R25: there must be space for entries after the last index.
     #[test]
     fn r25_a_snapshot_that_goes_too_far_is_damage() {
         let read = |index| {

@@ -35,7 +35,7 @@ use crate::raft::message::{Append, Appended, Message as Consensus};
 use crate::raft::tests::{
     ELECTION, HEARTBEAT, Member, Members, Saved, append, appended, name, voters_up_to,
 };
-use crate::storage::Room;
+use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index, Match, Term};
 use crate::value::Value;
 

@@ -2,7 +2,8 @@
 //! complete.
 //!
 //! ```text
-//! u32 length · u32 crc of the payload · u64 sequence · u64 ones · u32 blank · u32 crc of the head · payload
+//! u32 length · u32 crc of the payload · u64 sequence · u64 ones · u32 blank · u32 crc of the head
+//! · payload
 //! ```
 //!
 //! Frames begin at multiples of eight bytes; the payload is padded with zeros. The crc of the head
@@ -40,12 +41,12 @@ pub(super) const SECTOR_BYTES: usize = 512;
 
 /// The segment that a frame is in.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct Location {
     pub(super) owner: Owner,
     pub(super) segment: u64,
 }
 
-impl Place {
+impl Location {
     /// The checksum of a frame's head at `offset`.
     fn crc(self, offset: usize, head: &[u8]) -> u32 {
         let mut hasher = crc32fast::Hasher::new();
@@ -58,7 +59,7 @@ impl Place {
 }
 
 /// Completes a frame: `frame` has room for the head, followed by the payload.
-pub(super) fn seal(frame: &mut Vec<u8>, place: Place, offset: usize, sequence: u64) {
+pub(super) fn seal(frame: &mut Vec<u8>, place: Location, offset: usize, sequence: u64) {
     let length = u32::try_from(frame.len() - HEAD_BYTES).expect("a record is bounded");
     frame.resize(frame.len().next_multiple_of(ALIGNMENT), 0);
     let crc = crc32fast::hash(&frame[HEAD_BYTES..]);
@@ -97,7 +98,7 @@ struct Head {
 /// Reads the frames of a segment one at a time: a segment may be larger than the free memory.
 pub(super) struct Reader<R> {
     input: R,
-    place: Place,
+    place: Location,
     /// The end of the last complete frame.
     offset: usize,
     /// That frame.
@@ -110,7 +111,7 @@ pub(super) struct Reader<R> {
 
 impl<R: BufRead> Reader<R> {
     /// `input` is at `offset` of the segment.
-    pub(super) fn new(input: R, place: Place, offset: usize) -> Self {
+    pub(super) fn new(input: R, place: Location, offset: usize) -> Self {
         Self { input, place, offset, last: Vec::new(), rest: Vec::new(), zeros: 0 }
     }
 
@@ -230,7 +231,7 @@ fn written(bytes: &[u8]) -> usize {
 }
 
 /// The head at the beginning of `bytes`, if it is valid at this place.
-fn head(bytes: &[u8], place: Place, offset: usize) -> Option<Head> {
+fn head(bytes: &[u8], place: Location, offset: usize) -> Option<Head> {
     let bytes = bytes.first_chunk::<HEAD_BYTES>()?;
     (short(bytes, 28) == place.crc(offset, bytes)).then(|| Head {
         length: short(bytes, 0) as usize,

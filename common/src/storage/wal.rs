@@ -23,11 +23,11 @@ use serde::Serialize;
 
 use crate::sizes::{CAUSAL_RECORD_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use crate::storage::extent::{Extent, Marks};
-use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, Place};
+use crate::storage::frame::{self, ALIGNMENT, HEAD_BYTES, Location};
 use crate::storage::header::{self, HEADER_BYTES, Kind};
 use crate::storage::snapshot;
 use crate::storage::wal::recovery::Recovery;
-use crate::storage::{Disk, Needed, Owner, Room, StorageError, is_full};
+use crate::storage::{Disk, FreeSpace, Needed, Owner, StorageError, is_full};
 
 const KIND: Kind = Kind { magic: *b"dist-wl", format: 1 };
 
@@ -167,9 +167,9 @@ impl Wal {
         frame.resize(HEAD_BYTES, 0);
         frame = postcard::to_extend(payload, frame).expect("a record has no unsized part");
         assert!(frame.len() <= RECORD_BYTES_MAX, "the core bounds what it persists at once");
-        let segment = self.room_for(disk, frame.len().next_multiple_of(ALIGNMENT) as u64)?;
+        let segment = self.space_for(disk, frame.len().next_multiple_of(ALIGNMENT) as u64)?;
         let offset = usize::try_from(self.offset).expect("a segment fits into memory");
-        let place = Place { owner: self.owner, segment: segment.number };
+        let place = Location { owner: self.owner, segment: segment.number };
         frame::seal(&mut frame, place, offset, self.sequence + 1);
         disk.write(&name(segment.number), self.offset, &frame)?;
         disk.sync(&name(segment.number))?;
@@ -183,7 +183,7 @@ impl Wal {
     }
 
     /// Returns the segment for a frame of so many bytes: the last one, or a new one.
-    fn room_for(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<Segment> {
+    fn space_for(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<Segment> {
         let last = *self.segments.back().expect("there is a segment");
         if self.offset + frame_bytes <= last.bytes {
             return Ok(last);
@@ -221,7 +221,7 @@ impl Wal {
         disk: &mut impl Disk,
         frame_bytes: u64,
         bytes_max: u64,
-    ) -> io::Result<Room> {
+    ) -> io::Result<FreeSpace> {
         self.remove_released(disk)?;
         let last = *self.segments.back().expect("there is a segment");
         let left = last.bytes - self.offset;
@@ -232,15 +232,15 @@ impl Wal {
         let needed = needed.max(self.lacking);
         let fits = needed <= left;
         let has_next = self.spare_bytes >= if fits { 1 } else { needed };
-        let reserve = Room::Reserve(self.room() / 2);
+        let reserve = FreeSpace::Reserve(self.room() / 2);
         // Segments that snapshots cover go once there is a next one. So the log always gets a next
         // segment for the last one, or a log without room could never be cut. Beyond the bound
         // it is only a reserve: writes of peers would outgrow the room for the next snapshot.
         let kept = self.bytes() - self.covered_bytes();
         let free = bytes_max.max(self.segment_bytes).saturating_sub(kept);
         let room = match TIGHT_SEGMENTS * self.segment_bytes + 2 * frame_bytes {
-            margin if free >= margin => Room::Free,
-            _ if bytes_max >= kept.max(self.segment_bytes) => Room::Tight,
+            margin if free >= margin => FreeSpace::Free,
+            _ if bytes_max >= kept.max(self.segment_bytes) => FreeSpace::Tight,
             _ => reserve,
         };
         if has_next || fits && self.offset + frame_bytes < last.bytes / 2 {

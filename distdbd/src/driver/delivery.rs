@@ -22,7 +22,7 @@ impl Driver {
     /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
     /// busy. Returns whether the node's state has to be reported.
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
-        self.look_for_room(0, &mut effects)?;
+        self.check_free_space(0, &mut effects)?;
         let (now, was_syncing) = (self.now(), self.node.is_syncing());
         let Submitted { outbox, group, .. } = match self.loss.has_happened() {
             true => self.node.submit(now, effects, &mut self.loss)?,
@@ -68,8 +68,8 @@ impl Driver {
         Ok(())
     }
 
-    /// See [`Node::look_for_room`]. A full disk is not checked again for a while.
-    pub(super) fn look_for_room(
+    /// See [`Node::check_free_space`]. A full disk is not checked again for a while.
+    pub(super) fn check_free_space(
         &mut self,
         bytes: usize,
         effects: &mut Effects<Node>,
@@ -79,8 +79,9 @@ impl Driver {
             return Ok(());
         }
         let now = self.now();
-        match watchdog::at_disk(|| self.node.look_for_room(now, &mut self.storage, bytes, effects))
-        {
+        match watchdog::at_disk(|| {
+            self.node.check_free_space(now, &mut self.storage, bytes, effects)
+        }) {
             Ok(room) => self.full_since = room.is_full().then(Instant::now),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.on_loss(directories::LOCK, effects);

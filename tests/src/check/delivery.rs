@@ -17,15 +17,15 @@ use super::peers::Peers;
 use super::{Batch, Check};
 
 /// How far each node has come with each other one's writes: a pair that only grows.
-type Place = (Incarnation, u64);
+type Reached = (Incarnation, u64);
 
 /// What each node has taken of each other one, and what it could have.
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
     peers: Peers,
-    taken: BTreeMap<(NodeId, NodeId), Place>,
+    taken: BTreeMap<(NodeId, NodeId), Reached>,
     /// Up to here writes have come, or heartbeats have told that no more will.
-    come: BTreeMap<(NodeId, NodeId), Place>,
+    come: BTreeMap<(NodeId, NodeId), Reached>,
 }
 
 impl Check for Delivery {
@@ -66,7 +66,7 @@ impl Check for Delivery {
 }
 
 impl Delivery {
-    fn take(&mut self, node: NodeId, from: NodeId, place: Place) -> Result<(), String> {
+    fn take(&mut self, node: NodeId, from: NodeId, place: Reached) -> Result<(), String> {
         match self.taken.insert((node, from), place) {
             Some(before) if before >= place => {
                 Err(format!("it takes {place:?} of {from} after {before:?}"))

@@ -24,7 +24,7 @@ use common::raft::configuration::Configuration;
 use common::raft::log::{Entry as LogEntry, Payload};
 use common::raft::message::{Append, Appended, Message as Raft};
 use common::raft_mode::message::{Answered, Ask, Message as RaftMode, Newcomer};
-use common::storage::Room;
+use common::storage::FreeSpace;
 use common::term::{Ballot, EntryId, Index, Match, Term};
 use common::value::Value;
 
@@ -115,7 +115,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
             Raft::Append(Append { term, prev, entries, commit, round: 1, has_room: true })
         }
         Raft::Append(_) => {
-            let (outcome, checkpoint, room) = (Match::Up(Index(HIGH)), None, Room::Free);
+            let (outcome, checkpoint, room) = (Match::Up(Index(HIGH)), None, FreeSpace::Free);
             Raft::Appended(Appended { term, round: HIGH, outcome, checkpoint, room })
         }
         Raft::Appended(_) => Raft::TimeoutNow { term },

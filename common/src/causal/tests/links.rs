@@ -35,7 +35,7 @@ fn a_request_that_comes_twice_is_executed_once() {
     cluster.restart(1);
     let second = cluster.ask_tagged(1, incr(Acks::default()), 1);
     // Repeating the answer needs no room.
-    cluster.step(1, Input::Disk(Room::Reserve(0)));
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(0)));
     let third = cluster.ask_tagged(1, incr(Acks::default()), 1);
     let told = [first, second, third].map(|id| match cluster.reply(id) {
         Some(Ok(Reply::Count(count))) => (count.value, count.written.duplicate),
@@ -86,7 +86,7 @@ fn a_write_that_is_under_way_is_neither_sent_again_nor_relayed() {
 #[test]
 fn a_member_without_room_is_sent_no_writes() {
     let mut cluster = Cluster::of(2);
-    cluster.step(2, Input::Disk(Room::Reserve(0)));
+    cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));
     cluster.live(2);
     cluster.ask(1, put("k", "v", Acks::default(), None));
     for _ in 0..20 {
@@ -96,7 +96,7 @@ fn a_member_without_room_is_sent_no_writes() {
         sent.into_iter().for_each(|message| cluster.receive(1, 2, message));
         cluster.settle();
     }
-    cluster.step(2, Input::Disk(Room::Free));
+    cluster.step(2, Input::Disk(FreeSpace::Free));
     cluster.live(20);
     assert_eq!(cluster.values(2, "k"), ["v"]);
 }
@@ -113,7 +113,7 @@ fn a_trace_says_what_a_disk_without_room_drops_from_the_log() {
         })
     };
     assert_eq!(trims(&cluster), 0);
-    cluster.step(1, Input::Disk(Room::Reserve(0)));
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(0)));
     assert_eq!(trims(&cluster), 1);
 }
 
@@ -253,12 +253,12 @@ fn a_full_disk_has_room_to_delete_a_prefix() {
     for n in 0..20 {
         cluster.ask(1, put(&format!("k{n}"), "v", Acks::default(), None));
     }
-    cluster.step(1, Input::Disk(Room::Reserve(UPKEEP_BYTES + 2_000)));
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES + 2_000)));
     let all = Request::delete(Selection::Prefix("k".to_owned()));
     let deletion = cluster.ask(1, all);
     cluster.live(1);
     assert!(cluster.node(1).store().keys() < 20, "as many as the reserve takes");
-    cluster.step(1, Input::Disk(Room::Reserve(UPKEEP_BYTES + 10_000)));
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES + 10_000)));
     cluster.live(1);
     assert!(matches!(cluster.reply(deletion), Some(Ok(Reply::Delete(_)))));
     assert_eq!(cluster.node(1).store().keys(), 0);

@@ -3,7 +3,7 @@
 use super::asking::*;
 use super::*;
 
-/// Room for a few writes.
+/// Space for a few writes.
 const SMALL: usize = 1_000;
 
 fn fill(cluster: &mut Cluster, node: u64, writes: usize) {

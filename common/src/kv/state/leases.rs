@@ -3,7 +3,7 @@
 use crate::identity::LeaseId;
 use crate::kv::history::Author;
 use crate::kv::lease::{LEASES_MAX, Lease};
-use crate::kv::lock::Turn;
+use crate::kv::lock::GrantEvent;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{Execution, State};
 use crate::ops::watching::EventKind;
@@ -79,7 +79,7 @@ impl State {
 
     /// Ends all leases whose time is over. T2: only an entry of the log does this. All end
     /// together, so no lock goes from one of them to another (T5).
-    pub(super) fn expire(&mut self, author: &Author, turns: &mut Vec<Turn>) {
+    pub(super) fn expire(&mut self, author: &Author, turns: &mut Vec<GrantEvent>) {
         let mut all = Vec::new();
         while let Some(id) = self.leases.first_due(self.log_ms) {
             let ended = self.leases.remove(id).expect("it was just seen");

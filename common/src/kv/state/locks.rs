@@ -3,7 +3,7 @@
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::lease::Lease;
-use crate::kv::lock::{Claim, Turn};
+use crate::kv::lock::{Claim, GrantEvent};
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{Execution, State};
 use crate::ops::locks::{Claimant, Lock};
@@ -59,7 +59,7 @@ impl State {
     }
 
     /// Ends the claims of leases that have ended.
-    pub(super) fn end_claims(&mut self, ended: &[(LeaseId, Lease)], turns: &mut Vec<Turn>) {
+    pub(super) fn end_claims(&mut self, ended: &[(LeaseId, Lease)], turns: &mut Vec<GrantEvent>) {
         let claims = ended.iter().flat_map(|(_, lease)| lease.locks.iter());
         for (name, token) in claims.clone() {
             self.locks.end(name, *token, turns);

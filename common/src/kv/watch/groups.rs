@@ -36,7 +36,7 @@ pub(super) struct Groups {
 
 /// Identifies watches with the same lines: the key or prefix, whether it is a prefix, and their
 /// options.
-type Place<'a> = (&'a str, bool, Shape);
+type GroupKey<'a> = (&'a str, bool, Shape);
 
 /// The beginning of a revision.
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,8 +55,8 @@ pub(super) struct Teller<'a, T> {
     begun: Start,
     taken: usize,
     /// The watches that get changes of this revision.
-    concerned: Vec<Place<'a>>,
-    told: BTreeMap<Place<'a>, Told<'a>>,
+    concerned: Vec<GroupKey<'a>>,
+    told: BTreeMap<GroupKey<'a>, Told<'a>>,
 }
 
 /// The changes for some watches.
@@ -167,7 +167,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
         }
     }
 
-    fn add(&mut self, place: Place<'a>, requests: &'a BTreeSet<RequestId>, change: &Change) {
+    fn add(&mut self, place: GroupKey<'a>, requests: &'a BTreeSet<RequestId>, change: &Change) {
         let told = self.told.entry(place).or_insert_with(|| Told {
             requests,
             piece: Piece::default(),

@@ -19,12 +19,12 @@ pub(super) const CATCH_UP_BYTES: usize = 256 * 1024;
 
 /// The work done for a connection at a time.
 #[derive(Debug, Default)]
-struct Turn {
+struct TimeSlice {
     looked_at: usize,
     told: usize,
 }
 
-impl Turn {
+impl TimeSlice {
     fn is_over(&self) -> bool {
         self.looked_at >= CATCH_UP_EVENTS || self.told >= CATCH_UP_BYTES
     }
@@ -32,14 +32,14 @@ impl Turn {
 
 /// A place in history.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct Position {
     /// All revisions before this one were sent.
     pub(super) revision: u64,
     /// The changes of this revision that were sent or skipped.
     passed: usize,
 }
 
-impl Place {
+impl Position {
     pub(super) fn at(revision: u64) -> Self {
         Self { revision, passed: 0 }
     }
@@ -58,7 +58,7 @@ impl Watches {
 
     pub(super) fn fall_behind(&mut self, request: RequestId, from: u64) {
         let follower = self.all.get_mut(&request).expect("it is live");
-        follower.next = Some(Place::at(from));
+        follower.next = Some(Position::at(from));
         self.live.entry(Mode::Raft).or_default().remove(request, follower);
         self.catching_up.insert(request);
     }
@@ -80,7 +80,7 @@ impl Watches {
     ) -> Vec<RequestId> {
         let id = |sequence| RequestId { connection, sequence };
         let of_it = self.catching_up.range(id(0)..=id(u64::MAX)).copied();
-        let (mut lost, mut turn) = (Vec::new(), Turn::default());
+        let (mut lost, mut turn) = (Vec::new(), TimeSlice::default());
         for request in of_it.collect::<Vec<_>>() {
             if turn.is_over() {
                 break;
@@ -97,7 +97,7 @@ impl Watches {
         &mut self,
         request: RequestId,
         history: &History,
-        turn: &mut Turn,
+        turn: &mut TimeSlice,
         tell: &mut impl FnMut(RequestId, Answer),
     ) -> bool {
         let follower = self.all.get_mut(&request).expect("it catches up");
@@ -116,7 +116,7 @@ impl Watches {
         for event in history.since_amid(next.revision, next.passed) {
             if event.revision != next.revision {
                 turn.told += line(&mut piece, next.revision, false);
-                next = Place::at(event.revision);
+                next = Position::at(event.revision);
             }
             if piece.is_empty() && turn.is_over() {
                 follower.next = Some(next);

@@ -104,7 +104,7 @@ fn what_was_saved_is_found_again() {
 fn a_node_in_broadcast_mode_has_no_log() {
     let (mut storage, ..) = open(MemoryDisk::default()).expect("empty");
     storage.save(&[identity(Mode::Broadcast)]).expect("room");
-    assert_eq!(storage.reserve(0, u64::MAX).expect("nothing to reserve"), Room::Free);
+    assert_eq!(storage.reserve(0, u64::MAX).expect("nothing to reserve"), FreeSpace::Free);
     let (storage, found) = reopened(storage);
     assert_eq!(storage.disk().files().expect("names"), [RECORD]);
     assert_eq!((found.identity.map(|i| i.mode), storage.wal_bytes()), (Some(Mode::Broadcast), 0));

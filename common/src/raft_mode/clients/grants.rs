@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::lock::Turn;
+use crate::kv::lock::GrantEvent;
 use crate::kv::state::State;
 use crate::ops::request::Request;
 use crate::protocol::RequestId;
@@ -22,7 +22,7 @@ pub(super) struct Grants {
     /// connection is closed, so a token may have several requests.
     waiting: BTreeSet<(u64, RequestId)>,
     /// The claims of all nodes that were granted, or have ended, since the last check.
-    decisions: Vec<Turn>,
+    decisions: Vec<GrantEvent>,
 }
 
 impl Grants {
@@ -34,11 +34,11 @@ impl Grants {
         self.waiting.remove(&(token, id));
     }
 
-    pub(super) fn on_decided(&mut self, decisions: Vec<Turn>) {
+    pub(super) fn on_decided(&mut self, decisions: Vec<GrantEvent>) {
         self.decisions.extend(decisions);
     }
 
-    pub(super) fn take_decisions(&mut self) -> Vec<Turn> {
+    pub(super) fn take_decisions(&mut self) -> Vec<GrantEvent> {
         std::mem::take(&mut self.decisions)
     }
 

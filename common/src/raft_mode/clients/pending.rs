@@ -100,7 +100,7 @@ const WITHDRAWAL: Duration = Duration::from_secs(5);
 
 impl Requests {
     pub(super) fn admits(&self, id: RequestId) -> bool {
-        self.all.has_place(id, PENDING_MAX)
+        self.all.admits(id, PENDING_MAX)
     }
 
     pub(super) fn add(&mut self, id: RequestId, pending: Pending, deadline: Time) {

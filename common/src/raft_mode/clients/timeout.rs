@@ -19,7 +19,7 @@ pub(super) fn late(replica: &Replica, pending: &Pending, awaits_holder: bool) ->
         return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
     }
     let has_reason =
-        replica.raft().room().is_full() || replica.raft().is_disk_stalled(replica.now());
+        replica.raft().free_space().is_full() || replica.raft().is_disk_stalled(replica.now());
     if pending.index.is_some() && replica.raft().leader().is_some() && !has_reason {
         let message =
             format!("{} has not caught up with the leader in time", replica.config().name);
@@ -51,7 +51,7 @@ fn unavailable(replica: &Replica) -> Failure {
         let message = format!("{} has not been admitted to the cluster yet", replica.config().name);
         return Failure::new(ErrorCode::NotReady, message).with_hint(hint);
     }
-    if replica.raft().room().is_full() && replica.raft().leader().is_some() {
+    if replica.raft().free_space().is_full() && replica.raft().leader().is_some() {
         let name = &replica.config().name;
         let message = format!("the disk of {name} is full, so it is falling behind the leader");
         let hint = "free disk space, or try another node";

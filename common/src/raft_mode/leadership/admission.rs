@@ -16,7 +16,7 @@ use crate::raft_mode::answer::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::work::check_size;
 use crate::sizes::UNCOMMITTED_BYTES_MAX;
-use crate::storage::UPKEEP_BYTES;
+use crate::storage::MAINTENANCE_BYTES;
 use crate::term::Index;
 
 const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
@@ -52,7 +52,7 @@ impl Admission {
             let failure = Failure::new(ErrorCode::Overloaded, message);
             return Err(failure.retry_after_ms(RETRY_AFTER_MS));
         }
-        if let Err(message) = check_free_space(replica, command, UPKEEP_BYTES) {
+        if let Err(message) = check_free_space(replica, command, MAINTENANCE_BYTES) {
             let now = replica.now();
             return Err(disk_full(
                 message,

@@ -5,9 +5,9 @@ use crate::kv::session::REMEMBERED;
 use crate::ops::admin::{OfMember, TransferLeader};
 use crate::ops::failure::{Applied, ErrorCode};
 use crate::ops::keys::Selection;
-use crate::storage::UPKEEP_BYTES;
+use crate::storage::MAINTENANCE_BYTES;
 
-const FULL: Input<Message, Box<Snapshot>> = Input::Disk(Room::Reserve(10_000));
+const FULL: Input<Message, Box<Snapshot>> = Input::Disk(FreeSpace::Reserve(10_000));
 
 /// The messages under way to a node, by their numbers of entries.
 fn entries(cluster: &Cluster, to: u64) -> Vec<usize> {
@@ -36,7 +36,7 @@ fn refusal(cluster: &Cluster, id: RequestId) -> (ErrorCode, Option<Applied>) {
     (failure.code, failure.applied)
 }
 
-/// Entries that a follower has no room for are not sent again and again: they once filled a link
+/// Entries that a follower has no space for are not sent again and again: they once filled a link
 /// while nobody wrote.
 #[test]
 fn a_follower_without_room_is_sent_heartbeats_alone() {
@@ -57,7 +57,7 @@ fn a_follower_without_room_is_sent_heartbeats_alone() {
         cluster.raft(3).lacked_bytes() > 0,
         "the disk must have room for that, or it is sent in vain"
     );
-    cluster.step(3, Input::Disk(Room::Free));
+    cluster.step(3, Input::Disk(FreeSpace::Free));
     cluster.beat(1);
     cluster.beat(1);
     assert_eq!(cluster.raft(3).lacked_bytes(), 0);
@@ -65,7 +65,7 @@ fn a_follower_without_room_is_sent_heartbeats_alone() {
     assert!(!cluster.raft(3).falls_behind());
 }
 
-/// Reads need an entry of the leader's term (§8), so there must be room for it.
+/// Reads need an entry of the leader's term (§8), so there must be space for it.
 #[test]
 fn a_cluster_of_full_disks_elects_a_leader_that_serves_reads() {
     let mut cluster = Cluster::led(3);
@@ -90,7 +90,7 @@ fn a_cluster_of_full_disks_elects_a_leader_that_serves_reads() {
     assert_eq!(cluster.revision_read(get), Some(2));
 }
 
-/// If only the leader has room, writes are refused at once.
+/// If only the leader has space, writes are refused at once.
 #[test]
 fn writes_are_refused_where_no_majority_has_room() {
     let mut cluster = Cluster::led(3);
@@ -102,7 +102,7 @@ fn writes_are_refused_where_no_majority_has_room() {
     assert_eq!(refusal(&cluster, put), (ErrorCode::Overloaded, Some(Applied::No)));
     assert_eq!(cluster.revision_read(get), Some(0));
     assert!(cluster.node(3).takes_writes(cluster.now).is_err(), "all know it");
-    cluster.step(2, Input::Disk(Room::Free));
+    cluster.step(2, Input::Disk(FreeSpace::Free));
     cluster.beat(1);
     let put = cluster.put(1, "v", None);
     cluster.settle();
@@ -132,7 +132,7 @@ fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
     assert!(cluster.raft(3).leads());
 }
 
-/// Writes that have waited for a leader go into its log in parts, as far as the disk has room.
+/// Writes that have waited for a leader go into its log in parts, as far as the disk has space.
 #[test]
 fn a_new_leader_proposes_no_more_than_there_is_room_for() {
     let mut cluster = Cluster::of(3);
@@ -149,7 +149,7 @@ fn a_new_leader_proposes_no_more_than_there_is_room_for() {
     assert!(puts.iter().all(|id| matches!(cluster.answer(*id), Some(Answer::Reply(_, Ok(_))))));
 }
 
-/// The answer to a repeated request needs no room, so the request must not be refused.
+/// The answer to a repeated request needs no space, so the request must not be refused.
 #[test]
 fn a_repetition_is_answered_without_room() {
     let mut cluster = Cluster::led(3);
@@ -166,7 +166,7 @@ fn a_repetition_is_answered_without_room() {
     }
 }
 
-/// Deletions of keys that do not exist make no room. 50,000 of them used up the reserve, and then
+/// Deletions of keys that do not exist make no space. 50,000 of them used up the reserve, and then
 /// the remembered clients could never be removed.
 #[test]
 fn what_ends_by_itself_has_room_whatever_clients_send() {
@@ -178,7 +178,7 @@ fn what_ends_by_itself_has_room_whatever_clients_send() {
     };
     let taken = delete(&mut cluster, 1);
     assert!(matches!(cluster.answer(taken), Some(Answer::Reply(_, Ok(_)))));
-    cluster.step(1, Input::Disk(Room::Reserve(UPKEEP_BYTES)));
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES)));
     let refused = delete(&mut cluster, 2);
     assert_eq!(refusal(&cluster, refused).1, Some(Applied::No));
     cluster.now = cluster.now + REMEMBERED;
@@ -190,7 +190,7 @@ fn what_ends_by_itself_has_room_whatever_clients_send() {
 #[test]
 fn moving_the_leader_leaves_room_for_elections() {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|node| cluster.step(node, Input::Disk(Room::Reserve(UPKEEP_BYTES))));
+    (1..=3).for_each(|node| cluster.step(node, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES))));
     let id = cluster.call(2, Call::new(Request::TransferLeader(TransferLeader::new())));
     cluster.settle();
     assert!(cluster.raft(1).leads());
@@ -201,7 +201,7 @@ fn moving_the_leader_leaves_room_for_elections() {
 #[test]
 fn a_member_whose_disk_stops_all_writes_can_be_removed() {
     let mut cluster = Cluster::led(2);
-    cluster.step(2, Input::Disk(Room::Reserve(0)));
+    cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));
     cluster.beat(1);
     let id = cluster.call(1, Call::new(Request::MemberRemove(OfMember::new("n2".into()))));
     cluster.settle();
@@ -212,16 +212,16 @@ fn a_member_whose_disk_stops_all_writes_can_be_removed() {
     );
 }
 
-/// It was `overloaded` for ever, since the disk had room again between two tries.
+/// It was `overloaded` for ever, since the disk had space again between two tries.
 #[test]
 fn a_put_that_never_fits_is_told_that_the_disk_is_full() {
     let mut cluster = Cluster::led(3);
     let mut codes = Vec::new();
     for _ in 0..20 {
-        cluster.step(1, Input::Disk(Room::Tight));
+        cluster.step(1, Input::Disk(FreeSpace::Tight));
         let put = cluster.put(1, "v", None);
         codes.push(refusal(&cluster, put).0);
-        cluster.step(1, Input::Disk(Room::Free));
+        cluster.step(1, Input::Disk(FreeSpace::Free));
         all_live(&mut cluster);
     }
     assert_eq!((codes[0], codes[19]), (ErrorCode::Overloaded, ErrorCode::Quota));

@@ -60,7 +60,7 @@ fn a_full_store_takes_what_makes_room_and_nothing_else() {
     assert!(has_succeeded(&cluster, delete));
 }
 
-/// Not only keys take room, but everything that clients store in the state.
+/// Not only keys take space, but everything that clients store in the state.
 #[test]
 fn claims_count_in_the_quota_and_can_be_given_back() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(10_000), ..Keeping::default() });
@@ -83,7 +83,7 @@ fn claims_count_in_the_quota_and_can_be_given_back() {
     assert!(has_succeeded(&cluster, id));
 }
 
-/// History is removed before keys run out of room.
+/// History is removed before keys run out of space.
 #[test]
 fn a_store_full_of_history_takes_writes() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(10_000), ..Keeping::default() });
@@ -231,8 +231,8 @@ fn answers_count_before_they_are_given() {
     assert!(has_succeeded(&cluster, asked[0]) && has_succeeded(&cluster, later));
 }
 
-/// Answers that are remembered for minutes are removed when other writes need room, and expire even
-/// without any writes.
+/// Answers that are remembered for minutes are removed when other writes need space, and expire
+/// even without any writes.
 #[test]
 fn answered_values_hold_up_nobody() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(QUOTA_BYTES), ..Keeping::default() });

@@ -74,13 +74,13 @@ fn who_joins_is_a_member_once_that_is_committed() {
     assert!(cluster.raft(1).has_taken_in(NodeId(4)));
 }
 
-/// Nodes that asked to join again and again, each time as another, wrote more than a full disk had room
-/// for, and the leader ended.
+/// Nodes that asked to join again and again, each time as another, wrote more than a full disk had
+/// space for, and the leader ended.
 #[test]
 fn nobody_joins_a_leader_without_room() {
     let mut cluster = Cluster::led(3);
     let newcomer = invited(&mut cluster, 4, Invite::new());
-    cluster.step(1, Input::Disk(Room::Reserve(100_000)));
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(100_000)));
     join(&mut cluster, &newcomer);
     let refused = |message: &Message| matches!(message, Message::JoinRefused(_, why) if why.reason.contains("full"));
     assert!(cluster.take(1, 2).iter().any(refused));
@@ -167,7 +167,7 @@ fn the_only_voter_answers_nothing_that_it_has_not_synced() {
         unreachable!("it is one")
     };
     // So it stays a learner.
-    let appended = Consensus::Appended(Appended { room: Room::Tight, ..appended }).into();
+    let appended = Consensus::Appended(Appended { room: FreeSpace::Tight, ..appended }).into();
     let inputs = [ask, appended].map(|message| Input::Message { from: NodeId(2), message });
     let [early, late] = cluster.commit(1, inputs.into());
     let tells = |outbox: &Outbox<RaftMode>| {

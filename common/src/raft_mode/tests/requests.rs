@@ -116,7 +116,7 @@ fn a_refused_retry_does_not_tell_of_the_first_try() {
     asked.into_iter().for_each(|message| cluster.receive(3, 1, message));
     cluster.pool.clear();
     cluster.elect_silently(2);
-    cluster.step(2, Input::Disk(Room::Reserve(0)));
+    cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));
     cluster.settle_among(&[2, 3]);
     let Some(Answer::Reply(_, Err(failure))) = cluster.answer(put) else {
         panic!("{:?}", cluster.answer(put));

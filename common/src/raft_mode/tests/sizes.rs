@@ -93,7 +93,7 @@ fn a_leader_that_was_cut_off_with_a_full_log_takes_writes_again() {
     );
 }
 
-/// In JSON, control characters take six times as much room as in the value.
+/// In JSON, control characters take six times as much space as in the value.
 #[test]
 fn what_a_txn_reads_fits_into_an_answer() {
     for count in [1, 2, 3, 8] {
@@ -116,7 +116,7 @@ fn what_a_txn_reads_fits_into_an_answer() {
     }
 }
 
-/// The room for an entry is calculated from the size that it reports.
+/// The space for an entry is calculated from the size that it reports.
 #[test]
 fn an_entry_takes_no_more_than_it_says() {
     let stamp = crate::term::Stamp { log_ms: u64::MAX, unix_ms: u64::MAX };

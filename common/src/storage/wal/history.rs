@@ -116,7 +116,7 @@ impl History {
             Step::Reserve => {
                 assert_eq!(
                     self.wal.reserve(&mut self.disk, 0, u64::MAX).expect("room"),
-                    Room::Free
+                    FreeSpace::Free
                 );
             }
             Step::Release(kind) => {

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read};
 
 use crate::storage::extent::Extent;
-use crate::storage::frame::{self, Found, Place, Reader};
+use crate::storage::frame::{self, Found, Location, Reader};
 use crate::storage::header::{self, HEADER_BYTES};
 use crate::storage::wal::{Each, KIND, Segment, Torn, Wal, name};
 use crate::storage::{Disk, StorageError, Wrong};
@@ -56,7 +56,7 @@ impl Recovery {
             let is_short = error.kind() == io::ErrorKind::UnexpectedEof;
             if is_short { damaged(number, 0, "it is too short") } else { failed(error) }
         })?;
-        let place = Place { owner: self.wal.owner, segment: number };
+        let place = Location { owner: self.wal.owner, segment: number };
         let mut reader = Reader::new(input, place, HEADER_BYTES);
         let has_header = !frame::is_blank(&head);
         let is_blank = !has_header && reader.read_rest().map_err(failed)?;

@@ -201,7 +201,7 @@ fn r23_what_was_read_is_durable_after_opening() {
 #[test]
 fn a_frame_longer_than_a_segment_gets_one_of_its_own() {
     let (mut disk, mut wal) = filled(3);
-    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("room"), Room::Free);
+    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("room"), FreeSpace::Free);
     let long = vec![3_u8; 20_000];
     wal.append(&mut disk, &long, raft(4)).expect("room");
     wal.append(&mut disk, &payload(5), raft(5)).expect("room");
@@ -227,7 +227,7 @@ fn d7_segments_behind_the_mark_go_and_the_rest_is_found_again() {
 #[test]
 fn r1_the_last_frame_is_never_released() {
     let (mut disk, mut wal) = filled(5);
-    wal.room_for(&mut disk, 4_000).expect("room");
+    wal.space_for(&mut disk, 4_000).expect("room");
     wal.release(&mut disk, Kind::Raft, 99).expect("removed");
     let (_, frames, _) = open(&mut disk).expect("sound");
     assert_eq!(frames.last(), Some(&payload(5)));
@@ -260,7 +260,7 @@ fn d4_a_full_disk_is_noticed_before_the_segment_is() {
     wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is room for this");
     assert!(wal.reserve(&mut disk, 0, u64::MAX).expect("full is no failure").is_full());
     disk.set_room(1 << 20);
-    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("room again"), Room::Free);
+    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("room again"), FreeSpace::Free);
     assert!(disk.has(&name(2)));
     let (wal, ..) = open(&mut disk).expect("sound");
     assert_eq!(wal.spare_bytes, SEGMENT_BYTES);
@@ -303,7 +303,7 @@ fn a_stray_file_is_left_alone() {
 fn d4_what_was_reserved_is_given_out_but_for_the_votes() {
     let (mut disk, mut wal) = filled(1);
     disk.set_room(0);
-    while let Room::Reserve(left) = wal.reserve(&mut disk, 0, u64::MAX).expect("no failure")
+    while let FreeSpace::Reserve(left) = wal.reserve(&mut disk, 0, u64::MAX).expect("no failure")
         && let Some(bytes) = usize::try_from(left).expect("short").checked_sub(100)
     {
         wal.append(&mut disk, &vec![1_u8; bytes], raft(0)).expect("it was given out");
@@ -324,16 +324,16 @@ fn d5_the_log_does_not_pass_its_bound() {
     assert!((3 * SEGMENT_BYTES..=BYTES_MAX).contains(&wal.bytes()), "{} bytes", wal.bytes());
 }
 
-/// Where snapshots leave the log no room for a next segment, this one was written to its end: nothing was
-/// left for what must be written even then.
+/// Where snapshots leave the log no room for a next segment, this one was written to its end:
+/// nothing was left for what must be written even then.
 #[test]
 fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {
     let (mut disk, mut wal) = filled(1);
     let bytes_max = SEGMENT_BYTES + SEGMENT_BYTES / 2;
     let left = loop {
         match wal.reserve(&mut disk, 0, bytes_max).expect("full is no failure") {
-            Room::Reserve(left) => break left,
-            Room::Free | Room::Tight => {
+            FreeSpace::Reserve(left) => break left,
+            FreeSpace::Free | FreeSpace::Tight => {
                 wal.append(&mut disk, &[7_u8; 16], raft(1)).expect("there is room");
             }
         }
@@ -341,8 +341,9 @@ fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {
     assert!(left > SEGMENT_BYTES / 8, "{left}");
 }
 
-/// The next snapshots were to take all of the disk, so the log got no next segment. Then nothing could be
-/// deleted, though half of the disk was free and the last snapshot had all that was in the log.
+/// The next snapshots were to take all of the disk, so the log got no next segment. Then nothing
+/// could be deleted, though half of the disk was free and the last snapshot had all that was in the
+/// log.
 #[test]
 fn d5_a_log_that_snapshots_cover_goes_on_whatever_its_bound() {
     let (mut disk, mut wal) = filled(1);

@@ -40,7 +40,7 @@ pub(super) struct Answers {
 }
 
 /// Where an answer is from.
-struct Place<'a> {
+struct AnswerSource<'a> {
     node: NodeId,
     name: &'a NodeName,
     state: &'a Node,
@@ -85,7 +85,7 @@ impl Answers {
         for (id, answer) in answers {
             let Some(call) = self.open.get(&(node, *id)) else { continue };
             let Answer::Reply(header, outcome) = answer else { continue };
-            let place = Place { node, name: &header.node, state, is_settled };
+            let place = AnswerSource { node, name: &header.node, state, is_settled };
             let judged = match outcome {
                 Ok(reply) => place.judge(call, reply, ledger, replicas),
                 Err(failure) => place.judge_failure(call, failure),
@@ -97,7 +97,7 @@ impl Answers {
     }
 }
 
-impl Place<'_> {
+impl AnswerSource<'_> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are of no key in this mode")]
     fn judge(
         &self,

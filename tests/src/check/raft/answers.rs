@@ -8,16 +8,16 @@ use common::identity::NodeId;
 use common::ops::request::Request;
 use common::protocol::{Answer, Input, RequestId};
 
-type Place = (NodeId, RequestId);
+type RequestKey = (NodeId, RequestId);
 
 /// The requests of running processes.
 #[derive(Debug, Default)]
 pub(super) struct Answers {
-    open: BTreeSet<Place>,
+    open: BTreeSet<RequestKey>,
     /// They last until somebody ends them.
-    watches: BTreeSet<Place>,
+    watches: BTreeSet<RequestKey>,
     /// Not read any more; they may be answered in the same commit.
-    abandoned: BTreeSet<Place>,
+    abandoned: BTreeSet<RequestKey>,
 }
 
 impl Answers {

@@ -23,7 +23,7 @@ use super::elections::{of_raft, vote_in};
 #[derive(Debug, Default)]
 pub(super) struct Persistence {
     disks: BTreeMap<NodeId, Disk>,
-    running: BTreeMap<NodeId, Place>,
+    running: BTreeMap<NodeId, LogPosition>,
 }
 
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ struct Disk {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Place {
+struct LogPosition {
     term: u64,
     commit: u64,
     applied: u64,
@@ -160,7 +160,7 @@ impl Persistence {
 
     pub(super) fn compare(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
         let (term, commit, applied) = (raft.term(), raft.commit_index(), raft.applied_index());
-        let place = Place { term, commit, applied };
+        let place = LogPosition { term, commit, applied };
         let Some(before) = self.running.insert(node, place) else { return Ok(()) };
         let fell = term < before.term || commit < before.commit || applied < before.applied;
         if fell || applied > commit || commit > raft.log().last().index.0 {

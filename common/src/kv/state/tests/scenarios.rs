@@ -89,8 +89,8 @@ fn value(text: &str) -> Value {
     Value::try_from(text.as_bytes().to_vec()).expect("short")
 }
 
-fn turn(token: u64, is_granted: bool) -> Turn {
-    Turn { name: key("l"), token, is_granted }
+fn turn(token: u64, is_granted: bool) -> GrantEvent {
+    GrantEvent { name: key("l"), token, is_granted }
 }
 
 /// X1: a retry must not repeat a transaction whose conditions did not hold, since it may have

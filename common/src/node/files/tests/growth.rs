@@ -64,7 +64,7 @@ impl Daemon {
         let mut inputs = vec![input];
         while !inputs.is_empty() {
             let mut effects = Effects::default();
-            let room = self.node.look_for_room(self.now, &mut self.storage, 1_000, &mut effects);
+            let room = self.node.check_free_space(self.now, &mut self.storage, 1_000, &mut effects);
             room.expect("a full disk is no error");
             inputs.drain(..).for_each(|input| self.node.step(self.now, input, &mut effects));
             self.node.flush(self.now, &mut effects);

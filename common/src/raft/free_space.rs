@@ -1,16 +1,16 @@
 //! Full disks: which nodes may still write what (D4).
 //!
-//! Each node reserves some room on its disk. It uses this for votes, and for the few entries
+//! Each node reserves some space on its disk. It uses this for votes, and for the few entries
 //! without which there is no majority, such as a leader's first one. So a cluster with full disks
 //! can still elect a leader after a restart, and serve reads. Everything else waits:
 //!
 //! - A follower with a full disk says so in each answer, and gets only heartbeats.
-//! - A leader refuses writes if its own disk is full, or if no majority has room. It still accepts
+//! - A leader refuses writes if its own disk is full, or if no majority has space. It still accepts
 //!   requests that store nothing, as long as the reserve lasts: a client that has deleted enough
 //!   can go on. The last part of the reserve is for what expires on its own: leases, and remembered
 //!   writes.
-//! - After a second, in which a snapshot may have made room, the leader hands over to a member with
-//!   room that has all its entries. A member with a full disk lets the others try first to lead.
+//! - After a second, in which a snapshot may have made space, the leader hands over to a member with
+//!   space that has all its entries. A member with a full disk lets the others try first to lead.
 
 use std::time::Duration;
 
@@ -22,15 +22,16 @@ use crate::raft::log::{Entry, Log};
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role};
 use crate::sizes::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
-use crate::storage::{Room, UPKEEP_BYTES};
+use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 use crate::term::Index;
 use crate::time::Time;
 
 /// The most bytes of entries in a message. A longer entry is sent alone, and fits into a frame.
 pub(super) const APPEND_BYTES_MAX: usize = 512 * 1024;
 
-/// The same in a leader's message, which need not wait for the answer to the last. Nothing overtakes
-/// a message once it has begun to leave, and this takes a quarter of a second at 2 Mbit/s.
+/// The same in a leader's message, which need not wait for the answer to the last. Nothing
+/// overtakes a message once it has begun to leave, and this takes a quarter of a second at 2
+/// Mbit/s.
 const STREAMED_BYTES_MAX: usize = 64 * 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < ENTRY_BYTES_MAX && ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
@@ -43,7 +44,7 @@ const FRAME_BYTES: usize = 128;
 const FULL_PATIENCE: u32 = 2;
 
 impl Raft {
-    pub(super) fn on_disk(&mut self, room: Room, effects: &mut Effects) {
+    pub(super) fn on_disk(&mut self, room: FreeSpace, effects: &mut Effects) {
         let (was_full, is_full) = (self.room.is_full(), room.is_full());
         self.room = room;
         if is_full != was_full {
@@ -51,18 +52,18 @@ impl Raft {
         }
     }
 
-    /// If this leader has had no room for a while, it hands over to a voter that has room, and all
-    /// its entries.
+    /// If this leader has had no space for a while, it hands over to a voter that has space, and
+    /// all its entries.
     pub(super) fn make_way(&mut self, now: Time, effects: &mut Effects) {
         let Role::Leader(leader) = &self.role else { return };
-        let is_new = now.since(leader.had_room) < SNAPSHOT_TIME;
-        if self.room == Room::Free || is_new || leader.transfer.is_some() {
+        let is_new = now.since(leader.had_space) < SNAPSHOT_TIME;
+        if self.room == FreeSpace::Free || is_new || leader.transfer.is_some() {
             return;
         }
         let last = self.log.last().index;
         let is_better = |successor: &NodeId| {
             let progress = leader.progress.get(successor);
-            progress.is_some_and(|it| it.room == Room::Free && it.match_index() == last)
+            progress.is_some_and(|it| it.room == FreeSpace::Free && it.match_index() == last)
         };
         if let Some(successor) = self.best_successor(now).filter(is_better) {
             // If that node does not take over, this one goes on serving reads.
@@ -76,44 +77,44 @@ impl Raft {
         self.room.is_full() && now.since(self.leader_heard) < patience
     }
 
-    /// Whether the disks of this leader and of a majority have room for writes; if not, why.
+    /// Whether the disks of this leader and of a majority have space for writes; if not, why.
     pub fn check_disks(&self, now: Time) -> Result<(), String> {
-        self.check_rooms(now, self.configuration(), |room| room == Room::Free)
+        self.check_spaces(now, self.configuration(), |room| room == FreeSpace::Free)
     }
 
     /// Whether any of these disks has only its reserve left.
     pub fn is_any_full(&self, now: Time) -> bool {
-        self.check_rooms(now, self.configuration(), |room| !room.is_full()).is_err()
+        self.check_spaces(now, self.configuration(), |room| !room.is_full()).is_err()
     }
 
     /// Whether an entry that stores nothing fits into the reserves of these disks, with `spare`
     /// bytes left afterwards.
     pub fn has_reserve_for(&self, now: Time, entry_bytes: usize, spare: u64) -> bool {
         let bytes = cost(entry_bytes) + spare;
-        self.check_rooms(now, self.configuration(), |room| room.takes(bytes)).is_ok()
+        self.check_spaces(now, self.configuration(), |room| room.takes(bytes)).is_ok()
     }
 
-    /// Whether this leader and a majority of `voters` have room to change the members or the
+    /// Whether this leader and a majority of `voters` have space to change the members or the
     /// leader; if not, why.
     pub fn check_reserves(&self, now: Time, voters: &Configuration) -> Result<(), String> {
-        self.check_rooms(now, voters, |room| room.takes(cost(voters.bytes()) + UPKEEP_BYTES))
+        self.check_spaces(now, voters, |room| room.takes(cost(voters.bytes()) + MAINTENANCE_BYTES))
     }
 
     /// How long the disks have been full, if this node leads.
     pub fn full_for(&self, now: Time) -> Duration {
         match &self.role {
-            Role::Leader(leader) => now.since(leader.had_room),
+            Role::Leader(leader) => now.since(leader.had_space),
             Role::Follower { .. } | Role::PreCandidate { .. } | Role::Candidate { .. } => {
                 Duration::ZERO
             }
         }
     }
 
-    fn check_rooms(
+    fn check_spaces(
         &self,
         now: Time,
         voters: &Configuration,
-        has_any: impl Fn(Room) -> bool,
+        has_any: impl Fn(FreeSpace) -> bool,
     ) -> Result<(), String> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         if !has_any(self.room) {
@@ -133,9 +134,9 @@ impl Raft {
         Err(format!("no majority can store writes: disk full on {}", names.join(", ")))
     }
 
-    /// Whether the members' disks have room for writes, as far as this node knows; if not, why.
-    pub(crate) fn has_room_for_writes(&self, now: Time) -> Result<(), String> {
-        if self.leads() || self.leader().is_none() || self.leader_has_room {
+    /// Whether the members' disks have space for writes, as far as this node knows; if not, why.
+    pub(crate) fn has_space_for_writes(&self, now: Time) -> Result<(), String> {
+        if self.leads() || self.leader().is_none() || self.leader_has_space {
             return self.check_disks(now);
         }
         Err("the leader reports that it, or a majority, is out of space".to_owned())
@@ -146,17 +147,17 @@ impl Raft {
         self.room.is_full() && !self.leads() && self.last_applied < self.leader_commit
     }
 
-    /// The size of the leader's last entries that had no room. The leader would send them again as
-    /// soon as the disk has a little room.
+    /// The size of the leader's last entries that had no space. The leader would send them again as
+    /// soon as the disk has a little space.
     pub(crate) fn lacked_bytes(&self) -> u64 {
         let (term, index, bytes) = self.lacked;
         if term == self.term && index == self.log.last().index.next() { bytes } else { 0 }
     }
 
-    /// Whether there is room for an entry of the leader.
-    pub(super) fn has_room_for(&mut self, entry: &Entry, cluster_has_room: bool) -> bool {
+    /// Whether there is space for an entry of the leader.
+    pub(super) fn has_space_for(&mut self, entry: &Entry, cluster_has_space: bool) -> bool {
         let bytes = cost(entry.bytes());
-        let is_taken = !self.room.is_full() || !cluster_has_room && self.room.takes(bytes);
+        let is_taken = !self.room.is_full() || !cluster_has_space && self.room.takes(bytes);
         if is_taken {
             self.room.take(bytes);
         }
@@ -171,14 +172,14 @@ pub(super) fn cost(bytes: usize) -> u64 {
 
 /// Which entries a member is sent next: none if its disk is full, unless the cluster needs it for a
 /// majority.
-pub(super) fn entries_for(progress: &Progress, log: &Log, cluster_has_room: bool) -> Vec<Entry> {
+pub(super) fn entries_for(progress: &Progress, log: &Log, cluster_has_space: bool) -> Vec<Entry> {
     let from: Index = progress.next_index();
     match progress.room {
-        Room::Free | Room::Tight => log.slice(from, STREAMED_BYTES_MAX),
-        Room::Reserve(left) => {
+        FreeSpace::Free | FreeSpace::Tight => log.slice(from, STREAMED_BYTES_MAX),
+        FreeSpace::Reserve(left) => {
             let bytes_max = usize::try_from(left).unwrap_or(usize::MAX).min(APPEND_BYTES_MAX);
             let fits = log.get(from).is_some_and(|entry| cost(entry.bytes()) <= bytes_max as u64);
-            if fits && !cluster_has_room { log.slice(from, bytes_max) } else { Vec::new() }
+            if fits && !cluster_has_space { log.slice(from, bytes_max) } else { Vec::new() }
         }
     }
 }

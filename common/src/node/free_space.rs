@@ -1,4 +1,4 @@
-//! Room on the disk: for the inputs of a node, and for what it adds on its own.
+//! Free space on the disk: for the inputs of a node, and for what it adds on its own.
 
 use std::io;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use crate::protocol::allowance::Allowance;
 use crate::protocol::{Effects, Input, Protocol};
 use crate::raft::Raft;
 use crate::raft_mode::RaftMode;
-use crate::storage::{Disk, Room};
+use crate::storage::{Disk, FreeSpace};
 use crate::time::Time;
 
 /// How long the disk's report of its capacity is used.
 const CAPACITY_AGE: Duration = Duration::from_millis(50);
 
 impl Node {
-    /// Makes room in the log. Tells the protocols when the disk is full, and when it has room
+    /// Makes space in the log. Tells the protocols when the disk is full, and when it has space
     /// again. Must be called before each input, with the input's size, and before each flush.
     ///
     /// # Errors
     ///
     /// The disk has failed. A full disk is no error.
-    pub fn look_for_room<D: Disk>(
+    pub fn check_free_space<D: Disk>(
         &mut self,
         now: Time,
         storage: &mut Storage<D>,
         bytes: usize,
         effects: &mut Effects<Self>,
-    ) -> io::Result<Room> {
+    ) -> io::Result<FreeSpace> {
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::unsaved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::unsaved_bytes);
         let (unsaved, taken) = (raft + causal, raft + causal + bytes as u64);
@@ -39,9 +39,9 @@ impl Node {
         let needed = unsaved + sent + self.lacked as u64;
         let log_bytes_max = self.log_bytes_max(now, storage, bytes as u64)?;
         let room = match storage.reserve(needed, log_bytes_max)? {
-            room @ (Room::Free | Room::Tight) => room,
-            // Inputs accepted before the disk was full need their room, too.
-            Room::Reserve(left) => Room::Reserve(left.saturating_sub(unsaved)),
+            room @ (FreeSpace::Free | FreeSpace::Tight) => room,
+            // Inputs accepted before the disk was full need their space, too.
+            FreeSpace::Reserve(left) => FreeSpace::Reserve(left.saturating_sub(unsaved)),
         };
         effects.allowance = Allowance::of(storage.room().saturating_sub(taken));
         if room != self.room {
@@ -51,7 +51,19 @@ impl Node {
         Ok(room)
     }
 
-    /// The most bytes for the log. There must be room for the next snapshots beside the newest, or
+    /// The released name of [`Self::check_free_space`].
+    #[doc(hidden)]
+    pub fn look_for_room<D: Disk>(
+        &mut self,
+        now: Time,
+        storage: &mut Storage<D>,
+        bytes: usize,
+        effects: &mut Effects<Self>,
+    ) -> io::Result<FreeSpace> {
+        self.check_free_space(now, storage, bytes, effects)
+    }
+
+    /// The most bytes for the log. There must be space for the next snapshots beside the newest, or
     /// the log could never be cut; and then for the ones after them.
     fn log_bytes_max<D: Disk>(
         &mut self,
@@ -67,7 +79,7 @@ impl Node {
         self.capacity = Some((asked, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        // A leader asks for room before it proposes. Causal writes of peers come unasked.
+        // A leader asks for space before it proposes. Causal writes of peers come unasked.
         let has_causal_keys = self.causal.as_ref().is_some_and(|it| it.store().keys() > 0);
         let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))
