@@ -394,7 +394,11 @@ impl Clients {
             }
             Outcome::Refused(why @ Refused::NotANumber) => {
                 let work = self.requests.get(id).map(|pending| &pending.work);
-                let failure = work.and_then(incomparable).unwrap_or_else(|| refused(why));
+                let named = match work {
+                    Some(Work::Write { command, .. }) => incomparable(command),
+                    _ => None,
+                };
+                let failure = named.unwrap_or_else(|| refused(why));
                 self.fail(id, failure, out);
             }
             Outcome::Refused(why) => self.fail(id, refused(why), out),

@@ -9,13 +9,11 @@ use crate::ops::compare::Target;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::raft_mode::answer::{RETRY_AFTER_MS, has_keys};
-use crate::raft_mode::work::Work;
 
 /// If a transaction compares numbers: the failure for a value that is none, with the keys that may
 /// have it.
-pub(super) fn incomparable(work: &Work) -> Option<Failure> {
+pub(super) fn incomparable(command: &[u8]) -> Option<Failure> {
     const NAMED_MAX: usize = 8;
-    let Work::Write { command, .. } = work else { return None };
     let Command::Asked(Request::Txn(txn)) = Proposal::read(command)?.command else { return None };
     let compared = txn.compares.iter().filter(|it| matches!(it.target, Target::Number(_)));
     let mut keys: BTreeSet<_> = compared.map(|it| &it.key).collect();
