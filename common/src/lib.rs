@@ -10,6 +10,7 @@
 //! Each imports only from those below it; a test compares this table with the code.
 //!
 //! ```text
+//! client: the logic of a client: retries, sessions, paging, watches, leases, locks
 //! node: one node: routes each key to its mode, serves watches, keeps its files
 //! backup: the contents of a node as a file, and the way back
 //! broadcast, causal, raft_mode: the three labs; none of them imports another
@@ -53,6 +54,7 @@ pub mod backup;
 pub mod broadcast;
 pub mod causal;
 pub mod check;
+pub mod client;
 pub mod clock;
 pub mod cluster;
 pub mod config;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Actor, User};
@@ -40,6 +41,16 @@ pub enum Kind {
     Own,
 }
 
+/// An operation of the table, with the types of its arguments and of its answer.
+pub trait Operation {
+    /// `()` if it has none.
+    type Arguments;
+    type Answer: DeserializeOwned;
+
+    /// The request with these arguments.
+    fn request(arguments: Self::Arguments) -> Request;
+}
+
 /// Defines [`Request`] and everything that needs a list of the operations. `make manual` writes
 /// the protocol's page from the rows, their examples, and the comments of the types that they name.
 macro_rules! operations {
@@ -60,6 +71,28 @@ macro_rules! operations {
             #[serde(skip)]
             FilteredWatch(FilteredWatch),
         }
+
+        /// A type for each operation, which pairs its arguments with its answer: see [`Operation`].
+        pub mod op {
+            $(
+                #[doc = concat!("The operation `", $name, "`.")]
+                #[derive(Debug)]
+                pub enum $variant {}
+            )*
+        }
+
+        const _: () = {
+            use crate::ops::{access, backup, cluster, conflict, fault, metrics, reply};
+            use crate::ops::{status, trace, trust, watching};
+            $(impl Operation for op::$variant {
+                type Arguments = arguments!($($type)?);
+                type Answer = $answer;
+
+                fn request(_arguments: Self::Arguments) -> Request {
+                    Request::$variant $((bound!(_arguments $type)))?
+                }
+            })*
+        };
 
         /// The operations of this version, by their names in lines.
         pub const OPERATIONS: [&str; [$($name),*].len()] = [$($name),*];
@@ -122,6 +155,16 @@ macro_rules! operations {
                 _ => panic!("the operation {name} is gone"),
             }
         }
+    };
+}
+
+/// The type of an operation's arguments.
+macro_rules! arguments {
+    () => {
+        ()
+    };
+    ($type:ty) => {
+        $type
     };
 }
 

@@ -1,0 +1,145 @@
+//! A lease that is kept alive, and what is known of how long it lasts.
+//!
+//! A lease ends on the leader a TTL after it took the last keep-alive; it took that no sooner than
+//! we sent it. So whatever the network does with the answers, what we hold by the lease is ours
+//! until a TTL after the time at which we sent a keep-alive that was confirmed. Of that time we use
+//! nine tenths: for clocks that differ in pace, and for the time that stopping the work takes.
+//!
+//! The driver's clock must keep running while the machine is suspended.
+//!
+//! *Not done*: a leader whose clock is more than a tenth faster than ours. No computer's is.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::client::{Error, Machine, Output, Policy, decode};
+use crate::identity::LeaseId;
+use crate::ops::Id;
+use crate::ops::locks::NamedLease;
+use crate::ops::reply::Lease;
+use crate::ops::request::{Call, Request};
+use crate::time::Time;
+
+/// Renews a lease three times in each TTL. It fails when a node says that the lease has ended.
+#[derive(Debug)]
+pub struct KeepAlive {
+    lease: LeaseId,
+    ttl: Duration,
+    policy: Policy,
+    /// When the last keep-alive that was confirmed was sent.
+    confirmed: Time,
+    /// The keep-alive whose answer has not come: its number, and when it was sent.
+    pending: Option<(u64, Time)>,
+    /// When the next is due.
+    next_at: Time,
+    count: u64,
+    reconnects: u64,
+    outputs: VecDeque<Output<Renewed>>,
+}
+
+/// A keep-alive was confirmed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Renewed;
+
+impl KeepAlive {
+    /// For a lease that was `granted` in answer to a request whose first attempt was `sent` then.
+    pub fn new(sent: Time, granted: &Lease, policy: Policy) -> Self {
+        let (lease, ttl) = (granted.lease, Duration::from_millis(granted.ttl_ms));
+        let (pending, count, reconnects, outputs) = Default::default();
+        let (confirmed, next_at) = (sent, sent + ttl / 3);
+        Self { lease, ttl, policy, confirmed, pending, next_at, count, reconnects, outputs }
+    }
+
+    /// The lease's id.
+    pub fn lease(&self) -> LeaseId {
+        self.lease
+    }
+
+    /// How long the lease lasts after each renewal.
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+
+    /// Until when the lease is certainly ours.
+    pub fn deadline(&self) -> Time {
+        self.confirmed + self.ttl.mul_f64(0.9)
+    }
+
+    /// When to ask the work to stop, so that it has stopped by the deadline.
+    pub fn warn_at(&self) -> Time {
+        self.confirmed + self.ttl.mul_f64(0.75)
+    }
+
+    /// Whether enough of the lease is left to begin something.
+    pub fn is_fresh(&self, now: Time) -> bool {
+        now.since(self.confirmed) < self.ttl / 2
+    }
+
+    /// How often a connection was given up because its node seemed to have failed.
+    pub fn reconnects(&self) -> u64 {
+        self.reconnects
+    }
+
+    /// How long a keep-alive may take. If none was confirmed for a whole TTL, haste saves nothing,
+    /// and the cluster may only be slow.
+    fn timeout_of(&self, sent: Time) -> Duration {
+        if sent >= self.confirmed + self.ttl { self.ttl } else { self.ttl / 3 }
+    }
+
+    fn leave(&mut self, next_at: Time) {
+        self.outputs.push_back(Output::Disconnect);
+        self.reconnects += 1;
+        (self.pending, self.next_at) = (None, next_at);
+    }
+}
+
+impl Machine for KeepAlive {
+    type Event = Renewed;
+
+    fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
+        let reply = match decode::reply::<Lease>(line) {
+            Ok(reply) => reply,
+            Err(error) => return self.on_error(now, error),
+        };
+        if let Some((_, sent)) = self.pending.take_if(|it| reply.id == Some(Id::Unsigned(it.0))) {
+            self.confirmed = self.confirmed.max(sent);
+            self.next_at = sent + self.ttl / 3;
+            self.outputs.push_back(Output::Event(Renewed));
+        }
+        Ok(())
+    }
+
+    fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error> {
+        if error.is_lease_over() {
+            return Err(error);
+        }
+        let pause = self.policy.pause_after(now, &error).min(self.ttl / 6);
+        self.leave(now + pause);
+        Ok(())
+    }
+
+    fn on_idle(&mut self, now: Time) -> Result<(), Error> {
+        if self.pending.is_some_and(|(_, sent)| now.since(sent) >= self.timeout_of(sent)) {
+            // The connection is in doubt; the lease may be intact.
+            self.leave(now);
+        }
+        if self.pending.is_none() && now >= self.next_at {
+            self.count += 1;
+            self.pending = Some((self.count, now));
+            let (id, timeout) = (Some(Id::Unsigned(self.count)), Some(self.timeout_of(now)));
+            let call = Call::new(Request::LeaseKeepAlive(NamedLease::new(self.lease)));
+            // Nothing else is done meanwhile, and a live node accepts a connection at once.
+            let call = Box::new(Call { id, timeout, ..call });
+            self.outputs.push_back(Output::Send(call, Duration::ZERO));
+        }
+        Ok(())
+    }
+
+    fn output(&mut self) -> Option<Output<Renewed>> {
+        self.outputs.pop_front()
+    }
+
+    fn wake_at(&self) -> Option<Time> {
+        Some(self.pending.map_or(self.next_at, |(_, sent)| sent + self.timeout_of(sent)))
+    }
+}

@@ -1,0 +1,110 @@
+//! Waits for a lock, through one node after the other.
+//!
+//! A claim belongs to its lease, not to a connection. To claim again under the same lease asks for
+//! the state of the first claim, and keeps its position in the queue.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::client::{Error, Machine, Output, Patience, Policy, decode};
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::locks::Lock;
+use crate::ops::reply::Claimed;
+use crate::ops::request::{Call, Request};
+use crate::time::Time;
+
+/// How late a node's refusal may arrive.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// A claim to a lock that was not granted yet. Its one event is the grant.
+#[derive(Debug)]
+pub struct Claim {
+    request: Request,
+    policy: Policy,
+    /// When to send the request; `None` while a node has it.
+    ask_at: Option<Time>,
+    give_up_at: Option<Time>,
+    outputs: VecDeque<Output<Claimed>>,
+}
+
+impl Claim {
+    /// `request` is a `lock` or an `elect`. Without `give_up_at`, it waits as long as it takes.
+    pub fn new(now: Time, request: Request, give_up_at: Option<Time>, policy: Policy) -> Self {
+        Self { request, policy, ask_at: Some(now), give_up_at, outputs: VecDeque::new() }
+    }
+
+    /// The driver has moved to the node that the lease has moved to: a node that does not answer
+    /// keep-alives would not report the grant either.
+    pub fn on_moved(&mut self, now: Time) {
+        self.ask_at.get_or_insert(now);
+    }
+
+    /// Whether it is to fail at once if the lock is taken.
+    fn is_try(&self) -> bool {
+        use Request::{Elect, Lock as Locking};
+        matches!(
+            self.request,
+            Locking(Lock { no_wait: true, .. }) | Elect(Lock { no_wait: true, .. })
+        )
+    }
+
+    /// For a try the node enforces the timeout, so it gets extra time.
+    fn deadline(&self) -> Option<Time> {
+        self.give_up_at.map(|at| at + if self.is_try() { GRACE } else { Duration::ZERO })
+    }
+
+    fn timed_out(&self) -> Error {
+        let name = self.request.key().map_or("the lock", |name| name.as_str());
+        let (code, message) = if self.ask_at.is_none() && !self.is_try() {
+            (ErrorCode::Busy, format!("timed out waiting for {name}"))
+        } else {
+            (ErrorCode::NotReady, format!("timed out before learning whether {name} is free"))
+        };
+        Failure::new(code, message).into()
+    }
+}
+
+impl Machine for Claim {
+    type Event = Claimed;
+
+    fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
+        match decode::result(line) {
+            Ok(claimed) => self.outputs.push_back(Output::Event(claimed)),
+            Err(error) => self.on_error(now, error)?,
+        }
+        Ok(())
+    }
+
+    fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error> {
+        let ask_at = now + self.policy.pause_after(now, &error);
+        let is_late = self.give_up_at.is_some_and(|at| ask_at >= at);
+        if is_late || !self.policy.may_pass(&error, Patience::Lasting) {
+            return Err(error);
+        }
+        self.ask_at = Some(ask_at);
+        self.outputs.push_back(Output::Disconnect);
+        Ok(())
+    }
+
+    fn on_idle(&mut self, now: Time) -> Result<(), Error> {
+        if self.ask_at.take_if(|at| now >= *at).is_some() {
+            // A node that is told how long to wait withdraws the claim after that time, even if it
+            // was stopped meanwhile and we have got the lock through another node.
+            let timeout = self.give_up_at.filter(|_| self.is_try());
+            let timeout = timeout.map(|at| at.since(now).max(Duration::from_millis(1)));
+            let call = Call { timeout, ..Call::new(self.request.clone()) };
+            self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
+        } else if self.deadline().is_some_and(|at| now >= at) {
+            return Err(self.timed_out());
+        }
+        Ok(())
+    }
+
+    fn output(&mut self) -> Option<Output<Claimed>> {
+        self.outputs.pop_front()
+    }
+
+    fn wake_at(&self) -> Option<Time> {
+        self.ask_at.into_iter().chain(self.deadline()).min()
+    }
+}

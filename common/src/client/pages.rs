@@ -1,0 +1,89 @@
+//! Lists that take several answers.
+
+use serde::Deserialize;
+
+use crate::client::decode;
+use crate::client::error::Error;
+use crate::modes::Mode;
+use crate::ops::keys::Moment;
+use crate::ops::reply::ReplyLine;
+use crate::ops::request::Request;
+
+/// What a reply says about the next page.
+#[derive(Deserialize)]
+struct Page {
+    next: Option<Next>,
+    /// How many items this one has.
+    count: Option<u64>,
+    /// The newer state of a `diff`: the latest is to be the same one on all pages.
+    to: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Next {
+    Revision(u64),
+    Start(String),
+}
+
+/// Advances a request to the next page; `false` if there is none. In raft mode all pages are read
+/// at the revision of the first.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others have one answer")]
+pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
+    if !request.lists() {
+        return Ok(false);
+    }
+    let reply: ReplyLine<Page> = decode::reply(line)?;
+    let Page { next, count, to } = reply.result.expect("a success has a result");
+    let (start, revision) = match next {
+        None => return Ok(false),
+        Some(Next::Start(start)) => (Some(start), None),
+        Some(Next::Revision(revision)) => (None, Some(revision)),
+    };
+    match request {
+        Request::List(range) => {
+            range.limit = range.limit.map(|limit| limit.saturating_sub(count.unwrap_or(0)));
+            range.start = start;
+            if reply.header.mode == Some(Mode::Raft) {
+                range.at = range.at.or(reply.header.revision.map(Moment::Revision));
+            }
+            // To ask for 0 would be to ask for all.
+            return Ok(range.limit != Some(0));
+        }
+        Request::Conflicts(conflicts) => conflicts.start = start,
+        Request::Diff(diff) => (diff.start, diff.to) = (start, to),
+        Request::History(history) => history.from = revision,
+        Request::LeaseShow(show) => show.start = start,
+        Request::LeaseList(list) => list.start = start.and_then(|start| start.parse().ok()),
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::ops::keys::Range;
+
+    use super::*;
+
+    #[test]
+    fn all_pages_of_a_list_are_as_of_one_revision_up_to_the_limit() {
+        let line = |mode: &str, next: &str| {
+            format!(
+                r#"{{"ok":true,"header":{{"node":"n","mode":"{mode}","revision":7}},"result":{{"items":[],"count":2,"more":true{next}}}}}"#
+            )
+            .into_bytes()
+        };
+        let next = r#","next":"c""#;
+        let mut request = Request::List(Range { limit: Some(3), ..Range::new() });
+        assert_eq!(go_on(&mut request, &line("raft", next)), Ok(true));
+        let (start, at) = (Some("c".to_owned()), Some(Moment::Revision(7)));
+        let rest = Range { start, at, limit: Some(1), ..Range::new() };
+        assert_eq!(request, Request::List(rest));
+        assert_eq!(go_on(&mut request, &line("raft", next)), Ok(false));
+        let mut all = Request::List(Range::new());
+        assert_eq!(go_on(&mut all, &line("causal", next)), Ok(true));
+        assert_eq!(all, Request::List(Range { start: Some("c".to_owned()), ..Range::new() }));
+        assert_eq!(go_on(&mut all, &line("causal", "")), Ok(false));
+    }
+}

@@ -1,0 +1,253 @@
+//! Each machine with a script of lines and times. The simulator drives them against real nodes.
+
+use std::time::Duration;
+
+use serde_json::{Value as Json, json};
+
+use crate::client::lease::{KeepAlive, Renewed};
+use crate::client::lock::Claim;
+use crate::client::retry::{Attempts, RequestIds, Step};
+use crate::client::watch::{Event, SILENCE_MAX, Watches};
+use crate::client::{Error, ErrorKind, Machine, Output, Policy};
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::ops::admin::Watch;
+use crate::ops::failure::{Applied, ErrorCode};
+use crate::ops::keys::{Incr, Selection};
+use crate::ops::locks::Lock;
+use crate::ops::reply::{Count, Lease};
+use crate::ops::request::{Call, Request};
+use crate::time::Time;
+
+#[test]
+fn an_unknown_outcome_keeps_its_request_id_and_a_refusal_does_not() {
+    let (mut ids, policy) = (RequestIds::new(1), policy(false));
+    let mut attempts = Attempts::new(at(0), incr(), at(5_000), policy, &mut ids);
+    let mut seqs = Vec::new();
+    for applied in [Applied::No, Applied::Unknown, Applied::No, Applied::No] {
+        seqs.push(attempts.next_call(at(0), None).0.tag.as_ref().unwrap().seq);
+        let step = attempts.on_error::<Count>(at(0), closed().with_applied(applied), &mut ids);
+        assert!(matches!(step, Step::Retry(_)), "{step:?}");
+    }
+    assert_eq!(seqs, [1, 2, 2, 2]);
+    let Step::Failed(error) = attempts.on_error::<Count>(at(5_000), closed(), &mut ids) else {
+        panic!("the time is up");
+    };
+    assert_eq!(error.applied(), Applied::Unknown);
+}
+
+#[test]
+fn a_node_that_hangs_leaves_time_for_the_next() {
+    let mut ids = RequestIds::new(1);
+    let mut attempts = Attempts::new(at(0), incr(), at(6_000), policy(true), &mut ids);
+    assert_eq!(attempts.next_call(at(0), None).1, at(2_000));
+    let late = Error::new(ErrorKind::Node(ErrorCode::Timeout), "late");
+    assert!(matches!(attempts.on_error::<Count>(at(2_000), late, &mut ids), Step::Retry(_)));
+    assert_eq!(attempts.next_call(at(2_050), None).1, at(6_000));
+}
+
+#[test]
+fn a_write_whose_answer_is_unreadable_may_have_been_applied() {
+    let mut ids = RequestIds::new(1);
+    let mut attempts = Attempts::new(at(0), incr(), at(5_000), policy(false), &mut ids);
+    let Step::Failed(error) = attempts.on_line::<Count>(at(1), b"{", &mut ids) else { panic!() };
+    assert_eq!((error.kind(), error.applied()), (ErrorKind::Protocol, Applied::Unknown));
+}
+
+/// However late an answer comes, it says nothing of the time since the question.
+#[test]
+fn a_lease_lasts_from_when_its_keep_alive_was_sent() {
+    let mut lease = keep_alive();
+    assert_eq!((lease.deadline(), lease.wake_at()), (at(810), Some(at(300))));
+    assert_eq!(sent(&mut lease, 300).len(), 1);
+    assert_eq!(feed(&mut lease, 550, [renewed(1)]), Ok(vec![Renewed]));
+    assert_eq!((lease.warn_at(), lease.deadline()), (at(975), at(1_110)));
+}
+
+#[test]
+fn a_lease_that_has_ended_is_an_error() {
+    for code in ["lease_lost", "not_found"] {
+        let error = feed(&mut keep_alive(), 1, [refusal(code)]).unwrap_err();
+        assert_eq!(error.code().unwrap().as_str(), code);
+    }
+}
+
+/// A node that is cut off may say nothing at all, and one in an election says so.
+#[test]
+fn a_keep_alive_that_fails_is_repeated_on_a_new_connection() {
+    for trouble in [None, Some(refusal("no_leader"))] {
+        let mut lease = keep_alive();
+        sent(&mut lease, 300);
+        feed(&mut lease, 301, trouble).unwrap();
+        assert_eq!((sent(&mut lease, 600).len(), lease.reconnects()), (1, 1));
+        // The answer to the first says less than it seems to.
+        assert_eq!(feed(&mut lease, 601, [renewed(1)]), Ok(vec![]));
+        assert_eq!(feed(&mut lease, 602, [renewed(2)]), Ok(vec![Renewed]));
+    }
+}
+
+#[test]
+fn a_claim_is_repeated_until_its_time_is_up() {
+    let lock = Request::Lock(Lock::new(key(), LeaseId(1)));
+    let mut claim = Claim::new(at(0), lock.clone(), Some(at(1_000)), policy(false));
+    assert_eq!(sent(&mut claim, 0)[0].request, lock);
+    claim.on_error(at(10), closed()).unwrap();
+    assert_eq!(sent(&mut claim, 200)[0].request, lock);
+    assert_eq!(claim.on_idle(at(1_000)).unwrap_err().code(), Some(ErrorCode::Busy));
+}
+
+/// W3: "events lost when a slow watch catches up", "duplicates after reconnect".
+#[test]
+fn a_watch_resumes_after_what_it_has_delivered() {
+    let mut watches = watches(1, false);
+    let end = json!({ "end": true, "resume": 13, "error": refusal("slow_consumer")["error"] });
+    let connections = [
+        (None, vec![begun(5), change(5, "k", false), change(7, "k", false)]),
+        (Some(8), vec![refusal("not_ready")]),
+        (Some(8), vec![begun(8), json!({ "progress": 9 })]),
+        (Some(10), vec![begun(10), change(12, "k", false), end]),
+        (Some(13), vec![begun(13), change(13, "k", false)]),
+    ];
+    let mut delivered = Vec::new();
+    for (ms, (from, lines)) in (0..).step_by(500).zip(connections) {
+        assert_eq!(from_of(&sent(&mut watches, ms)), [from]);
+        delivered.extend(keys(feed(&mut watches, ms, lines).unwrap()));
+        watches.on_error(at(ms), closed()).unwrap();
+    }
+    assert_eq!(delivered, ["5 k", "7 k", "12 k", "13 k"]);
+}
+
+#[test]
+fn a_revision_in_pieces_is_delivered_as_one_across_connections() {
+    let mut watches = watches(1, false);
+    let first = [begun(5), change(5, "a", true), change(5, "b", true)];
+    sent(&mut watches, 0);
+    assert_eq!(keys(feed(&mut watches, 0, first.clone()).unwrap()), [""; 0]);
+    watches.on_error(at(0), closed()).unwrap();
+    assert_eq!(from_of(&sent(&mut watches, 500)), [Some(5)]);
+    let again = first.into_iter().chain([change(5, "c", false)]);
+    assert_eq!(keys(feed(&mut watches, 500, again).unwrap()), ["5 a,b,c"]);
+}
+
+#[test]
+fn each_watch_of_a_connection_resumes_at_its_own_revision() {
+    let mut watches = watches(2, false);
+    let mut of_second = change(9, "k", false);
+    of_second["id"] = json!(1);
+    sent(&mut watches, 0);
+    feed(&mut watches, 0, [begun(3), change(4, "k", false), begun(5), of_second]).unwrap();
+    assert!(watches.is_running());
+    assert_eq!((watches.resume(0), watches.resume(1)), (Some(5), Some(10)));
+    watches.start_over(at(100));
+    assert_eq!(from_of(&sent(&mut watches, 100)), [None]);
+}
+
+/// W6: history that is not kept is never skipped in silence.
+#[test]
+fn a_compacted_revision_ends_the_watch() {
+    let end = json!({ "end": true, "resume": 4, "error": refusal("compacted")["error"] });
+    for lines in [vec![refusal("compacted")], vec![begun(3), end]] {
+        let mut watches = watches(1, false);
+        sent(&mut watches, 0);
+        assert_eq!(feed(&mut watches, 0, lines).unwrap_err().code(), Some(ErrorCode::Compacted));
+    }
+}
+
+/// W8: a node that is cut off shows it by its silence alone.
+#[test]
+fn silence_is_reported_once_and_leads_to_another_node() {
+    for has_others in [false, true] {
+        let mut watches = watches(1, has_others);
+        sent(&mut watches, 0);
+        feed(&mut watches, 0, [begun(1)]).unwrap();
+        assert_eq!(watches.wake_at(), Some(at(0) + SILENCE_MAX));
+        watches.on_idle(at(0) + SILENCE_MAX).unwrap();
+        let outputs: Vec<_> = std::iter::from_fn(|| watches.output()).collect();
+        assert_eq!(outputs.contains(&Output::Disconnect), has_others);
+        assert_eq!(outputs.last(), Some(&Output::Event(Event::Silent)));
+        assert_eq!(watches.wake_at().is_some(), has_others);
+    }
+}
+
+fn at(ms: u64) -> Time {
+    Time(Duration::from_millis(ms))
+}
+
+fn policy(has_others: bool) -> Policy {
+    let mut policy = Policy::new(Duration::from_secs(5), 1);
+    policy.has_others = has_others;
+    policy
+}
+
+fn key() -> Key {
+    Key::try_from("k").unwrap()
+}
+
+fn incr() -> Call {
+    Call::new(Request::Incr(Incr::new(key())))
+}
+
+fn closed() -> Error {
+    Error::new(ErrorKind::Disconnected, "closed")
+}
+
+fn refusal(code: &str) -> Json {
+    json!({ "ok": false, "header": { "node": "n" }, "error": { "code": code, "message": code } })
+}
+
+fn renewed(id: u64) -> Json {
+    let lease = json!({ "lease": "aa", "ttl_ms": 900, "remaining_ms": 900, "keys_count": 0 });
+    json!({ "id": id, "ok": true, "header": { "node": "n" }, "result": lease })
+}
+
+fn keep_alive() -> KeepAlive {
+    let granted: Lease = serde_json::from_value(renewed(0)["result"].clone()).unwrap();
+    KeepAlive::new(at(0), &granted, policy(false))
+}
+
+fn watches(count: usize, has_others: bool) -> Watches {
+    let request = Request::Watch(Watch::new(Selection::Prefix(String::new())));
+    Watches::new(at(0), vec![request; count], policy(has_others))
+}
+
+fn begun(from: u64) -> Json {
+    json!({ "ok": true, "header": { "node": "n" }, "result": { "from": from } })
+}
+
+fn change(revision: u64, key: &str, more: bool) -> Json {
+    let event = json!({ "type": "delete", "key": key, "revision": revision });
+    json!({ "events": [event], "revision": revision, "more": more })
+}
+
+/// The calls that a machine sends when it is idle at this time.
+fn sent(machine: &mut impl Machine, ms: u64) -> Vec<Call> {
+    machine.on_idle(at(ms)).unwrap();
+    let call = |output| if let Output::Send(call, _) = output { Some(*call) } else { None };
+    std::iter::from_fn(|| machine.output()).filter_map(call).collect()
+}
+
+/// The events that come of these lines.
+fn feed<M: Machine>(
+    machine: &mut M,
+    ms: u64,
+    lines: impl IntoIterator<Item = Json>,
+) -> Result<Vec<M::Event>, Error> {
+    lines.into_iter().try_for_each(|line| machine.on_line(at(ms), line.to_string().as_bytes()))?;
+    let event = |output| if let Output::Event(event) = output { Some(event) } else { None };
+    Ok(std::iter::from_fn(|| machine.output()).filter_map(event).collect())
+}
+
+fn from_of(calls: &[Call]) -> Vec<Option<u64>> {
+    let from = |call: &Call| if let Request::Watch(it) = &call.request { it.from } else { None };
+    calls.iter().map(from).collect()
+}
+
+/// Each delivery as its revision and its keys.
+fn keys(events: Vec<Event>) -> Vec<String> {
+    let told = |event| {
+        let Event::Changes(_, changes) = event else { return None };
+        let keys: Vec<_> = changes.events.iter().map(|event| event.key.as_str()).collect();
+        Some(format!("{} {}", changes.revision, keys.join(",")))
+    };
+    events.into_iter().filter_map(told).collect()
+}

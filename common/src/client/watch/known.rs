@@ -1,0 +1,99 @@
+//! What a watch has delivered in modes without history. On resuming it receives all current keys,
+//! and delivers only those that have changed or were deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::key::Key;
+use crate::modes::Mode;
+use crate::ops::bytes;
+use crate::ops::watching::{EventKind, WatchEvent};
+
+#[derive(Debug, Default)]
+pub(super) struct Known {
+    /// The hash of what each key holds.
+    keys: BTreeMap<Key, u64>,
+    /// The modes whose current keys have not all arrived.
+    awaited: Vec<Mode>,
+    /// The keys received since the watch resumed.
+    told: BTreeSet<Key>,
+}
+
+impl Known {
+    /// The watch begins, and hears of all keys in these modes first.
+    pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
+        (self.awaited, self.told) = (awaited, BTreeSet::new());
+    }
+
+    /// Filters the changes of a line down to the new ones. Once all current keys have arrived, adds
+    /// deletions for the missing ones.
+    pub(super) fn take(
+        &mut self,
+        events: &mut Vec<WatchEvent>,
+        (mode, more, revision): (Mode, bool, u64),
+    ) {
+        let is_awaited = self.awaited.contains(&mode);
+        events.retain(|event| {
+            if !self.awaited.is_empty() {
+                self.told.insert(event.key.clone());
+            }
+            match event.kind {
+                EventKind::Put => {
+                    let hash = hash_of(event);
+                    self.keys.insert(event.key.clone(), hash) != Some(hash) || !is_awaited
+                }
+                EventKind::Delete | EventKind::Expire => {
+                    self.keys.remove(&event.key);
+                    true
+                }
+            }
+        });
+        if more || !is_awaited {
+            return;
+        }
+        self.awaited.retain(|awaited| *awaited != mode);
+        if self.awaited.is_empty() {
+            let told = std::mem::take(&mut self.told);
+            let gone = self.keys.extract_if(.., |key, _| !told.contains(key));
+            events.extend(gone.map(|(key, _)| deleted(key, revision)));
+        }
+    }
+}
+
+fn hash_of(event: &WatchEvent) -> u64 {
+    let value = bytes::join(event.value.clone(), event.value_b64.clone()).ok().flatten();
+    value.map_or(0, |value| xxh3_64(value.as_bytes()))
+}
+
+fn deleted(key: Key, revision: u64) -> WatchEvent {
+    let (value, value_b64, previous, previous_b64) = Default::default();
+    let kind = EventKind::Delete;
+    WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, by: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(key: &str, value: &str) -> WatchEvent {
+        let key = Key::try_from(key).unwrap();
+        let value = Some(value.to_owned().into());
+        WatchEvent { kind: EventKind::Put, value, ..deleted(key, 1) }
+    }
+
+    #[test]
+    fn a_watch_that_goes_on_tells_what_is_other_than_it_has_told() {
+        let mut known = Known::default();
+        let mode = Mode::Causal;
+        known.begin(Vec::new());
+        known.take(&mut vec![put("a", "1"), put("b", "1"), put("c", "1")], (mode, false, 1));
+        known.begin(vec![mode]);
+        let mut events = vec![put("a", "1"), put("c", "2")];
+        known.take(&mut events, (mode, true, 9));
+        assert_eq!(events, [put("c", "2")]);
+        let mut events = vec![put("d", "1")];
+        known.take(&mut events, (mode, false, 9));
+        assert_eq!(events, [put("d", "1"), deleted(Key::try_from("b").unwrap(), 9)]);
+    }
+}
