@@ -198,6 +198,7 @@ bench: build ## measure a cluster of three on this machine, beside etcd if it is
 	@.ci/tools jq
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
+	cargo build --release --locked -p distdb-client --features tokio --example throughput
 	@DISTDB_BIN=$(RELEASE) tests/bench.sh
 
 bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin links, beside etcd if it is installed; 3 minutes; ONLY=link

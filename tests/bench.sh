@@ -75,6 +75,7 @@ ours() {
     case $1 in
         true) commands "$(type -P true)" && return ;;
         command) commands distdbctl --node node1 put name alice && return ;;
+        tokio | blocking) DISTDB_NODE=node1 "$DISTDB_BIN/examples/throughput" "$1" "$BENCH_SECONDS" && return ;;
         watch) flags=(--op watch --watchers "$2") ;;
         causal | broadcast) flags=(--key-prefix "$1/" --clients "$2") ;;
     esac
@@ -83,6 +84,7 @@ ours() {
 }
 
 theirs() {
+    [ "$1" != tokio ] || { ours blocking 64 && return; }
     [ -z "$BASE" ] || at_base ours "$@"
     [ ${#members[@]} -gt 0 ] || return 0
     case $1 in
@@ -129,5 +131,6 @@ row 'events to 100 watchers' watch 100
 row 'events to 1000 watchers' watch 1000
 row 'causal puts, 64 clients' causal 64
 row 'broadcast puts, 64 clients' broadcast 64
+row 'tokio client / 64 blocking' tokio
 row 'put as a command' command
 row 'true as a command' true

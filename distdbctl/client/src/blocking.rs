@@ -1,0 +1,197 @@
+//! The blocking client.
+
+mod lease;
+
+pub use lease::{Lease, LockGuard};
+
+use std::os::fd::BorrowedFd;
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use common::client::retry::Awaits;
+use common::client::watch::{CONNECT_MAX, Watches};
+use common::client::{Error, Machine};
+use common::ops::reply::{self, ReplyLine};
+use common::ops::request::{Call, Request};
+use nix::poll::{PollFd, PollFlags, poll};
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::config::{Config, Local};
+use crate::data::{Entry, Pages, Range};
+use crate::lease::Lock;
+use crate::methods::{Session, lock, methods, result};
+use crate::raw::{self, Clock, Deadline};
+use crate::watch::{Changes, Subscription, Watch};
+
+type Link = raw::Link<Local>;
+
+/// A client whose methods block.
+///
+/// It has one connection, and one request in flight. Threads may share it; a clone has a connection
+/// of its own, and so has each watch, lease and lock.
+#[derive(Debug)]
+pub struct Client {
+    link: Mutex<Link>,
+    config: Config,
+    session: Session,
+}
+
+impl Client {
+    /// Connects. It waits for a daemon that is starting, up to the timeout.
+    pub fn connect(config: impl Into<Config>) -> Result<Self, Error> {
+        let config = config.into();
+        let mut link = Link::new(Local(config.clone()), config.sockets().to_vec(), config.policy());
+        link.connect(Awaits::Known, link.deadline())?;
+        Ok(Self { link: Mutex::new(link), session: Session::new(&config), config })
+    }
+
+    methods!(;);
+
+    /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
+    /// all are of the same revision.
+    pub fn list(&self, range: impl Into<Range>) -> Result<List<'_>, Error> {
+        let mut list = List { client: self, pages: Pages::new(range.into()) };
+        list.fetch().map(|()| list)
+    }
+
+    /// Begins a watch. It sees every change that is made after this returns.
+    pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
+        let (selection, request) = watch.into_request()?;
+        let mut link = self.lasting();
+        let (begun, _) = link.run(link.attempts(Call::new(request.clone()), link.deadline()))?;
+        let watches =
+            Watches::begun(Clock::Monotonic.now(), request, &result(begun), link.policy());
+        Ok(Watcher { link, subscription: Subscription::new(watches, selection) })
+    }
+
+    /// Grants a lease, which a thread renews until it is dropped.
+    pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        lease::grant(self.lasting(), ttl)
+    }
+
+    /// Waits for a lock, and holds it until the guard is dropped.
+    pub fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
+        lease::acquire(&self.lasting(), &lock.into())
+    }
+
+    fn lasting(&self) -> Link {
+        lock(&self.link).lasting()
+    }
+
+    fn request<R: DeserializeOwned>(
+        &self,
+        mut call: Call,
+    ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
+        let mut link = lock(&self.link);
+        let is_of_session = self.session.prepare(&mut call);
+        let attempts = link.attempts(call, link.deadline());
+        let outcome = link.run(attempts);
+        if is_of_session {
+            self.session.note(&outcome);
+        }
+        outcome
+    }
+}
+
+impl Clone for Client {
+    fn clone(&self) -> Self {
+        let config = self.config.clone();
+        // With request ids of its own: a node remembers only the latest writes of each client.
+        let link = Link::new(Local(config.clone()), config.sockets().to_vec(), config.policy());
+        Self { link: Mutex::new(link), config, session: self.session.clone() }
+    }
+}
+
+/// The keys of [`Client::list`]. It ends after an error.
+#[derive(Debug)]
+pub struct List<'a> {
+    client: &'a Client,
+    pages: Pages,
+}
+
+impl List<'_> {
+    /// The revision of the state that is listed; 0 if the cluster has no raft mode.
+    pub fn revision(&self) -> u64 {
+        self.pages.revision
+    }
+
+    fn fetch(&mut self) -> Result<(), Error> {
+        while let Some(request) = self.pages.due() {
+            let page = self.client.request(Call::new(request.clone()))?;
+            self.pages.on_page(request, page)?;
+        }
+        Ok(())
+    }
+}
+
+impl Iterator for List<'_> {
+    type Item = Result<Entry, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.fetch().map(|()| self.pages.pop()).transpose()
+    }
+}
+
+/// A running watch. As an iterator it waits for each change, and ends only after an error.
+#[derive(Debug)]
+pub struct Watcher {
+    link: Link,
+    subscription: Subscription,
+}
+
+impl Watcher {
+    /// The next changes; `None` if there are none within `timeout`, or an error came before.
+    pub fn next_within(&mut self, timeout: Duration) -> Option<Result<Changes, Error>> {
+        self.next_by(Some(Deadline::after(timeout).node))
+    }
+
+    /// False if the last wait found the node down or cut off, so that changes may be delayed.
+    pub fn is_current(&self) -> bool {
+        self.subscription.is_current
+    }
+
+    fn next_by(&mut self, deadline: Option<Instant>) -> Option<Result<Changes, Error>> {
+        if self.subscription.has_failed {
+            return None;
+        }
+        let outcome = self.wait(deadline);
+        self.subscription.conclude(outcome).transpose()
+    }
+
+    fn wait(&mut self, deadline: Option<Instant>) -> Result<Option<Changes>, Error> {
+        let Self { link, subscription } = self;
+        loop {
+            if let Some(check) = subscription.check.clone() {
+                let mut other = link.another();
+                let attempts = other.attempts(Call::new(check), Deadline::after(CONNECT_MAX));
+                subscription.on_checked(other.run::<IgnoredAny>(attempts))?;
+            }
+            if let Some(event) = link.turn(&mut subscription.watches, Clock::Monotonic)? {
+                match subscription.on_event(event) {
+                    Some(changes) => return Ok(Some(changes)),
+                    None => continue,
+                }
+            }
+            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Ok(None);
+            }
+            let wake_at = subscription.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
+            wait_for([link.as_fd()], wake_at.into_iter().chain(deadline).min());
+        }
+    }
+}
+
+impl Iterator for Watcher {
+    type Item = Result<Changes, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_by(None)
+    }
+}
+
+/// Waits until a descriptor is readable, at most `until` then. It may return early.
+fn wait_for<const N: usize>(fds: [Option<BorrowedFd<'_>>; N], until: Option<Instant>) {
+    let readable = |fd| PollFd::new(fd, PollFlags::POLLIN);
+    let mut watched: Vec<_> = fds.into_iter().flatten().map(readable).collect();
+    let _ = poll(&mut watched, raw::poll_timeout(until));
+}

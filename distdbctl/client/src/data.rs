@@ -1,0 +1,232 @@
+//! Keys and values: what is asked about them, and what is answered.
+
+use std::time::Duration;
+
+use common::client::{Error, ErrorKind};
+use common::identity::LeaseId;
+use common::key::{Key, KeyError, check_prefix};
+use common::ops::bytes::{Base64Bytes, TextBytes};
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{self, Moment, Read};
+use common::ops::reply;
+use common::ops::request::{Call, OnceId, Request};
+use common::time::millis;
+use common::value::Value;
+
+/// A key and its value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    pub key: String,
+    /// Empty if only keys were asked for.
+    pub value: Vec<u8>,
+    /// The revision that created the key.
+    pub create_revision: u64,
+    /// The revision of its last write.
+    pub mod_revision: u64,
+    /// The number of writes since it was created.
+    pub version: u64,
+    /// The lease at whose end it is removed.
+    pub lease: Option<LeaseId>,
+}
+
+impl Entry {
+    /// The value, if it is UTF-8.
+    pub fn text(&self) -> Option<&str> {
+        std::str::from_utf8(&self.value).ok()
+    }
+
+    pub(crate) fn of(item: reply::Item) -> Self {
+        let reply::Item { key, value, value_b64, create_revision, mod_revision, version, lease } =
+            item;
+        let value = joined(value, value_b64).unwrap_or_default();
+        Self { key: key.to_string(), value, create_revision, mod_revision, version, lease }
+    }
+}
+
+/// A write with options, for `Client::write`. A condition that does not hold fails it with
+/// [`ErrorCode::ConditionFailed`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Put(Result<(keys::Put, Option<OnceId>), Error>);
+
+impl Put {
+    /// Stores `value` under `key`.
+    pub fn new(key: &str, value: impl AsRef<[u8]>) -> Self {
+        let put = |key| Ok((keys::Put::new(key, to_value(value.as_ref())?), None));
+        Self(to_key(key).and_then(put))
+    }
+
+    /// Only if the key does not exist.
+    pub fn if_absent(self) -> Self {
+        self.with(|put| put.conditions.if_absent = true)
+    }
+
+    /// Only if the key was last written at this revision; 0 if it must not exist.
+    pub fn if_revision(self, mod_revision: u64) -> Self {
+        self.with(|put| put.conditions.if_revision = Some(mod_revision))
+    }
+
+    /// Only if nobody has got the lock after the holder of this token.
+    pub fn fence(self, token: u64) -> Self {
+        self.with(|put| put.conditions.fence = Some(token))
+    }
+
+    /// Removes the key at the end of this lease.
+    pub fn lease(self, lease: LeaseId) -> Self {
+        self.with(|put| put.lease = Some(lease))
+    }
+
+    /// Removes the key after this time.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        self.with(|put| put.ttl_ms = Some(millis(ttl)))
+    }
+
+    /// Returns the value that is replaced.
+    pub fn previous(self) -> Self {
+        self.with(|put| put.previous = true)
+    }
+
+    /// An idempotency key of 1 to 256 bytes: a repeat by any client within 24 hours is not applied.
+    pub fn once(self, id: &str) -> Self {
+        let wrong = || invalid(ErrorCode::BadRequest, "an idempotency key has 1 to 256 bytes");
+        Self(self.0.and_then(|(put, _)| Ok((put, Some(OnceId::new(id.into()).ok_or_else(wrong)?)))))
+    }
+
+    fn with(mut self, change: impl FnOnce(&mut keys::Put)) -> Self {
+        if let Ok((put, _)) = &mut self.0 {
+            change(put);
+        }
+        self
+    }
+
+    pub(crate) fn into_call(self) -> Result<Call, Error> {
+        self.0.map(|(put, once)| Call { once, ..Call::new(Request::Put(put)) })
+    }
+}
+
+/// The result of a [`Put`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Written {
+    pub revision: u64,
+    /// The value that was replaced, if it was asked for and there was one.
+    pub previous: Option<Vec<u8>>,
+}
+
+impl Written {
+    pub(crate) fn of(written: reply::Written) -> Self {
+        let previous = joined(written.previous, written.previous_b64);
+        Self { revision: written.revision, previous }
+    }
+}
+
+/// The keys to list. A string converts into the range of its prefix.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Range(keys::Range);
+
+impl Range {
+    /// All keys that begin with `prefix`.
+    pub fn prefix(prefix: &str) -> Self {
+        Self(keys::Range { prefix: prefix.to_owned(), ..keys::Range::new() })
+    }
+
+    /// All keys from `start` up to, but not including, `end`.
+    pub fn between(start: &str, end: &str) -> Self {
+        let (start, end) = (Some(start.to_owned()), Some(end.to_owned()));
+        Self(keys::Range { start, end, ..keys::Range::new() })
+    }
+
+    /// At most so many; 0 means all.
+    pub fn limit(self, limit: u64) -> Self {
+        Self(keys::Range { limit: Some(limit).filter(|it| *it > 0), ..self.0 })
+    }
+
+    /// Leaves out the values.
+    pub fn keys_only(self) -> Self {
+        Self(keys::Range { keys_only: true, ..self.0 })
+    }
+
+    /// Reads the state after this revision.
+    pub fn at(self, revision: u64) -> Self {
+        Self(keys::Range { at: Some(Moment::Revision(revision)), ..self.0 })
+    }
+
+    /// Reads the node's own state, which works without a quorum but may be old.
+    pub fn stale(self) -> Self {
+        Self(keys::Range { read: Some(Read::Stale), ..self.0 })
+    }
+}
+
+impl<S: AsRef<str>> From<S> for Range {
+    fn from(prefix: S) -> Self {
+        Self::prefix(prefix.as_ref())
+    }
+}
+
+/// A list that is read page by page.
+#[derive(Debug)]
+pub(crate) struct Pages {
+    /// The request for the next page, if there is one.
+    next: Option<Request>,
+    /// What is left of the last one.
+    items: std::vec::IntoIter<reply::Item>,
+    pub(crate) revision: u64,
+}
+
+impl Pages {
+    pub(crate) fn new(range: Range) -> Self {
+        let revision = if let Some(Moment::Revision(at)) = range.0.at { at } else { 0 };
+        Self { next: Some(Request::List(range.0)), items: Vec::new().into_iter(), revision }
+    }
+
+    /// The request for the next page, if the last one is used up. It is the last unless
+    /// [`Pages::on_page`] follows.
+    pub(crate) fn due(&mut self) -> Option<Request> {
+        self.next.take_if(|_| self.items.len() == 0)
+    }
+
+    pub(crate) fn on_page(
+        &mut self,
+        mut request: Request,
+        (reply, line): (reply::ReplyLine<reply::List>, Vec<u8>),
+    ) -> Result<(), Error> {
+        if self.revision == 0 {
+            self.revision = reply.header.term.and(reply.header.revision).unwrap_or(0);
+        }
+        self.items = reply.result.map(|page| page.items).unwrap_or_default().into_iter();
+        self.next = common::client::pages::go_on(&mut request, &line)?.then_some(request);
+        Ok(())
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<Entry> {
+        self.items.next().map(Entry::of)
+    }
+}
+
+pub(crate) fn joined(text: Option<TextBytes>, base64: Option<Base64Bytes>) -> Option<Vec<u8>> {
+    let text = text.map(|text| text.as_str().as_bytes().to_vec());
+    text.or_else(|| base64.map(|bytes| bytes.as_bytes().to_vec()))
+}
+
+pub(crate) fn to_key(key: &str) -> Result<Key, Error> {
+    Key::try_from(key).map_err(|error| bad_key(&error))
+}
+
+pub(crate) fn to_prefix(prefix: &str) -> Result<String, Error> {
+    check_prefix(prefix).map(|()| prefix.to_owned()).map_err(|error| bad_key(&error))
+}
+
+pub(crate) fn to_value(value: &[u8]) -> Result<Value, Error> {
+    Value::try_from(value.to_vec()).map_err(|error| invalid(ErrorCode::TooLarge, error))
+}
+
+fn bad_key(error: &KeyError) -> Error {
+    let is_long = matches!(error, KeyError::TooLong(_));
+    invalid(if is_long { ErrorCode::TooLarge } else { ErrorCode::BadRequest }, error)
+}
+
+pub(crate) fn invalid(code: ErrorCode, why: impl ToString) -> Error {
+    Error::new(ErrorKind::Node(code), why.to_string())
+}

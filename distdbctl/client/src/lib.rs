@@ -1,0 +1,71 @@
+//! The client library of distdb, a replicated key-value store. It talks to `distdbd` over the Unix
+//! socket of a node on the same machine.
+//!
+//! ```no_run
+//! use distdb_client::{Client, Config, Put, Watch};
+//!
+//! # fn main() -> Result<(), distdb_client::Error> {
+//! let client = Client::connect(Config::from_env()?)?; // or a socket's path
+//! let revision = client.put("config/color", "blue")?;
+//! if let Some(entry) = client.get("config/color")? {
+//!     println!("{} is {:?}", entry.key, entry.text());
+//! }
+//!
+//! let lock = client.lock("deploy")?; // renewed in the background
+//! client.write(Put::new("config/color", "green").fence(lock.token()))?;
+//! lock.unlock()?;
+//!
+//! for changes in client.watch(Watch::prefix("config/").from(revision + 1))? {
+//!     for event in changes?.events {
+//!         println!("{:?} {} at revision {}", event.kind, event.key, event.revision);
+//!     }
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! [`Client`] blocks, and needs no runtime. The feature `tokio` adds `tokio::Client`, which has the
+//! same methods and keeps many requests in flight on one connection.
+//!
+//! # When nodes fail
+//!
+//! - A request is retried until its timeout, through an election or a restart of the daemon, and at
+//!   the next socket if [`Config`] has several. A repeated write is applied only once.
+//! - If a write fails, [`Error::applied`] says whether it took effect: `No`, `Yes` or `Unknown`.
+//! - A watch resumes by itself, without a gap and without a duplicate. It fails if the changes that
+//!   it has missed were compacted.
+//! - A [`Lease`] and a [`LockGuard`] renew themselves. They report their loss before the cluster
+//!   can give the lock to another client.
+//!
+//! Transactions, conditions, leases and locks need keys in raft mode, which is the default.
+//!
+//! # Other operations
+//!
+//! [`Client::call`] sends any operation of the [`protocol`], and returns its answer's type.
+
+mod blocking;
+mod config;
+mod data;
+mod lease;
+mod methods;
+#[doc(hidden)]
+pub mod raw;
+#[cfg(feature = "tokio")]
+pub mod tokio;
+mod txn;
+mod watch;
+
+pub use blocking::{Client, Lease, List, LockGuard, Watcher};
+pub use common::client::{Error, ErrorKind};
+pub use common::identity::LeaseId;
+/// The requests and answers of the control protocol, for [`Client::call`].
+pub use common::ops as protocol;
+pub use common::ops::compare::Relation;
+pub use common::ops::failure::{Applied, ErrorCode};
+pub use common::ops::request::op;
+pub use common::ops::watching::EventKind;
+pub use config::Config;
+pub use data::{Entry, Put, Range, Written};
+pub use lease::Lock;
+pub use txn::{Compare, Op, OpResult, Txn, TxnResult};
+pub use watch::{Changes, Event, Watch};

@@ -1,0 +1,116 @@
+//! The methods that are one request, written once for both clients.
+
+use common::client::Error;
+use common::client::session::{self, Seen};
+use common::ops::failure::ErrorCode;
+use common::ops::reply::ReplyLine;
+use common::ops::request::{Call, Request};
+
+use crate::data::invalid;
+
+/// Defines them in an `impl` that has `request`. The arguments are `async` and `.await`, or nothing.
+macro_rules! methods {
+    ($($async:ident)?; $($await:tt)*) => {
+        /// Reads a key. In raft mode it sees every write that was confirmed before it began.
+        pub $($async)? fn get(&self, key: &str) -> Result<Option<crate::Entry>, Error> {
+            let got: reply::Get = self.ask(crate::Op::get(key).into_request()?)$($await)*?;
+            Ok(got.item.map(crate::Entry::of))
+        }
+
+        /// Stores a value. Returns the revision of the write.
+        pub $($async)? fn put(&self, key: &str, value: impl AsRef<[u8]>) -> Result<u64, Error> {
+            Ok(self.write(crate::Put::new(key, value))$($await)*?.revision)
+        }
+
+        /// Stores a value, with conditions or a lease.
+        pub $($async)? fn write(&self, put: crate::Put) -> Result<crate::Written, Error> {
+            let (reply, _) = self.request(put.into_call()?)$($await)*?;
+            Ok(crate::Written::of(crate::methods::result(reply)))
+        }
+
+        /// Removes a key. Returns whether it existed.
+        pub $($async)? fn delete(&self, key: &str) -> Result<bool, Error> {
+            let done: reply::Delete = self.ask(crate::Op::delete(key).into_request()?)$($await)*?;
+            Ok(done.deleted > 0)
+        }
+
+        /// Removes all keys with a prefix. Returns their number.
+        pub $($async)? fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
+            let request = crate::Op::delete_prefix(prefix).into_request()?;
+            Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted)
+        }
+
+        /// Adds to a number, which starts at 0. Returns the sum.
+        pub $($async)? fn incr(&self, key: &str, delta: i64) -> Result<i64, Error> {
+            let request = crate::Op::incr(key, delta).into_request()?;
+            Ok(self.ask::<reply::Count>(request)$($await)*?.value)
+        }
+
+        /// Applies a transaction.
+        pub $($async)? fn txn(&self, txn: crate::Txn) -> Result<crate::TxnResult, Error> {
+            Ok(crate::TxnResult::of(self.ask(txn.into_request()?)$($await)*?))
+        }
+
+        /// The value of the leader of an election, if there is one. For a lock it may be empty.
+        pub $($async)? fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+            let asked = common::ops::locks::Leader::new(crate::data::to_key(name)?);
+            let holder = self.call::<crate::op::Leader>(asked)$($await)*?;
+            let value = crate::data::joined(holder.value, holder.value_b64);
+            Ok(holder.found.then(|| value.unwrap_or_default()))
+        }
+
+        /// Sends any operation of the protocol except `watch`, with the same retries as the other
+        /// methods: `client.call::<op::Status>(())`.
+        pub $($async)? fn call<O: common::ops::request::Operation>(
+            &self,
+            arguments: O::Arguments,
+        ) -> Result<O::Answer, Error> {
+            self.ask(crate::methods::single(O::request(arguments))?)$($await)*
+        }
+
+        $($async)? fn ask<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
+            Ok(crate::methods::result(self.request(Call::new(request))$($await)*?.0))
+        }
+    };
+}
+pub(crate) use methods;
+
+pub(crate) fn result<R>(reply: ReplyLine<R>) -> R {
+    reply.result.expect("a success has a result")
+}
+
+/// Refuses a request that is answered by a stream of lines.
+pub(crate) fn single(request: Request) -> Result<Request, Error> {
+    if request.is_watch() {
+        return Err(invalid(ErrorCode::BadRequest, "use Client::watch to begin a watch"));
+    }
+    Ok(request)
+}
+
+/// The session of a client and its clones, if it has one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Session(Option<std::sync::Arc<std::sync::Mutex<Seen>>>);
+
+impl Session {
+    pub(crate) fn new(config: &crate::Config) -> Self {
+        Self(config.has_session.then(Default::default))
+    }
+
+    /// Adds what the session has seen to a call. Returns whether its answer matters to the session.
+    pub(crate) fn prepare(&self, call: &mut Call) -> bool {
+        let seen = self.0.as_ref().filter(|_| session::concerns(&mut call.request));
+        seen.inspect(|seen| lock(seen).tell(&mut call.request)).is_some()
+    }
+
+    pub(crate) fn note<R>(&self, outcome: &Result<(ReplyLine<R>, Vec<u8>), Error>) {
+        let seen = outcome.as_ref().map_or_else(Seen::by, |(_, line)| Seen::of(line));
+        if let (Some(all), Ok(seen)) = (&self.0, seen) {
+            lock(all).merge(&seen);
+        }
+    }
+}
+
+/// No update of these values can be left half done, so a panic of another thread does no harm.
+pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

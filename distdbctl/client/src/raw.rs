@@ -1,0 +1,26 @@
+//! The layers below the clients, for distdb's own programs: sockets, lines and clocks. They are no
+//! part of the stable interface.
+
+mod clock;
+mod connection;
+pub mod discovery;
+mod link;
+mod socket;
+
+pub use clock::{Clock, Deadline, poll_timeout};
+pub use connection::{Channel, Connection, Lost};
+pub use link::{Link, Transport};
+pub(crate) use link::{open_any, pauses};
+pub use socket::{OpenError, open};
+
+use common::client::retry::RequestIds;
+
+/// The request ids of a new client.
+pub fn request_ids() -> RequestIds {
+    RequestIds::new(u128::from(random()) << 64 | u128::from(random()))
+}
+
+/// A random number.
+pub fn random() -> u64 {
+    getrandom::u64().expect("Linux has a source of randomness")
+}

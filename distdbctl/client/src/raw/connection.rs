@@ -1,0 +1,213 @@
+//! One connection to a node's control socket: lines go out, lines come in, and nothing waits
+//! longer than it is told.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use common::client::{Error, ErrorKind};
+use common::ops::failure::{Applied, ErrorCode};
+use common::ops::request::Call;
+use common::sizes::ANSWER_BYTES_MAX;
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, poll};
+
+use crate::raw::clock::poll_timeout;
+
+/// Why no line came.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lost {
+    /// Not in time.
+    TimedOut,
+    /// The node closed the connection, or died.
+    Closed,
+    /// The line has more than so many bytes.
+    Endless(usize),
+    /// The descriptor of [`Connection::interrupt_by`] became readable first.
+    Interrupted,
+}
+
+impl Lost {
+    /// The error for a request to `path` that got no answer. `timeout` is for the message.
+    pub fn error(self, path: &Path, timeout: Duration) -> Error {
+        let path = path.display();
+        let (kind, message) = match self {
+            Self::TimedOut => {
+                let timeout = humantime::format_duration(timeout);
+                let message = format!("no answer from {path} within {timeout}");
+                (ErrorKind::Node(ErrorCode::Timeout), message)
+            }
+            Self::Closed => {
+                (ErrorKind::Disconnected, format!("{path} closed the connection without an answer"))
+            }
+            Self::Endless(limit) => {
+                (ErrorKind::Protocol, format!("{path} sent a line of more than {limit} bytes"))
+            }
+            Self::Interrupted => {
+                (ErrorKind::Interrupted, format!("interrupted before {path} answered"))
+            }
+        };
+        Error::new(kind, message)
+    }
+}
+
+/// A way to exchange lines with a node: a [`Connection`], or something built around one.
+pub trait Channel {
+    /// The connection that carries the lines.
+    fn connection(&self) -> &Connection;
+
+    /// Sends a line with its newline. On failure, tells also whether the node may have got it.
+    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)>;
+
+    /// The next line without its newline, if all of it is there.
+    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost>;
+
+    /// Sends a call.
+    fn send_call(&mut self, call: &Call, deadline: Instant) -> Result<(), (Lost, Applied)> {
+        self.send(&call.to_line(), deadline)
+    }
+
+    /// The next line. `None` waits as long as it takes.
+    fn receive(&mut self, deadline: Option<Instant>) -> Result<Vec<u8>, Lost> {
+        loop {
+            if let Some(line) = self.receive_ready()? {
+                return Ok(line);
+            }
+            self.connection().wait(PollFlags::POLLIN, deadline)?;
+        }
+    }
+
+    /// The error for a request that got no answer.
+    fn error(&self, lost: Lost, timeout: Duration) -> Error {
+        lost.error(self.connection().path(), timeout)
+    }
+}
+
+/// A connection, and the line of which a part may have come.
+#[derive(Debug)]
+pub struct Connection {
+    path: PathBuf,
+    stream: BufReader<UnixStream>,
+    line: Vec<u8>,
+    line_bytes_max: usize,
+    interrupt: Option<OwnedFd>,
+}
+
+impl Connection {
+    /// The longest line of a node, with room to spare for what stands around an answer.
+    pub const LINE_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
+
+    /// The size of the read buffer.
+    pub const READ_BYTES: usize = 64 * 1024;
+
+    /// `stream` must not block. `path` names it in errors.
+    pub fn new(stream: UnixStream, path: &Path) -> Self {
+        let stream = BufReader::with_capacity(Self::READ_BYTES, stream);
+        let line_bytes_max = Self::LINE_BYTES_MAX;
+        Self { path: path.to_owned(), stream, line: Vec::new(), line_bytes_max, interrupt: None }
+    }
+
+    /// Its name in errors.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The socket.
+    pub fn stream(&self) -> &UnixStream {
+        self.stream.get_ref()
+    }
+
+    /// The socket, without what was read ahead.
+    pub fn into_stream(self) -> UnixStream {
+        self.stream.into_inner()
+    }
+
+    /// Whether a part of what comes next has been read already.
+    pub fn has_buffered(&self) -> bool {
+        !self.stream.buffer().is_empty()
+    }
+
+    /// How much has come of a line that is not complete.
+    pub fn partial_bytes(&self) -> usize {
+        self.line.len()
+    }
+
+    /// Accepts lines of up to 4 GiB, for a daemon that does not split long answers.
+    pub fn accept_long_lines(&mut self) {
+        self.line_bytes_max = u32::MAX as usize;
+    }
+
+    /// Ends every wait as soon as `fd` is readable.
+    pub fn interrupt_by(&mut self, fd: OwnedFd) {
+        self.interrupt = Some(fd);
+    }
+
+    /// Waits until the socket can be read or written.
+    fn wait(&self, wanted: PollFlags, deadline: Option<Instant>) -> Result<(), Lost> {
+        let mut watched = vec![PollFd::new(self.as_fd(), wanted)];
+        watched.extend(self.interrupt.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
+        loop {
+            return match poll(&mut watched, poll_timeout(deadline)) {
+                Ok(0) => Err(Lost::TimedOut),
+                Err(Errno::EINTR) => continue,
+                Err(_) => Err(Lost::Closed),
+                Ok(_) if watched[1..].iter().any(|it| it.any() == Some(true)) => {
+                    Err(Lost::Interrupted)
+                }
+                Ok(_) => Ok(()),
+            };
+        }
+    }
+}
+
+impl AsFd for Connection {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream().as_fd()
+    }
+}
+
+impl Channel for Connection {
+    fn connection(&self) -> &Connection {
+        self
+    }
+
+    fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)> {
+        let mut sent = 0;
+        while sent < line.len() {
+            let outcome = match self.stream().write(&line[sent..]) {
+                Ok(written) => {
+                    sent += written;
+                    Ok(())
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    self.wait(PollFlags::POLLOUT, Some(deadline))
+                }
+                Err(_) => Err(Lost::Closed),
+            };
+            if let Err(lost) = outcome {
+                // The node takes a last line without its newline, but no line without its end.
+                let is_complete = sent + 1 >= line.len();
+                return Err((lost, if is_complete { Applied::Unknown } else { Applied::No }));
+            }
+        }
+        Ok(())
+    }
+
+    fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Lost> {
+        let limit = (self.line_bytes_max - self.line.len()) as u64;
+        match self.stream.by_ref().take(limit).read_until(b'\n', &mut self.line) {
+            Ok(_) if self.line.last() == Some(&b'\n') => {
+                self.line.pop();
+                Ok(Some(std::mem::take(&mut self.line)))
+            }
+            Ok(_) if self.line.len() >= self.line_bytes_max => {
+                Err(Lost::Endless(self.line_bytes_max))
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+            Ok(_) | Err(_) => Err(Lost::Closed),
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! The blocking driver of `common::client`: it talks to one node at a time, and moves to the next
+//! when that one fails.
+
+use std::os::fd::{AsFd, BorrowedFd};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use common::client::retry::{Attempts, Awaits, RequestIds, Step};
+use common::client::{Error, ErrorKind, Machine, Output, Policy};
+use common::ops::failure::{Applied, ErrorCode};
+use common::ops::reply::ReplyLine;
+use common::ops::request::Call;
+use serde::de::DeserializeOwned;
+
+use crate::raw::clock::{Clock, Deadline};
+use crate::raw::connection::{Channel, Lost};
+use crate::raw::request_ids;
+
+/// After waiting this long for a daemon, the transport is told: the name may be wrong.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+
+/// How a [`Link`] reaches nodes.
+pub trait Transport: Clone {
+    type Channel: Channel + std::fmt::Debug;
+
+    /// The sockets of the nodes; one at least.
+    fn sockets(&self) -> Result<Vec<PathBuf>, Error>;
+
+    /// Connects to one of them.
+    fn open(&self, socket: &Path, deadline: Instant) -> Result<Self::Channel, Error>;
+
+    /// Waits between two attempts. An error ends the request.
+    fn pause(&self, duration: Duration) -> Result<(), Error> {
+        std::thread::sleep(duration);
+        Ok(())
+    }
+
+    /// No daemon has answered for a while.
+    fn on_absent(&self, _error: &Error) {}
+}
+
+/// Asks one node at a time.
+#[derive(Debug)]
+pub struct Link<T: Transport> {
+    transport: T,
+    policy: Policy,
+    /// Empty until the transport has found some.
+    sockets: Vec<PathBuf>,
+    /// The index of the socket in use, or of the next to try.
+    at: usize,
+    channel: Option<T::Channel>,
+    /// Whether the last request was applied, should no answer come.
+    applied: Applied,
+    /// Shared with [`Link::another`]: nodes remember each client for minutes.
+    ids: Arc<Mutex<RequestIds>>,
+}
+
+impl<T: Transport> Link<T> {
+    /// Connects when it is first used. Without `sockets`, it asks the transport for them then.
+    pub fn new(transport: T, sockets: Vec<PathBuf>, mut policy: Policy) -> Self {
+        policy.has_others = sockets.len() > 1;
+        let ids = Arc::new(Mutex::new(request_ids()));
+        Self { transport, policy, sockets, at: 0, channel: None, applied: Applied::No, ids }
+    }
+
+    /// A second link of the same client, which starts with this one's current node.
+    #[must_use]
+    pub fn another(&self) -> Self {
+        let (transport, sockets, ids) =
+            (self.transport.clone(), self.sockets.clone(), Arc::clone(&self.ids));
+        let (policy, at) = (self.policy(), self.at);
+        Self { transport, policy, sockets, at, channel: None, applied: Applied::No, ids }
+    }
+
+    /// The same for requests that can be repeated without harm: see [`Policy::is_lasting`].
+    #[must_use]
+    pub fn lasting(&self) -> Self {
+        let mut link = self.another();
+        link.policy.is_lasting = true;
+        link
+    }
+
+    /// Its settings.
+    pub fn policy(&self) -> Policy {
+        self.policy
+    }
+
+    /// The index of the socket in use.
+    pub fn node(&self) -> usize {
+        self.at
+    }
+
+    /// The deadline for a request that is sent now.
+    pub fn deadline(&self) -> Deadline {
+        Deadline::after(self.policy.timeout)
+    }
+
+    /// Begins a request.
+    pub fn attempts(&self, call: Call, deadline: Deadline) -> Attempts {
+        let (now, policy) = (Clock::Monotonic.now(), self.policy);
+        Attempts::new(now, call, now + deadline.remaining(), policy, &mut self.ids())
+    }
+
+    /// Sends a request, and retries until the deadline if that is safe and may help. Returns the
+    /// answer, and its line.
+    pub fn run<R: DeserializeOwned>(
+        &mut self,
+        mut attempts: Attempts,
+    ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
+        loop {
+            let (step, line) = match self.exchange(&mut attempts) {
+                Ok(line) => {
+                    (attempts.on_line(Clock::Monotonic.now(), &line, &mut self.ids()), line)
+                }
+                Err(error) => {
+                    (attempts.on_error(Clock::Monotonic.now(), error, &mut self.ids()), Vec::new())
+                }
+            };
+            match step {
+                Step::Done(reply) => return Ok((reply, line)),
+                Step::Continue => {}
+                Step::Retry(pause) => {
+                    self.leave();
+                    if self.policy.is_lasting {
+                        std::thread::sleep(pause); // A lock is released, whatever is pressed.
+                    } else {
+                        self.transport.pause(pause).map_err(|error| attempts.conclusion(error))?;
+                    }
+                }
+                Step::Failed(error) => {
+                    if !is_about_data(&error) {
+                        self.leave();
+                    }
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    fn exchange(&mut self, attempts: &mut Attempts) -> Result<Vec<u8>, Error> {
+        let clock = Clock::Monotonic;
+        self.connect(attempts.awaits(), Deadline { node: clock.instant(attempts.deadline()) })?;
+        let (call, due) = attempts.next_call(clock.now(), None);
+        let deadline = Deadline { node: clock.instant(due) };
+        self.send(call, deadline)?;
+        self.receive(deadline)
+    }
+
+    /// Lets a machine do all that it can without waiting. Returns its next event.
+    pub fn turn<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        clock: Clock,
+    ) -> Result<Option<M::Event>, Error> {
+        let mut is_idle = false;
+        loop {
+            let outcome = match machine.output() {
+                Some(Output::Event(event)) => return Ok(Some(event)),
+                Some(Output::Send(call, within)) => self.send(&call, Deadline::after(within)),
+                Some(Output::Disconnect) => {
+                    self.leave();
+                    Ok(())
+                }
+                None if is_idle => return Ok(None),
+                None => match self.receive_ready() {
+                    Ok(Some(line)) => Ok(machine.on_line(clock.now(), &line)?),
+                    Ok(None) => {
+                        machine.on_idle(clock.now())?;
+                        is_idle = true;
+                        continue;
+                    }
+                    Err(error) => Err(error),
+                },
+            };
+            is_idle = false;
+            if let Err(error) = outcome {
+                machine.on_error(clock.now(), error)?;
+            }
+        }
+    }
+
+    /// Connects, unless it is connected.
+    pub fn connect(
+        &mut self,
+        awaits: Awaits,
+        deadline: Deadline,
+    ) -> Result<&mut T::Channel, Error> {
+        let (mut pauses, mut tell_at) = (pauses(), Some(Instant::now() + SILENCE_MAX));
+        while self.channel.is_none() {
+            match self.open(deadline) {
+                Ok(channel) => self.channel = Some(channel),
+                Err(error) => {
+                    let pause = pauses.next().filter(|pause| *pause < deadline.remaining());
+                    let Some(pause) = pause.filter(|_| awaits.is_worth_it(&error)) else {
+                        return Err(error);
+                    };
+                    if tell_at.take_if(|at| Instant::now() >= *at).is_some() {
+                        self.transport.on_absent(&error);
+                    }
+                    self.transport.pause(pause)?;
+                }
+            }
+        }
+        Ok(self.channel.as_mut().expect("it is connected"))
+    }
+
+    fn open(&mut self, deadline: Deadline) -> Result<T::Channel, Error> {
+        if self.sockets.is_empty() {
+            self.sockets = self.transport.sockets()?;
+        }
+        open_any(&self.sockets, &mut self.at, |socket| self.transport.open(socket, deadline.ours()))
+    }
+
+    /// Sends a call whose answer is fetched later.
+    pub fn send(&mut self, call: &Call, deadline: Deadline) -> Result<(), Error> {
+        let outcome = self.connect(Awaits::Nobody, deadline)?.send_call(call, deadline.ours());
+        self.on_sent(outcome, call.request.may_change() && !self.policy.is_lasting)
+    }
+
+    /// Sends a line as it is.
+    pub fn send_line(
+        &mut self,
+        line: &[u8],
+        may_change: bool,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let outcome = self.connect(Awaits::Nobody, deadline)?.send(line, deadline.ours());
+        self.on_sent(outcome, may_change)
+    }
+
+    fn on_sent(
+        &mut self,
+        sent: Result<(), (Lost, Applied)>,
+        may_change: bool,
+    ) -> Result<(), Error> {
+        let applied = sent.map_or_else(|(_, applied)| applied, |()| Applied::Unknown);
+        self.applied = if may_change { applied } else { Applied::No };
+        match sent {
+            // A node that turns clients away says why before it closes the connection.
+            Ok(()) | Err((Lost::Closed, _)) => Ok(()),
+            Err((lost, _)) => Err(self.lose(lost)),
+        }
+    }
+
+    /// The next line.
+    pub fn receive(&mut self, deadline: Deadline) -> Result<Vec<u8>, Error> {
+        let line = self.connect(Awaits::Nobody, deadline)?.receive(Some(deadline.ours()));
+        line.map_err(|lost| self.lose(lost))
+    }
+
+    /// The next line, if it is there.
+    pub fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let Some(channel) = &mut self.channel else { return Ok(None) };
+        channel.receive_ready().map_err(|lost| self.lose(lost))
+    }
+
+    /// Gives up a connection that has failed: a late answer must not be taken for the next one's.
+    pub fn lose(&mut self, lost: Lost) -> Error {
+        let channel = self.channel.take().expect("it was connected");
+        channel.error(lost, self.policy.timeout).with_applied(self.applied)
+    }
+
+    /// Readable once something has come; `None` without a connection.
+    pub fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        self.channel.as_ref().map(|channel| channel.connection().as_fd())
+    }
+
+    /// Gives the connection up. The next one is to another node, if there is one.
+    pub fn leave(&mut self) {
+        self.channel = None;
+        self.at = (self.at + 1) % self.sockets.len().max(1);
+    }
+
+    fn ids(&self) -> MutexGuard<'_, RequestIds> {
+        self.ids.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether every node would have given this answer, and the connection is as good as before.
+fn is_about_data(error: &Error) -> bool {
+    use ErrorCode::{Busy, Compacted, ConditionFailed, Conflict, LeaseLost, NotFound};
+    matches!(
+        error.code(),
+        Some(NotFound | ConditionFailed | Busy | Conflict | LeaseLost | Compacted)
+    )
+}
+
+/// The pauses between attempts to connect.
+pub(crate) fn pauses() -> impl Iterator<Item = Duration> {
+    std::iter::successors(Some(10), |ms| Some(100.min(ms * 2))).map(Duration::from_millis)
+}
+
+/// Connects to the first socket that has a daemon, starting `at` that index.
+pub(crate) fn open_any<C>(
+    sockets: &[PathBuf],
+    at: &mut usize,
+    open: impl Fn(&Path) -> Result<C, Error>,
+) -> Result<C, Error> {
+    let mut absent = None;
+    for _ in sockets {
+        match open(&sockets[*at]) {
+            Err(error) if Awaits::Anyone.is_worth_it(&error) => {
+                *at = (*at + 1) % sockets.len();
+                // One that may come back says more than a name that nobody knows.
+                let is_known = Awaits::Known.is_worth_it(&error);
+                absent = Some(absent.filter(|_| !is_known).unwrap_or(error));
+            }
+            outcome => return outcome,
+        }
+    }
+    Err(absent.unwrap_or_else(|| Error::new(ErrorKind::Configuration, "no socket was given")))
+}

@@ -1,0 +1,216 @@
+//! The asynchronous client, for the tokio runtime.
+//!
+//! ```no_run
+//! use distdb_client::tokio::Client;
+//!
+//! # async fn example() -> Result<(), distdb_client::Error> {
+//! let client = Client::connect("/run/distdb/node1/control.sock").await?;
+//! let (a, b) = tokio::join!(client.put("a", "1"), client.put("b", "2"));
+//! println!("revisions {} and {}", a?, b?);
+//! # Ok(())
+//! # }
+//! ```
+
+mod lease;
+mod link;
+mod multiplexer;
+mod pool;
+
+pub use lease::{Lease, LockGuard};
+#[doc(hidden)]
+pub use link::{Lines, Link};
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::client::retry::Awaits;
+use common::client::watch::{self, CONNECT_MAX, Watches};
+use common::client::{Error, Policy};
+use common::ops::failure::ErrorCode;
+use common::ops::reply::{self, ReplyLine};
+use common::ops::request::{Call, Request};
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use crate::config::Config;
+use crate::data::{Entry, Pages, Range, invalid};
+use crate::lease::Lock;
+use crate::methods::{Session, methods};
+use crate::raw::{Clock, Deadline};
+use crate::tokio::pool::Pool;
+use crate::watch::{Changes, Subscription, Watch};
+
+/// A client whose clones share one connection, with up to 1,000 requests in flight. Each watch,
+/// lease and lock has a connection of its own.
+///
+/// Requests that are in flight together take effect in any order. A write whose future is dropped
+/// may still take effect.
+#[derive(Debug, Clone)]
+pub struct Client {
+    pool: Arc<Pool>,
+    policy: Policy,
+    session: Session,
+}
+
+impl Client {
+    /// Connects. It waits for a daemon that is starting, up to the timeout.
+    pub async fn connect(config: impl Into<Config>) -> Result<Self, Error> {
+        let client = Self::new(config);
+        client.pool.connect(Awaits::Known, Deadline::after(client.policy.timeout)).await?;
+        Ok(client)
+    }
+
+    /// A client that connects when it is first used.
+    pub fn new(config: impl Into<Config>) -> Self {
+        let config = config.into();
+        let (policy, session) = (config.policy(), Session::new(&config));
+        Self { pool: Arc::new(Pool::new(config)), policy, session }
+    }
+
+    /// A clone whose requests have this timeout.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        let mut client = self.clone();
+        client.policy.timeout = timeout.max(Duration::from_millis(1));
+        client
+    }
+
+    methods!(async; .await);
+
+    /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
+    /// all are of the same revision.
+    pub async fn list(&self, range: impl Into<Range>) -> Result<List, Error> {
+        let mut list = List { client: self.clone(), pages: Pages::new(range.into()), asked: None };
+        list.fetch().await.map(|()| list)
+    }
+
+    /// Begins a watch. It sees every change that is made after this returns.
+    pub async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
+        let (selection, request) = watch.into_request()?;
+        let mut watches = Watches::new(Clock::Monotonic.now(), vec![request], self.policy);
+        let (mut link, deadline) = (self.link(), Deadline::after(self.policy.timeout));
+        let mut last =
+            invalid(ErrorCode::Timeout, "the node did not confirm the start of the watch");
+        while !watches.is_running() {
+            let event = link.next(&mut watches, Clock::Monotonic);
+            match ::tokio::time::timeout_at(deadline.ours().into(), event).await {
+                Ok(event) => {
+                    if let watch::Event::Interrupted(error) = event? {
+                        last = error;
+                    }
+                }
+                Err(_) => return Err(last),
+            }
+        }
+        let (client, subscription) = (self.clone(), Subscription::new(watches, selection));
+        Ok(Watcher { client, link, subscription })
+    }
+
+    /// Grants a lease, which a task renews until it is dropped.
+    pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        lease::grant(self, ttl).await
+    }
+
+    /// Waits for a lock, and holds it until the guard is dropped. Dropping the future withdraws the
+    /// claim.
+    pub async fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
+        lease::acquire(self, &lock.into()).await
+    }
+
+    /// A connection of its own, to the current node at first.
+    #[doc(hidden)]
+    pub fn link(&self) -> Link {
+        self.pool.link()
+    }
+
+    /// Sends a call, with retries. Returns the answer with its header, and its line.
+    #[doc(hidden)]
+    pub async fn request<R: DeserializeOwned>(
+        &self,
+        mut call: Call,
+    ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
+        let is_of_session = self.session.prepare(&mut call);
+        let outcome = self.pool.run(call, self.policy).await;
+        if is_of_session {
+            self.session.note(&outcome);
+        }
+        outcome
+    }
+}
+
+/// The keys of [`Client::list`].
+#[derive(Debug)]
+pub struct List {
+    client: Client,
+    pages: Pages,
+    /// The request of a fetch that was cancelled.
+    asked: Option<Request>,
+}
+
+impl List {
+    /// The revision of the state that is listed; 0 if the cluster has no raft mode.
+    pub fn revision(&self) -> u64 {
+        self.pages.revision
+    }
+
+    /// The next key; `None` after the last one, and after an error. It is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Entry, Error>> {
+        self.fetch().await.map(|()| self.pages.pop()).transpose()
+    }
+
+    /// All remaining keys.
+    pub async fn collect(mut self) -> Result<Vec<Entry>, Error> {
+        let mut entries = Vec::new();
+        while let Some(entry) = self.next().await {
+            entries.push(entry?);
+        }
+        Ok(entries)
+    }
+
+    async fn fetch(&mut self) -> Result<(), Error> {
+        while let Some(request) = self.asked.take().or_else(|| self.pages.due()) {
+            self.asked = Some(request.clone());
+            let page = self.client.request(Call::new(request.clone())).await;
+            self.asked = None;
+            self.pages.on_page(request, page?)?;
+        }
+        Ok(())
+    }
+}
+
+/// A running watch.
+#[derive(Debug)]
+pub struct Watcher {
+    client: Client,
+    link: Link,
+    subscription: Subscription,
+}
+
+impl Watcher {
+    /// Waits for the next changes; `None` only after an error. It is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Changes, Error>> {
+        if self.subscription.has_failed {
+            return None;
+        }
+        let outcome = self.wait().await;
+        Some(self.subscription.conclude(outcome))
+    }
+
+    /// False if the last wait found the node down or cut off, so that changes may be delayed.
+    pub fn is_current(&self) -> bool {
+        self.subscription.is_current
+    }
+
+    async fn wait(&mut self) -> Result<Changes, Error> {
+        let Self { client, link, subscription } = self;
+        loop {
+            if let Some(check) = subscription.check.clone() {
+                let client = client.with_timeout(CONNECT_MAX);
+                subscription.on_checked(client.request::<IgnoredAny>(Call::new(check)).await)?;
+            }
+            let event = link.next(&mut subscription.watches, Clock::Monotonic).await?;
+            if let Some(changes) = subscription.on_event(event) {
+                return Ok(changes);
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Leases that a task renews, and the locks that are held under them.
+
+use std::time::Duration;
+
+use common::client::Error;
+use common::client::lease::KeepAlive;
+use common::client::lock::Claim;
+use common::identity::LeaseId;
+use common::ops::reply::Revoked;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::lease::{self, Lock, Standing, not_renewed};
+use crate::methods::result;
+use crate::raw::Clock;
+use crate::tokio::{Client, Link};
+
+/// A lease that renews itself. Dropping it revokes it in the background, which removes its keys.
+/// Before the runtime ends, call [`Lease::revoke`], or the keys stay until the lease expires.
+#[derive(Debug)]
+#[must_use = "the lease is revoked when this is dropped"]
+pub struct Lease {
+    owner: Owner,
+    /// The task ends when this is dropped.
+    standing: watch::Receiver<Standing>,
+}
+
+impl Lease {
+    /// The id, for `Put::lease`.
+    pub fn id(&self) -> LeaseId {
+        self.owner.id
+    }
+
+    /// How long the lease certainly lasts, even if no further renewal succeeds. Once this has
+    /// failed, the lease is lost for good.
+    pub fn remaining(&self) -> Result<Duration, Error> {
+        self.standing.borrow().remaining()
+    }
+
+    /// Waits until the lease is lost, and returns why. It is cancel safe.
+    pub async fn lost(&self) -> Error {
+        let mut standing = self.standing.clone();
+        loop {
+            let look = match standing.borrow_and_update().next_look() {
+                Ok(look) => look,
+                Err(error) => return error,
+            };
+            if let Ok(Err(_)) = timeout(look, standing.changed()).await {
+                tokio::time::sleep(look).await; // The task is gone, and the lease runs out.
+            }
+        }
+    }
+
+    /// Ends the lease now. If that fails, it expires by itself.
+    pub async fn revoke(mut self) -> Result<(), Error> {
+        let outcome = revoke(self.owner.client.clone(), self.owner.id).await;
+        self.owner.is_revoked = true;
+        outcome
+    }
+}
+
+/// A lock that is held. Dropping it releases the lock.
+///
+/// A process can be paused at any time, also right after [`LockGuard::check`]. So pass the
+/// [`LockGuard::token`] to whatever the lock protects, and let that refuse an older one.
+#[derive(Debug)]
+#[must_use = "the lock is released when this is dropped"]
+pub struct LockGuard {
+    lease: Lease,
+    token: u64,
+}
+
+impl LockGuard {
+    /// The fencing token: each later holder of the lock gets a higher one.
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// The lease under which the lock is held.
+    pub fn lease(&self) -> &Lease {
+        &self.lease
+    }
+
+    /// Fails if the lock may be lost. It asks no node, and so is cheap.
+    pub fn check(&self) -> Result<(), Error> {
+        self.lease.remaining().map(drop)
+    }
+
+    /// Waits until the lock is lost, and returns why. It is cancel safe.
+    pub async fn lost(&self) -> Error {
+        self.lease.lost().await
+    }
+
+    /// Releases the lock. It fails if the lock may have been lost before.
+    pub async fn unlock(self) -> Result<(), Error> {
+        self.check().and(self.lease.revoke().await)
+    }
+}
+
+/// Revokes a lease when it is dropped.
+#[derive(Debug)]
+struct Owner {
+    id: LeaseId,
+    client: Client,
+    runtime: Handle,
+    is_revoked: bool,
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        if !self.is_revoked {
+            self.runtime.spawn(revoke(self.client.clone(), self.id));
+        }
+    }
+}
+
+async fn revoke(client: Client, id: LeaseId) -> Result<(), Error> {
+    client.request::<Revoked>(lease::revoke(id)).await.map(drop)
+}
+
+/// A lease and its connection.
+struct Keeper {
+    link: Link,
+    keep_alive: KeepAlive,
+}
+
+pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error> {
+    let (keeper, owner) = Keeper::grant(client, ttl).await?;
+    keeper.spawn(owner).await
+}
+
+pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
+    let give_up_at = lock.give_up_at(client.policy);
+    loop {
+        let (mut keeper, owner) = Keeper::grant(client, lock.ttl).await?;
+        match keeper.wait_for_grant(lock.claim(owner.id, give_up_at, client.policy)?).await {
+            Ok(token) => return Ok(LockGuard { lease: keeper.spawn(owner).await?, token }),
+            // An outage has ended the lease: join the queue again.
+            Err(error) if error.is_lease_over() => {}
+            Err(error) => {
+                // At once, so that the caller's next claim does not queue behind this one.
+                let mut owner = owner;
+                owner.is_revoked = revoke(client.clone(), owner.id).await.is_ok();
+                return Err(error);
+            }
+        }
+    }
+}
+
+impl Keeper {
+    async fn grant(client: &Client, ttl: Duration) -> Result<(Self, Owner), Error> {
+        let sent = Clock::Boot.now();
+        let (granted, _) = client.request(lease::grant(ttl)).await?;
+        let keep_alive = KeepAlive::new(sent, &result(granted), client.policy);
+        let (id, runtime) = (keep_alive.lease(), Handle::current());
+        let owner = Owner { id, client: client.clone(), runtime, is_revoked: false };
+        Ok((Self { link: client.link(), keep_alive }, owner))
+    }
+
+    async fn wait_for_grant(&mut self, mut claim: Claim) -> Result<u64, Error> {
+        let (mut link, mut reconnects) = (self.link.another(), 0);
+        loop {
+            tokio::select! {
+                claimed = link.next(&mut claim, Clock::Boot) => return Ok(claimed?.token),
+                renewed = self.link.next(&mut self.keep_alive, Clock::Boot) => {
+                    renewed?;
+                }
+            }
+            if reconnects != self.keep_alive.reconnects() {
+                (link, reconnects) = (self.link.another(), self.keep_alive.reconnects());
+                claim.on_moved(Clock::Boot.now());
+            }
+        }
+    }
+
+    /// Renews the lease until enough of it is left, and then leaves it to a task.
+    async fn spawn(mut self, owner: Owner) -> Result<Lease, Error> {
+        let freshen = async {
+            while !self.keep_alive.is_fresh(Clock::Boot.now()) {
+                self.link.next(&mut self.keep_alive, Clock::Boot).await?;
+            }
+            Ok::<(), Error>(())
+        };
+        timeout(owner.client.policy.timeout, freshen).await.map_err(|_| not_renewed())??;
+        let (sender, standing) = watch::channel(Standing::of(&self.keep_alive));
+        tokio::spawn(self.renew(sender));
+        Ok(Lease { owner, standing })
+    }
+
+    async fn renew(mut self, standing: watch::Sender<Standing>) {
+        let mut lasts = true;
+        while lasts {
+            let renewed = tokio::select! {
+                renewed = self.link.next(&mut self.keep_alive, Clock::Boot) => renewed,
+                () = standing.closed() => return,
+            };
+            let deadline = renewed.map(|_| self.keep_alive.deadline());
+            standing.send_modify(|standing| lasts = standing.update(deadline));
+        }
+    }
+}

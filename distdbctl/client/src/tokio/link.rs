@@ -1,0 +1,143 @@
+//! A connection that one conversation has to itself.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use common::client::{Error, ErrorKind, Machine, Output};
+use common::ops::failure::{ErrorCode, Failure};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::time::timeout_at;
+
+use crate::config::{Config, Local};
+use crate::raw::{Clock, Connection, Deadline, Lost, Transport, open_any};
+
+/// The lines that a node sends.
+#[derive(Debug)]
+pub struct Lines {
+    reader: BufReader<OwnedReadHalf>,
+    /// The line of which a part has come.
+    line: Vec<u8>,
+}
+
+impl Lines {
+    /// Connects to the first socket that has a daemon, starting `at` that index.
+    pub fn open(config: &Config, at: &mut usize) -> Result<(Self, OwnedWriteHalf), Error> {
+        let local = Local(config.clone());
+        // A Unix socket connects at once, unless the queue of its listener is full.
+        let opened = open_any(config.sockets(), at, |socket| local.open(socket, Instant::now()));
+        let stream = opened.map_err(|error| match error.code() {
+            Some(ErrorCode::Timeout) => Failure::new(ErrorCode::Overloaded, error.message()).into(),
+            Some(_) | None => error,
+        })?;
+        let failed =
+            |error| Error::new(ErrorKind::Configuration, format!("can't connect: {error}"));
+        let (reader, writer) =
+            UnixStream::from_std(stream.into_stream()).map_err(failed)?.into_split();
+        let reader = BufReader::with_capacity(Connection::READ_BYTES, reader);
+        Ok((Self { reader, line: Vec::new() }, writer))
+    }
+
+    /// The next line, without its newline. It is cancel safe.
+    pub async fn next(&mut self) -> Result<Vec<u8>, Lost> {
+        let limit = (Connection::LINE_BYTES_MAX - self.line.len()) as u64;
+        match (&mut self.reader).take(limit).read_until(b'\n', &mut self.line).await {
+            Ok(_) if self.line.last() == Some(&b'\n') => {
+                self.line.pop();
+                Ok(std::mem::take(&mut self.line))
+            }
+            Ok(_) if self.line.len() >= Connection::LINE_BYTES_MAX => {
+                Err(Lost::Endless(Connection::LINE_BYTES_MAX))
+            }
+            Ok(_) | Err(_) => Err(Lost::Closed),
+        }
+    }
+}
+
+/// The tokio driver of a `Machine`: it talks to one node at a time.
+#[derive(Debug)]
+pub struct Link {
+    config: Config,
+    /// The index of the socket in use, or of the next to try.
+    at: usize,
+    connection: Option<(Lines, OwnedWriteHalf)>,
+    /// What is left to send, and by when.
+    unsent: Option<(Vec<u8>, Deadline)>,
+}
+
+impl Link {
+    pub(super) fn new(config: Config, at: usize) -> Self {
+        Self { config, at, connection: None, unsent: None }
+    }
+
+    /// A second link, which starts with this one's current node.
+    #[must_use]
+    pub fn another(&self) -> Self {
+        Self::new(self.config.clone(), self.at)
+    }
+
+    /// Runs a machine until its next event. It is cancel safe.
+    pub async fn next<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        clock: Clock,
+    ) -> Result<M::Event, Error> {
+        loop {
+            if let Err(error) = self.flush().await {
+                machine.on_error(clock.now(), error)?;
+            }
+            match machine.output() {
+                Some(Output::Event(event)) => return Ok(event),
+                Some(Output::Send(call, within)) => {
+                    self.unsent = Some((call.to_line(), Deadline::after(within)));
+                }
+                Some(Output::Disconnect) => {
+                    self.connection = None;
+                    self.at = (self.at + 1) % self.config.sockets().len().max(1);
+                }
+                None => match self.receive(machine.wake_at().map(|at| clock.instant(at))).await {
+                    Ok(line) => machine.on_line(clock.now(), &line)?,
+                    Err(Lost::TimedOut) => machine.on_idle(clock.now())?,
+                    Err(lost) => machine.on_error(clock.now(), self.lose(lost))?,
+                },
+            }
+        }
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        if self.unsent.is_some() && self.connection.is_none() {
+            let opened = Lines::open(&self.config, &mut self.at);
+            self.connection = Some(opened.inspect_err(|_| self.unsent = None)?);
+        }
+        while let (Some((line, deadline)), Some((_, writer))) =
+            (&mut self.unsent, &mut self.connection)
+        {
+            match timeout_at(deadline.ours().into(), writer.write(line)).await {
+                Ok(Ok(written)) if written < line.len() => drop(line.drain(..written)),
+                // A node that turns clients away says why before it closes the connection.
+                Ok(_) => self.unsent = None,
+                Err(_) => return Err(self.lose(Lost::TimedOut)),
+            }
+        }
+        Ok(())
+    }
+
+    async fn receive(&mut self, until: Option<Instant>) -> Result<Vec<u8>, Lost> {
+        let until = until.unwrap_or_else(|| Deadline::after(Duration::MAX).node);
+        let line = async {
+            match &mut self.connection {
+                Some((lines, _)) => lines.next().await,
+                None if until <= Instant::now() => Err(Lost::TimedOut),
+                None => std::future::pending().await,
+            }
+        };
+        timeout_at(until.into(), line).await.unwrap_or(Err(Lost::TimedOut))
+    }
+
+    fn lose(&mut self, lost: Lost) -> Error {
+        (self.connection, self.unsent) = (None, None);
+        let path = self.config.sockets().get(self.at).map_or(Path::new(""), PathBuf::as_path);
+        lost.error(path, self.config.timeout)
+    }
+}

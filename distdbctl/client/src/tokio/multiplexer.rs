@@ -1,0 +1,189 @@
+//! Many requests on one connection, told apart by their ids.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::{Id, OUTSTANDING_MAX};
+use serde::Deserialize;
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::timeout_at;
+
+use crate::methods::lock;
+use crate::raw::{Deadline, Lost};
+use crate::tokio::link::Lines;
+
+/// The most requests without an answer. The node reads no more than [`OUTSTANDING_MAX`].
+const IN_FLIGHT_MAX: usize = OUTSTANDING_MAX - 24;
+
+/// A connection, and the task that serves it until this is dropped.
+#[derive(Debug)]
+pub(super) struct Multiplexer {
+    shared: Arc<Shared>,
+    permits: Arc<Semaphore>,
+    last_id: AtomicU64,
+    task: AbortHandle,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    state: Mutex<State>,
+    has_unsent: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// A request keeps its permit until it is answered, even if nobody waits any more.
+    waiting: BTreeMap<u64, (oneshot::Sender<Vec<u8>>, OwnedSemaphorePermit)>,
+    unsent: Vec<u8>,
+    /// Why the connection has ended.
+    lost: Option<Lost>,
+}
+
+#[derive(Deserialize)]
+struct Outline {
+    id: Option<Id>,
+    error: Option<Failure>,
+}
+
+impl Multiplexer {
+    pub(super) fn spawn(lines: Lines, writer: OwnedWriteHalf) -> Self {
+        let shared = Arc::<Shared>::default();
+        let serving = Serving(Arc::clone(&shared));
+        let task = tokio::spawn(serving.run(lines, writer)).abort_handle();
+        let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        Self { shared, permits, last_id: AtomicU64::new(0), task }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        lock(&self.shared.state).lost.is_none()
+    }
+
+    pub(super) fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Sends a line that has this id, and waits for its answer. On failure, tells also whether the
+    /// node may have got it.
+    pub(super) async fn exchange(
+        &self,
+        id: u64,
+        line: Vec<u8>,
+        deadline: Deadline,
+    ) -> Result<Vec<u8>, (Lost, Applied)> {
+        let mut applied = Applied::No;
+        let answer = async {
+            let permit =
+                Arc::clone(&self.permits).acquire_owned().await.map_err(|_| Lost::Closed)?;
+            let answer = self.shared.enqueue(id, line, permit)?;
+            applied = Applied::Unknown;
+            answer.await.map_err(|_| lock(&self.shared.state).lost.unwrap_or(Lost::Closed))
+        };
+        let answer = timeout_at(deadline.ours().into(), answer).await;
+        answer.unwrap_or(Err(Lost::TimedOut)).map_err(|lost| (lost, applied))
+    }
+}
+
+impl Drop for Multiplexer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Shared {
+    fn enqueue(
+        &self,
+        id: u64,
+        line: Vec<u8>,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<oneshot::Receiver<Vec<u8>>, Lost> {
+        let mut state = lock(&self.state);
+        if let Some(lost) = state.lost {
+            return Err(lost);
+        }
+        let (sender, receiver) = oneshot::channel();
+        state.waiting.insert(id, (sender, permit));
+        if state.unsent.is_empty() {
+            state.unsent = line;
+            self.has_unsent.notify_one();
+        } else {
+            state.unsent.extend(line);
+        }
+        Ok(receiver)
+    }
+}
+
+/// The task's side. However it ends, also with its runtime, the requests learn of it.
+struct Serving(Arc<Shared>);
+
+impl Serving {
+    async fn run(self, lines: Lines, writer: OwnedWriteHalf) {
+        let lost = tokio::select! {
+            lost = self.read(lines) => lost,
+            lost = self.write(writer) => lost,
+        };
+        lock(&self.0.state).lost = Some(lost);
+    }
+
+    async fn write(&self, mut writer: OwnedWriteHalf) -> Lost {
+        loop {
+            self.0.has_unsent.notified().await;
+            let unsent = std::mem::take(&mut lock(&self.0.state).unsent);
+            if writer.write_all(&unsent).await.is_err() {
+                // The reader gets the last answers, and then finds the end.
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    async fn read(&self, mut lines: Lines) -> Lost {
+        let mut is_first = true;
+        loop {
+            let line = match lines.next().await {
+                Ok(line) => line,
+                Err(lost) => return lost,
+            };
+            let Some(id) = id_of(&line) else {
+                if is_first && is_turned_away(&line) {
+                    let waiting = std::mem::take(&mut lock(&self.0.state).waiting);
+                    waiting.into_values().for_each(|(sender, _)| drop(sender.send(line.clone())));
+                }
+                return Lost::Closed;
+            };
+            is_first = false;
+            let waiting = lock(&self.0.state).waiting.remove(&id);
+            waiting.into_iter().zip([line]).for_each(|((sender, _), line)| drop(sender.send(line)));
+        }
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        let mut state = lock(&self.0.state);
+        state.lost.get_or_insert(Lost::Closed);
+        (state.waiting, state.unsent) = Default::default();
+    }
+}
+
+/// The id of an answer. Nodes write it first, so the rest need not be parsed twice.
+fn id_of(line: &[u8]) -> Option<u64> {
+    let leading = || {
+        let rest = line.strip_prefix(br#"{"id":"#)?;
+        let digits = &rest[..rest.iter().position(|byte| *byte == b',')?];
+        std::str::from_utf8(digits).ok()?.parse().ok()
+    };
+    leading().or_else(|| match serde_json::from_slice::<Outline>(line).ok()?.id? {
+        Id::Unsigned(id) => Some(id),
+        Id::Signed(_) | Id::Text(_) => None,
+    })
+}
+
+/// Whether a line without an id refuses the connection before any request was read.
+fn is_turned_away(line: &[u8]) -> bool {
+    let failure = serde_json::from_slice::<Outline>(line).ok().and_then(|outline| outline.error);
+    failure.is_some_and(|it| matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied))
+}

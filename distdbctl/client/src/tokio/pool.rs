@@ -1,0 +1,172 @@
+//! The tokio driver of retries: the connection that clones of a client share, and their request ids.
+
+use std::sync::{Arc, Mutex};
+
+use common::client::retry::{Attempts, Awaits, RequestIds, Step};
+use common::client::{Error, Patience, Policy};
+use common::ops::failure::{Applied, ErrorCode};
+use common::ops::reply::ReplyLine;
+use common::ops::request::Call;
+use common::ops::{Id, OUTSTANDING_MAX};
+use common::sizes::LINE_BYTES_MAX;
+use serde::de::DeserializeOwned;
+
+use crate::config::Config;
+use crate::data::invalid;
+use crate::methods::lock;
+use crate::raw::{self, Clock, Deadline};
+use crate::tokio::link::{Lines, Link};
+use crate::tokio::multiplexer::Multiplexer;
+
+#[derive(Debug)]
+pub(super) struct Pool {
+    config: Config,
+    current: Mutex<Current>,
+    /// A node remembers only the latest writes of a client id, and a retry may be overtaken by
+    /// thousands. So each request in flight has an id of its own. These are the unused ones.
+    idle_ids: Mutex<Vec<RequestIds>>,
+}
+
+#[derive(Debug, Default)]
+struct Current {
+    /// The index of the socket in use, or of the next to try.
+    at: usize,
+    connection: Option<Arc<Multiplexer>>,
+}
+
+/// Request ids that go back to the pool, however the request ends.
+struct Borrowed<'a>(&'a Pool, RequestIds);
+
+impl Drop for Borrowed<'_> {
+    fn drop(&mut self) {
+        let mut idle = lock(&self.0.idle_ids);
+        if idle.len() < OUTSTANDING_MAX {
+            idle.push(self.1.clone());
+        }
+    }
+}
+
+impl Pool {
+    pub(super) fn new(config: Config) -> Self {
+        Self { config, current: Mutex::default(), idle_ids: Mutex::default() }
+    }
+
+    pub(super) fn link(&self) -> Link {
+        Link::new(self.config.clone(), lock(&self.current).at)
+    }
+
+    /// Sends a request, and retries until the timeout if that is safe and may help.
+    pub(super) async fn run<R: DeserializeOwned>(
+        &self,
+        call: Call,
+        policy: Policy,
+    ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
+        let clock = Clock::Monotonic;
+        let idle = lock(&self.idle_ids).pop();
+        let mut ids = Borrowed(self, idle.unwrap_or_else(raw::request_ids));
+        let (now, deadline) = (clock.now(), Deadline::after(policy.timeout));
+        let mut attempts = Attempts::new(now, call, now + deadline.remaining(), policy, &mut ids.1);
+        loop {
+            let (at, line) = match self.connect(attempts.awaits(), deadline).await {
+                Ok((at, connection)) => {
+                    (at, self.exchange(at, &connection, &mut attempts, policy).await)
+                }
+                Err(error) => (usize::MAX, Err(error)),
+            };
+            let pause = match line {
+                Ok(line) => match attempts.on_line(clock.now(), &line, &mut ids.1) {
+                    Step::Done(reply) => return Ok((reply, line)),
+                    step @ (Step::Continue | Step::Retry(_) | Step::Failed(_)) => self.pause_after(step, at, policy)?,
+                },
+                Err(error) => self.pause_after(
+                    attempts.on_error::<R>(clock.now(), error, &mut ids.1),
+                    at,
+                    policy,
+                )?,
+            };
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
+        }
+    }
+
+    /// Moves on from a node that has failed. Returns how long to wait before the next call.
+    fn pause_after<R>(
+        &self,
+        step: Step<R>,
+        at: usize,
+        policy: Policy,
+    ) -> Result<Option<std::time::Duration>, Error> {
+        match step {
+            Step::Done(_) | Step::Continue => Ok(None),
+            Step::Retry(pause) => {
+                self.leave(at);
+                Ok(Some(pause))
+            }
+            Step::Failed(error) => {
+                if policy.may_pass(&error, Patience::Failover) {
+                    self.leave(at);
+                }
+                Err(error)
+            }
+        }
+    }
+
+    async fn exchange(
+        &self,
+        at: usize,
+        connection: &Multiplexer,
+        attempts: &mut Attempts,
+        policy: Policy,
+    ) -> Result<Vec<u8>, Error> {
+        let (id, now) = (connection.next_id(), Clock::Monotonic.now());
+        let (call, due) = attempts.next_call(now, Some(Id::Unsigned(id)));
+        let (line, may_change) = (call.to_line(), call.request.may_change());
+        if line.len() > LINE_BYTES_MAX {
+            // The node would close the connection, which others use, too.
+            let message =
+                format!("the request has {} bytes; the limit is {LINE_BYTES_MAX}", line.len());
+            return Err(invalid(ErrorCode::TooLarge, message));
+        }
+        let answer = connection.exchange(id, line, Deadline::after(due.since(now))).await;
+        answer.map_err(|(lost, applied)| {
+            let error = lost.error(&self.config.sockets()[at], policy.timeout);
+            error.with_applied(if may_change { applied } else { Applied::No })
+        })
+    }
+
+    /// The current connection with the index of its socket; a new one if that has ended.
+    pub(super) async fn connect(
+        &self,
+        awaits: Awaits,
+        deadline: Deadline,
+    ) -> Result<(usize, Arc<Multiplexer>), Error> {
+        let mut pauses = raw::pauses();
+        loop {
+            let error = match self.open() {
+                Err(error) if awaits.is_worth_it(&error) => error,
+                outcome => return outcome,
+            };
+            let pause = pauses.next().filter(|pause| *pause < deadline.remaining());
+            tokio::time::sleep(pause.ok_or(error)?).await;
+        }
+    }
+
+    fn open(&self) -> Result<(usize, Arc<Multiplexer>), Error> {
+        let Current { at, connection } = &mut *lock(&self.current);
+        if let Some(open) = connection.as_ref().filter(|it| it.is_open()) {
+            return Ok((*at, Arc::clone(open)));
+        }
+        let (lines, writer) = Lines::open(&self.config, at)?;
+        Ok((*at, Arc::clone(connection.insert(Arc::new(Multiplexer::spawn(lines, writer))))))
+    }
+
+    /// Later requests go to the next node, unless another request has moved on already. Those in
+    /// flight keep the old connection.
+    fn leave(&self, from: usize) {
+        let (mut current, count) = (lock(&self.current), self.config.sockets().len());
+        if current.at == from && count > 1 {
+            *current = Current { at: (from + 1) % count, connection: None };
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! What to watch, and what a watch delivers.
+
+use common::client::Error;
+use common::client::watch::{self, PROGRESS, Watches};
+use common::ops::admin;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::Selection;
+use common::ops::request::Request;
+use common::ops::watching::{EventKind, WatchEvent};
+
+use crate::data::{joined, to_key, to_prefix};
+
+/// The keys to watch.
+///
+/// To miss nothing between a list and a watch, begin the watch at the list's revision plus one.
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct Watch(Result<admin::Watch, Error>);
+
+impl Watch {
+    /// One key.
+    pub fn key(key: &str) -> Self {
+        Self(to_key(key).map(Selection::Key).map(admin::Watch::new))
+    }
+
+    /// All keys that begin with `prefix`.
+    pub fn prefix(prefix: &str) -> Self {
+        Self(to_prefix(prefix).map(Selection::Prefix).map(admin::Watch::new))
+    }
+
+    /// Begins at this revision, instead of with the next change. Keys in a mode without history
+    /// then begin with their current values.
+    pub fn from(self, revision: u64) -> Self {
+        Self(self.0.map(|watch| admin::Watch { from: Some(revision), ..watch }))
+    }
+
+    /// Gives each event the value that it replaced.
+    pub fn previous(self) -> Self {
+        Self(self.0.map(|watch| admin::Watch { previous: true, ..watch }))
+    }
+
+    pub(crate) fn into_request(self) -> Result<(Selection, Request), Error> {
+        let watch = admin::Watch { progress: Some(PROGRESS), ..self.0? };
+        Ok((watch.selection.clone(), Request::Watch(watch)))
+    }
+}
+
+/// The changes of one revision. A revision of more than 64 MiB comes in several parts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Changes {
+    /// In the order in which they were made; never empty.
+    pub events: Vec<Event>,
+    /// A later watch from this revision plus one misses nothing.
+    pub revision: u64,
+}
+
+/// A change of one key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Event {
+    pub kind: EventKind,
+    pub key: String,
+    /// The new value; `None` if the key was removed.
+    pub value: Option<Vec<u8>>,
+    /// The value before, if it was asked for and there was one.
+    pub previous: Option<Vec<u8>>,
+    pub revision: u64,
+}
+
+impl Event {
+    /// The new value, if there is one and it is UTF-8.
+    pub fn text(&self) -> Option<&str> {
+        std::str::from_utf8(self.value.as_ref()?).ok()
+    }
+
+    fn of(event: WatchEvent) -> Self {
+        let WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, .. } =
+            event;
+        let (value, previous) = (joined(value, value_b64), joined(previous, previous_b64));
+        Self { kind, key: key.to_string(), value, previous, revision }
+    }
+}
+
+/// The part of a running watch that both drivers share.
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub(crate) watches: Watches,
+    selection: Selection,
+    /// A read that must not be refused before the watch goes on.
+    pub(crate) check: Option<Request>,
+    pub(crate) is_current: bool,
+    pub(crate) has_failed: bool,
+}
+
+impl Subscription {
+    pub(crate) fn new(watches: Watches, selection: Selection) -> Self {
+        Self { watches, selection, check: None, is_current: true, has_failed: false }
+    }
+
+    /// Returns what the user is to get of an event.
+    pub(crate) fn on_event(&mut self, event: watch::Event) -> Option<Changes> {
+        use watch::Event::{Begun, Behind, Interrupted, Progress, Responding, Silent};
+        match event {
+            watch::Event::Changes(_, changes) if !changes.events.is_empty() => {
+                let events = changes.events.into_iter().map(Event::of).collect();
+                return Some(Changes { events, revision: changes.revision });
+            }
+            Behind(_, seen) => self.check = Some(watch::has_reached(&self.selection, seen)),
+            Interrupted(_) | Silent => self.is_current = false,
+            Progress(..) | Responding => self.is_current = true,
+            Begun(..) | watch::Event::Changes(..) => {}
+        }
+        None
+    }
+
+    /// The outcome of `check`. A node that is merely behind or cut off is waited for.
+    pub(crate) fn on_checked<T>(&mut self, outcome: Result<T, Error>) -> Result<(), Error> {
+        self.check = None;
+        outcome.err().filter(|it| it.code() == Some(ErrorCode::BadRequest)).map_or(Ok(()), Err)
+    }
+
+    /// Nothing follows an error.
+    pub(crate) fn conclude<T>(&mut self, outcome: Result<T, Error>) -> Result<T, Error> {
+        self.has_failed |= outcome.is_err();
+        outcome
+    }
+}

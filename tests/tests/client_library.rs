@@ -1,0 +1,179 @@
+//! The crate `distdb-client` against real daemons, with both of its drivers.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use common::modes::Mode;
+use distdb_client::tokio::Client as Async;
+use distdb_client::{Applied, Client, Compare, Config, Error, ErrorCode, ErrorKind, EventKind};
+use distdb_client::{Lock, Op, OpResult, Put, Range, Relation, Txn, Watch, op};
+use tests::cluster::{LocalCluster, eventually};
+
+const QUICK: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
+
+/// Longer than any stall of a busy machine.
+const LONG: Duration = Duration::from_secs(60);
+
+#[test]
+fn values_are_bytes_and_a_failure_says_whether_it_was_applied() -> Result<(), Error> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0))?;
+    let revision = client.put("k", [0, 255])?;
+    let entry = client.get("k")?.expect("it was put");
+    assert_eq!(
+        (entry.text(), &entry.value[..], entry.mod_revision),
+        (None, &[0, 255][..], revision)
+    );
+    let error = client.write(Put::new("k", "v").if_absent()).expect_err("it fails");
+    assert_eq!((error.code(), error.applied()), (Some(ErrorCode::ConditionFailed), Applied::No));
+    assert_eq!(client.put("", "v").expect_err("it fails").code(), Some(ErrorCode::BadRequest));
+    assert_eq!(client.write(Put::new("k", "v").previous())?.previous, Some(vec![0, 255]));
+    let txn = Txn::new().when(Compare::value("k", Relation::Equal, "v")).then(Op::incr("n", 2));
+    assert_eq!(
+        client.txn(txn.then(Op::delete("k")))?.results,
+        [OpResult::Incr(2), OpResult::Delete(1)]
+    );
+    assert_eq!((client.delete("k")?, client.get("k")?), (false, None));
+    assert_eq!(client.call::<op::Hello>(())?.node.as_str(), cluster.name(0));
+    let nowhere = Config::from(cluster.socket(0).with_extension("no")).timeout(Duration::ZERO);
+    assert_eq!(Client::connect(nowhere).expect_err("it fails").kind(), ErrorKind::NoDaemon);
+    Ok(())
+}
+
+#[test]
+fn all_pages_of_a_list_are_of_one_revision() -> Result<(), Error> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0).session())?;
+    // A page has two such values.
+    let revisions = (0..5).map(|n| client.put(&format!("p/{n}"), vec![b'v'; 200_000]));
+    let last = revisions.collect::<Result<Vec<_>, _>>()?[4];
+    assert_eq!(client.list(Range::prefix("p/").limit(3))?.count(), 3);
+    let list = client.list("p/")?;
+    assert_eq!((list.revision(), client.delete_prefix("p/")?), (last, 5));
+    assert_eq!(list.collect::<Result<Vec<_>, _>>()?.len(), 5);
+    Ok(())
+}
+
+#[test]
+fn writes_a_watch_and_a_lock_outlast_the_leader() -> Result<(), Error> {
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let leader = cluster.leader();
+    let client = Client::connect(config(&cluster, leader))?;
+    let (watcher, lock) = (client.watch(Watch::key("n"))?, client.lock(Lock::new("l").ttl(LONG))?);
+    std::thread::scope(|scope| {
+        let counting = scope.spawn(|| (0..100).try_for_each(|_| client.incr("n", 1).map(drop)));
+        for (count, changes) in (1..=100).zip(watcher) {
+            assert_eq!(changes?.events[0].text(), Some(count.to_string().as_str()));
+            if count == 10 {
+                cluster.kill(leader);
+            }
+        }
+        counting.join().expect("it does not panic")
+    })?;
+    assert_eq!(client.incr("n", 0)?, 100);
+    let busy = client.lock(Lock::new("l").wait(Duration::ZERO)).expect_err("it fails");
+    assert_eq!(busy.code(), Some(ErrorCode::Busy));
+    let token = lock.token();
+    lock.unlock()?;
+    let next = client.lock("l")?;
+    assert!(next.token() > token);
+    assert!(client.write(Put::new("n", "late").fence(token)).is_err());
+    Ok(())
+}
+
+#[test]
+fn a_lease_renews_itself_and_a_guard_reports_its_loss() -> Result<(), Error> {
+    let mut cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0))?;
+    let lease = client.lease(Duration::from_secs(4))?;
+    client.write(Put::new("k", "v").lease(lease.id()))?;
+    let mut watcher = client.watch(Watch::key("k"))?;
+    assert_eq!(lease.wait_lost(Duration::from_secs(5)), None);
+    drop(lease);
+    assert_eq!(watcher.next().expect("it goes on")?.events[0].kind, EventKind::Expire);
+    let guard = client.lock(Lock::new("l").ttl(Duration::from_secs(2)))?;
+    cluster.pause(0);
+    assert_eq!(guard.wait_lost(LONG).and_then(|why| why.code()), Some(ErrorCode::LeaseLost));
+    cluster.resume(0);
+    assert!(guard.check().is_err());
+    Ok(())
+}
+
+#[tokio::test]
+async fn concurrent_writes_on_one_connection_count_once_through_a_failover() -> Result<(), Error> {
+    let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
+    let leader = cluster.leader();
+    let client = Async::connect(config(&cluster, leader)).await?;
+    let mut watcher = client.watch(Watch::key("n")).await?;
+    let mut tasks = tokio::task::JoinSet::new();
+    // More than a connection has in flight.
+    for client in vec![client.clone(); 1_200] {
+        tasks.spawn(async move { client.incr("n", 1).await });
+    }
+    for count in 1..=1_200 {
+        let changes = watcher.next().await.expect("it goes on")?;
+        assert_eq!(changes.events[0].text(), Some(count.to_string().as_str()));
+        if count == 1 {
+            cluster.kill(leader);
+        }
+    }
+    let mut sums = tasks.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    sums.sort_unstable();
+    assert!(sums.into_iter().eq(1..=1_200));
+    assert_eq!(client.list("").await?.collect().await?.len(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_dropped_claim_is_withdrawn_and_a_revoked_lock_is_reported() -> Result<(), Error> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Async::connect(config(&cluster, 0)).await?;
+    let election = |name| Lock::election("e", name).ttl(LONG * 10);
+    let first = client.lock(election("first")).await?;
+    let leader = || common::ops::locks::Leader::new(tests::cluster::client::key("e"));
+    let queued = async {
+        while client.call::<op::Leader>(leader()).await.expect("it answers").waiting == 0 {}
+    };
+    tokio::select! {
+        _ = client.lock(election("second")) => panic!("the first has it"),
+        () = queued => drop(first),
+    }
+    let third = client.lock(election("third").ttl(Duration::from_secs(4)).wait(LONG)).await?;
+    assert_eq!(client.leader("e").await?, Some(b"third".to_vec()));
+    client.call::<op::LeaseRevoke>(common::ops::locks::NamedLease::new(third.lease().id())).await?;
+    assert!(third.lost().await.is_lease_over());
+    Ok(())
+}
+
+#[test]
+fn the_examples_work() -> Result<(), Box<dyn std::error::Error>> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0))?;
+    client.put("config/a", "1")?;
+    let examples: [(_, &[_], _); 3] = [
+        ("config_watcher", &[], r#"{"config/a": "1"}"#),
+        ("leader_election", &["web1"], "web1 leads with token"),
+        ("counter", &["n", "100"], "n is 100,"),
+    ];
+    for (name, arguments, first_line) in examples {
+        let mut example =
+            Command::new(std::env::current_exe()?.with_file_name("../examples").join(name));
+        example.args(arguments).env("DISTDB_SOCKET", cluster.socket(0)).stdout(Stdio::piped());
+        let (mut child, mut line) = (example.spawn()?, String::new());
+        BufReader::new(child.stdout.as_mut().ok_or("no pipe")?).read_line(&mut line)?;
+        if name == "leader_election" {
+            eventually("the leader works", || matches!(client.get("worker"), Ok(Some(_))));
+        }
+        child.kill().and_then(|()| child.wait())?;
+        assert!(line.starts_with(first_line), "{name}: {line}");
+    }
+    Ok(())
+}
+
+/// All nodes, beginning with `first`.
+fn config(cluster: &LocalCluster, first: usize) -> Config {
+    let mut sockets = cluster.sockets();
+    sockets.rotate_left(first);
+    Config::new(sockets).timeout(LONG)
+}
