@@ -1,41 +1,41 @@
-//! Asks nodes.
+//! Asks nodes, through the blocking driver of `distdb-client`.
 //!
 //! A command has one client. It talks to the named node; with several, it moves to the next when
-//! one fails. Simple requests use [`Client::ask`], which will [`retry`] if that is safe. Long-
-//! running commands send and receive themselves.
+//! one fails. Simple requests use [`Client::ask`], which retries if that is safe. Long-running
+//! commands [`Client::turn`] a machine of `common::client`, or send and receive themselves.
 
-pub(crate) mod arrival;
 pub(crate) mod bulk;
 pub(crate) mod connection;
 pub(crate) mod decode;
 pub(crate) mod kept;
-pub(crate) mod pages;
-pub(crate) mod retry;
+pub(crate) mod outage;
 pub(crate) mod session;
 pub(crate) mod sockets;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use distdb_client::raw::Deadline;
 
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use common::ops::Id;
+use common::client::retry::Awaits;
+use common::client::session::{Seen, concerns};
+use common::client::{Machine, Patience, Policy};
 use common::ops::failure::Applied;
 use common::ops::reply::{Header, ReplyLine};
 use common::ops::request::{Call, OnceId, Request};
 use common::ops::status::Hello;
-use serde::de::DeserializeOwned;
+use distdb_client::raw::{self, Clock, Link, Lost};
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::client::arrival::Awaits;
-use crate::client::connection::{Connection, Lost};
+use crate::client::connection::{Connection, Route};
 use crate::client::decode::{reply, result};
-use crate::client::retry::Tries;
-use crate::client::session::Seen;
 use crate::client::session::file::SessionFile;
 use crate::term::flags::Globals;
 use crate::term::problem::{Code, OwnCode, Problem};
-
-/// We wait this much longer than the node, because its timeout error gives the reason.
-const GRACE: Duration = Duration::from_millis(100);
 
 /// What a client is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,39 +51,9 @@ enum Purpose {
 /// Asks one node at a time.
 #[derive(Debug)]
 pub(crate) struct Client {
-    pub(crate) globals: Globals,
-    purpose: Purpose,
-    /// Empty if none was named or found; then they are looked up on connecting.
-    sockets: Vec<PathBuf>,
-    /// The index of the socket in use, or of the next to try.
-    at: usize,
-    connection: Option<Connection>,
-    /// Whether the last request was applied, should no answer come.
-    applied: Applied,
+    pub(crate) globals: Arc<Globals>,
+    link: Link<Route>,
     session: Option<SessionFile>,
-}
-
-/// When to stop waiting.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Deadline {
-    /// When the node should have answered.
-    pub(crate) node: Instant,
-}
-
-impl Deadline {
-    pub(crate) fn after(timeout: Duration) -> Self {
-        Self { node: Instant::now() + timeout }
-    }
-
-    /// When we give up.
-    pub(crate) fn ours(self) -> Instant {
-        self.node + GRACE
-    }
-
-    /// How long until then.
-    pub(crate) fn remaining(self) -> Duration {
-        self.node.saturating_duration_since(Instant::now())
-    }
 }
 
 impl Client {
@@ -92,51 +62,57 @@ impl Client {
         let path = globals.session.as_ref().filter(|path| !path.is_empty());
         let session = path.map(|path| SessionFile::new(path.into()));
         let sockets = sockets::one(globals).map(|socket| vec![socket]);
-        Ok(Self { session, ..Self::of(globals, Purpose::Command, or_later(sockets)?) })
+        Ok(Self { session, ..Self::of(globals.clone(), Purpose::Command, or_later(sockets)?) })
     }
 
     /// For a long-running command, which may use any of the named nodes.
     pub(crate) fn lasting(globals: &Globals) -> Result<Self, Problem> {
-        Ok(Self::of(globals, Purpose::Lasting, or_later(sockets::several(globals))?))
+        Ok(Self::of(globals.clone(), Purpose::Lasting, or_later(sockets::several(globals))?))
     }
 
     /// The same for a question that any node on this machine can answer, if none is named.
-    /// It prints nothing: a screen or a prompt would be garbled.
     pub(crate) fn of_any(globals: &Globals) -> Result<Self, Problem> {
-        let quiet = Globals { quiet: true, ..globals.clone() };
-        Ok(Self::of(&quiet, Purpose::Lasting, sockets::named_or_all(globals)?))
+        Ok(Self::among(globals, sockets::named_or_all(globals)?, globals.timeout))
+    }
+
+    /// The same for these nodes. It prints nothing: a screen or a prompt would be garbled.
+    pub(crate) fn among(globals: &Globals, sockets: Vec<PathBuf>, timeout: Duration) -> Self {
+        Self::of(Globals { timeout, quiet: true, ..globals.clone() }, Purpose::Lasting, sockets)
     }
 
     /// For the node at `path`.
-    pub(crate) fn at(path: &Path, timeout: Duration) -> Self {
-        let globals = Globals { timeout, quiet: true, ..Globals::default() };
-        Self::of(&globals, Purpose::Part, vec![path.to_owned()])
+    pub(crate) fn at(globals: &Globals, path: &Path, timeout: Duration) -> Self {
+        let globals = Globals { timeout, quiet: true, ..globals.clone() };
+        Self::of(globals, Purpose::Part, vec![path.to_owned()])
     }
 
-    /// A second client that starts with this one's current node.
+    /// A second connection of this client, which starts with its current node.
     pub(crate) fn another(&self) -> Self {
-        let session = self.session.clone();
-        let other = Self::of(&self.globals, self.purpose, self.sockets.clone());
-        Self { at: self.at, session, ..other }
+        let (globals, session) = (Arc::clone(&self.globals), self.session.clone());
+        Self { globals, link: self.link.another(), session }
     }
 
-    fn of(globals: &Globals, purpose: Purpose, sockets: Vec<PathBuf>) -> Self {
-        let (globals, applied) = (globals.clone(), Applied::No);
-        let (at, connection, session) = Default::default();
-        Self { globals, purpose, sockets, at, connection, applied, session }
+    fn of(globals: Globals, purpose: Purpose, sockets: Vec<PathBuf>) -> Self {
+        let mut policy = Policy::new(globals.timeout, raw::random());
+        (policy.is_lasting, policy.is_relayed) =
+            (purpose == Purpose::Lasting, globals.host.is_some());
+        let globals = Arc::new(globals);
+        let route =
+            Route { globals: Arc::clone(&globals), guards_writes: purpose == Purpose::Command };
+        Self { globals, link: Link::new(route, sockets, policy), session: None }
     }
 
     pub(crate) fn has_session(&self) -> bool {
         self.session.is_some()
     }
 
-    pub(crate) fn is_lasting(&self) -> bool {
-        self.purpose == Purpose::Lasting
+    pub(crate) fn policy(&self) -> Policy {
+        self.link.policy()
     }
 
-    /// Whether more than one node is named.
-    pub(crate) fn has_others(&self) -> bool {
-        self.sockets.len() > 1
+    /// The index of the socket in use.
+    pub(crate) fn node(&self) -> usize {
+        self.link.node()
     }
 
     /// The timeout for requests that don't block.
@@ -146,7 +122,17 @@ impl Client {
 
     /// The deadline for a request that is sent now.
     pub(crate) fn deadline(&self) -> Deadline {
-        Deadline::after(self.timeout())
+        self.link.deadline()
+    }
+
+    /// Whether the problem is worth a retry, later or at another node, given `patience`.
+    pub(crate) fn may_pass(&self, problem: &Problem, patience: Patience) -> bool {
+        self.policy().may_pass(&problem.clone().into(), patience)
+    }
+
+    /// How long a long-running command pauses after a transient problem.
+    pub(crate) fn pause_after(&self, problem: &Problem) -> Duration {
+        self.policy().pause_after(Clock::Monotonic.now(), &problem.clone().into())
     }
 
     /// Sends a request, and retries until the timeout if that is safe and may help.
@@ -163,8 +149,8 @@ impl Client {
         loop {
             let line = self.ask_line(&request, None)?;
             let reply = reply(&line)?;
-            take(&reply.header, reply.result.expect("it is good news"))?;
-            if !pages::go_on(&mut request, &line)? {
+            take(&reply.header, reply.result.expect("a success has a result"))?;
+            if !decode::next_page(&mut request, &line)? {
                 return Ok(());
             }
         }
@@ -176,30 +162,28 @@ impl Client {
         request: &Request,
         once: Option<&OnceId>,
     ) -> Result<Vec<u8>, Problem> {
-        let mut request = request.clone();
-        let session = if session::concerns(&mut request) { self.session()? } else { None };
+        let mut call = Call { once: once.cloned(), ..Call::new(request.clone()) };
+        let session = if concerns(&mut call.request) { self.session()? } else { None };
         if let Some((_, seen)) = &session {
-            seen.tell(&mut request);
+            seen.tell(&mut call.request);
         }
-        let deadline = self.deadline();
-        let outcome = Tries::new(self, &request, once, deadline).run();
+        let outcome = self.link.run::<IgnoredAny>(self.link.attempts(call, self.deadline()));
         if let Some((file, before)) = session {
-            let seen = match &outcome {
-                Ok(line) => Seen::of(line),
-                Err(problem) => Seen::by(problem),
-            };
+            let seen = outcome.as_ref().map_or_else(Seen::by, |(_, line)| Seen::of(line));
+            let seen = seen.map_err(Problem::from);
             let noted = seen.and_then(|seen| file.add(&seen.with_cluster_of(&before)));
-            noted.map_err(|problem| unnoted(problem, &request))?;
+            noted.map_err(|problem| unnoted(problem, request))?;
         }
-        outcome
+        Ok(outcome?.1)
     }
 
     /// Loads the session, if one is named, and checks that it belongs to this cluster.
     pub(crate) fn session(&mut self) -> Result<Option<(SessionFile, Seen)>, Problem> {
         let Some(file) = self.session.clone() else { return Ok(None) };
-        let (seen, deadline) = (file.load()?, self.deadline());
-        let hello = Tries::new(self, &Request::Hello, None, deadline).patiently().run()?;
-        let hello: Hello = result(&hello)?;
+        let seen = file.load()?;
+        let attempts = self.link.attempts(Call::new(Request::Hello), self.deadline());
+        let (_, line) = self.link.run::<IgnoredAny>(attempts.with_patience(Patience::Failover))?;
+        let hello: Hello = result(&line)?;
         let seen = file.check(seen, hello.cluster)?.for_node(&hello);
         Ok(Some((file, seen)))
     }
@@ -210,7 +194,7 @@ impl Client {
         request: &Request,
         deadline: Deadline,
     ) -> Result<ReplyLine<R>, Problem> {
-        reply(&Tries::new(self, request, None, deadline).run()?)
+        Ok(self.link.run(self.link.attempts(Call::new(request.clone()), deadline))?.0)
     }
 
     /// Asks without retrying.
@@ -219,37 +203,27 @@ impl Client {
         self.receive(deadline)
     }
 
+    /// Lets a machine do all that it can without waiting. Returns its next event.
+    pub(crate) fn turn<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        clock: Clock,
+    ) -> Result<Option<M::Event>, Problem> {
+        Ok(self.link.turn(machine, clock)?)
+    }
+
     /// Connects, unless it is connected.
     pub(crate) fn connect(
         &mut self,
         awaits: Awaits,
         deadline: Deadline,
     ) -> Result<&mut Connection, Problem> {
-        if self.connection.is_none() {
-            let Self { globals, sockets, at, .. } = self;
-            let open = || open(globals, sockets, at, deadline);
-            self.connection = Some(arrival::until_there(awaits, deadline.node, globals, open)?);
-        }
-        Ok(self.connection.as_mut().expect("it is connected"))
+        Ok(self.link.connect(awaits, deadline)?)
     }
 
     /// Sends a question whose answer is fetched later.
     pub(crate) fn send(&mut self, call: &Call, deadline: Deadline) -> Result<(), Problem> {
-        let may_change = call.request.may_change();
-        if may_change && self.purpose == Purpose::Command {
-            // Without it, Ctrl-C still ends the process, only that nothing is said of the write.
-            let _ = self.connect(Awaits::Nobody, deadline)?.catch_interrupts();
-        }
-        let (is_long, may_change) = (call.request.is_long(), may_change && !self.is_lasting());
-        self.applied = Applied::No;
-        let connection = self.connect(Awaits::Nobody, deadline)?;
-        connection.set_probing(is_long);
-        // With an id, the node answers probes meanwhile.
-        if is_long && connection.is_remote() && call.id.is_none() {
-            let call = Call { id: Some(Id::Unsigned(0)), ..call.clone() };
-            return self.send_line(&call.to_line(), may_change, deadline);
-        }
-        self.send_line(&call.to_line(), may_change, deadline)
+        Ok(self.link.send(call, deadline)?)
     }
 
     /// Sends a line as it is.
@@ -259,48 +233,32 @@ impl Client {
         may_change: bool,
         deadline: Deadline,
     ) -> Result<(), Problem> {
-        self.applied = Applied::No;
-        let outcome = self.connect(Awaits::Nobody, deadline)?.send(line, deadline.ours());
-        let applied = outcome.map_or_else(|(_, applied)| applied, |()| Applied::Unknown);
-        self.applied = if may_change { applied } else { Applied::No };
-        match outcome {
-            // A node that turns clients away says why before it closes the connection.
-            Ok(()) | Err((Lost::Closed, _)) => Ok(()),
-            Err((lost, _)) => Err(self.lose(lost)),
-        }
+        Ok(self.link.send_line(line, may_change, deadline)?)
     }
 
     /// The answer to what was sent, as it comes.
     pub(crate) fn receive(&mut self, deadline: Deadline) -> Result<Vec<u8>, Problem> {
-        let line = self.connect(Awaits::Nobody, deadline)?.receive(Some(deadline.ours()));
-        line.map_err(|lost| self.lose(lost))
+        Ok(self.link.receive(deadline)?)
     }
 
     /// The next line, if it is there.
     pub(crate) fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Problem> {
-        let Some(connection) = &mut self.connection else { return Ok(None) };
-        connection.receive_ready().map_err(|lost| self.lose(lost))
+        Ok(self.link.receive_ready()?)
     }
 
-    /// Gives up a connection that has failed: a late answer must not be taken for the next one's.
+    /// Gives up a connection that has failed.
     pub(crate) fn lose(&mut self, lost: Lost) -> Problem {
-        let connection = self.connection.take().expect("it was connected");
-        connection.problem(lost, self.applied, self.timeout())
-    }
-
-    pub(crate) fn is_connected(&self) -> bool {
-        self.connection.is_some()
+        self.link.lose(lost).into()
     }
 
     /// Readable once something has come.
     pub(crate) fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        self.connection.as_ref().map(Connection::as_fd)
+        self.link.as_fd()
     }
 
     /// Gives the connection up. The next one is to another node, if there is one.
     pub(crate) fn leave(&mut self) {
-        self.connection = None;
-        self.at = (self.at + 1) % self.sockets.len().max(1);
+        self.link.leave();
     }
 }
 
@@ -312,41 +270,17 @@ fn or_later(found: Result<Vec<PathBuf>, Problem>) -> Result<Vec<PathBuf>, Proble
     }
 }
 
-/// Connects to the first socket that accepts, starting at `at`.
-fn open(
-    globals: &Globals,
-    sockets: &mut Vec<PathBuf>,
-    at: &mut usize,
-    deadline: Deadline,
-) -> Result<Connection, Problem> {
-    if sockets.is_empty() {
-        *sockets = sockets::several(globals)?;
-    }
-    let mut absent = None;
-    for _ in 0..sockets.len() {
-        match Connection::open(&sockets[*at], deadline.ours()) {
-            Err(problem) if Awaits::Anyone.is_worth_it(&problem) => {
-                *at = (*at + 1) % sockets.len();
-                // One that may come back says more than a name that nobody knows.
-                let is_known = Awaits::Known.is_worth_it(&problem);
-                absent = Some(absent.filter(|_| !is_known).unwrap_or(problem));
-            }
-            outcome => return outcome,
-        }
-    }
-    Err(absent.expect("there is a socket at least"))
-}
-
 /// Sends a request to all nodes before reading any reply, so that several silent ones cost one
 /// timeout.
 pub(crate) fn ask_each<R: DeserializeOwned>(
+    globals: &Globals,
     sockets: &[PathBuf],
     request: &Request,
     timeout: Duration,
 ) -> Vec<Result<R, Problem>> {
     let deadline = Deadline::after(timeout);
     let ask = |path: &PathBuf| {
-        let mut client = Client::at(path, timeout);
+        let mut client = Client::at(globals, path, timeout);
         let call = Call { timeout: Some(deadline.remaining()), ..Call::new(request.clone()) };
         client.send(&call, deadline).map(|()| client)
     };

@@ -35,18 +35,18 @@ fn main() -> ExitCode {
         }
         Err(refusal) => return refusal.print(args::wants_json(&words)).into(),
     };
-    connection::configure(&args.globals);
+    let logins = args.globals.logins.clone();
     let mut output = Output::new(&args.globals);
     let guesses = Guesses::new(&args, &words, &output);
     guesses.warn_before(&output);
     args.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
     let variables = std::mem::take(&mut args.variables);
     let outcome = cmd::run(args, &mut output).map_err(|problem| problem.naming(&variables));
-    connection::remote::give_up();
+    logins.give_up();
     let outcome = outcome.and_then(|exit| output.flush().map(|()| exit));
     if let Ok(exit) = outcome {
         guesses.warn_after(exit, &output);
-        connection::remote::give_up();
+        logins.give_up();
     }
     match outcome {
         Ok(exit) => exit.into(),

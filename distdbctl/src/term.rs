@@ -5,6 +5,7 @@ pub(crate) mod arguments;
 pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod flags;
+pub(crate) mod logins;
 pub(crate) mod manual;
 pub(crate) mod output;
 pub(crate) mod problem;

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use common::client::retry::Awaits;
 use common::ops::Id;
 use common::ops::reply::ReplyLine;
 use common::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::client::Client;
-use crate::client::arrival::Awaits;
 use crate::client::connection::Connection;
-use crate::client::decode;
+use crate::client::{Client, decode};
 use crate::term::problem::Problem;
 
 /// The most requests that are sent at once. The node holds their answers in memory.

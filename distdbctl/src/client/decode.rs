@@ -1,53 +1,33 @@
-//! Reads the line with which a node answers.
+//! Reads the line with which a node answers, for commands that send and receive themselves.
 
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::{Header, ReplyLine};
+use common::client::{decode, pages};
+use common::ops::reply::ReplyLine;
+use common::ops::request::Request;
 use serde::de::DeserializeOwned;
 
-use crate::term::problem::{OwnCode, Problem};
+use crate::term::problem::Problem;
 
 /// Parses a successful reply with its header; a failure becomes an error.
 pub(crate) fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Problem> {
-    let reply: ReplyLine<R> = serde_json::from_slice(line).map_err(|error| unreadable(&error))?;
-    match &reply.error {
-        None if reply.ok && reply.result.is_some() => Ok(reply),
-        None => Err(contradictory()),
-        Some(failure) => {
-            let revision = revision_refused(&reply.header, failure);
-            Err(Problem { revision, ..Failure::clone(failure).into() })
-        }
-    }
+    Ok(decode::reply(line)?)
 }
 
 /// The result of such a line.
 pub(crate) fn result<R: DeserializeOwned>(line: &[u8]) -> Result<R, Problem> {
-    reply(line).map(|reply| reply.result.expect("what has no result was no good news"))
+    Ok(decode::result(line)?)
+}
+
+/// Advances a request to the page after `line`; `false` if there is none.
+pub(crate) fn next_page(request: &mut Request, line: &[u8]) -> Result<bool, Problem> {
+    Ok(pages::go_on(request, line)?)
 }
 
 /// A line that has neither a result nor an error, or both.
 pub(crate) fn contradictory() -> Problem {
-    Problem::new(OwnCode::Protocol, "the node's reply is neither a success nor a failure")
+    decode::contradictory().into()
 }
 
 /// A line that is not what the protocol says.
 pub(crate) fn unreadable(error: &serde_json::Error) -> Problem {
-    let message = format!("can't parse the node's reply: {error}");
-    Problem::new(OwnCode::Protocol, message)
-        .with_hint("are distdbctl and distdbd the same version?")
-}
-
-/// The raft revision in a reply. Only raft mode has terms; in other modes revisions are per node,
-/// so we use the raft revision by which the node knows the key's mode.
-pub(crate) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
-    if header.term.is_none() {
-        return header.modes_revision.unwrap_or(0);
-    }
-    // A follower answers a write when the leader has it, and may not have it itself yet.
-    header.revision.max(of_write).unwrap_or(0)
-}
-
-/// The same for a failure: a client that was told that a key exists must then find it. The revision
-/// of a corrupt node is ignored, since no other node may ever reach it.
-pub(crate) fn revision_refused(header: &Header, failure: &Failure) -> u64 {
-    if failure.code == ErrorCode::Corrupt { 0 } else { revision(header, None) }
+    decode::unreadable(error).into()
 }

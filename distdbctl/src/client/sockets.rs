@@ -10,16 +10,12 @@ use std::path::{Path, PathBuf};
 
 use common::identity::NodeName;
 use common::ops::failure::{ErrorCode, Failure};
+use distdb_client::raw::discovery::{self, SOCKET, sockets_in};
 
 use crate::term::arguments;
 use crate::term::flags::Globals;
 use crate::term::problem::{OwnCode, Problem};
 use crate::term::quoting::quoted;
-
-pub(crate) const SOCKET: &str = "control.sock";
-
-/// The runtime directory of root, and of the unit.
-pub(crate) const SYSTEM: &str = "/run/distdb";
 
 /// The one socket that the command is for.
 pub(crate) fn one(globals: &Globals) -> Result<PathBuf, Problem> {
@@ -131,20 +127,6 @@ fn no_socket(runtime_dir: &Path) -> Problem {
     )
 }
 
-fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
-    // A directory that is missing or can't be read holds no socket that could be connected.
-    let entries = fs::read_dir(runtime_dir).into_iter().flatten().flatten();
-    let mut found: Vec<_> = entries
-        .filter_map(|entry| {
-            let name = entry.file_name().to_str()?.parse().ok()?;
-            let path = entry.path().join(SOCKET);
-            path.symlink_metadata().is_ok().then_some((name, path))
-        })
-        .collect();
-    found.sort();
-    found
-}
-
 fn runtime_dir(globals: &Globals) -> Result<PathBuf, Problem> {
     let is_root = nix::unistd::geteuid().is_root();
     let of_session = std::env::var_os("XDG_RUNTIME_DIR");
@@ -157,14 +139,7 @@ fn runtime_dir_of(
     is_root: bool,
     of_session: Option<OsString>,
 ) -> Result<PathBuf, Problem> {
-    let is_set = |dir: &OsString| !dir.is_empty();
-    if let Some(dir) = given.filter(is_set) {
-        return Ok(PathBuf::from(dir));
-    }
-    if is_root {
-        return Ok(PathBuf::from(SYSTEM));
-    }
-    of_session.filter(is_set).map(|dir| Path::new(&dir).join("distdb")).ok_or_else(|| {
+    discovery::runtime_dir(given, is_root, of_session).ok_or_else(|| {
         let message = "no runtime directory: neither DISTDB_RUNTIME_DIR nor XDG_RUNTIME_DIR is set";
         Problem::new(OwnCode::Ambiguous, message)
             .with_hint("set one, or use --runtime-dir (systemd: /run/distdb)")

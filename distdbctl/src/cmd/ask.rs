@@ -6,7 +6,7 @@ use std::sync::Arc;
 use common::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
-use crate::client::{Client, decode, pages};
+use crate::client::{Client, decode};
 use crate::cmd::flags::Once;
 use crate::term::answer::Answer;
 use crate::term::exit::Exit;
@@ -77,7 +77,7 @@ impl Ask {
             let line = self.ask(client)?;
             let answered = output.answer(&*(self.view)(&line)?)?;
             exit = if exit == Exit::DONE { answered } else { exit };
-            if !pages::go_on(&mut self.request, &line)? {
+            if !decode::next_page(&mut self.request, &line)? {
                 return Ok(exit);
             }
         }

@@ -12,13 +12,13 @@ use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
 use common::backup::format::MAGIC;
+use common::client::retry::Awaits;
 use common::key::Key;
 use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
 use common::ops::failure::ErrorCode;
 use common::ops::request::{Call, Request};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::client::arrival::Awaits;
 use crate::client::{Client, decode};
 use crate::cmd::backup::flags::{Backup, Look};
 use crate::cmd::backup::format2::Migrated;

@@ -4,6 +4,8 @@ use std::io::{self, Read};
 use std::net::Shutdown;
 use std::time::Instant;
 
+use distdb_client::raw::discovery;
+
 use crate::client::connection::Connection;
 use crate::client::connection::remote::Greeting;
 use crate::client::sockets;
@@ -16,13 +18,14 @@ pub(super) fn bridge(globals: &Globals, output: &mut Output) -> Result<Exit, Pro
     let mut globals = globals.clone();
     // A command over ssh has no profile that would name the directory of the system's daemon.
     if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
-        globals.runtime_dir = Some(sockets::SYSTEM.into());
+        globals.runtime_dir = Some(discovery::SYSTEM.into());
     }
     let deadline = Instant::now() + globals.timeout;
-    let mut stream = match sockets::one(&globals).and_then(|it| Connection::open(&it, deadline)) {
-        Ok(connection) => connection.into_stream(),
-        Err(problem) => return output.json(&greeting(&problem)).map(|()| problem.exit()),
-    };
+    let mut stream =
+        match sockets::one(&globals).and_then(|it| Connection::open(&globals, &it, deadline)) {
+            Ok(connection) => connection.into_stream(),
+            Err(problem) => return output.json(&greeting(&problem)).map(|()| problem.exit()),
+        };
     let requests = stream.set_nonblocking(false).and_then(|()| stream.try_clone());
     let mut requests = requests.map_err(|error| Problem::new(OwnCode::Input, error.to_string()))?;
     std::thread::spawn(move || {

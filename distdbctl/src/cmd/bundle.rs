@@ -46,7 +46,7 @@ pub(crate) fn bundle(
     let (socket, members) = first_answer(globals)?;
     let ask = |member| {
         let inspect = Request::Inspect(Inspect { member: Some(member), keys, activity: false });
-        Client::at(&socket, STEP_TIME_MAX).ask::<Report>(&inspect)
+        Client::at(globals, &socket, STEP_TIME_MAX).ask::<Report>(&inspect)
     };
     let names = members.members.iter().map(|member| member.name.to_string());
     let reports: Vec<_> = std::thread::scope(|scope| {
@@ -77,7 +77,8 @@ pub(crate) fn bundle(
 /// A node that answers, and the members that it knows.
 fn first_answer(globals: &Globals) -> Result<(PathBuf, Members), Problem> {
     let sockets = sockets::named_or_all(globals)?;
-    let answers = ask_each(&sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));
+    let answers =
+        ask_each(globals, &sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));
     let answers = sockets.into_iter().zip(answers).map(|(socket, it)| it.map(|it| (socket, it)));
     answers.reduce(Result::or).expect("there is a socket")
 }

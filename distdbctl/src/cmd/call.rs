@@ -1,14 +1,15 @@
 //! `call`: the protocol itself, for operations that this client has no command for.
 
 use clap::Args as ClapArgs;
+use common::client::retry::Awaits;
 use common::ops::failure::Failure;
 use common::ops::request as requests;
 use common::text;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::client::arrival::Awaits;
 use crate::client::{Client, decode};
+use crate::process::waiting;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;
@@ -56,8 +57,12 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
         let connection = client.connect(Awaits::Nobody, deadline)?;
         // A node reads nothing after a watch without an id, so it would answer no probe.
         connection.set_probing(members.get("id").is_some_and(|id| !id.is_null()));
-        let next = connection.receive_for_reader();
-        reply = next.map_err(|lost| client.lose(lost))?;
+        reply = loop {
+            if let Some(line) = client.receive_ready()? {
+                break line;
+            }
+            waiting::for_reader(client.as_fd().as_slice(), None)?;
+        };
     }
 }
 

@@ -5,17 +5,18 @@
 
 use std::time::{Duration, Instant};
 
-use common::ops::Id;
+use common::client::retry::Awaits;
+use common::client::watch::{Event, PROGRESS, Watches};
+use common::client::{Machine, Patience};
 use common::ops::admin::Watch;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
-use common::ops::request::{Call, Request};
+use common::ops::request::Request;
+use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
-use serde::Deserialize;
 
-use crate::client::arrival::{Awaits, Outage};
-use crate::client::retry::{self, Patience};
-use crate::client::{Client, decode};
+use crate::client::Client;
+use crate::client::outage::Outage;
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::flags::Globals;
@@ -25,12 +26,8 @@ use crate::term::problem::{Code, Problem};
 /// The most selections: a connection's watches count as its open requests.
 pub(super) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
 
-/// How often a quiet node is to give a sign of life, and after how long it counts as cut off.
-const PROGRESS: Duration = Duration::from_secs(1);
-const SILENCE_MAX: Duration = Duration::from_secs(3);
-
-/// The most lines that are read at a time, so that a stream of changes can't keep us here.
-const LINES_MAX: usize = 1_024;
+/// The most events that are read at a time, so that a stream of changes can't keep us here.
+const EVENTS_MAX: usize = 1_024;
 
 /// Why a wait has ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -44,34 +41,25 @@ pub(super) enum Woke {
 pub(super) struct Changes {
     pub(super) client: Client,
     pub(super) outage: Outage,
-    selections: Vec<Selection>,
-    /// When to begin the watches; `None` while they run.
-    begin_at: Option<Instant>,
-    heard_at: Instant,
-}
-
-/// What matters of a line.
-#[derive(Deserialize)]
-struct Line {
-    ok: Option<bool>,
-    progress: Option<u64>,
-    #[serde(default)]
-    end: bool,
-    error: Option<Failure>,
+    watches: Watches,
+    /// Whether all watches have begun since the last outage.
+    has_begun: bool,
 }
 
 impl Changes {
     /// Fails if there is no daemon: its name is probably wrong. Later outages are waited out.
     pub(super) fn new(globals: &Globals, selections: Vec<Selection>) -> Result<Self, Problem> {
-        let (mut client, now) = (Client::lasting(globals)?, Instant::now());
+        let mut client = Client::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
-        Ok(Self {
-            client,
-            outage: Outage::default(),
-            selections,
-            begin_at: Some(now),
-            heard_at: now,
-        })
+        let request = |(at, selection)| {
+            Request::Watch(Watch {
+                progress: (at == 0).then_some(PROGRESS),
+                ..Watch::new(selection)
+            })
+        };
+        let requests = selections.into_iter().enumerate().map(request).collect();
+        let watches = Watches::new(Clock::Monotonic.now(), requests, client.policy());
+        Ok(Self { client, outage: Outage::default(), watches, has_begun: false })
     }
 
     /// Waits for a change, at most `until` then.
@@ -93,12 +81,9 @@ impl Changes {
                 Ok(false) => {}
                 Err(problem) => self.bear(problem, output)?,
             }
-            let silent_at = (!self.selections.is_empty()).then(|| self.heard_at + SILENCE_MAX);
-            let wake_at = self.begin_at.or(silent_at).into_iter().chain(until).min();
-            waiting::until_readable_by(
-                self.client.as_fd().into_iter().chain([signals.as_fd()]),
-                wake_at,
-            );
+            let wake_at = self.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
+            let fds = self.client.as_fd().into_iter().chain([signals.as_fd()]);
+            waiting::until_readable_by(fds, wake_at.into_iter().chain(until).min());
         }
     }
 
@@ -106,57 +91,44 @@ impl Changes {
     pub(super) fn bear(&mut self, problem: Problem, output: &Output) -> Result<(), Problem> {
         let is_passing =
             matches!(problem.code, Code::Node(ErrorCode::Quota | ErrorCode::Compacted));
-        if !is_passing && !retry::may_pass(&problem, Patience::Lasting, &self.client) {
+        if !is_passing && !self.client.may_pass(&problem, Patience::Lasting) {
             return Err(problem);
         }
-        self.rest(retry::pause(&problem));
+        self.rest(self.client.pause_after(&problem));
         self.outage.bear(problem, "to resume", &self.client.globals, output)
     }
 
     /// Ends the watches. The next wait takes this long.
     pub(super) fn rest(&mut self, pause: Duration) {
-        self.client.leave();
-        self.begin_at = Some(Instant::now() + pause);
+        self.watches.start_over(Clock::Monotonic.now() + pause);
+        self.has_begun = false;
     }
 
     /// Whether something may have changed.
     fn turn(&mut self) -> Result<bool, Problem> {
-        if let Some(begin_at) = self.begin_at {
-            return if Instant::now() < begin_at { Ok(false) } else { self.begin().map(|()| true) };
-        }
         let mut has_changed = false;
-        for _ in 0..LINES_MAX {
-            let Some(line) = self.client.receive_ready()? else { break };
-            self.heard_at = Instant::now();
-            has_changed |= read(&line)?.progress.is_none();
+        for count in 0.. {
+            if count >= EVENTS_MAX && has_changed && self.watches.is_running() {
+                break;
+            }
+            match self.client.turn(&mut self.watches, Clock::Monotonic) {
+                Ok(None) => break,
+                Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
+                Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
+                Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
+                Ok(Some(Event::Silent)) => {
+                    let message = "no sign of life from the node; it may be cut off";
+                    return Err(Failure::new(ErrorCode::NoQuorum, message).into());
+                }
+                // A change of modes ends a watch, too. If the reason lasts, the next one is refused.
+                Err(problem) if self.has_begun => {
+                    return Err(Failure::new(ErrorCode::ShuttingDown, problem.message).into());
+                }
+                Err(problem) => return Err(problem),
+            }
         }
-        if self.heard_at.elapsed() >= SILENCE_MAX && !self.selections.is_empty() {
-            let message = "no sign of life from the node; it may be cut off";
-            return Err(Failure::new(ErrorCode::NoQuorum, message).into());
-        }
-        Ok(has_changed)
+        let has_just_begun = self.watches.is_running() && !self.has_begun;
+        self.has_begun |= has_just_begun;
+        Ok(has_just_begun || has_changed && self.watches.is_running())
     }
-
-    fn begin(&mut self) -> Result<(), Problem> {
-        for (id, selection) in (0..).zip(self.selections.clone()) {
-            let watch = Watch { progress: (id == 0).then_some(PROGRESS), ..Watch::new(selection) };
-            let call = Call { id: Some(Id::Unsigned(id)), ..Call::new(Request::Watch(watch)) };
-            let deadline = self.client.deadline();
-            self.client.send(&call, deadline)?;
-            while read(&self.client.receive(deadline)?)?.ok.is_none() {}
-        }
-        (self.begin_at, self.heard_at) = (None, Instant::now());
-        Ok(())
-    }
-}
-
-/// Fails for a watch that was refused, or has ended.
-fn read(line: &[u8]) -> Result<Line, Problem> {
-    let line: Line = serde_json::from_slice(line).map_err(|error| decode::unreadable(&error))?;
-    // A change of modes ends a watch, too. If the reason lasts, the next one is refused.
-    let ended = line.error.as_ref().map_or("the node ended the watch", |why| &why.message);
-    if line.end {
-        return Err(Failure::new(ErrorCode::ShuttingDown, ended).into());
-    }
-    line.error.clone().map_or(Ok(line), |refusal| Err(refusal.into()))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
+use common::client::retry::modes_of;
 use common::identity::LeaseId;
 use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
@@ -16,7 +17,6 @@ use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
 use serde::{Deserialize, Serialize};
 
-use crate::client::retry::modes_of;
 use crate::client::{Client, decode};
 use crate::cmd::kv;
 use crate::term::exit::Exit;

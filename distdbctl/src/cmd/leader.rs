@@ -4,14 +4,14 @@ use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use clap::Args as ClapArgs;
+use common::client::{Patience, retry};
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::locks;
 use common::ops::reply::Holder;
 use common::ops::request::{Call, Request};
 
-use crate::client::arrival::Outage;
-use crate::client::retry::{self, Patience};
+use crate::client::outage::Outage;
 use crate::client::{Client, decode};
 use crate::cmd::ask::Ask;
 use crate::process::waiting;
@@ -79,10 +79,10 @@ pub(crate) fn observe(globals: &Globals, name: &Key, output: &mut Output) -> Res
                     print(holder, output)?;
                 }
             }
-            Err(problem) if retry::may_pass(&problem, Patience::Lasting, &client) => {
+            Err(problem) if client.may_pass(&problem, Patience::Lasting) => {
                 let is_quiet = problem.code == Code::Node(ErrorCode::Timeout);
                 client.leave();
-                let pause = if is_quiet { Duration::ZERO } else { retry::pause(&problem) };
+                let pause = if is_quiet { Duration::ZERO } else { client.pause_after(&problem) };
                 if !is_quiet {
                     outage.bear(problem, "to resume", globals, output)?;
                 }

@@ -22,14 +22,15 @@ use std::sync::mpsc::{self, Receiver, TryRecvError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use common::client::retry::Awaits;
 use common::key::Key;
 use common::ops::Id;
 use common::ops::failure::{Applied, Failure};
 use common::ops::request::{Call, Request};
 use common::text::Decoder;
+use distdb_client::raw::Channel;
 use serde::Deserialize;
 
-use crate::client::arrival::Awaits;
 use crate::client::session::running::Running;
 use crate::client::{Client, decode};
 use crate::cmd::pipeline::sender::Sender;
@@ -268,7 +269,7 @@ impl Answers {
         }
         let deadline = self.client.deadline();
         loop {
-            if !self.client.connect(Awaits::Nobody, deadline)?.has_buffered() {
+            if !self.client.connect(Awaits::Nobody, deadline)?.connection().has_buffered() {
                 self.show(output)?;
             }
             let line = self.client.receive(deadline)?;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use clap::Args as ClapArgs;
+use common::client::{Patience, retry};
 use common::identity::LeaseId;
 use common::key::Key;
 use common::ops::compare::Conditions;
@@ -24,7 +25,6 @@ use common::time::millis;
 use common::value::Value;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::client::retry::{self, Patience};
 use crate::client::{Client, Deadline};
 use crate::cmd::hold::charge::Charge;
 use crate::cmd::job_flags::{name, shell_line};
@@ -133,7 +133,7 @@ impl Entry {
             if is_healthy { self.keep() } else { self.ask::<IgnoredAny>(&delete).map(drop) };
         match outcome {
             Err(problem)
-                if !retry::may_pass(&problem, Patience::Lasting, &self.client)
+                if !self.client.may_pass(&problem, Patience::Lasting)
                     && problem.code != Code::Node(ErrorCode::Quota) =>
             {
                 let _ = self.remove();

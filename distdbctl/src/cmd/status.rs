@@ -80,7 +80,7 @@ pub(super) fn status_of_one(client: &mut Client, output: &mut Output) -> Result<
 /// Of all nodes that have a socket.
 pub(super) fn status_of_all(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
     let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
-    let answers = client::ask_each::<Status>(&sockets, &Request::Status, globals.timeout);
+    let answers = client::ask_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
     let (mut found, mut troubles) = (Vec::new(), Vec::new());
     for (name, answer) in names.iter().zip(answers) {
         match answer {

@@ -8,9 +8,10 @@ mod cursor;
 pub(crate) mod flags;
 mod handing;
 mod initial;
-mod known;
 mod stream;
 
+use common::client::session;
+use common::client::watch::{PROGRESS, has_reached};
 use common::ops::admin;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::{Range, Read, Selection};
@@ -19,7 +20,7 @@ use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
 
-use crate::client::{Client, Deadline, session};
+use crate::client::{Client, Deadline};
 use crate::cmd::watch::cursor::Cursor;
 use crate::cmd::watch::flags::{Deliver, Watch};
 use crate::cmd::watch::handing::{Batch, Hand};
@@ -103,13 +104,7 @@ fn check_reached(
     handled: u64,
     deadline: Deadline,
 ) -> Result<(), Problem> {
-    let prefix = match &wish.selection {
-        Selection::Key(key) => key.to_string(),
-        Selection::Prefix(prefix) => prefix.clone(),
-    };
-    let (limit, read, min_revision) = (Some(1), Some(Read::Seen), Some(handled));
-    let range = Range { prefix, limit, keys_only: true, read, min_revision, ..Range::default() };
-    match client.ask_until::<IgnoredAny>(&Request::List(range), deadline) {
+    match client.ask_until::<IgnoredAny>(&has_reached(&wish.selection, handled), deadline) {
         Err(problem) if problem.code == Code::Node(ErrorCode::BadRequest) => {
             // A node that does not know this read can't tell.
             let hello = client.ask_until(&Request::Hello, deadline).ok().and_then(|it| it.result);
@@ -156,7 +151,7 @@ impl Wish {
 
     /// Asks for all kinds of changes: to detect missed deletions we must know which keys existed.
     fn request(&self, from: Option<u64>) -> Request {
-        let (selection, progress) = (self.selection.clone(), Some(stream::PROGRESS));
+        let (selection, progress) = (self.selection.clone(), Some(PROGRESS));
         Request::Watch(admin::Watch { selection, from, previous: self.previous, progress })
     }
 

@@ -4,10 +4,11 @@ use std::ops::{Add, Sub};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
+use common::time::Time;
+use distdb_client::raw::Clock;
 use nix::errno::Errno;
 use nix::sys::time::TimeSpec;
 use nix::sys::timerfd::{self, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
-use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::term::problem::Problem;
@@ -18,13 +19,19 @@ pub(crate) struct BootTime(u64);
 
 impl BootTime {
     pub(crate) fn now() -> Self {
-        let now = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has had it since 2.6.39");
-        Self(nanoseconds(Duration::from(now)))
+        Clock::Boot.now().into()
     }
 
     /// The time left; zero if it has passed.
     pub(crate) fn remaining(self) -> Duration {
         self - Self::now()
+    }
+}
+
+impl From<Time> for BootTime {
+    /// For a time of [`Clock::Boot`].
+    fn from(time: Time) -> Self {
+        Self(nanoseconds(time.0))
     }
 }
 

@@ -4,6 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
+use distdb_client::raw::poll_timeout;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::term::problem::{OwnCode, Problem};
@@ -20,7 +21,7 @@ pub(crate) fn until_readable_by<'a>(
 ) {
     let mut watched: Vec<_> = fds.into_iter().map(readable).collect();
     // Where it fails, or comes back for nothing, the caller looks in vain and waits again.
-    let _ = poll(&mut watched, timeout(deadline));
+    let _ = poll(&mut watched, poll_timeout(deadline));
 }
 
 /// The same, for as long as somebody reads our output.
@@ -30,7 +31,7 @@ pub(crate) fn for_reader(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> R
     let output = PollFd::new(stdout.as_fd(), PollFlags::empty());
     let others = fds.iter().copied().map(readable);
     let mut watched: Vec<PollFd<'_>> = [output].into_iter().chain(others).collect();
-    let _ = poll(&mut watched, timeout(deadline));
+    let _ = poll(&mut watched, poll_timeout(deadline));
     let (output, others) = watched.split_first().expect("it has just been put there");
     let has_come = others.iter().any(|fd| fd.any() == Some(true));
     if output.any() == Some(true) && !has_come {
@@ -41,15 +42,4 @@ pub(crate) fn for_reader(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> R
 
 fn readable(fd: BorrowedFd<'_>) -> PollFd<'_> {
     PollFd::new(fd, PollFlags::POLLIN)
-}
-
-/// How long `poll` is to wait for something that is due at `deadline`.
-pub(crate) fn timeout(deadline: Option<Instant>) -> PollTimeout {
-    let Some(deadline) = deadline else { return PollTimeout::NONE };
-    let remaining = deadline.saturating_duration_since(Instant::now());
-    if remaining == Duration::ZERO {
-        return PollTimeout::ZERO;
-    }
-    // Rounded up, so that the deadline has passed when poll says so.
-    PollTimeout::try_from(remaining.as_millis() + 1).unwrap_or(PollTimeout::MAX)
 }

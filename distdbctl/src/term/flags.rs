@@ -1,6 +1,7 @@
 //! The flags that all commands or all reads have.
 
 use std::ffi::OsString;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::{FalseyValueParser, NonEmptyStringValueParser};
@@ -9,6 +10,7 @@ use common::ops::keys::Read;
 use serde::{Deserialize, Serialize};
 
 use crate::term::arguments::duration;
+use crate::term::logins::Logins;
 
 // How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
@@ -57,6 +59,8 @@ pub(crate) struct Globals {
     /// Use the node on another machine, over ssh
     #[arg(short = 'H', long, global = true, env = "DISTDB_HOST", value_name = "[USER@]HOST", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) host: Option<String>,
+    #[arg(skip)]
+    pub(crate) logins: Arc<Logins>,
 
     /// Trust a socket that this user serves
     #[arg(long, global = true, env = "DISTDB_DAEMON_USER", value_name = "USER")]

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
+use common::client::{Error, ErrorKind};
 use common::identity::NodeName;
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use distdb_input::variables::Variables;
@@ -195,6 +196,54 @@ impl From<Failure> for Problem {
             failure;
         let (code, context, revision) = (Code::Node(code), context.map(Into::into), 0);
         Self { code, applied, acks, context, revision, floor, message, retry_after_ms, hint }
+    }
+}
+
+/// The errors of the client library, by their codes here.
+const KINDS: [(ErrorKind, OwnCode); 7] = [
+    (ErrorKind::NoDaemon, OwnCode::NoDaemon),
+    (ErrorKind::UnknownNode, OwnCode::UnknownNode),
+    (ErrorKind::Unreachable, OwnCode::Ambiguous),
+    (ErrorKind::Disconnected, OwnCode::Disconnected),
+    (ErrorKind::Protocol, OwnCode::Protocol),
+    (ErrorKind::Configuration, OwnCode::Configuration),
+    (ErrorKind::Interrupted, OwnCode::Interrupted),
+];
+
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let (kind, revision, details) = error.into_parts();
+        let own = KINDS.iter().find(|(known, _)| *known == kind);
+        let code = own.map_or(Code::Node(details.code), |(_, code)| Code::Own(*code));
+        Self { code, revision, ..details.into() }
+    }
+}
+
+/// What the library has no kind for becomes one that is never retried.
+impl From<Problem> for Error {
+    fn from(problem: Problem) -> Self {
+        let Problem {
+            code,
+            applied,
+            acks,
+            context,
+            revision,
+            floor,
+            message,
+            retry_after_ms,
+            hint,
+        } = problem;
+        let (kind, code) = match code {
+            Code::Node(code) => (ErrorKind::Node(code), code),
+            Code::Own(code) => {
+                let known = KINDS.iter().find(|(_, known)| *known == code);
+                (known.map_or(ErrorKind::Configuration, |(kind, _)| *kind), ErrorCode::Internal)
+            }
+        };
+        let context = context.map(Into::into);
+        let details =
+            Failure { code, applied, acks, context, floor, message, retry_after_ms, hint };
+        Self::from_parts(kind, revision, details)
     }
 }
 

@@ -45,19 +45,18 @@ pub(crate) fn bench(
     let sockets = sockets::several(globals)?;
     let nodes = sockets.len();
     if bench.op == Operation::Watch {
-        let report = fanout::run(bench, &sockets, globals.timeout)?;
+        let report = fanout::run(bench, &sockets, globals)?;
         if !bench.keep {
-            let mut client = Client::at(&sockets[0], globals.timeout);
+            let mut client = Client::at(globals, &sockets[0], globals.timeout);
             let selection = Selection::Key(fanout::watched(bench));
             let _: reply::Delete = client.ask(&Request::delete(selection))?;
         }
         return print(&report, output).map(|()| Exit::DONE);
     }
     let clients = usize::from(bench.clients);
-    let mut engine = Engine::connect(sockets, clients, globals.timeout)?;
+    let mut engine = Engine::connect(sockets, clients, globals)?;
     let mut limits = Limits { end: None, timeout: globals.timeout, applied: Applied::Unknown };
-    let helpers =
-        || Engine::connect(sockets::several(globals)?, clients.max(HELPERS), globals.timeout);
+    let helpers = || Engine::connect(sockets::several(globals)?, clients.max(HELPERS), globals);
     if bench.op != Operation::Put {
         let tally = helpers().as_mut().unwrap_or(&mut engine).run(
             &mut Load::fill(bench),

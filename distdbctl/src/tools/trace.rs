@@ -55,7 +55,8 @@ pub(crate) fn trace(
     let mut names = Names::of(&events);
     if trace.files.is_empty() && all_told {
         let sockets = sockets::named_or_all(globals)?;
-        let lists = client::ask_each::<Members>(&sockets, &Request::Members, globals.timeout);
+        let lists =
+            client::ask_each::<Members>(globals, &sockets, &Request::Members, globals.timeout);
         lists.into_iter().flatten().for_each(|list| names.add(&list));
     }
     if !output.is_verbose() {
@@ -95,7 +96,7 @@ fn of_nodes(
 ) -> Result<(Vec<Event>, bool), Problem> {
     let sockets = sockets::named_or_all(globals)?;
     let request = Request::Trace(Recent { last: Some(trace.last), limit: None });
-    let answers = client::ask_each::<trace::Trace>(&sockets, &request, globals.timeout);
+    let answers = client::ask_each::<trace::Trace>(globals, &sockets, &request, globals.timeout);
     let (mut events, mut failed) = (Vec::new(), None);
     for (path, answer) in sockets.iter().zip(answers) {
         match answer {

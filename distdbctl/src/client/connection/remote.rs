@@ -8,15 +8,15 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command};
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::{ErrorCode, Failure};
+use distdb_client::raw::{Channel, Connection, Lost};
 use serde::{Deserialize, Serialize};
 
-use crate::client::connection::{Connection, Lost};
 use crate::term::flags::Globals;
+use crate::term::logins::Logins;
 use crate::term::problem::{OwnCode, Problem};
 
 /// The first line of the bridge.
@@ -29,21 +29,8 @@ pub(crate) enum Greeting {
     Failed(String),
 }
 
-/// The processes of `ssh` that were not waited for yet.
-static CHILDREN: Mutex<Vec<Child>> = Mutex::new(Vec::new());
-
-/// A login that goes on between attempts, and since when. Locks and watches reconnect in attempts
-/// that are shorter than a login.
-static LOGIN: Mutex<Option<(Connection, Child, Instant)>> = Mutex::new(None);
-
 /// A login that takes longer is begun again.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
-
-/// If `ssh` has worked before, its failure is an outage, and no mistake.
-static HAS_WORKED: AtomicBool = AtomicBool::new(false);
-
-/// How many connections have fallen silent. After one, the others are suspect, and so are logins.
-static HANGS: AtomicU32 = AtomicU32::new(0);
 
 /// A process of `ssh` that has been waiting this long for an answer is killed when its connection is
 /// dropped. If the other machine is gone, it would stay for many minutes, and keep stderr open.
@@ -52,10 +39,11 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 /// The process that carries a connection.
 #[derive(Debug)]
 pub(super) struct Ssh {
+    logins: Arc<Logins>,
     child: Option<Child>,
     /// When the first line was sent after which nothing has arrived.
     unanswered: Option<Instant>,
-    /// The value of [`HANGS`] when something last arrived.
+    /// The count of hangs when something last arrived.
     hangs: u32,
     /// Whether a probe was unanswered at the last read.
     pub(super) is_suspect: bool,
@@ -67,12 +55,12 @@ impl Ssh {
     }
 
     pub(super) fn on_heard(&mut self) {
-        (self.unanswered, self.hangs) = (None, HANGS.load(Ordering::Relaxed));
+        (self.unanswered, self.hangs) = (None, self.logins.lock().hangs);
     }
 
     /// Nothing will arrive any more.
     pub(super) fn on_dead(&self) {
-        HANGS.fetch_add(1, Ordering::Relaxed);
+        self.logins.lock().hangs += 1;
     }
 }
 
@@ -83,29 +71,26 @@ impl Drop for Ssh {
         if is_late || self.is_suspect {
             self.on_dead();
         }
-        if self.hangs != HANGS.load(Ordering::Relaxed) {
+        let mut logins = self.logins.lock();
+        if self.hangs != logins.hangs {
             let _ = child.kill(); // It may have ended by itself.
         }
-        reap_later(child);
+        logins.ended.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+        logins.ended.push(child);
     }
-}
-
-fn reap_later(ssh: Child) {
-    let mut children = CHILDREN.lock().expect("no holder panics");
-    children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-    children.push(ssh);
 }
 
 pub(super) fn open(
     host: &str,
     globals: &Globals,
     deadline: Instant,
-) -> Result<Connection, Problem> {
-    let login = LOGIN.lock().expect("no holder panics").take();
+) -> Result<(Connection, Ssh), Problem> {
+    let logins = Arc::clone(&globals.logins);
+    let login = logins.lock().pending.take();
     let (mut connection, mut ssh, begun) = login
         .map_or_else(|| start(host, globals), Ok)
         .map_err(|error| Problem::new(OwnCode::Ambiguous, format!("can't run ssh: {error}")))?;
-    let hangs = HANGS.load(Ordering::Relaxed);
+    let hangs = logins.lock().hangs;
     let deadline = if hangs > 0 { deadline.min(begun + LOGIN_TIME_MAX) } else { deadline };
     // A login script may print something first.
     let greeting = loop {
@@ -116,18 +101,19 @@ pub(super) fn open(
             Err(lost) => break Err(lost),
         }
     };
-    let has_worked = HAS_WORKED.fetch_or(greeting.is_ok(), Ordering::Relaxed);
+    let has_worked = logins.lock().has_worked;
+    logins.lock().has_worked |= greeting.is_ok();
     if has_worked && matches!(greeting, Err(Lost::TimedOut)) && begun.elapsed() < LOGIN_TIME_MAX {
-        *LOGIN.lock().expect("no holder panics") = Some((connection, ssh, begun));
+        logins.lock().pending = Some((connection, ssh, begun));
         return Err(Problem::new(OwnCode::NoDaemon, format!("ssh has not reached {host} yet")));
     }
     if greeting.is_err() {
         let _ = ssh.kill(); // It may have ended by itself.
     }
-    connection.ssh = Some(Ssh { child: Some(ssh), unanswered: None, hangs, is_suspect: false });
+    let ssh = Ssh { logins, child: Some(ssh), unanswered: None, hangs, is_suspect: false };
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
-        Ok(Greeting::Connected) => return Ok(connection),
+        Ok(Greeting::Connected) => return Ok((connection, ssh)),
         Ok(Greeting::Absent(it)) => Problem::new(OwnCode::NoDaemon, there(it)),
         Ok(Greeting::Failed(it)) => Problem::new(OwnCode::Ambiguous, there(it)),
         Ok(Greeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
@@ -138,13 +124,6 @@ pub(super) fn open(
                 .with_hint(format!("try: ssh {host} distdbctl version"))
         }
     })
-}
-
-/// Ends a login that nobody waits for: it would keep stderr open.
-pub(crate) fn give_up() {
-    if let Some((_, mut ssh, _)) = LOGIN.lock().expect("no holder panics").take() {
-        let _ = ssh.kill(); // It may have ended by itself.
-    }
 }
 
 fn start(host: &str, globals: &Globals) -> io::Result<(Connection, Child, Instant)> {
@@ -159,5 +138,5 @@ fn start(host: &str, globals: &Globals) -> io::Result<(Connection, Child, Instan
     let mut ssh = Command::new("ssh");
     ssh.args(["-T", "--", host, &shell_words::join(words)]);
     let ssh = ssh.stdin(theirs.try_clone()?).stdout(theirs).spawn()?;
-    Ok((Connection::over(ours, Path::new(host)), ssh, Instant::now()))
+    Ok((Connection::new(ours, Path::new(host)), ssh, Instant::now()))
 }

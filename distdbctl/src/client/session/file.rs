@@ -5,13 +5,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use common::client::session::Seen;
 use common::clock::context::Context;
 use common::identity::ClusterId;
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 
 use crate::client::kept::Kept;
-use crate::client::session::Seen;
 use crate::term::problem::Problem;
 
 /// A process that holds the lock for longer is stopped, or its disk hangs.
@@ -52,7 +52,7 @@ impl SessionFile {
             (Some(theirs), Some(cluster)) if theirs != cluster => Err(self
                 .0
                 .foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}"))),
-            (before, cluster) => Ok(Seen { cluster: cluster.or(before), ..seen }),
+            (before, cluster) => Ok(Seen::new(cluster.or(before), seen.context, seen.revision)),
         }
     }
 
@@ -77,7 +77,7 @@ impl SessionFile {
         };
         let context: Result<Context, _> = context.parse();
         let context = context.map_err(|_| self.0.foreign("its context is invalid"))?;
-        Ok(Seen { cluster, context, revision, ..Seen::default() })
+        Ok(Seen::new(cluster, context, revision))
     }
 
     fn check_writable(&self) -> Result<(), Problem> {

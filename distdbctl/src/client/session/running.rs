@@ -3,9 +3,9 @@
 
 use std::sync::{Mutex, MutexGuard};
 
+use common::client::session::Seen;
 use common::ops::request::Request;
 
-use crate::client::session::Seen;
 use crate::client::session::file::SessionFile;
 use crate::term::problem::Problem;
 

@@ -6,24 +6,26 @@ use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
+use common::client::session::{Seen, concerns};
 use common::clock::Dot;
-use common::identity::NodeId;
+use common::clock::context::Context;
+use common::identity::{ClusterId, NodeId};
 use common::key::Key;
-use common::ops::keys::{Put, Selection};
+use common::ops::keys::{Get, Put, Range, Read, Selection};
 use common::ops::reply;
-use common::ops::request::Call;
+use common::ops::request::{Call, Request};
 use common::value::Value;
 use proptest::prelude::*;
 
-use super::*;
 use crate::client::Client;
 use crate::client::session::file::SessionFile;
 use crate::cmd::args::{self, Args};
 use crate::term::exit::Exit;
+use crate::term::problem::Problem;
 
 fn seen(dots: &[(u64, u64)], revision: u64) -> Seen {
     let dot = |(node, counter): &(u64, u64)| Dot { node: NodeId(*node), counter: *counter };
-    Seen { context: Context::of(dots.iter().map(dot).collect()), revision, ..Seen::default() }
+    Seen::new(None, Context::of(dots.iter().map(dot).collect()), revision)
 }
 
 fn any_seen() -> impl Strategy<Value = Seen> {

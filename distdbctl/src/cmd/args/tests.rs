@@ -6,7 +6,7 @@ use common::ops::keys::Read;
 use super::*;
 use crate::cmd::conflicts::dot;
 use crate::cmd::fault::{offset, rate};
-use crate::term::arguments::{duration, ttl};
+use crate::term::arguments::{duration, duration_or_zero, ttl};
 use crate::term::flags::Format;
 use crate::tools::bench::flags::value_size;
 

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use common::backup::directory::Keep;
 use common::backup::follow::{Answer, FollowError, Follower};
+use common::client::Patience;
 use common::ops::backup::Backup;
 use common::ops::failure::ErrorCode;
 use common::ops::request::Request;
 use common::time::{Time, millis};
 
 use crate::client::Client;
-use crate::client::retry::{Patience, may_pass};
 use crate::cmd::backup::folder::Directory;
 use crate::cmd::backup::look::unreadable;
 use crate::cmd::backup::{piece, report};
@@ -88,7 +88,7 @@ fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, 
 
 fn is_temporary(problem: &Problem, client: &Client) -> bool {
     let is_over = problem.code == Code::Node(ErrorCode::NotFound);
-    is_over || may_pass(problem, Patience::Lasting, client)
+    is_over || client.may_pass(problem, Patience::Lasting)
 }
 
 fn explain(error: FollowError<Problem>, directory: &Path) -> Problem {

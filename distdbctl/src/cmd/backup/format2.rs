@@ -28,6 +28,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use common::access::Actor;
 use common::backup::Contents;
 use common::backup::builder::{Builder, Entry, Item, Sibling, Source};
+use common::client::{Patience, retry};
 use common::identity::LeaseId;
 use common::key::Key;
 use common::kv::history::Author;
@@ -46,11 +47,8 @@ use common::time::millis;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::client::Client;
 use crate::client::bulk::{BATCH_MAX, Bulk};
-use crate::client::connection;
-use crate::client::decode;
-use crate::client::retry::{self, Patience};
+use crate::client::{Client, connection, decode};
 use crate::cmd::backup::format2::changes::{Changes, Noted};
 use crate::cmd::backup::format2::locks::{Names, data_directory, lock_names};
 use crate::term::problem::{Code, OwnCode, Problem};
@@ -93,8 +91,7 @@ pub(super) fn migrate(client: &Client, asked: &Backup, locks: &[Key]) -> Result<
             let hint = "start the other nodes; if they are lost, --read stale copies this one";
             return Err(problem.with_hint(hint));
         }
-        if attempts == ATTEMPTS_MAX
-            || !is_spoiled && !retry::may_pass(&problem, Patience::Failover, client)
+        if attempts == ATTEMPTS_MAX || !is_spoiled && !client.may_pass(&problem, Patience::Failover)
         {
             return Err(problem);
         }

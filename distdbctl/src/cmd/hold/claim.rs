@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::Claimed;
-use common::ops::request::{Call, Request};
+use common::client::{Machine, lock};
+use common::key::Key;
+use common::ops::failure::ErrorCode;
+use common::ops::request::Request;
+use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
 use crate::client::Client;
-use crate::client::decode;
-use crate::client::retry::{self, Patience};
 use crate::cmd::hold::holder;
 use crate::cmd::hold::tenure::{Tenure, not_renewed};
 use crate::process::boottime::{Alarm, BootTime};
@@ -17,9 +17,6 @@ use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
-
-/// How late a node's refusal may arrive.
-const GRACE: Duration = Duration::from_secs(1);
 
 /// A shorter wait is not worth a message.
 const NOTE_AFTER: Duration = Duration::from_millis(300);
@@ -37,18 +34,16 @@ pub(super) enum Outcome {
 
 /// A claim to a lock that was not granted yet.
 pub(super) struct Claim<'a> {
-    lock: Request,
+    name: Key,
     /// Whether to fail at once if the lock is taken.
     no_wait: bool,
+    claim: lock::Claim,
     tenure: &'a mut Tenure,
     signals: &'a Signals,
     /// Separate from the lease's client, whose keep-alives must not be blocked.
     client: Client,
-    is_asked: bool,
     /// The lease's count of reconnections when the claim was sent.
-    detours: u64,
-    ask_at: BootTime,
-    give_up_at: Option<BootTime>,
+    reconnects: u64,
 }
 
 impl<'a> Claim<'a> {
@@ -59,9 +54,11 @@ impl<'a> Claim<'a> {
         tenure: &'a mut Tenure,
         signals: &'a Signals,
     ) -> Self {
-        let client = tenure.another_client();
-        let (is_asked, detours, ask_at) = (false, 0, BootTime::now());
-        Self { lock, no_wait, tenure, signals, client, is_asked, detours, ask_at, give_up_at }
+        let (client, now) = (tenure.another_client(), Clock::Boot.now());
+        let name = lock.key().expect("a lock has a name").clone();
+        let give_up_at = give_up_at.map(|at| now + at.remaining());
+        let claim = lock::Claim::new(now, lock, give_up_at, client.policy());
+        Self { name, no_wait, claim, tenure, signals, client, reconnects: 0 }
     }
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
@@ -103,72 +100,25 @@ impl<'a> Claim<'a> {
     }
 
     fn note_holder(&self, output: &Output) {
-        let name = self.lock.key().expect("a lock has a name");
         let client = self.tenure.another_client();
-        if let Some(holder) = holder::describe(client, name, self.tenure.lease) {
+        if let Some(holder) = holder::describe(client, &self.name, self.tenure.lease) {
             output.note(&format!("{holder}; waiting"));
         }
     }
 
     /// Asks where that is due, and looks for the answer.
     fn turn(&mut self) -> Result<Option<u64>, Problem> {
-        match self.step() {
-            Err(problem) if retry::may_pass(&problem, Patience::Lasting, &self.client) => {
-                let pause = retry::pause(&problem);
-                self.client.leave();
-                (self.is_asked, self.ask_at) = (false, BootTime::now() + pause);
-                if self.give_up_at.is_some_and(|at| self.ask_at >= at) {
-                    return Err(problem);
-                }
-                Ok(None)
-            }
-            outcome => outcome,
+        if self.reconnects != self.tenure.reconnects() {
+            (self.client, self.reconnects) =
+                (self.tenure.another_client(), self.tenure.reconnects());
+            self.claim.on_moved(Clock::Boot.now());
         }
-    }
-
-    fn step(&mut self) -> Result<Option<u64>, Problem> {
-        let now = BootTime::now();
-        if self.detours != self.tenure.detours() {
-            // A node that the lease can't go by would not tell us either. To claim once more under
-            // the same lease is to ask after the claim.
-            (self.client, self.is_asked) = (self.tenure.another_client(), false);
-            self.detours = self.tenure.detours();
-        }
-        if !self.is_asked && now >= self.ask_at {
-            // A node that is told how long to wait gives the claim back after that time: even where
-            // it was stopped meanwhile, and we have the lock by way of another node.
-            let timeout = self.give_up_at.filter(|_| self.no_wait);
-            let timeout = timeout.map(|at| (at - now).max(Duration::from_millis(1)));
-            let call = Call { timeout, ..Call::new(self.lock.clone()) };
-            self.client.send(&call, self.client.deadline())?;
-            self.is_asked = true;
-        }
-        if let Some(line) = self.client.receive_ready()? {
-            return Ok(Some(decode::result::<Claimed>(&line)?.token));
-        }
-        if self.give_up_at().is_none_or(|at| now < at) {
-            return Ok(None);
-        }
-        let name = self.lock.key().expect("a lock has a name").as_str();
-        Err(if self.is_asked && !self.no_wait {
-            let message = format!("timed out waiting for {name}");
-            Failure::new(ErrorCode::Busy, message).into()
-        } else {
-            let message = format!("timed out before learning whether {name} is free");
-            Failure::new(ErrorCode::NotReady, message).into()
-        })
-    }
-
-    /// When to stop waiting. With `no_wait` the node enforces the timeout, so it gets extra time.
-    fn give_up_at(&self) -> Option<BootTime> {
-        let grace = if self.no_wait { GRACE } else { Duration::ZERO };
-        self.give_up_at.map(|at| at + grace)
+        Ok(self.client.turn(&mut self.claim, Clock::Boot)?.map(|claimed| claimed.token))
     }
 
     fn sleep(&self, alarm: &Alarm, is_granted: bool, note_at: Option<BootTime>) {
-        let give_up_at = self.give_up_at();
-        let ask_at = (!self.is_asked).then_some(self.ask_at);
-        let others = [ask_at, give_up_at, note_at].into_iter().flatten().filter(|_| !is_granted);
+        let ask_at = self.claim.wake_at().map(BootTime::from);
+        let others = [ask_at, note_at].into_iter().flatten().filter(|_| !is_granted);
         let _ = alarm.set(others.fold(self.tenure.wake_at(), BootTime::min));
         let link = self.client.as_fd().filter(|_| !is_granted);
         let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use common::client::retry::Awaits;
 use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
 use common::ops::compare::Conditions;
@@ -12,7 +13,6 @@ use common::ops::request::{Call, Request};
 use common::value::Value;
 
 use crate::client::Client;
-use crate::client::arrival::Awaits;
 use crate::cmd::export::modes;
 use crate::cmd::import::entries::Entry;
 use crate::cmd::import::flags::OnConflict;

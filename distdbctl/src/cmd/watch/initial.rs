@@ -8,9 +8,7 @@ use common::ops::request::Request;
 use common::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
-use crate::client::Client;
-use crate::client::decode;
-use crate::client::pages;
+use crate::client::{Client, decode};
 use crate::term::problem::Problem;
 
 /// A list of what is there.
@@ -62,7 +60,7 @@ impl Initial {
             }
             return Ok(Some(Vec::new()));
         }
-        self.next = pages::go_on(&mut request, &line)?.then_some(request);
+        self.next = decode::next_page(&mut request, &line)?.then_some(request);
         let Found { items, item } = result.expect("it is good news");
         Ok(Some(items.into_iter().chain(item).map(event).collect()))
     }

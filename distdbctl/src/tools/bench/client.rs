@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::client::connection::Connection;
+use crate::term::flags::Globals;
 use crate::term::problem::Problem;
 
 /// What is kept of an answer that comes in parts: enough to see whether it is an error, and which.
@@ -51,8 +52,13 @@ impl Client {
         }
     }
 
-    pub(super) fn connect(&mut self, path: &Path, timeout: Duration) -> Result<(), Problem> {
-        let connection = Connection::open(path, Instant::now() + timeout)?;
+    pub(super) fn connect(
+        &mut self,
+        globals: &Globals,
+        path: &Path,
+        timeout: Duration,
+    ) -> Result<(), Problem> {
+        let connection = Connection::open(globals, path, Instant::now() + timeout)?;
         self.stream = Some(connection.into_stream());
         Ok(())
     }

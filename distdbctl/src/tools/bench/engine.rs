@@ -10,6 +10,7 @@ use common::ops::failure::{Applied, ErrorCode, Failure};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
+use crate::term::flags::Globals;
 use crate::term::problem::{OwnCode, Problem};
 use crate::tools::bench::client::{Client, Pulled};
 use crate::tools::bench::load::Load;
@@ -35,6 +36,7 @@ const RECONNECT: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct Engine {
     epoll: Epoll,
+    globals: Globals,
     sockets: Vec<PathBuf>,
     clients: Vec<Client>,
     /// The paused clients and when they resume, earliest first.
@@ -77,21 +79,22 @@ impl Engine {
     pub(super) fn connect(
         sockets: Vec<PathBuf>,
         clients: usize,
-        timeout: Duration,
+        globals: &Globals,
     ) -> Result<Self, Problem> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(broken)?;
         let clients = (0..clients).map(|at| Client::new(at % sockets.len())).collect();
         let (resting, buffer) = (VecDeque::new(), vec![0; READ_BYTES]);
-        let mut engine = Self { epoll, sockets, clients, resting, buffer };
+        let mut engine =
+            Self { globals: globals.clone(), epoll, sockets, clients, resting, buffer };
         for at in 0..engine.clients.len() {
-            engine.open(at, timeout)?;
+            engine.open(at, globals.timeout)?;
         }
         Ok(engine)
     }
 
     fn open(&mut self, at: usize, timeout: Duration) -> Result<(), Problem> {
         let client = &mut self.clients[at];
-        client.connect(&self.sockets[client.socket], timeout)?;
+        client.connect(&self.globals, &self.sockets[client.socket], timeout)?;
         let event = EpollEvent::new(EpollFlags::EPOLLIN, at as u64);
         let stream = client.stream.as_ref().expect("it was connected");
         self.epoll.add(stream, event).map_err(broken)

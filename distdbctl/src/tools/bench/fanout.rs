@@ -14,6 +14,7 @@ use common::ops::admin::Watch;
 use common::ops::keys::Selection;
 use common::ops::request::{Call, Request};
 use common::value::Value;
+use distdb_client::raw::Channel;
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use serde::Serialize;
@@ -21,6 +22,7 @@ use serde::de::IgnoredAny;
 
 use crate::client::connection::Connection;
 use crate::client::decode;
+use crate::term::flags::Globals;
 use crate::term::problem::{OwnCode, Problem};
 use crate::tools::bench::flags::Bench;
 
@@ -89,9 +91,9 @@ pub(super) fn watched(bench: &Bench) -> Key {
 pub(super) fn run(
     bench: &Bench,
     sockets: &[PathBuf],
-    timeout: Duration,
+    globals: &Globals,
 ) -> Result<Report, Problem> {
-    let mut fanout = Fanout::connect(bench, sockets, timeout)?;
+    let mut fanout = Fanout::connect(bench, sockets, globals)?;
     let started = Instant::now();
     fanout.write_until(started + bench.duration)?;
     let elapsed = fanout.last_event.duration_since(started).max(Duration::from_millis(1));
@@ -113,7 +115,7 @@ pub(super) fn run(
 }
 
 impl<'a> Fanout<'a> {
-    fn connect(bench: &'a Bench, sockets: &[PathBuf], timeout: Duration) -> Result<Self, Problem> {
+    fn connect(bench: &'a Bench, sockets: &[PathBuf], globals: &Globals) -> Result<Self, Problem> {
         let key = watched(bench);
         let bytes: Vec<u8> = (b'a'..=b'z').cycle().take(bench.value_size).collect();
         let value = Value::try_from(bytes).expect("the command line bounds the size");
@@ -132,13 +134,14 @@ impl<'a> Fanout<'a> {
             ended: 0,
             last_event: Instant::now(),
         };
-        let deadline = Instant::now() + timeout;
-        let writer = Connection::open(&sockets[0], deadline)?;
+        let deadline = Instant::now() + globals.timeout;
+        let writer = Connection::open(globals, &sockets[0], deadline)?;
         fanout.add(writer.into_stream())?;
         for at in 0..bench.connections {
             let count = share(bench.watchers, bench.connections, at);
             let socket = &sockets[usize::from(at) % sockets.len()];
-            let stream = watch(Connection::open(socket, deadline)?, &key, count, deadline)?;
+            let stream =
+                watch(Connection::open(globals, socket, deadline)?, &key, count, deadline)?;
             fanout.add(stream)?;
         }
         Ok(fanout)

@@ -8,6 +8,7 @@ use common::ops::failure::{Applied, ErrorCode};
 use common::ops::reply::Header;
 use common::ops::request::{Call, Request};
 use common::ops::status::Hello;
+use distdb_client::raw::Channel;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
@@ -23,6 +24,8 @@ use crate::term::problem::{Code, OwnCode, Problem};
 pub(super) struct Node {
     pub(super) name: NodeName,
     pub(super) path: PathBuf,
+    /// The flags with which it is reached.
+    pub(super) globals: Globals,
     /// Whether it lets its links fail on request.
     pub(super) has_faults: bool,
 }
@@ -33,7 +36,7 @@ pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Prob
     let mut clusters = Vec::new();
     let mut silent = None;
     for path in sockets::named_or_all(globals)? {
-        let hello: Hello = match Client::at(&path, globals.timeout).ask(&Request::Hello) {
+        let hello: Hello = match Client::at(globals, &path, globals.timeout).ask(&Request::Hello) {
             Ok(hello) => hello,
             Err(problem) => {
                 output.note(&format!("skipping a node: {problem}"));
@@ -43,7 +46,7 @@ pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Prob
         };
         let has_faults = hello.features.iter().any(|feature| feature == "faults");
         clusters.push(hello.cluster);
-        nodes.push(Node { name: hello.node, path, has_faults });
+        nodes.push(Node { name: hello.node, path, globals: globals.clone(), has_faults });
     }
     clusters.dedup();
     match silent {
@@ -57,10 +60,15 @@ pub(super) fn find(globals: &Globals, output: &Output) -> Result<Vec<Node>, Prob
 }
 
 impl Node {
+    pub(super) fn client(&self, timeout: Duration) -> Client {
+        Client::at(&self.globals, &self.path, timeout)
+    }
+
     /// The process that listens at the socket, as the kernel says; none unless it is a daemon.
     pub(super) fn pid(&self, timeout: Duration) -> Option<Pid> {
-        let connection = Connection::open(&self.path, Instant::now() + timeout).ok()?;
-        let credentials = getsockopt(&connection.as_fd(), sockopt::PeerCredentials).ok()?;
+        let connection =
+            Connection::open(&self.globals, &self.path, Instant::now() + timeout).ok()?;
+        let credentials = getsockopt(connection.connection(), sockopt::PeerCredentials).ok()?;
         let pid = credentials.pid();
         // A socket that systemd has opened is another process's.
         let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
@@ -106,7 +114,7 @@ pub(super) struct Wire {
 
 impl Wire {
     pub(super) fn new(nodes: &[Node], timeout: Duration) -> Self {
-        Self { clients: nodes.iter().map(|node| Client::at(&node.path, timeout)).collect() }
+        Self { clients: nodes.iter().map(|node| node.client(timeout)).collect() }
     }
 
     /// Asks one node.

@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use common::client::retry;
 use common::identity::NodeName;
 use common::key::Key;
 use common::modes::{Mode, Rule};
@@ -16,7 +17,7 @@ use common::ops::status::{PeerState, Status};
 use common::value::Value;
 use nix::sys::signal::Signal;
 
-use crate::client::{Client, retry};
+use crate::client::Client;
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::arguments;
@@ -230,7 +231,7 @@ pub(super) struct Gathered<T> {
 
 /// The mode of all keys with a prefix.
 fn rule_of(prefix: &str, nodes: &[Node], timeout: Duration) -> Result<Rule, Problem> {
-    let status: Status = Client::at(&nodes[0].path, timeout).ask(&Request::Status)?;
+    let status: Status = nodes[0].client(timeout).ask(&Request::Status)?;
     let known = retry::modes_of(&status).map(|table| table.rule_of(prefix));
     known.ok_or_else(|| Failure::new(ErrorCode::NotReady, status.reason).into())
 }

@@ -10,30 +10,28 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use common::client::watch::{Event, Watches};
 use common::key::Key;
 use common::modes::Mode;
 use common::ops::admin::Watch;
 use common::ops::keys::Selection;
-use common::ops::reply::{self, Get, ReplyLine};
-use common::ops::request::{Call, Request};
-use common::ops::watching::{EventKind, WatchBegun, WatchLine};
+use common::ops::reply::{self, Get};
+use common::ops::request::Request;
+use distdb_client::raw::Clock;
+use judge::Known;
 
-use crate::client::connection::{Connection, Lost};
+use crate::client::Client;
+use crate::process::waiting;
 use crate::term::problem::Problem;
 use crate::tools::check::nodes::Asked;
 use crate::tools::check::report::{Findings, Verdict};
 use crate::tools::check::run::{self, Gathered, Run};
 use crate::tools::check::writer::{self, Write};
 
-use judge::Known;
-
 /// How often a quiet watch says how far it is.
 const PROGRESS: Duration = Duration::from_millis(200);
 
-/// A watch that is silent for so long is given up, and goes on at another node.
-const SILENCE: Duration = Duration::from_secs(2);
-
-/// Between two tries to begin.
+/// Between two attempts, and between two looks at whether the run is over.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
@@ -45,7 +43,7 @@ pub(super) fn check(run: &Run) -> Result<Findings, Problem> {
     let (told, written, settled) = thread::scope(|scope| {
         let watch = |node| {
             let end = &end;
-            scope.spawn(move || Watcher { run, from, told: Told::default() }.follow(node, end))
+            scope.spawn(move || follow(run, from, node, end))
         };
         let watches: Vec<_> = (0..run.nodes.len()).map(watch).collect();
         let mut written = writer::write(run);
@@ -132,73 +130,47 @@ enum Line {
     Progress { revision: u64, node: usize },
 }
 
-struct Watcher<'a> {
-    run: &'a Run,
-    /// The first revision that has not been delivered.
-    from: u64,
-    told: Told,
+/// Watches `from` a revision on, at first at `node`, until the end. The library delivers what the
+/// nodes send, without removing a duplicate, so the judge sees their faults.
+fn follow(run: &Run, from: u64, node: usize, end: &Mutex<Option<End>>) -> Told {
+    let sockets = run.nodes.iter().map(|node| node.path.clone()).collect();
+    let mut client = Client::among(&run.nodes[node].globals, sockets, run.timeout);
+    (0..node).for_each(|_| client.leave());
+    let selection = Selection::Prefix(run.prefix.clone());
+    let watch = Watch { from: Some(from), progress: Some(PROGRESS), ..Watch::new(selection) };
+    let requests = vec![Request::Watch(watch)];
+    let mut watches = Watches::new(Clock::Monotonic.now(), requests, client.policy());
+    let mut told = Told::default();
+    loop {
+        let end = *end.lock().unwrap_or_else(PoisonError::into_inner);
+        match client.turn(&mut watches, Clock::Monotonic) {
+            Ok(Some(event)) => told.take(client.node(), event),
+            Ok(None) => waiting::until_readable_by(client.as_fd(), Some(Instant::now() + PAUSE)),
+            Err(_) => return told,
+        }
+        if run.stop.is_over()
+            || end.is_some_and(|end| told.reaches(end.last) || Instant::now() >= end.deadline)
+        {
+            return told;
+        }
+    }
 }
 
-impl Watcher<'_> {
-    /// Watches, at first at `node`, until the end.
-    fn follow(mut self, mut node: usize, end: &Mutex<Option<End>>) -> Told {
-        let is_over = |from: u64| {
-            let end = *end.lock().unwrap_or_else(PoisonError::into_inner);
-            self.run.stop.is_over()
-                || end.is_some_and(|end| from > end.last || Instant::now() >= end.deadline)
-        };
-        loop {
-            if let Some(mut connection) = self.begin(node) {
-                let mut heard = Instant::now();
-                while !is_over(self.from) && heard.elapsed() < SILENCE {
-                    match connection.receive(Some(Instant::now() + PAUSE)) {
-                        Ok(line) if self.take(node, &line) => heard = Instant::now(),
-                        Err(Lost::TimedOut) => {}
-                        Ok(_) | Err(_) => break,
-                    }
-                }
-            }
-            if is_over(self.from) {
-                return self.told;
-            }
-            node = (node + 1) % self.run.nodes.len();
-            thread::sleep(PAUSE);
+impl Told {
+    fn take(&mut self, node: usize, event: Event) {
+        if let Event::Progress(_, revision) = event {
+            self.lines.push(Line::Progress { revision, node });
+        } else if let Event::Changes(_, changes) = event {
+            self.lines.extend(changes.events.into_iter().map(|event| {
+                let value = event.value.map(|text| text.as_str().to_owned());
+                Line::Change { revision: event.revision, node, key: event.key, value }
+            }));
         }
     }
 
-    fn begin(&self, node: usize) -> Option<Connection> {
-        let deadline = Instant::now() + self.run.timeout;
-        let mut connection = Connection::open(&self.run.nodes[node].path, deadline).ok()?;
-        let selection = Selection::Prefix(self.run.prefix.clone());
-        let (from, progress) = (Some(self.from), Some(PROGRESS));
-        let call = Call::new(Request::Watch(Watch { from, progress, ..Watch::new(selection) }));
-        connection.send(&call.to_line(), deadline).ok()?;
-        let line = connection.receive(Some(deadline)).ok()?;
-        serde_json::from_slice::<ReplyLine<WatchBegun>>(&line).ok()?.result?;
-        Some(connection)
-    }
-
-    /// Takes a line; `false` if the watch has ended with it.
-    fn take(&mut self, node: usize, line: &[u8]) -> bool {
-        match serde_json::from_slice::<WatchLine>(line) {
-            Ok(WatchLine::Events { events, revision, more, .. }) => {
-                for event in events.iter() {
-                    let value = match event.kind {
-                        EventKind::Put => event.value.as_ref().map(|text| text.as_str().to_owned()),
-                        EventKind::Delete | EventKind::Expire => None,
-                    };
-                    let key = event.key.clone();
-                    self.told.lines.push(Line::Change { revision, node, key, value });
-                }
-                self.from = self.from.max(revision + u64::from(!more));
-                true
-            }
-            Ok(WatchLine::Progress { progress: revision, .. }) => {
-                self.told.lines.push(Line::Progress { revision, node });
-                self.from = self.from.max(revision + 1);
-                true
-            }
-            Ok(WatchLine::End { .. }) | Err(_) => false,
-        }
+    fn reaches(&self, last: u64) -> bool {
+        let revision =
+            |(Line::Change { revision, .. } | Line::Progress { revision, .. }): &Line| *revision;
+        self.lines.last().map_or(0, revision) >= last
     }
 }

@@ -11,10 +11,10 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
 use common::ops::request::Request;
 use common::ops::watching::EventKind;
+use distdb_client::raw::{Channel, Lost};
 use serde::Deserialize;
 
 use crate::client::bulk::Bulk;
-use crate::client::connection::Lost;
 use crate::client::decode;
 use crate::term::problem::Problem;
 

@@ -142,7 +142,12 @@ fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> Migrated {
         }
     });
     let asked = Backup { no_history: !has_history, ..Backup::new() };
-    migrate(&Client::at(&path, Duration::from_secs(30)), &asked, locks).unwrap()
+    migrate(
+        &Client::at(&crate::term::flags::Globals::default(), &path, Duration::from_secs(30)),
+        &asked,
+        locks,
+    )
+    .unwrap()
 }
 
 fn serve(mut stream: &UnixStream, floor: u64) {

@@ -2,7 +2,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
+use std::time::Duration;
 
+use common::client::watch::PROGRESS;
 use common::ops::keys::Selection;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -96,58 +98,6 @@ fn a_watch_goes_on_behind_what_it_has_told() {
     let mut stream = begin(&directory, None).unwrap();
     assert_eq!(next(&mut stream, 4).unwrap(), [5, 7, 12, 13]);
     assert_eq!(from.iter().take(4).collect::<Vec<_>>(), [None, Some(8), Some(10), Some(13)]);
-}
-
-/// A revision that takes several lines comes as a whole, also if the connection is lost amid it.
-#[test]
-fn a_revision_in_pieces_is_handed_out_as_one() {
-    let piece = |key: &str, more: bool| {
-        let event = json!({ "type": "delete", "key": key, "revision": 5 });
-        json!({ "events": [event], "revision": 5, "more": more })
-    };
-    let (directory, from) = node(vec![
-        vec![begun(5), piece("a", true), piece("b", true)],
-        vec![begun(5), piece("a", true), piece("b", true), piece("c", false), change(6)],
-    ]);
-    let mut stream = begin(&directory, None).unwrap();
-    let output = Output::new(&Globals { quiet: true, ..Globals::default() });
-    let told = loop {
-        match stream.ready(&output).unwrap() {
-            Some(Item::Events { events, revision, .. }) => break (events, revision),
-            Some(Item::Progress(_)) => {}
-            None => waiting::until_readable_by(stream.as_fd(), stream.wake_at()),
-        }
-    };
-    let keys: Vec<_> = told.0.iter().map(|event| event.key.as_str()).collect();
-    assert_eq!((keys.as_slice(), told.1), (["a", "b", "c"].as_slice(), 5));
-    assert_eq!(next(&mut stream, 1).unwrap(), [6]);
-    assert_eq!(from.iter().take(2).collect::<Vec<_>>(), [None, Some(5)]);
-}
-
-/// One that is too large to be held as a whole is handed out once all the same, and is behind us
-/// with its last change alone.
-#[test]
-fn what_was_handed_out_of_a_revision_is_not_handed_out_again() {
-    let events = ["a", "b", "c"].map(|key| {
-        let event = json!({ "type": "delete", "key": key, "revision": 5 });
-        serde_json::from_value::<WatchEvent>(event).unwrap()
-    });
-    let mut open = Open::default();
-    assert_eq!(open.take(&events[..1], TOGETHER_BYTES_MAX, true), Some(events[..1].to_vec()));
-    assert_eq!(open.take(&events[1..2], 0, true), Some(events[1..2].to_vec()));
-    open.begin_again();
-    assert_eq!(open.take(&events[..2], 1, true), None);
-    assert_eq!(open.take(&events[2..], 1, false), Some(events[2..].to_vec()));
-}
-
-#[test]
-fn a_node_that_can_not_serve_yet_is_asked_again() {
-    let no = json!({ "ok": false, "header": { "node": "n" },
-        "error": { "code": "not_ready", "message": "m" } });
-    let (directory, _from) =
-        node(vec![vec![begun(1), change(1)], vec![no], vec![begun(2), change(2)]]);
-    let mut stream = begin(&directory, Some(1)).unwrap();
-    assert_eq!(next(&mut stream, 2).unwrap(), [1, 2]);
 }
 
 /// W6: history that is not kept is never passed over in silence.

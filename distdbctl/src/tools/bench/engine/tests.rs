@@ -29,7 +29,12 @@ fn mortal(path: &Path, answers: usize, answer: &'static str) {
 }
 
 fn run(sockets: Vec<PathBuf>, duration: Duration) -> Tally {
-    let mut engine = Engine::connect(sockets, 1, Duration::from_secs(5)).unwrap();
+    let mut engine = Engine::connect(
+        sockets,
+        1,
+        &Globals { timeout: Duration::from_secs(5), ..Globals::default() },
+    )
+    .unwrap();
     let bench = Bench {
         op: Operation::Put,
         clients: 1,

@@ -1,12 +1,12 @@
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixListener;
-use std::path::PathBuf;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use common::key::Key;
 use common::ops::admin::OfMember;
 use common::ops::keys::Incr;
+use common::ops::request::RequestTag;
 use common::ops::{cluster, reply};
 use common::value::Value;
 
@@ -77,7 +77,7 @@ fn request() -> Request {
 }
 
 fn put(path: &std::path::Path, timeout_ms: u64) -> Result<reply::Written, Problem> {
-    Client::at(path, Duration::from_millis(timeout_ms)).ask(&request())
+    Client::at(&Globals::default(), path, Duration::from_millis(timeout_ms)).ask(&request())
 }
 
 /// The tags of the writes among what a daemon got.
@@ -105,7 +105,8 @@ fn a_count_whose_answer_was_lost_is_asked_again_under_its_tag() {
     let script = vec![Act::Hang, Act::Answer(count.to_owned())];
     let (_dir, path, daemon) = daemon(script);
     let incr = Request::Incr(Incr::new(Key::try_from("k").unwrap()));
-    let counted: reply::Count = Client::at(&path, Duration::from_secs(10)).ask(&incr).unwrap();
+    let counted: reply::Count =
+        Client::at(&Globals::default(), &path, Duration::from_secs(10)).ask(&incr).unwrap();
     assert_eq!(counted.value, 1);
     let tags = tags(daemon.join().unwrap());
     assert_eq!((tags.len(), &tags[0]), (2, &tags[1]));
@@ -225,7 +226,7 @@ fn a_refusal_for_good_is_not_asked_again() {
 fn a_change_of_the_members_waits_for_a_leader_alone() {
     let request = || Request::MemberRemove(OfMember::new("n2".to_owned()));
     let ask = |path: &std::path::Path| -> Result<cluster::MemberChanged, Problem> {
-        Client::at(path, Duration::from_secs(60)).ask(&request())
+        Client::at(&Globals::default(), path, Duration::from_secs(60)).ask(&request())
     };
     let passing = ["no_leader", "not_ready", "busy"].map(|code| failure(code, "no", 1));
     let script = passing.into_iter().chain([failure("no_quorum", "no", 1)]).collect();
@@ -238,10 +239,16 @@ fn a_change_of_the_members_waits_for_a_leader_alone() {
     assert_eq!(unknown.join().unwrap().len(), 1);
 }
 
-/// X4: drawn, once a process, and counted up.
+/// X4: drawn once for a client and all its connections, and counted up.
 #[test]
 fn each_write_has_a_tag_of_its_own() {
-    let (first, second) = (next_tag(), next_tag());
-    assert_eq!(first.client, second.client);
-    assert!(first.seq < second.seq);
+    let (_dir, path, daemon) = daemon([PUT; 3].map(|it| Act::Answer(it.to_owned())).into());
+    let client = || Client::at(&Globals::default(), &path, Duration::from_secs(60));
+    let first = client();
+    for mut client in [first.another(), first, client()] {
+        client.ask::<reply::Written>(&request()).unwrap();
+    }
+    let tags = tags(daemon.join().unwrap());
+    assert_eq!((&tags[0].client, tags[0].seq + 1), (&tags[1].client, tags[1].seq));
+    assert_ne!(tags[0].client, tags[2].client);
 }

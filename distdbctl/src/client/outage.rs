@@ -1,0 +1,53 @@
+//! Tells the user of a long-running command that no node works.
+
+use std::time::Instant;
+
+use crate::term::flags::Globals;
+use crate::term::output::Output;
+use crate::term::problem::{Code, OwnCode, Problem};
+
+/// A period in which a long-running command has no working node.
+#[derive(Debug, Default)]
+pub(crate) struct Outage {
+    /// When it began, and whether "still waiting" was printed.
+    lost: Option<(Instant, bool)>,
+}
+
+impl Outage {
+    /// Reports a transient problem when it begins, and again after `--timeout`. If the user gave
+    /// `--timeout`, it fails then instead. `then` completes "waiting ...".
+    pub(crate) fn bear(
+        &mut self,
+        problem: Problem,
+        then: &str,
+        globals: &Globals,
+        output: &Output,
+    ) -> Result<(), Problem> {
+        let Some((since, is_long)) = &mut self.lost else {
+            self.lost = Some((Instant::now(), false));
+            let is_gone =
+                problem.code == Code::Own(OwnCode::Disconnected) && globals.host.is_none();
+            let why = if is_gone { "the node closed the connection" } else { &problem.message };
+            output.note(&format!("{why}; waiting {then}"));
+            return Ok(());
+        };
+        if since.elapsed() < globals.timeout {
+            return Ok(());
+        }
+        if globals.is_timeout_given {
+            return Err(problem);
+        }
+        if !std::mem::replace(is_long, true) {
+            let timeout = humantime::format_duration(globals.timeout);
+            output.note(&format!(
+                "{problem}; still waiting after {timeout} (use --timeout to set a limit)"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Ends the outage. Returns whether there was one.
+    pub(crate) fn end(&mut self) -> bool {
+        self.lost.take().is_some()
+    }
+}
