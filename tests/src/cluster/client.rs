@@ -1,10 +1,11 @@
-//! A client of one daemon: one connection to its control socket.
+//! A client of one daemon: one connection of the library to its control socket. It repeats
+//! nothing, so that a test sees each answer as the daemon gave it.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io;
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::key::Key;
 use common::ops::admin::Sync;
@@ -15,6 +16,7 @@ use common::ops::reply::{self, Delete, Get, Header, Item, ReplyLine, Synced, Wai
 use common::ops::request::{Call, Request};
 use common::ops::status::Status;
 use common::value::Value;
+use distdb_client::raw::{Channel, Connection, Lost};
 use serde::de::DeserializeOwned;
 
 /// No daemon that is well leaves a request alone for so long, however busy the machine is.
@@ -26,7 +28,8 @@ pub type Outcome<R> = Result<R, Failure>;
 /// A connection. Any trouble with it is the test's end, unless the method is one that tries.
 #[derive(Debug)]
 pub struct Client {
-    stream: BufReader<UnixStream>,
+    connection: Connection,
+    patience: Duration,
 }
 
 impl Client {
@@ -38,9 +41,8 @@ impl Client {
     /// The same, for who waits up to `patience` for an answer.
     pub fn connect_with(socket: &Path, patience: Duration) -> io::Result<Self> {
         let stream = UnixStream::connect(socket)?;
-        stream.set_read_timeout(Some(patience))?;
-        stream.set_write_timeout(Some(patience))?;
-        Ok(Self { stream: BufReader::new(stream) })
+        stream.set_nonblocking(true)?;
+        Ok(Self { connection: Connection::new(stream, socket), patience })
     }
 
     /// Sends bytes as they are.
@@ -50,27 +52,33 @@ impl Client {
 
     /// The same, where the daemon may hang up.
     pub fn try_send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.get_mut().write_all(bytes)
+        self.connection.send(bytes, Instant::now() + self.patience).map_err(|(lost, _)| to_io(lost))
     }
 
     /// Says that nothing more will be sent.
     pub fn finish(&mut self) {
-        self.stream.get_ref().shutdown(Shutdown::Write).expect("connected");
+        self.connection.stream().shutdown(Shutdown::Write).expect("connected");
     }
 
     /// The next line; none when the daemon has closed the connection.
     pub fn line(&mut self) -> Option<String> {
-        let mut line = String::new();
-        // A daemon that closes while there is more to read resets the connection.
-        let count = self.stream.read_line(&mut line).ok()?;
-        (count > 0).then(|| line.trim_end().to_owned())
+        self.receive().ok().map(|line| String::from_utf8_lossy(&line).into_owned())
+    }
+
+    fn receive(&mut self) -> Result<Vec<u8>, Lost> {
+        self.connection.receive(Some(Instant::now() + self.patience))
     }
 
     /// All that is left to read.
     pub fn rest(&mut self) -> Vec<u8> {
         let mut rest = Vec::new();
-        self.stream.read_to_end(&mut rest).expect("the daemon closes in time");
-        rest
+        loop {
+            match self.receive() {
+                Ok(line) => rest.extend(line.into_iter().chain([b'\n'])),
+                Err(Lost::Closed) => return rest,
+                Err(lost) => panic!("the daemon did not close the connection: {lost:?}"),
+            }
+        }
     }
 
     /// Asks, and waits for the answer.
@@ -98,11 +106,7 @@ impl Client {
         call: &Call,
     ) -> io::Result<(Header, Outcome<R>)> {
         self.try_send(&call.to_line())?;
-        let mut line = String::new();
-        self.stream.read_line(&mut line)?;
-        if !line.ends_with('\n') {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
+        let line = String::from_utf8(self.receive().map_err(to_io)?).expect("JSON is UTF-8");
         let reply: ReplyLine<R> = serde_json::from_str(&line).expect(&line);
         let outcome = match (reply.result, reply.error) {
             (Some(result), None) => Ok(result),
@@ -144,6 +148,11 @@ impl Client {
         let call = Call { timeout: Some(timeout), ..Call::new(Request::Wait(condition)) };
         self.try_ask(&call).expect("an answer")
     }
+}
+
+fn to_io(lost: Lost) -> io::Error {
+    if lost == Lost::TimedOut { io::ErrorKind::WouldBlock } else { io::ErrorKind::UnexpectedEof }
+        .into()
 }
 
 /// A key out of a literal.

@@ -1,28 +1,32 @@
 //! The clients of raft: each asks one thing at a time, at any node, and remembers what it saw.
 //!
-//! A write may carry a tag; then it is tried again, through another node, as long as its outcome is
-//! not known. What was asked and answered is for [`crate::check::raft::clients`].
+//! Some writes go through the retries of the client library, `common::client::retry`, with the
+//! simulator as its driver. The other requests are sent once, and have no request id.
+//! What was asked and answered is for [`crate::check::raft::clients`].
 
 use std::time::Duration;
 
+use common::check::Violation;
+use common::client::retry::{Attempts, RequestIds, Step};
+use common::client::{Error, ErrorKind, Policy};
 use common::kv::command::Tag;
 use common::ops::Id;
-use common::ops::failure::{Applied, Failure};
-use common::ops::request::{Call, OnceId, RequestTag};
+use common::ops::failure::Applied;
+use common::ops::reply::ReplyLine;
+use common::ops::request::{Call, OnceId};
 use common::protocol::{Answer, Input, RequestId};
 use common::time::Time;
-
-use crate::check::raft::clients::{Ask, Heard, Said};
-use common::check::Violation;
+use serde::de::IgnoredAny;
 
 use super::lab::Lab;
 use super::world::{Happening, World};
+use crate::check::raft::clients::{Ask, Heard, Said};
 
 /// Clients that are there at the same time.
 pub(super) const CALLERS: usize = 5;
 
-/// How often a tagged write is tried, at most.
-const TRIES_MAX: u32 = 6;
+/// How long a write of the library may take.
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// All clients of raft.
 #[derive(Debug, Default)]
@@ -38,8 +42,8 @@ pub(super) struct Callers {
 struct Caller {
     /// When it does something; what was planned before does not count.
     turn: Time,
-    /// Of its tags.
-    seq: u64,
+    /// Made for its first write.
+    ids: Option<RequestIds>,
     open: Option<Open>,
 }
 
@@ -49,11 +53,12 @@ struct Open {
     /// Which of `said`; none of what is only there to be done.
     said: Option<usize>,
     call: Call,
-    tries: u32,
+    /// Only for a write of the library.
+    attempts: Option<Attempts>,
     /// Where it was asked; none between two tries.
     place: Option<Place>,
-    /// Whether it may be done already, whatever the next answer says.
-    is_uncertain: bool,
+    /// Whether the answer that is awaited will never come.
+    is_cut_off: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,9 +80,13 @@ impl Callers {
         for open in self.all.iter_mut().filter_map(|caller| caller.open.as_mut()) {
             if open.place.is_some_and(|p| p.machine == machine && p.life == life) {
                 open.place = None;
-                open.is_uncertain = true;
+                open.is_cut_off = true;
             }
         }
+    }
+
+    fn ids(&mut self, caller: usize) -> &mut RequestIds {
+        self.all[caller].ids.get_or_insert_with(|| RequestIds::new(caller as u128 + 1))
     }
 }
 
@@ -119,54 +128,55 @@ impl World {
             && let Some(call) = self.draw_at_bound()
         {
             let call = Call { id: Some(Id::Unsigned(1)), ..call };
-            return Open { said: None, call, tries: 0, place: None, is_uncertain: false };
+            return Open { said: None, call, attempts: None, place: None, is_cut_off: false };
         }
         let (request, ask) = self.draw_question();
         let is_tagged = request.is_write() && self.dice.chance(self.profile.tagged);
-        let caller_state = &mut self.callers.all[caller];
-        caller_state.seq += u64::from(is_tagged);
-        let tag = is_tagged
-            .then(|| RequestTag { client: format!("{:032x}", caller + 1), seq: caller_state.seq });
         let has_timeout = self.dice.chance(0.7) || request.is_long();
         let timeout = has_timeout.then(|| self.dice.about(Duration::from_secs(1)));
         let once = match &ask {
             Some(Ask::Once { key }) => OnceId::new(key.as_str().into()),
             _ => None,
         };
-        let known_by = tag.as_ref().and_then(Tag::of);
-        let call = Call { id: Some(Id::Unsigned(1)), timeout, tag, once, ..Call::new(request) };
+        let call = Call { id: Some(Id::Unsigned(1)), timeout, once, ..Call::new(request) };
+        let attempts = is_tagged.then(|| {
+            let (policy, ids) = (policy(caller as u64), self.callers.ids(caller));
+            Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
+        });
         let said = ask.map(|ask| {
             let (invoked, heard) = (self.now.0, Heard::Nothing);
-            let said = Said { caller, ask, tag: known_by, invoked, heard };
-            self.callers.said.push(said);
+            self.callers.said.push(Said { caller, ask, tag: None, invoked, heard });
             self.callers.said.len() - 1
         });
         self.statistics.operations += 1;
-        Open { said, call, tries: 0, place: None, is_uncertain: false }
+        Open { said, call, attempts, place: None, is_cut_off: false }
     }
 
     fn try_at_some_node(&mut self, caller: usize, mut open: Open) {
         let machine = self.draw_machine();
         let begun = |m: &super::machine::Machine| m.is_up() && m.has_begun();
         if !begun(&self.machines[machine]) {
-            // Nobody listens there.
-            open.tries += 1;
-            self.settle_or_wait(caller, open);
-            return;
+            return self.on_lost(caller, open, Applied::No); // Nobody listens there.
         }
-        if open.call.tag.is_some() && self.dice.chance(0.1) {
-            // It goes two ways at once; nobody listens to the other answer.
+        let mut call = open.call.clone();
+        if let Some(attempts) = &mut open.attempts {
+            // The nodes are to see requests with any timeout, and with none.
+            let next = attempts.next_call(self.now, call.id).0.clone();
+            call = Call { timeout: call.timeout, ..next };
+        }
+        if let (Some(tag), Some(attempts)) = (&call.tag, &mut open.attempts) {
+            open.said.iter().for_each(|said| self.callers.said[*said].tag = Tag::of(tag));
             let other = self.draw_machine();
-            if begun(&self.machines[other]) {
+            if self.dice.chance(0.1) && begun(&self.machines[other]) {
+                // An attempt that the client has given up arrives at the same time.
+                attempts.on_error::<()>(self.now, lost(Applied::Unknown), self.callers.ids(caller));
                 let id = self.callers.connect();
-                self.give(other, Input::Request { id, call: open.call.clone() });
-                open.is_uncertain = true;
+                self.give(other, Input::Request { id, call: call.clone() });
             }
         }
         let id = self.callers.connect();
         open.place = Some(Place { machine, life: self.machines[machine].life, id });
-        open.tries += 1;
-        self.give(machine, Input::Request { id, call: open.call.clone() });
+        self.give(machine, Input::Request { id, call });
         self.callers.all[caller].open = Some(open);
         let patience = self.dice.about(Duration::from_millis(1_500));
         self.plan_turn(caller, patience);
@@ -174,26 +184,38 @@ impl World {
 
     fn give_up_or_try_again(&mut self, caller: usize, mut open: Open) {
         if let Some(Place { machine, life, id }) = open.place.take() {
-            open.is_uncertain = true;
             let is_there = self.machines[machine].is_up() && self.machines[machine].life == life;
             if is_there && self.dice.chance(0.75) {
                 self.give(machine, Input::Abandoned(id));
             }
-            self.settle_or_wait(caller, open);
-        } else if open.call.tag.is_none() {
-            self.settle_or_wait(caller, open); // Its node has crashed.
+            self.on_lost(caller, open, Applied::Unknown);
+        } else if std::mem::take(&mut open.is_cut_off) {
+            self.on_lost(caller, open, Applied::Unknown);
         } else {
             self.try_at_some_node(caller, open);
         }
     }
 
-    /// What has a tag is tried again, mostly; what has none ends without an outcome.
-    fn settle_or_wait(&mut self, caller: usize, open: Open) {
-        let goes_on = open.call.tag.is_some() && open.tries < TRIES_MAX && self.dice.chance(0.9);
-        if goes_on && self.is_chaos {
-            self.callers.all[caller].open = Some(open);
+    /// No answer comes. A request without retries ends without an outcome.
+    fn on_lost(&mut self, caller: usize, mut open: Open, applied: Applied) {
+        let ids = self.callers.ids(caller);
+        let step = open.attempts.as_mut().map(|it| it.on_error(self.now, lost(applied), ids));
+        self.follow_step(caller, open, step);
+    }
+
+    /// Does what the library says after a failure, unless the client is stopped.
+    fn follow_step(&mut self, caller: usize, open: Open, step: Option<Step<IgnoredAny>>) {
+        let mut pause = self.dice.about(self.profile.operations);
+        match step {
+            Some(Step::Failed(error)) if error.applied() == Applied::No => {
+                self.hear(&open, Heard::Failure);
+            }
+            Some(Step::Retry(after)) if self.is_chaos && self.dice.chance(0.9) => {
+                (self.callers.all[caller].open, pause) = (Some(open), after);
+            }
+            Some(Step::Continue) if self.is_chaos => self.callers.all[caller].open = Some(open),
+            Some(_) | None => {}
         }
-        let pause = self.dice.about(self.profile.operations);
         self.plan_turn(caller, pause);
     }
 
@@ -220,29 +242,22 @@ impl World {
         let is_it = |open: &Open| open.place == place;
         let found = self.callers.all.iter().position(|c| c.open.as_ref().is_some_and(is_it));
         let Some(caller) = found else { return Ok(()) };
-        let Answer::Reply(header, outcome) = answer else { return Ok(()) };
         let mut open = self.callers.all[caller].open.take().expect("it was found");
         open.place = None;
-        match outcome {
-            Ok(reply) => {
-                let revision = header.revision;
-                let place = (index, life);
-                let returned = self.now.0;
-                let reply = Box::new(reply);
-                self.hear(&open, Heard::Reply { returned, place, revision, reply });
-                let pause = self.dice.about(self.profile.operations);
-                self.plan_turn(caller, pause);
+        let ids = self.callers.ids(caller);
+        let step = open.attempts.as_mut().map(|it| it.on_line(self.now, &line_of(&answer), ids));
+        let is_done = matches!(step, None | Some(Step::Done(_)));
+        match answer {
+            Answer::Reply(header, Ok(reply)) if is_done => {
+                let (returned, revision, reply) = (self.now.0, header.revision, Box::new(reply));
+                self.hear(&open, Heard::Reply { returned, place: (index, life), revision, reply });
             }
-            Err(failure) if has_surely_failed(&failure) && !open.is_uncertain => {
+            Answer::Reply(_, Err(failure)) if is_done && failure.applied == Some(Applied::No) => {
                 self.hear(&open, Heard::Failure);
-                let pause = self.dice.about(self.profile.operations);
-                self.plan_turn(caller, pause);
             }
-            Err(failure) => {
-                open.is_uncertain |= !has_surely_failed(&failure);
-                self.settle_or_wait(caller, open);
-            }
+            Answer::Reply(..) | Answer::Watch(_) => {}
         }
+        self.follow_step(caller, open, step);
         Ok(())
     }
 
@@ -253,6 +268,25 @@ impl World {
     }
 }
 
-fn has_surely_failed(failure: &Failure) -> bool {
-    failure.applied == Some(Applied::No)
+/// The settings of a client of the library, which knows all nodes.
+pub(super) fn policy(seed: u64) -> Policy {
+    let mut policy = Policy::new(TIMEOUT, seed);
+    policy.has_others = true;
+    policy
+}
+
+/// An answer as the control socket has it.
+pub(super) fn line_of(answer: &Answer) -> Vec<u8> {
+    let mut line = Vec::new();
+    match answer.clone() {
+        Answer::Reply(header, outcome) => {
+            ReplyLine::new(None, header, outcome).append_to(&mut line)
+        }
+        Answer::Watch(it) => it.append_to(&mut line),
+    }
+    line
+}
+
+fn lost(applied: Applied) -> Error {
+    Error::new(ErrorKind::Disconnected, "no answer").with_applied(applied)
 }

@@ -1,19 +1,21 @@
-//! Clients that follow keys: each goes on at another node where it was at the last one, as long as
-//! history goes back so far. What they were told is for [`crate::check::raft::watches`].
+//! Clients that follow keys with the watch of the client library, `common::client::watch`. The
+//! simulator is its driver, and takes its connection away now and then. What they were told is for
+//! [`crate::check::raft::watches`].
 
-use std::num::NonZeroU64;
 use std::time::Duration;
 
+use common::client::watch::{Changes, Event, Watches};
+use common::client::{Error, ErrorKind, Machine, Output};
 use common::ops::admin::Watch;
 use common::ops::keys::Selection;
-use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
-use common::ops::watching::WatchLine;
+use common::ops::watching::Events;
 use common::protocol::{Answer, Input, RequestId};
+use common::time::Time;
 
-use crate::check::raft::watches::Stretch;
-
+use super::callers::{line_of, policy};
 use super::world::{Happening, World};
+use crate::check::raft::watches::Stretch;
 
 /// What they follow.
 const PREFIXES: [&str; 4] = ["", "r/", "e/", "t/"];
@@ -29,10 +31,13 @@ pub(super) struct Followers {
 
 #[derive(Debug, Default)]
 struct Follower {
+    prefix: &'static str,
     stretches: Vec<Stretch>,
     place: Option<Place>,
-    /// Whether it begins anew, at whatever revision a node is.
-    is_lost: bool,
+    /// `None` if it is to begin anew, at whatever revision a node is.
+    watches: Option<Watches>,
+    /// Whether these have a stretch.
+    has_begun: bool,
 }
 
 /// Where it follows.
@@ -44,10 +49,10 @@ struct Place {
 }
 
 impl Followers {
-    pub(super) fn on_crash(&mut self, machine: usize) {
+    pub(super) fn on_crash(&mut self, now: Time, machine: usize) {
         for follower in &mut self.all {
             if follower.place.is_some_and(|place| place.machine == machine) {
-                follower.leave();
+                follower.cut_off(now);
             }
         }
     }
@@ -66,55 +71,61 @@ impl Follower {
         }
     }
 
-    /// The watch is over; for good, if what it was to be told is not kept.
-    fn lose(&mut self, floor: Option<NonZeroU64>) {
-        if let (Some(floor), Some(stretch)) = (floor, self.stretches.last_mut()) {
-            stretch.refuse(floor.get());
-            self.is_lost = true;
+    fn cut_off(&mut self, now: Time) {
+        let closed = Error::new(ErrorKind::Disconnected, "the connection is closed");
+        self.step(|watches| watches.on_error(now, closed));
+    }
+
+    /// Gives the watch an input, and carries out what it wants. Returns the call to send, if any.
+    fn step(&mut self, input: impl FnOnce(&mut Watches) -> Result<(), Error>) -> Option<Call> {
+        let mut watches = self.watches.take()?;
+        let (outcome, mut call) = (input(&mut watches), None);
+        while let Some(output) = watches.output() {
+            match output {
+                Output::Send(it, _) => call = Some(*it),
+                Output::Disconnect => self.leave(),
+                Output::Event(event) => self.hear(event),
+            }
         }
-        self.leave();
+        match outcome {
+            Ok(()) => self.watches = Some(watches),
+            Err(error) => {
+                let stretch = self.stretches.last_mut().filter(|_| self.has_begun);
+                stretch
+                    .zip(error.compact_revision())
+                    .into_iter()
+                    .for_each(|(it, at)| it.refuse(at));
+                self.has_begun = false;
+                self.leave();
+            }
+        }
+        call
     }
 
-    /// From where it goes on.
-    fn next(&self) -> Option<u64> {
-        let stretch = self.stretches.last().filter(|_| !self.is_lost)?;
-        Some(stretch.next)
-    }
-
-    fn hear(&mut self, prefix: &str, answer: &Answer) {
-        match answer {
-            Answer::Reply(_, Ok(Reply::Watch(begun))) => {
-                let goes_on = self.next() == Some(begun.from);
-                if !goes_on {
-                    self.stretches.push(Stretch::new(prefix, begun.from));
-                }
-                self.is_lost = false;
-                self.stretches.last_mut().expect("there is one").is_live = true;
+    fn hear(&mut self, event: Event) {
+        if let Event::Begun(_, begun) = &event
+            && !std::mem::replace(&mut self.has_begun, true)
+        {
+            self.stretches.push(Stretch::new(self.prefix, begun.from));
+        }
+        let Some(stretch) = self.stretches.last_mut() else { return };
+        match event {
+            Event::Begun(..) => stretch.is_live = true,
+            Event::Changes(_, Changes { events, mode: None, .. }) => {
+                let revision = events.first().expect("a line has a change").revision;
+                stretch.hear(revision, &Events::new(events), false);
             }
-            Answer::Reply(_, outcome) => {
-                self.lose(outcome.as_ref().err().and_then(|failure| failure.floor));
-            }
-            Answer::Watch(line) => {
-                let stretch = self.stretches.last_mut().expect("it has begun");
-                match line {
-                    WatchLine::Events { mode: Some(_), .. } => {}
-                    WatchLine::Events { events, revision, more, .. } => {
-                        stretch.hear(*revision, events, *more);
-                    }
-                    WatchLine::Progress { progress, .. } => stretch.reach(progress + 1),
-                    WatchLine::End { resume, error, .. } => {
-                        stretch.reach(*resume);
-                        self.lose(error.as_ref().and_then(|failure| failure.floor));
-                    }
-                }
-            }
+            Event::Progress(_, revision) => stretch.reach(revision + 1),
+            Event::Changes(..) | Event::Behind(..) | Event::Interrupted(_) => {}
+            Event::Silent | Event::Responding => {}
         }
     }
 }
 
 impl World {
     pub(super) fn plan_followers(&mut self) {
-        for follower in 0..PREFIXES.len() {
+        for (follower, prefix) in PREFIXES.into_iter().enumerate() {
+            self.followers.all[follower].prefix = prefix;
             self.plan_look(follower);
         }
     }
@@ -127,28 +138,26 @@ impl World {
     /// A follower that follows nowhere begins somewhere; another one goes elsewhere now and then.
     pub(super) fn look_after_watch(&mut self, follower: usize) {
         self.plan_look(follower);
-        if let Some(place) = self.followers.all[follower].place {
-            if self.is_chaos && self.dice.chance(0.3) {
-                self.followers.all[follower].leave();
-                self.give(place.machine, Input::Abandoned(place.id));
-            }
-            return;
+        let (now, before) = (self.now, self.followers.all[follower].place);
+        let is_cut_off = before.is_some() && self.is_chaos && self.dice.chance(0.3);
+        let state = &mut self.followers.all[follower];
+        state.watches.get_or_insert_with(|| begin(now, PREFIXES[follower]));
+        if is_cut_off {
+            state.cut_off(now);
         }
+        let call = state.step(|watches| watches.on_idle(now));
+        if let Some(place) = before.filter(|_| state.place.is_none()) {
+            self.give(place.machine, Input::Abandoned(place.id));
+        }
+        let Some(call) = call else { return };
         let index = self.draw_machine();
         let machine = &self.machines[index];
         if !machine.is_up() || !machine.has_begun() {
-            return;
+            return self.followers.all[follower].cut_off(now);
         }
         let (life, id) = (machine.life, self.callers.connect());
-        let state = &mut self.followers.all[follower];
-        state.place = Some(Place { machine: index, life, id });
-        let watch = Watch {
-            selection: Selection::Prefix(PREFIXES[follower].to_owned()),
-            from: state.next(),
-            previous: true,
-            progress: Some(Duration::from_millis(100)),
-        };
-        self.give(index, Input::Request { id, call: Call::new(Request::Watch(watch)) });
+        self.followers.all[follower].place = Some(Place { machine: index, life, id });
+        self.give(index, Input::Request { id, call });
     }
 
     /// Tells whether an answer is for one that follows.
@@ -156,7 +165,14 @@ impl World {
         let place = Some(Place { machine: index, life: self.machines[index].life, id });
         let found = self.followers.all.iter().position(|follower| follower.place == place);
         let Some(follower) = found else { return false };
-        self.followers.all[follower].hear(PREFIXES[follower], answer);
+        let (now, line) = (self.now, line_of(answer));
+        self.followers.all[follower].step(|watches| watches.on_line(now, &line));
         true
     }
+}
+
+fn begin(now: Time, prefix: &str) -> Watches {
+    let (previous, progress) = (true, Some(Duration::from_millis(100)));
+    let watch = Watch { previous, progress, ..Watch::new(Selection::Prefix(prefix.to_owned())) };
+    Watches::new(now, vec![Request::Watch(watch)], policy(prefix.len() as u64))
 }
