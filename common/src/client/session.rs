@@ -17,6 +17,7 @@ use crate::ops::status::Hello;
 
 /// What a session has seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Seen {
     /// In which cluster; none where nothing was seen yet.
     pub cluster: Option<ClusterId>,
@@ -25,7 +26,7 @@ pub struct Seen {
     /// In raft mode: the state up to this revision.
     pub revision: u64,
     /// Whether the node that is asked lacks the read `seen`.
-    is_for_old_node: bool,
+    pub is_for_old_node: bool,
 }
 
 impl Seen {
