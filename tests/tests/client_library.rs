@@ -91,7 +91,7 @@ fn a_lease_renews_itself_and_a_guard_reports_its_loss() -> Result<(), Error> {
     let mut watcher = client.watch(Watch::key("k"))?;
     assert_eq!(lease.wait_lost(Duration::from_secs(5)), None);
     drop(lease);
-    assert_eq!(watcher.next().expect("it goes on")?.events[0].kind, EventKind::Expire);
+    assert_eq!(watcher.next().expect("it goes on")?.events[0].kind, EventKind::Delete);
     let guard = client.lock(Lock::new("l").ttl(Duration::from_secs(2)))?;
     cluster.pause(0);
     assert_eq!(guard.wait_lost(LONG).and_then(|why| why.code()), Some(ErrorCode::LeaseLost));

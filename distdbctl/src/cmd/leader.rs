@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use clap::Args as ClapArgs;
-use common::client::{Patience, retry};
+use common::client::Patience;
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::locks;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use clap::Args as ClapArgs;
-use common::client::{Patience, retry};
+use common::client::Patience;
 use common::identity::LeaseId;
 use common::key::Key;
 use common::ops::compare::Conditions;

@@ -14,7 +14,7 @@ use common::client::session;
 use common::client::watch::{PROGRESS, has_reached};
 use common::ops::admin;
 use common::ops::failure::ErrorCode;
-use common::ops::keys::{Range, Read, Selection};
+use common::ops::keys::Selection;
 use common::ops::request::Request;
 use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;

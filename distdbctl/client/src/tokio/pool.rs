@@ -76,7 +76,9 @@ impl Pool {
             let pause = match line {
                 Ok(line) => match attempts.on_line(clock.now(), &line, &mut ids.1) {
                     Step::Done(reply) => return Ok((reply, line)),
-                    step @ (Step::Continue | Step::Retry(_) | Step::Failed(_)) => self.pause_after(step, at, policy)?,
+                    step @ (Step::Continue | Step::Retry(_) | Step::Failed(_)) => {
+                        self.pause_after(step, at, policy)?
+                    }
                 },
                 Err(error) => self.pause_after(
                     attempts.on_error::<R>(clock.now(), error, &mut ids.1),

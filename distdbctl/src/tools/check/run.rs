@@ -17,7 +17,6 @@ use common::ops::status::{PeerState, Status};
 use common::value::Value;
 use nix::sys::signal::Signal;
 
-use crate::client::Client;
 use crate::process::signals::Signals;
 use crate::process::waiting;
 use crate::term::arguments;
