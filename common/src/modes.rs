@@ -278,7 +278,7 @@ impl ModeTable {
 }
 
 /// The first text after all that begin with `prefix`.
-fn end_of(prefix: &str) -> Option<String> {
+pub(crate) fn end_of(prefix: &str) -> Option<String> {
     let mut text = prefix.to_owned();
     while let Some(last) = text.pop() {
         if let Some(next) = (last..=char::MAX).nth(1) {

@@ -43,17 +43,22 @@ mod members;
 pub mod metrics;
 pub mod needs;
 pub mod number;
+pub mod range_watch;
 #[cfg(test)]
 mod recorded;
 pub mod reply;
 pub mod request;
 pub(crate) mod rules;
+pub mod scan;
 #[doc(hidden)] // Only for `distdbd`: each new operation changes it.
 pub mod served;
+pub mod span;
 pub mod status;
 pub mod trace;
+pub mod transaction;
 pub mod trust;
 pub mod txn;
+pub mod urls;
 pub(crate) mod version;
 pub mod watching;
 mod word;

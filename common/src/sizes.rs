@@ -13,15 +13,21 @@
 /// The longest key.
 pub const KEY_BYTES_MAX: usize = 1_024;
 
-/// The longest value.
+/// The longest value that every mode and every cluster version accepts.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 
-/// A line from a client: two of the longest values in base64 (a put and its `if_value`), with room
-/// for keys and options.
+/// The longest value in raft mode, from cluster version 2 on. It is etcd's limit for a request.
+pub const RAFT_VALUE_BYTES_MAX: usize = 1536 * 1024;
+
+/// A line from a client: the longest value and one of [`VALUE_BYTES_MAX`] in base64 (a put and its
+/// `if_value`), with room for keys and options.
 pub const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A value in a line: in base64, or as text that is no longer than its base64.
 pub const VALUE_JSON_BYTES_MAX: usize = base64(VALUE_BYTES_MAX);
+
+/// The same in raft mode.
+pub const RAFT_VALUE_JSON_BYTES_MAX: usize = base64(RAFT_VALUE_BYTES_MAX);
 
 /// A request in a log. Postcard is shorter than the JSON that it was read from.
 pub const ENTRY_BYTES_MAX: usize = LINE_BYTES_MAX;
@@ -49,7 +55,7 @@ pub const CAUSAL_RECORD_BYTES_MAX: usize = CAUSAL_COMMIT_BYTES + 4 * FRAME_BYTES
 pub const DOT_BYTES: usize = 20;
 
 /// A line to a client, an answer or an event: a key with its value, and two of the longest
-/// siblings.
+/// siblings; or an event in raft mode with the longest value and previous value.
 pub const ANSWER_BYTES_MAX: usize = LINE_BYTES_MAX + VALUE_BYTES_MAX;
 
 /// The id of a request, if it is a text. Each answer repeats it.
@@ -64,9 +70,10 @@ pub const MESSAGE_BYTES_MAX: usize = 2 * 1_024;
 
 /// The overhead of an answer: the id, whose characters JSON may escape with six bytes, and the
 /// header.
-const ANSWER_ENVELOPE_BYTES: usize = 8 * ID_BYTES_MAX;
+pub(crate) const ANSWER_ENVELOPE_BYTES: usize = 8 * ID_BYTES_MAX;
 
-/// The events of a line, which is no longer than a client's line. Other lists have the same limit.
+/// The events of a line, which is then no longer than a client's line; only a single event may be
+/// longer. Other lists have the same limit.
 pub const CONTENTS_BYTES_MAX: usize = LINE_BYTES_MAX - ANSWER_ENVELOPE_BYTES;
 
 /// All unanswered requests of all clients.
@@ -133,3 +140,8 @@ pub(crate) const fn base64(bytes: usize) -> usize {
 
 // A key, whose characters JSON may escape with two bytes, its value and the previous one.
 const _: () = assert!(2 * VALUE_JSON_BYTES_MAX + 2 * KEY_BYTES_MAX + 1_024 < CONTENTS_BYTES_MAX);
+const _: () = assert!(
+    2 * RAFT_VALUE_JSON_BYTES_MAX + 2 * KEY_BYTES_MAX + 2_048
+        < ANSWER_BYTES_MAX - ANSWER_ENVELOPE_BYTES
+);
+const _: () = assert!(RAFT_VALUE_JSON_BYTES_MAX + VALUE_JSON_BYTES_MAX < CONTENTS_BYTES_MAX);

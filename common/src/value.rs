@@ -3,18 +3,18 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::sizes::VALUE_BYTES_MAX;
+use crate::sizes::RAFT_VALUE_BYTES_MAX;
 
-/// The value of a key: any bytes, at most 1 MiB.
+/// The value of a key: any bytes, at most 1.5 MiB. Causal and broadcast mode accept 1 MiB.
 ///
-/// Invariant: no longer than [`VALUE_BYTES_MAX`]. A clone shares the bytes.
+/// Invariant: no longer than [`RAFT_VALUE_BYTES_MAX`]. A clone shares the bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Bytes")]
 pub struct Value(Bytes);
 
-/// A value longer than [`VALUE_BYTES_MAX`].
+/// A value longer than [`RAFT_VALUE_BYTES_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("value is {0} bytes long; the limit is 1,048,576")]
+#[error("value is {0} bytes long; the limit is 1,572,864")]
 pub struct ValueTooLong(usize);
 
 impl Value {
@@ -28,7 +28,11 @@ impl TryFrom<Bytes> for Value {
     type Error = ValueTooLong;
 
     fn try_from(bytes: Bytes) -> Result<Self, ValueTooLong> {
-        if bytes.len() > VALUE_BYTES_MAX { Err(ValueTooLong(bytes.len())) } else { Ok(Self(bytes)) }
+        if bytes.len() > RAFT_VALUE_BYTES_MAX {
+            Err(ValueTooLong(bytes.len()))
+        } else {
+            Ok(Self(bytes))
+        }
     }
 }
 

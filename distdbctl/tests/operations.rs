@@ -13,7 +13,8 @@ fn generated_operations_are_up_to_date() {
     let source = read(&common.join("ops"))
         + &read(&common.join("modes.rs"))
         + &read(&common.join("access.rs"));
-    let objects = ["Header", "Failure", "WatchEvent"].map(str::to_owned).to_vec();
+    let objects =
+        ["Header", "Failure", "WatchEvent", "RangeEvent", "Assign"].map(str::to_owned).to_vec();
     let mut reader = Reader { source: &source, objects };
     let mut page = "<!-- `make manual` writes this from common/src/ops. -->\n".to_owned();
     page += "\n## Operations\n";
@@ -23,7 +24,7 @@ fn generated_operations_are_up_to_date() {
     page += "\n## Objects\n";
     let mut next = 0;
     while let Some(name) = reader.objects.get(next).cloned() {
-        let rows = reader.by_hand(&name).unwrap_or_else(|| reader.answer(&name));
+        let rows = reader.request(&name).unwrap_or_else(|| reader.answer(&name));
         page += &format!("\n### {name}\n{TABLE}{rows}");
         next += 1;
     }
@@ -155,6 +156,8 @@ impl<'a> Reader<'a> {
             "Value" => "bytes",
             "Request" => "operations",
             "OpDone" => "results, each with its `op`",
+            "Step" => "steps; a `put` is an **Assign**",
+            "StepDone" => "results, each with its `op`",
             "ErrorCode" => "an error code",
             "serde_json::Value" => "object",
             "Vec<Value>" => "list of objects",

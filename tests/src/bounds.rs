@@ -6,6 +6,7 @@
 
 mod keys;
 mod raft;
+mod ranges;
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use common::ops::condition::Condition;
 use common::ops::keys::{Read, Selection};
 use common::ops::request::{Call, OPERATIONS, OnceId, Request, RequestTag};
 use common::ops::trust::{Invite, RotateKey, Withdraw};
-use common::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use common::sizes::{KEY_BYTES_MAX, RAFT_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 use common::value::Value;
 
 use crate::sim::dice::Dice;
@@ -51,7 +52,7 @@ impl Bounds<'_> {
         // Half of all are those with the most in them.
         let op = match self.dice.below(4) {
             0 => "put",
-            1 => "txn",
+            1 => self.dice.pick(&["txn", "transact"]),
             _ => self.dice.pick(&OPERATIONS),
         };
         let request = self.request(op);
@@ -74,6 +75,9 @@ impl Bounds<'_> {
             "txn" | "history" | "diff" | "compact" | "lease_grant" | "lease_revoke"
             | "lease_keep_alive" | "lease_show" | "lease_list" | "lock" | "unlock" | "elect"
             | "resign" | "leader" => self.of_raft(op),
+            "scan" | "delete_range" | "transact" | "watch_range" | "progress" | "member_urls" => {
+                self.of_ranges(op)
+            }
             "watch" => Request::Watch(Watch {
                 selection: self.selection(),
                 from: self.maybe_number(),
@@ -170,7 +174,7 @@ impl Bounds<'_> {
     /// Text, or what takes a third more in a line.
     fn value(&mut self) -> Value {
         let some = self.value_bytes;
-        let bytes = self.dice.pick(&[0, 1, some, some, VALUE_BYTES_MAX - 1, VALUE_BYTES_MAX]);
+        let bytes = self.dice.pick(&[0, 1, some, some, VALUE_BYTES_MAX, RAFT_VALUE_BYTES_MAX]);
         let byte = self.dice.pick(b"v\xff\n");
         Value::try_from(vec![byte; bytes]).expect("at most the largest")
     }

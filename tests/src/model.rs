@@ -5,6 +5,7 @@ mod commands;
 mod leases;
 #[cfg(test)]
 mod random;
+mod ranges;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -175,8 +176,12 @@ impl Model {
         }
         let before = self.revision();
         let outcome = self.run(command);
-        let is_void =
-            matches!(outcome, Outcome::Refused(_) | Outcome::Txn { succeeded: false, .. });
+        let is_void = matches!(
+            outcome,
+            Outcome::Refused(_)
+                | Outcome::Txn { succeeded: false, .. }
+                | Outcome::Transacted { succeeded: false, .. }
+        );
         if !is_void || self.revision() > before {
             let ends_ms = self.log_ms + ONCE_MS;
             self.once.insert(id.clone(), (Bytes::copy_from_slice(bytes), outcome.clone(), ends_ms));

@@ -7,13 +7,14 @@ use common::access::Actor;
 use common::identity::{LeaseId, NodeId};
 use common::key::Key;
 use common::kv::command::{Command, Origin, Proposal, Tag};
-use common::kv::outcome::{OpOutcome, Outcome, Refused};
+use common::kv::outcome::{OpOutcome, Outcome, Refused, Rows, StepOutcome};
+use common::kv::store::{Head, Item};
 use common::modes::{Resolver, Rule};
 use common::ops::admin::ModeSet;
 use common::ops::compare::{Compare, Conditions, Relation, Target};
 use common::ops::keys::{Compact, Incr, Put, Selection};
 use common::ops::locks::{Claimant, LeaseGrant, Lock, NamedLease, Sharing, Unlock};
-use common::ops::request::{OnceId, Request};
+use common::ops::request::{Call, OnceId, Request};
 use common::ops::txn::Txn;
 use common::raft::log::{Entry, Payload};
 use common::term::{Stamp, Term};
@@ -105,6 +106,54 @@ fn the_conditions_of_version_2_keep_their_bytes() {
         vec![compare(Relation::AtMost, number), compare(Relation::AtLeast, Target::Mod(3))];
     let txn = Request::Txn(Txn { compares, ..Txn::new() });
     assert_command(Command::Asked(txn), "00 03 02 016b 04 05 042d312e35 016b 05 0303 00 00");
+}
+
+#[test]
+fn the_operations_of_version_2_keep_their_bytes() {
+    for (line, expected) in [
+        (r#"{"op":"delete_range","start":"a","end":"b","previous":true}"#, "1d 01 0161 010162 01"),
+        (r#"{"op":"member_urls","urls":["h://a"]}"#, "1e 01 05683a2f2f61 00"),
+        (
+            r#"{"op":"transact","if":[{"key":"k","target":"mod","is":"<","to":3}],
+                "then":[{"op":"put","key":"k","keep_value":true,"lease":"7"}],
+                "else":[{"op":"transact","else":[{"op":"incr","key":"k"}]},
+                    {"op":"scan","start":"","limit":9,"sort":"mod","max_mod_revision":5}]}"#,
+            "1c 01 00016b 02 0303 01 00 016b 00 01 0107 00 00 \
+             05 0400 05 03016b02 05 02 010000 09 03 000000 00000005 00 00",
+        ),
+    ] {
+        let request = Call::parse(line.as_bytes()).expect(line).request;
+        assert_command(Command::Asked(request), &format!("00 {expected}"));
+    }
+}
+
+#[test]
+fn the_outcomes_of_version_2_keep_their_bytes() {
+    let head = Head { create_revision: 2, mod_revision: 3, version: 1, lease: None };
+    let (items, count, revision) = (vec![(key(), Item::new(head, b"v"))], Some(4), Some(5));
+    let rows = Rows { items, keys_only: false, count, more: true, cut: true, revision };
+    let results = vec![
+        StepOutcome::Branch { succeeded: false, steps: 1 },
+        StepOutcome::Scanned(rows),
+        StepOutcome::Put { previous: None },
+        StepOutcome::Deleted { deleted: 2, previous: None },
+        StepOutcome::Counted(-1),
+    ];
+    for (outcome, expected) in [
+        (
+            Outcome::Transacted { succeeded: true, results, revision: 6 },
+            "12 01 05 040001 02 01016b 0176 02030100 00 0104 01 01 0105 0000 010200 0301 06",
+        ),
+        (Outcome::RangeDeleted { deleted: 1, previous: None, revision: 2 }, "13 01 00 02"),
+        (Outcome::UrlsSet(true), "14 01"),
+        (Outcome::Refused(Refused::NoKey), "03 18"),
+        (Outcome::Refused(Refused::FutureRevision { latest: 2 }), "03 19 02"),
+        (Outcome::Refused(Refused::Compacted { floor: 2 }), "03 1a 02"),
+        (Outcome::Refused(Refused::LostInRestore { next: 2 }), "03 1b 02"),
+        (Outcome::Refused(Refused::TooMuchWork), "03 1c"),
+    ] {
+        assert_eq!(hex(&outcome), expected.replace(' ', ""), "{outcome:?}");
+    }
 }
 
 #[test]

@@ -268,7 +268,8 @@ fn row<'a>(key: &'a Key, view: &View<'_>) -> Row<'a> {
 /// The value of a key. Concurrent additions can make a set larger than a value may be; then only
 /// the elements that fit are returned.
 fn shown(view: &View<'_>) -> Value {
-    Value::try_from(view.value.clone()).unwrap_or_else(|_| {
+    let whole = Value::try_from(view.value.clone()).ok();
+    whole.filter(|it| it.as_bytes().len() <= VALUE_BYTES_MAX).unwrap_or_else(|| {
         let mut bytes = 0;
         let fits = |element: &&&[u8]| {
             bytes += element.len() + 1;

@@ -33,6 +33,9 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
     if !request.lists() {
         return Ok(false);
     }
+    if let Request::Scan(scan) = request {
+        return Ok(scan.rest(&decode::result(line)?).map(|rest| *scan = rest).is_some());
+    }
     let reply: ReplyLine<Page> = decode::reply(line)?;
     let Page { next, count, to } = reply.result.expect("a success has a result");
     let (start, revision) = match next {

@@ -21,7 +21,7 @@ use crate::client::watch::position::Position;
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
 use crate::key::Key;
 use crate::ops::Id;
-use crate::ops::admin::{FilteredWatch, Watch};
+use crate::ops::admin::FilteredWatch;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, Read, Selection};
 use crate::ops::request::{Call, Request};
@@ -130,8 +130,8 @@ impl Watches {
             return;
         };
         let mut request = request.clone();
-        if let Some(asked) = watch_of(&mut request) {
-            asked.from = position.resume().or(asked.from);
+        if let Some(from) = start_of(&mut request) {
+            *from = position.resume().or(*from);
         }
         let call = Call { id: Some(Id::Unsigned(watch as u64)), ..Call::new(request) };
         self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
@@ -273,11 +273,14 @@ impl Machine for Watches {
     }
 }
 
-/// The arguments of a `watch` request.
+/// The `from` of a watch.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no watches")]
-fn watch_of(request: &mut Request) -> Option<&mut Watch> {
+fn start_of(request: &mut Request) -> Option<&mut Option<u64>> {
     match request {
-        Request::Watch(watch) | Request::FilteredWatch(FilteredWatch { watch, .. }) => Some(watch),
+        Request::Watch(watch) | Request::FilteredWatch(FilteredWatch { watch, .. }) => {
+            Some(&mut watch.from)
+        }
+        Request::WatchRange(watch) => Some(&mut watch.from),
         _ => None,
     }
 }

@@ -36,6 +36,13 @@ use crate::ops::watching::EventKind;
 /// The approximate size of a change beyond the value that it replaced, in bytes.
 const CHANGE_BYTES: u64 = 256;
 
+/// A restore or a recovery skips more revisions than this, and a cluster never has so many in a row
+/// that change no key. So history shows such gaps by itself, also in backups of earlier versions.
+const GAP_MIN: u64 = 1 << 30;
+
+/// The most changes of a revision that are searched one by one.
+const SEARCHED_MAX: usize = 1_024;
+
 /// The user and the time of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
@@ -60,6 +67,9 @@ pub struct Event {
     pub after: Option<Item>,
     /// The revision of the key's previous change; 0 if unknown.
     previous: u64,
+    /// The changes of a revision are in runs, each in the order of keys; this numbers them. A
+    /// transaction has at most one for each step, other revisions have only one.
+    run: u32,
 }
 
 /// The changes from the floor on.
@@ -126,7 +136,9 @@ impl History {
         if let Some(last) = self.events.back().filter(|last| last.revision < revision) {
             note(&mut self.times, last);
         }
-        let event = Event { key, kind, revision, author, log_ms, before, after, previous };
+        let last = self.events.back().filter(|last| last.revision == revision);
+        let run = last.map_or(0, |last| last.run + u32::from(key < last.key));
+        let event = Event { key, kind, revision, author, log_ms, before, after, previous, run };
         self.bytes += event.weight();
         self.events.push_back(event);
     }
@@ -152,6 +164,15 @@ impl History {
     /// The first revision that can be read.
     pub fn floor(&self) -> u64 {
         self.floor
+    }
+
+    /// If a restore has skipped `revision`, which is not below the floor: the next one with a
+    /// change, or else `latest`. The cluster before the restore may have had that revision, with
+    /// changes that are lost. The gap begins after the last change of a key in the backup.
+    pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
+        let is_far = |next: &u64| next.saturating_sub(revision) >= GAP_MIN;
+        let latest = Some(latest).filter(is_far)?;
+        Some(self.since(revision).next().map_or(latest, |event| event.revision)).filter(is_far)
     }
 
     /// Moves the floor. Old values that its own changes have replaced are kept for watches that are
@@ -297,8 +318,7 @@ impl History {
         self.events.get(at)
     }
 
-    /// The position of a key's change at a revision. Changes of one revision are in the order of
-    /// keys, except in a transaction: only then all are searched.
+    /// The position of a key's change at a revision.
     fn place_of(&self, key: &Key, revision: u64) -> Option<usize> {
         let first = self.position(revision);
         let is_at = |at: usize| {
@@ -307,13 +327,15 @@ impl History {
         if is_at(first) {
             return Some(first);
         }
-        let in_order = partition(&self.events, |e| (e.revision, &e.key) < (revision, key));
-        if is_at(in_order) {
-            return Some(in_order);
+        let end = self.position(revision + 1);
+        let last_run = self.events.get(end.checked_sub(1)?)?.run;
+        if last_run > 0 && (1..=SEARCHED_MAX).contains(&(end - first)) {
+            let mut its = self.events.focus().narrow(first..end).into_iter();
+            return its.position(|event| event.key == *key).map(|behind| first + behind);
         }
-        let its = self.events.focus().narrow(first..).into_iter();
-        let found = its.take_while(|event| event.revision == revision).position(|e| e.key == *key);
-        found.map(|behind| first + behind)
+        let within =
+            |run| partition(&self.events, |e| (e.revision, e.run, &e.key) < (revision, run, key));
+        (0..=last_run).map(within).find(|at| is_at(*at))
     }
 
     /// The position of the first change at or after `revision`. Most revisions have one change, so

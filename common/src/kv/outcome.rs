@@ -2,6 +2,10 @@
 //!
 //! Outcomes and their replies are in one long file, since they change together.
 
+mod steps;
+
+pub use steps::{Rows, StepOutcome};
+
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Dot;
@@ -13,14 +17,18 @@ use crate::modes::Mode;
 use crate::ops::backup::BackedUp;
 use crate::ops::bytes;
 use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
+use crate::ops::scan::RangeDeleted;
+use crate::ops::transaction::Transacted;
 use crate::ops::trust::{Invited, Withdrawn};
-use crate::sizes::{ANSWER_BYTES_MAX, VALUE_JSON_BYTES_MAX};
+use crate::ops::urls::UrlsSet;
+use crate::sizes::{ANSWER_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
-/// The longest outcome, in bytes: the longest value, and as much again as half a line leaves.
+/// The longest outcome, in bytes: half of an answer. It decides what a transaction does, so it must
+/// be the same on all nodes.
 pub const OUTCOME_BYTES_MAX: u64 = ANSWER_BYTES_MAX as u64 / 2;
 
-const _: () = assert!(ANSWER_BYTES_MAX / 2 > VALUE_JSON_BYTES_MAX + 64 * 1024);
+const _: () = assert!(ANSWER_BYTES_MAX / 2 > RAFT_VALUE_JSON_BYTES_MAX + 64 * 1024);
 
 /// The outcome of a command; the same on every node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +116,24 @@ pub enum Outcome {
     RulesSet,
     /// A backup was reported at this time.
     BackedUp(u64),
+    /// A general transaction was done.
+    Transacted {
+        /// Whether its conditions held.
+        succeeded: bool,
+        results: Vec<StepOutcome>,
+        /// The revision of all its writes; if it wrote nothing, the latest.
+        revision: u64,
+    },
+    RangeDeleted {
+        /// The number of keys.
+        deleted: u64,
+        /// The keys as they were, if that was requested.
+        previous: Option<Rows>,
+        /// The revision of the removal; if nothing was removed, the latest.
+        revision: u64,
+    },
+    /// A member's client URLs were set; `true` if they were different before.
+    UrlsSet(bool),
 }
 
 /// The outcome of an operation in a transaction.
@@ -160,6 +186,15 @@ impl Outcome {
                     results.into_iter().map(|result| result.into_reply(revision)).collect();
                 Reply::Txn(TxnDone { succeeded, results, revision, duplicate })
             }
+            Self::Transacted { succeeded, results, revision } => {
+                let results = steps::nest(results);
+                Reply::Transacted(Transacted { succeeded, results, revision, duplicate })
+            }
+            Self::RangeDeleted { deleted, previous, revision } => {
+                let previous = previous.map(Rows::into_page);
+                Reply::RangeDeleted(RangeDeleted { deleted, previous, revision, duplicate })
+            }
+            Self::UrlsSet(changed) => Reply::UrlsSet(UrlsSet { changed }),
             Self::Compacted { floor } => Reply::Compacted(Compacted { floor }),
             Self::Leased { lease, ttl_ms, keys } => Reply::Lease(Lease {
                 lease,
@@ -198,6 +233,9 @@ impl Outcome {
 
     /// Whether the command changed the state.
     pub fn has_changed(&self) -> bool {
+        if let Self::Transacted { results, .. } = self {
+            return results.iter().any(StepOutcome::has_changed);
+        }
         !matches!(self, Self::Txn { results, .. } if !results.iter().any(OpOutcome::has_changed))
     }
 }
@@ -344,6 +382,23 @@ pub enum Refused {
     /// The same, for a command that changed nothing.
     UntoldUnchanged,
     Trust(Distrust),
+    /// The key does not exist, but its value or its lease is needed.
+    NoKey,
+    /// The revision to read does not exist yet.
+    FutureRevision {
+        latest: u64,
+    },
+    /// The revision to read is no longer kept.
+    Compacted {
+        floor: u64,
+    },
+    /// Only the cluster before a restore had the revision to read.
+    LostInRestore {
+        /// The next revision that can be read.
+        next: u64,
+    },
+    /// The transaction would look at too many keys.
+    TooMuchWork,
 }
 
 /// The reasons that concern invitations, access rules and owners.

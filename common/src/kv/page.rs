@@ -5,7 +5,9 @@ use crate::key::Key;
 use crate::ops::bytes::ESCAPE_BYTES;
 use crate::ops::keys::{Range, at_most};
 use crate::ops::reply::{Item, List};
-use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
+use crate::sizes::{
+    ANSWER_BYTES_MAX, ANSWER_ENVELOPE_BYTES, KEY_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX,
+};
 use crate::value::Value;
 
 /// The most keys on a page, so that other clients do not have to wait.
@@ -22,8 +24,10 @@ pub(crate) const ITEM_LINE_BYTES: usize = 192;
 pub(crate) const LIST_BYTES_MAX: usize =
     ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
 
-const _: () =
-    assert!(LIST_BYTES_MAX + VALUE_JSON_BYTES_MAX < CONTENTS_BYTES_MAX - 5 * KEY_BYTES_MAX);
+const _: () = assert!(
+    LIST_BYTES_MAX + RAFT_VALUE_JSON_BYTES_MAX + 5 * KEY_BYTES_MAX
+        < ANSWER_BYTES_MAX - ANSWER_ENVELOPE_BYTES
+);
 
 /// A key and what it holds.
 #[derive(Debug, Clone)]
@@ -47,7 +51,7 @@ impl From<Row<'_>> for Item {
 }
 
 impl Row<'_> {
-    fn into_item(self, with_value: bool) -> Item {
+    pub(crate) fn into_item(self, with_value: bool) -> Item {
         let Row { key, value, create_revision, mod_revision, version, lease } = self;
         let value = with_value.then_some(value);
         Item { lease, ..Item::new(key.clone(), value, create_revision, mod_revision, version) }

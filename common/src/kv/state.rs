@@ -13,15 +13,19 @@ mod leases;
 mod locks;
 mod modes;
 pub mod part;
+mod scan;
+mod transaction;
 mod trust;
 mod txn;
 mod write;
 
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::access::Rules;
+use crate::identity::NodeId;
 use crate::invitation::Invitations;
 use crate::kv::command::{Command, Proposal};
 use crate::kv::history::{Author, History};
@@ -67,6 +71,8 @@ pub struct State {
     pub log_ms: u64,
     /// When a backup was last reported as stored, in milliseconds since 1970.
     pub backup_ms: Option<u64>,
+    /// The URLs of the members' gateways. Like the members, they are not in backups.
+    pub client_urls: OrdMap<NodeId, Vec<String>>,
 }
 
 /// The result of applying an entry.
@@ -104,6 +110,7 @@ impl State {
             revision: 1,
             log_ms: 0,
             backup_ms: None,
+            client_urls: OrdMap::new(),
         }
     }
 
@@ -228,8 +235,12 @@ impl State {
         step.outcome_max = once::OUTCOME_BYTES_MAX;
         let before = self.revision;
         let outcome = self.run(command, step);
-        let is_void =
-            matches!(outcome, Outcome::Refused(_) | Outcome::Txn { succeeded: false, .. });
+        let is_void = matches!(
+            outcome,
+            Outcome::Refused(_)
+                | Outcome::Txn { succeeded: false, .. }
+                | Outcome::Transacted { succeeded: false, .. }
+        );
         if !is_void || self.revision > before {
             self.once.remember(id.clone(), hash, outcome.clone(), self.log_ms);
         }
@@ -275,6 +286,9 @@ impl State {
             LogOp::Delete(delete) => self.delete(delete, step),
             LogOp::Incr(incr) => self.incr(&incr.key, incr.delta, step),
             LogOp::Txn(txn) => self.txn(txn, step),
+            LogOp::Transact(transaction) => self.transact(transaction, step),
+            LogOp::DeleteRange(delete) => self.delete_range(delete, step),
+            LogOp::MemberUrls(it) => self.set_urls(it),
             LogOp::Compact(Compact::To(floor)) => self.compact(*floor),
             LogOp::Compact(Compact::Older(ms)) => self.compact(self.first_within(self.log_ms, *ms)),
             LogOp::LeaseGrant(grant) => self.grant(grant.lease, grant.ttl_ms, step),

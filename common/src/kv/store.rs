@@ -12,6 +12,7 @@ use crate::key::Key;
 use crate::key::map::KeyMap;
 use crate::kv::bytes_shared;
 use crate::kv::page::Row;
+use crate::ops::range_watch::KeyMeta;
 use crate::value::Value;
 
 /// The value of a key, with its revisions, in one allocation: there may be millions. The store,
@@ -140,6 +141,12 @@ impl Item {
             version: self.version,
             lease: self.lease,
         }
+    }
+
+    /// Its revisions and its lease, for an event.
+    pub(crate) fn meta(&self) -> KeyMeta {
+        let Head { create_revision, mod_revision, version, lease } = **self;
+        KeyMeta { create_revision, mod_revision, version, lease }
     }
 
     /// The value, which shares the bytes.

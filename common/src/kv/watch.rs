@@ -26,7 +26,7 @@ use std::time::Duration;
 use crate::kv::history::{Event, History};
 use crate::kv::store::Item;
 pub use crate::kv::watch::groups::LIVE_BYTES_MAX;
-use crate::kv::watch::groups::{Groups, Teller};
+use crate::kv::watch::groups::{Groups, Shape, Teller};
 use crate::kv::watch::lagging::Position;
 use crate::kv::watch::newest::{Notes, Unread};
 use crate::modes::Mode;
@@ -35,7 +35,8 @@ use crate::ops::access::By;
 use crate::ops::bytes;
 use crate::ops::failure::Failure;
 use crate::ops::keys::Selection;
-use crate::ops::watching::{EventKinds, Events, WatchEvent, WatchLine};
+use crate::ops::span::Span;
+use crate::ops::watching::{EventKinds, Events, Metas, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Change, RequestId};
 use crate::time::{Time, Timers};
 
@@ -56,8 +57,7 @@ pub struct Watch {
 #[derive(Debug)]
 struct Follower {
     watch: Watch,
-    /// The kinds of events that it gets.
-    kinds: EventKinds,
+    shape: Shape,
     /// In raft mode, while it is catching up: where it continues.
     next: Option<Position>,
     /// In the other modes: what was sent since the client last read.
@@ -86,16 +86,18 @@ pub struct Watches {
 impl Watches {
     /// Begins a live watch.
     pub fn begin(&mut self, now: Time, request: RequestId, watch: Watch) {
-        self.begin_filtered(now, request, watch, EventKinds::ALL);
+        self.begin_filtered(now, request, watch, EventKinds::ALL, None);
     }
 
-    /// Begins a live watch that gets only some kinds of events.
+    /// Begins a live watch that gets only some kinds of events. With a `span` within its selection,
+    /// it is a `watch_range`.
     pub(crate) fn begin_filtered(
         &mut self,
         now: Time,
         request: RequestId,
         watch: Watch,
         kinds: EventKinds,
+        span: Option<Span>,
     ) {
         if let Some(interval) = watch.progress {
             self.progress.set(request, progress_at(now, interval));
@@ -103,7 +105,8 @@ impl Watches {
         if let Some(id) = &watch.id {
             self.names.insert((request.connection, id.clone()), request);
         }
-        let follower = Follower { watch, kinds, next: None, unread: Unread::default() };
+        let shape = Shape { previous: watch.previous, kinds, span };
+        let follower = Follower { watch, shape, next: None, unread: Unread::default() };
         for mode in &follower.watch.modes {
             self.live.entry(*mode).or_default().add(request, &follower);
         }
@@ -184,6 +187,23 @@ impl Watches {
         self.all.get(&request).map(|follower| &follower.watch)
     }
 
+    /// Whether a watch follows only keys in raft mode, whatever the modes become.
+    pub(crate) fn is_of_range(&self, request: RequestId) -> bool {
+        self.all.get(&request).is_some_and(|follower| follower.shape.span.is_some())
+    }
+
+    /// The revision of raft mode up to which some watches of a connection were sent everything;
+    /// without `ids`, all its watches.
+    pub(crate) fn sent_up_to(&self, connection: u64, ids: Option<&[Id]>) -> u64 {
+        let id = |sequence| RequestId { connection, sequence };
+        let behind = self.catching_up.range(id(0)..=id(u64::MAX)).map(|it| &self.all[it]);
+        let is_meant = |it: &&Follower| {
+            ids.is_none_or(|ids| it.watch.id.as_ref().is_some_and(|id| ids.contains(id)))
+        };
+        let next = behind.filter(is_meant).filter_map(|follower| follower.next);
+        next.map(|next| next.revision.saturating_sub(1)).fold(self.position, u64::min)
+    }
+
     /// The revision of raft mode up to which live watches were sent everything.
     pub fn position(&self) -> u64 {
         self.position
@@ -219,7 +239,7 @@ impl Watches {
         });
         for change in changes {
             notes.add(&change.borrow().key);
-            teller.take(change.borrow());
+            teller.take(change.borrow(), Metas::default());
         }
         let behind = teller.end();
         full.extend(behind.into_iter().map(|(request, start)| (request, Some(start.passed))));
@@ -252,7 +272,7 @@ impl Watches {
             let mut teller = Teller::new(groups, |to, events, revision| {
                 tell(to, self.all[&to].watch.line(Mode::Raft, events, revision, false));
             });
-            history.since(from).for_each(|event| teller.take(&Change::of(event)));
+            history.since(from).for_each(|event| teller.take(&Change::of(event), metas_of(event)));
             let behind = teller.end().into_iter();
             behind.map(|(request, start)| (request, start.revision)).collect()
         };
@@ -302,6 +322,10 @@ impl Watch {
         let (id, mode) = (self.id.clone(), Some(mode).filter(|mode| *mode != Mode::Raft));
         Answer::Watch(WatchLine::Events { id, events, revision, more, mode })
     }
+}
+
+fn metas_of(event: &Event) -> Metas {
+    [&event.after, &event.before].map(|item| item.as_ref().map(Item::meta))
 }
 
 impl Change {

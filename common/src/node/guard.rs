@@ -49,9 +49,9 @@ impl Parts {
     fn of(&mut self, events: &Events, visible: &Visible) -> Option<Events> {
         visible.first()?;
         let (_, part) = self.0.entry((events.as_ptr(), visible.clone())).or_insert_with(|| {
-            let shown = events.iter().filter(|event| visible.shows(event.key.as_str()));
-            let is_part = shown.clone().count() < events.len();
-            (events.clone(), is_part.then(|| Events::new(shown.cloned().collect())))
+            let is_shown = |event: &WatchEvent| visible.shows(event.key.as_str());
+            let part = || events.complete().filter(|it| is_shown(&it.event)).collect();
+            (events.clone(), (!events.iter().all(is_shown)).then(part))
         });
         part.clone()
     }

@@ -8,6 +8,7 @@ use crate::ops::acks::Acks;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Read, Selection};
 use crate::ops::request::Request;
+use crate::ops::span::Span;
 
 impl Node {
     /// The mode that a read uses: that of the key, or the common one of all keys with a prefix.
@@ -128,7 +129,7 @@ impl Node {
         // Only keys in raft mode have a history, so a read of all keys in the past reads only
         // these.
         let looks_back = matches!(request, Request::Diff(_) | Request::List(_));
-        for selection in request.selections() {
+        for selection in named_by(request) {
             if let Selection::Prefix(prefix) = &selection
                 && looks_back
                 && self.has_raft_keys(prefix)?
@@ -180,6 +181,31 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
         }
         Mode::Broadcast | Mode::Causal | Mode::Raft => Ok(mode),
     }
+}
+
+/// The keys that must be in raft mode. Ranges leave out all others, and so do scans of one key.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others have no ranges")]
+fn named_by(request: &Request) -> Vec<Selection> {
+    let key = |span: &Span| span.key().cloned().map(Selection::Key);
+    match request {
+        Request::Scan(_) => Vec::new(),
+        Request::DeleteRange(delete) => key(&delete.span).into_iter().collect(),
+        Request::Transact(it) => {
+            let written = it.steps().filter(|step| step.writes());
+            let written = written.filter_map(|step| key(&step.span()?));
+            it.comparisons().filter_map(|it| key(&it.span)).chain(written).collect()
+        }
+        _ => request.selections(),
+    }
+}
+
+/// Checks the values of a request that is not for raft mode.
+pub(super) fn check_short(request: &Request) -> Result<(), Failure> {
+    if !request.has_long_value() {
+        return Ok(());
+    }
+    let message = "value is too long; in causal and broadcast mode the limit is 1,048,576 bytes";
+    Err(Failure::new(ErrorCode::TooLarge, message))
 }
 
 fn needs_raft(what: &str, mode: Mode) -> Failure {

@@ -13,6 +13,7 @@ use crate::ops::reply::Reply;
 use crate::ops::status::{
     Check, Health, Hello, Limits, Members, PeerCredentials, PeerState, Status,
 };
+use crate::ops::urls::{ListedMember, MemberList};
 use crate::ops::{self, line};
 use crate::raft_mode::RaftMode;
 use crate::sizes;
@@ -38,7 +39,10 @@ impl Node {
                 nesting: line::NESTING_MAX,
                 outstanding: ops::OUTSTANDING_MAX,
                 key_bytes: sizes::KEY_BYTES_MAX,
-                value_bytes: sizes::VALUE_BYTES_MAX,
+                value_bytes: match (self.config.mode, self.cluster_version()) {
+                    (Mode::Raft, 2..) => sizes::RAFT_VALUE_BYTES_MAX,
+                    (_, _) => sizes::VALUE_BYTES_MAX,
+                },
             },
             peer,
         }
@@ -124,6 +128,19 @@ impl Node {
             }
         }
         members
+    }
+
+    /// The answer to `members`. Without client URLs, it keeps the released variant.
+    pub(super) fn member_list(&self) -> Reply {
+        let urls = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().client_urls);
+        let Some(urls) = urls.filter(|urls| !urls.is_empty()) else {
+            return Reply::Members(self.members());
+        };
+        let members = self.members().members.into_iter().map(|member| {
+            let client_urls = urls.get(&member.id).cloned().unwrap_or_default();
+            ListedMember { member, client_urls }
+        });
+        Reply::MemberList(MemberList { members: members.collect() })
     }
 
     /// The state of another member where Raft runs: it is ready once it is no learner.

@@ -4,7 +4,7 @@ use crate::causal::Causal;
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::host::HostFacts;
-use crate::node::mismatch::check_once;
+use crate::node::mismatch::{check_once, check_short};
 use crate::ops::admin::Cancel;
 use crate::ops::backup::BackupPiece;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -31,6 +31,9 @@ impl Node {
             return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
         }
         self.guard(id, &call);
+        if let Request::MemberUrls(it) = &mut call.request {
+            it.member = Some(self.config.node);
+        }
         if let Some(target) = self.route(id, &call.request) {
             return self.pass_on(now, id, call, target, effects);
         }
@@ -50,6 +53,8 @@ impl Node {
         Some(match request {
             _ if request.takes_consensus() => by_consensus(self),
             R::Txn(_) | R::Compact(_) | R::History(_) | R::Diff(_) => by_consensus(self),
+            R::Transact(_) | R::DeleteRange(_) | R::Scan(_) => by_consensus(self),
+            R::MemberUrls(_) => by_consensus(self),
             R::LeaseGrant(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) => by_consensus(self),
             R::LeaseShow(_) | R::LeaseList(_) | R::Leader(_) => by_consensus(self),
             R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_) => by_consensus(self),
@@ -83,7 +88,7 @@ impl Node {
             // The node's own.
             R::Hello | R::Status | R::Members | R::Live | R::Ready | R::Health => return None,
             R::Explain(_) | R::AccessCheck(_) | R::Wait(_) | R::Cancel(_) => return None,
-            R::Watch(_) | R::FilteredWatch(_) => return None,
+            R::Watch(_) | R::FilteredWatch(_) | R::WatchRange(_) | R::Progress(_) => return None,
             // The daemon's.
             R::Metrics | R::Fault(_) | R::Trace(_) | R::Inspect(_) | R::BackupMore(_) => {
                 return None;
@@ -114,6 +119,7 @@ impl Node {
     }
 
     fn check_version(&self, request: &Request) -> Result<(), Failure> {
+        check_short(request)?;
         request.newest_feature().map_or(Ok(()), |feature| feature.check(self.cluster_version()))
     }
 
@@ -265,13 +271,15 @@ impl Node {
             NodeOp::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
             }
-            NodeOp::Watch(watch) => self.watch(now, id, call.id, watch, EventKinds::ALL),
-            NodeOp::FilteredWatch(it) => self.watch(now, id, call.id, it.watch, it.events),
+            NodeOp::Watch(watch) => self.watch(now, id, call.id, watch, (EventKinds::ALL, None)),
+            NodeOp::FilteredWatch(it) => self.watch(now, id, call.id, it.watch, (it.events, None)),
+            NodeOp::WatchRange(it) => self.watch_range(now, id, call.id, it),
+            NodeOp::Progress(it) => self.progress(now, id.connection, &it),
             NodeOp::Wait(condition) => {
                 return self.wait(now, id, call.id, condition, call.timeout, effects);
             }
             NodeOp::Status => Ok(Reply::Status(Box::new(self.status(now)))),
-            NodeOp::Members => Ok(Reply::Members(self.members())),
+            NodeOp::Members => Ok(self.member_list()),
             NodeOp::Ready => Ok(Reply::Check(self.unless_hanging(now, self.readiness()))),
             NodeOp::Health => Ok(Reply::Health(self.health(now))),
             NodeOp::Explain(it) => {
@@ -285,7 +293,7 @@ impl Node {
 fn needs_of(request: &Request) -> Needs {
     let is_report = matches!(request, Request::Status | Request::Members | Request::Explain(_));
     let is_check = matches!(request, Request::Ready | Request::Health | Request::Live);
-    if is_report || is_check || *request == Request::Hello {
+    if is_report || is_check || matches!(request, Request::Hello | Request::Progress(_)) {
         Needs::Nothing
     } else {
         Needs::Visible

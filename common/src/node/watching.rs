@@ -5,12 +5,14 @@ use crate::modes::Mode;
 use crate::node::Node;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::Selection;
+use crate::ops::range_watch::{Progress, Progressed, WatchRange};
 use crate::ops::reply::{Cancelled, Reply};
+use crate::ops::span::Span;
 use crate::ops::watching::{EventKinds, WatchBegun};
 use crate::ops::{Id, admin};
 use crate::protocol::held::{Needs, Wait};
 use crate::protocol::{Answer, Effects, RequestId};
-use crate::raft_mode::compacted;
+use crate::raft_mode::{compacted, refused};
 use crate::time::Time;
 
 impl Node {
@@ -23,10 +25,10 @@ impl Node {
         request: RequestId,
         id: Option<Id>,
         asked: admin::Watch,
-        kinds: EventKinds,
+        (kinds, span): (EventKinds, Option<Span>),
     ) -> Result<Reply, Failure> {
         let admin::Watch { selection, from, previous, progress } = asked;
-        let modes = self.modes_watched(&selection)?;
+        let modes = if span.is_some() { vec![Mode::Raft] } else { self.modes_watched(&selection)? };
         let watch = Watch { id, selection, modes, previous, progress };
         let name = watch.id.as_ref();
         if name.is_some_and(|id| self.watches.find(request.connection, id).is_some()) {
@@ -45,23 +47,48 @@ impl Node {
         let state: Vec<Mode> = modes.iter().copied().filter(is_resumed).collect();
         let from = match &self.raft_mode {
             Some(raft_mode) if modes[0] == Mode::Raft => {
-                let floor = raft_mode.state().history.floor();
                 let from = from.unwrap_or(next);
-                if from < floor {
-                    return Err(compacted(floor));
-                }
-                self.watches.begin_filtered(now, request, watch, kinds);
+                raft_mode.state().check_kept(from).map_err(refused)?;
+                self.watches.begin_filtered(now, request, watch, kinds, span);
                 self.watches.move_to(request, from);
                 from
             }
             Some(_) | None => {
-                self.watches.begin_filtered(now, request, watch, kinds);
+                self.watches.begin_filtered(now, request, watch, kinds, span);
                 next
             }
         };
         state.iter().for_each(|mode| self.watches.begin_with_state(request, *mode));
         let (mode, cluster) = (Some(modes[0]).filter(|mode| *mode != Mode::Raft), self.cluster());
         Ok(Reply::Watch(WatchBegun { from, state, mode, revision: Some(next - 1), cluster }))
+    }
+
+    /// Begins a watch of those keys of a range that are in raft mode.
+    pub(super) fn watch_range(
+        &mut self,
+        now: Time,
+        request: RequestId,
+        id: Option<Id>,
+        WatchRange { span, from, previous, progress, events }: WatchRange,
+    ) -> Result<Reply, Failure> {
+        self.check_raft().and_then(|()| self.mode_of(""))?;
+        let asked = admin::Watch { selection: span.cover(), from, previous, progress };
+        self.watch(now, request, id, asked, (events.unwrap_or(EventKinds::ALL), Some(span)))
+    }
+
+    /// The answer to `progress`. Answers to a connection keep their order, so it follows the events.
+    pub(super) fn progress(
+        &self,
+        now: Time,
+        connection: u64,
+        asked: &Progress,
+    ) -> Result<Reply, Failure> {
+        self.check_raft().and_then(|()| self.mode_of(""))?;
+        Ok(Reply::Progressed(Progressed {
+            revision: self.watches.sent_up_to(connection, asked.watches.as_deref()),
+            latest: self.watches.position(),
+            fresh: self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.is_fresh(now)),
+        }))
     }
 
     /// The modes of a watch's keys. If raft is one of them, its revisions count.
@@ -155,7 +182,8 @@ impl Node {
             return;
         }
         for request in self.watches.requests() {
-            let Some(watch) = self.watches.get(request) else { continue };
+            let watch = self.watches.get(request).filter(|_| !self.watches.is_of_range(request));
+            let Some(watch) = watch else { continue };
             let modes = self.modes_watched(&watch.selection).unwrap_or_default();
             if modes.first() == watch.modes.first() {
                 self.watches.widen(request, &modes);

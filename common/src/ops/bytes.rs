@@ -73,10 +73,12 @@ pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     }
 }
 
-/// Text uses base64 if JSON's escapes would make it longer than the longest value in base64.
+/// Text uses base64 if JSON's escapes would make it longer than that, and longer than a mebibyte in
+/// base64. The length decides whether a transaction is refused, so this rule must stay as it is.
 fn is_told_as_text(bytes: &[u8]) -> bool {
     let is_short = bytes.len() * ESCAPE_BYTES <= VALUE_JSON_BYTES_MAX;
-    std::str::from_utf8(bytes).is_ok() && (is_short || escaped_bytes(bytes) <= VALUE_JSON_BYTES_MAX)
+    let longest = VALUE_JSON_BYTES_MAX.max(sizes::base64(bytes.len()));
+    std::str::from_utf8(bytes).is_ok() && (is_short || escaped_bytes(bytes) <= longest)
 }
 
 /// The most bytes that a value takes in a line.

@@ -93,6 +93,8 @@ pub enum ErrorCode {
     Version,
     /// Not permitted.
     Denied,
+    /// The revision does not exist yet. Only `scan` and `transact` have this code.
+    Future,
 }
 
 impl ErrorCode {
@@ -124,6 +126,7 @@ impl ErrorCode {
             Self::UnknownOp => "unknown_op",
             Self::Version => "version",
             Self::Denied => "denied",
+            Self::Future => "future",
         }
     }
 }

@@ -166,6 +166,7 @@ impl<'a> Members<'a> {
             let Json::Object(members) = json else {
                 return Err(self.wrong(&place, "expected an object"));
             };
+            let place = format!("{}{place}", self.place);
             let mut members = Members { place: format!("{place}."), ..members };
             let read = T::read(&mut members)?;
             match members.left_over() {

@@ -6,6 +6,9 @@ use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Conflicts, Delete, Diff, Put, Range, Selection};
 use crate::ops::request::Request;
+use crate::ops::scan::Scan;
+use crate::ops::transaction::{Step, Transaction};
+use crate::ops::urls::URLS_RIGHT;
 
 /// What a user needs for an operation, once there are access rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +35,8 @@ pub enum Need {
     Oneself,
     /// `admin`.
     Admin,
+    /// `write` for the name `distdb/client-urls`.
+    Urls,
 }
 
 /// A user whom the rules limit.
@@ -71,11 +76,14 @@ impl Limited<'_> {
             (Need::Observe, _) => all(Right::Lock).or(all(Right::Read))?,
             (Need::Lease, _) if has(Right::Write) || has(Right::Lock) => {}
             (Need::Lease, _) => return Err(self.lacks("write or lock, which leases need")),
+            (Need::Urls, _) if rules.give(user, Right::Write, URLS_RIGHT) => {}
+            (Need::Urls, _) => return Err(self.lacks(&format!("write for {URLS_RIGHT:?}"))),
+            // An empty one would let anybody write to the log.
+            (Need::Parts, _) if !has(Right::Read) && !has(Right::Write) => {
+                return Err(self.lacks("read or write, which transactions need"));
+            }
+            (Need::Parts, Request::Transact(it)) => self.check_steps(it)?,
             (Need::Parts, Request::Txn(txn)) => {
-                // An empty one would let anybody write to the log.
-                if !has(Right::Read) && !has(Right::Write) {
-                    return Err(self.lacks("read or write, which transactions need"));
-                }
                 let compared = txn.compares.iter().map(|it| Selection::Key(it.key.clone()));
                 let listed = txn.ops().filter(|op| op.lists()).flat_map(Request::selections);
                 compared.chain(listed).try_for_each(|it| self.require(Right::Read, &it))?;
@@ -87,6 +95,21 @@ impl Limited<'_> {
             }
         }
         Ok(Visible::default())
+    }
+
+    /// Checks all branches, whichever will be chosen.
+    fn check_steps(self, transaction: &Transaction) -> Result<(), Failure> {
+        transaction.comparisons().try_for_each(|it| self.require(Right::Read, &it.span.cover()))?;
+        for step in transaction.steps() {
+            let Some(keys) = step.span().map(|span| span.cover()) else { continue };
+            if step.writes() {
+                self.require(Right::Write, &keys)?;
+            }
+            if step.tells() || matches!(step, Step::Incr(_)) {
+                self.require(Right::Read, &keys)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks the keys of the user's own lease: an administrator may have attached others.
@@ -123,6 +146,7 @@ impl Request {
             | Self::Delete(Delete { conditions, previous, .. }) => {
                 *previous || !conditions.is_fence()
             }
+            Self::DeleteRange(delete) => delete.previous,
             _ => false,
         }
     }
@@ -135,6 +159,8 @@ impl Request {
         {
             *start = start.take().max(keys.first().cloned());
             *visible = keys;
+        } else if let Self::Scan(Scan { visible, .. }) = self {
+            *visible = keys;
         }
     }
 
@@ -143,6 +169,9 @@ impl Request {
         match self {
             Self::Delete(delete) => matches!(delete.selection, Selection::Prefix(_)),
             Self::Txn(txn) => txn.ops().any(Self::administers),
+            Self::DeleteRange(delete) => delete.span.key().is_none(),
+            Self::Transact(it) => it.steps().any(|step| step.writes() && step.is_of_range()),
+            Self::MemberUrls(_) => true,
             _ => self.need() == Need::Admin && self.may_change(),
         }
     }

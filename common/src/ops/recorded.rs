@@ -15,9 +15,10 @@ use crate::ops::reply::ReplyLine;
 use crate::ops::request::{Call, OPERATIONS, reread};
 use crate::ops::watching::WatchLine;
 
-const RECORDINGS: [&str; 2] = [
+const RECORDINGS: [&str; 3] = [
     include_str!("../../tests/golden/answers-0.1.ndjson"),
     include_str!("../../tests/golden/answers-0.2.ndjson"),
+    include_str!("../../tests/golden/answers-ranges.ndjson"),
 ];
 
 /// A new field without a default fails here: it makes the answer unreadable or, in a flattened

@@ -22,9 +22,13 @@ use crate::ops::conflict::{Conflicts, Sibling};
 use crate::ops::failure::Failure;
 use crate::ops::fault::Faults;
 use crate::ops::metrics::Metrics;
+use crate::ops::range_watch::Progressed;
+use crate::ops::scan::{Page, RangeDeleted};
 use crate::ops::status::{Check, Health, Hello, Members, Status};
 use crate::ops::trace::Trace;
+use crate::ops::transaction::Transacted;
 use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
+use crate::ops::urls::{MemberList, UrlsSet};
 use crate::ops::watching::WatchBegun;
 use crate::ops::word::if_known;
 use crate::value::Value;
@@ -170,6 +174,18 @@ pub enum Reply {
     Settings(Settings),
     Report(Report),
     Metrics(Metrics),
+    /// For `scan`.
+    Page(Page),
+    /// For `transact`.
+    Transacted(Transacted),
+    /// For `delete_range`.
+    RangeDeleted(RangeDeleted),
+    /// For `progress`.
+    Progressed(Progressed),
+    /// For `member_urls`.
+    UrlsSet(UrlsSet),
+    /// For `members`, if a member has client URLs.
+    MemberList(MemberList),
 }
 
 impl Reply {

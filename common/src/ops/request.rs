@@ -23,9 +23,13 @@ use crate::ops::keys::{
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::members::{Group, Member as _, Members, Object};
 use crate::ops::needs::Need;
+use crate::ops::range_watch::{Progress, WatchRange};
 use crate::ops::rules::unknown;
+use crate::ops::scan::{DeleteRange, Scan};
+use crate::ops::transaction::Transaction;
 use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::txn::Txn;
+use crate::ops::urls::MemberUrls;
 
 /// Where and how an operation is done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +87,7 @@ macro_rules! operations {
 
         const _: () = {
             use crate::ops::{access, backup, cluster, conflict, fault, metrics, reply};
-            use crate::ops::{status, trace, trust, watching};
+            use crate::ops::{range_watch, scan, status, trace, transaction, trust, urls, watching};
             $(impl Operation for op::$variant {
                 type Arguments = arguments!($($type)?);
                 type Answer = $answer;
@@ -149,7 +153,7 @@ macro_rules! operations {
         #[cfg(test)]
         pub(super) fn reread(name: &str, result: &str) -> serde_json::Result<serde_json::Value> {
             use crate::ops::{access, backup, cluster, conflict, fault, metrics, reply};
-            use crate::ops::{status, trace, trust, watching};
+            use crate::ops::{range_watch, scan, status, trace, transaction, trust, urls, watching};
             match name {
                 $($name => serde_json::to_value(serde_json::from_str::<$answer>(result)?),)*
                 _ => panic!("the operation {name} is gone"),
@@ -262,6 +266,15 @@ operations! {
     /// Raises the cluster's version to the newest, if all members know it. There is no way back.
     /// `{"op":"upgrade_finalize"}`
     "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
+    /// Does steps at one revision: `put`, `delete_range`, `scan`, `incr`, and a nested `transact`.
+    /// `{"op":"transact","then":[{"op":"put","key":"name","keep_value":true,"previous":true}]}`
+    "transact" Transact(Transaction) -> transaction::Transacted: Write needs Parts,
+    /// Removes those keys of a range that are in raft mode.
+    /// `{"op":"delete_range","start":"a","end":"c","previous":true}`
+    "delete_range" DeleteRange(DeleteRange) -> scan::RangeDeleted: Write needs Write,
+    /// Sets the URLs at which clients reach the gateway beside this node.
+    /// `{"op":"member_urls","urls":["http://127.0.0.1:2379"]}`
+    "member_urls" MemberUrls(MemberUrls) -> urls::UrlsSet: Write needs Urls,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first piece.
     /// `{"op":"backup","no_history":true}`
@@ -287,6 +300,10 @@ operations! {
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]
     "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
+    /// Reads and counts those keys of a range that are in raft mode.
+    /// `{"op":"scan","prefix":"n","sort":"mod","descending":true,"limit":10}`
+    #[serde(skip)]
+    "scan" Scan(Scan) -> scan::Page: Read needs ReadSome,
     /// Lists the versions of a key.
     /// `{"op":"history","key":"name"}`
     #[serde(skip)]
@@ -315,6 +332,14 @@ operations! {
     /// `{"op":"watch","id":7,"prefix":"config/"}`
     #[serde(skip)]
     "watch" Watch(Watch) -> watching::WatchBegun: Own needs ReadSome,
+    /// Follows those keys of a range that are in raft mode. Each event is a **RangeEvent**.
+    /// `{"op":"watch_range","id":7,"start":"a","end":"c"}`
+    #[serde(skip)]
+    "watch_range" WatchRange(WatchRange) -> watching::WatchBegun: Own needs ReadSome,
+    /// Tells up to which revision this connection's watches have got their events.
+    /// `{"op":"progress"}`
+    #[serde(skip)]
+    "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
     /// Ends a watch or a waiting request as its timeout would, but no write that is under way.
     /// `{"op":"cancel","target":7}`
     #[serde(skip)]
@@ -338,7 +363,7 @@ operations! {
     /// Lists the members of the cluster.
     /// `{"op":"members"}`
     #[serde(skip)]
-    "members" Members -> status::Members: Own needs Nothing,
+    "members" Members -> urls::MemberList: Own needs Nothing,
     /// Reads the mode table.
     /// `{"op":"modes"}`
     #[serde(skip)]

@@ -10,6 +10,7 @@ use crate::ops::access::{Allow, check_who};
 use crate::ops::acks::Acks;
 use crate::ops::admin::{FilteredWatch, ModeSet, OfMember, Sync, Watch};
 use crate::ops::backup::Backup;
+use crate::ops::compare::Target;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{
     Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Read, Resolve, Selection,
@@ -17,7 +18,12 @@ use crate::ops::keys::{
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, Lock, Sharing, Unlock, check_ttl};
 use crate::ops::members::key_failure;
+use crate::ops::range_watch::WatchRange;
 use crate::ops::request::{Kind, OPERATIONS, Request};
+use crate::ops::scan::{DeleteRange, Scan};
+use crate::ops::span::Span;
+use crate::ops::transaction::Step;
+use crate::sizes::VALUE_BYTES_MAX;
 use crate::value::Value;
 
 /// With a shorter interval, a quiet watch would cause constant traffic.
@@ -52,7 +58,7 @@ impl Request {
         !self.is_rehearsal() && (matches!(self.kind(), Kind::Write | Kind::Lead) || is_own)
     }
 
-    /// Whether it is a dry run.
+    /// Whether it is a dry run, or only reads.
     fn is_rehearsal(&self) -> bool {
         match self {
             Self::ModeSet(ModeSet { dry_run, .. })
@@ -60,19 +66,20 @@ impl Request {
             | Self::MemberPromote(OfMember { dry_run, .. })
             | Self::Sync(Sync { dry_run, .. }) => *dry_run,
             Self::MemberSeats(it) => it.seats.is_none(),
+            Self::Transact(it) => !it.writes(),
             _ => false,
         }
     }
 
     /// Whether it begins a watch, with or without a filter.
     pub fn is_watch(&self) -> bool {
-        matches!(self, Self::Watch(_) | Self::FilteredWatch(_))
+        matches!(self, Self::Watch(_) | Self::FilteredWatch(_) | Self::WatchRange(_))
     }
 
     /// Whether it may take any amount of time.
     pub fn is_long(&self) -> bool {
         match self {
-            Self::Watch(_) | Self::FilteredWatch(_) | Self::Wait(_) => true,
+            Self::Watch(_) | Self::FilteredWatch(_) | Self::WatchRange(_) | Self::Wait(_) => true,
             Self::Lock(lock) | Self::Elect(lock) => !lock.no_wait,
             Self::Leader(leader) => leader.after.is_some(),
             _ => false,
@@ -90,6 +97,7 @@ impl Request {
             | Self::Elect(_)
             | Self::LeaseGrant(_) => true,
             Self::Txn(txn) => txn.ops().any(Self::stores),
+            Self::Transact(it) => it.steps().any(Step::stores),
             _ => false,
         }
     }
@@ -99,6 +107,9 @@ impl Request {
     pub fn tells(&self) -> bool {
         match self {
             Self::Hello | Self::Cancel(_) | Self::Live | Self::Ready | Self::Health => false,
+            Self::Progress(_) => false,
+            Self::DeleteRange(delete) => delete.previous,
+            Self::Transact(it) => it.steps().any(Step::tells),
             Self::Put(put) => put.previous,
             Self::Delete(delete) => delete.previous,
             Self::Txn(txn) => txn.ops().any(Self::tells),
@@ -119,6 +130,9 @@ impl Request {
             | Self::LeaseList(_) => true,
             Self::ModeSet(set) => set.dry_run,
             Self::Txn(txn) => txn.ops().any(Self::lists),
+            Self::Scan(scan) => scan.span.key().is_none(),
+            Self::DeleteRange(delete) => delete.previous && delete.span.key().is_none(),
+            Self::Transact(it) => it.steps().any(|step| step.tells() && step.is_of_range()),
             _ => false,
         }
     }
@@ -127,9 +141,9 @@ impl Request {
     pub fn is_local(&self) -> bool {
         match self {
             Self::Status | Self::Metrics | Self::Members | Self::Modes | Self::Explain(_) => true,
-            Self::Get(Get { read, .. }) | Self::List(Range { read, .. }) => {
-                *read == Some(Read::Stale)
-            }
+            Self::Get(Get { read, .. })
+            | Self::List(Range { read, .. })
+            | Self::Scan(Scan { read, .. }) => *read == Some(Read::Stale),
             _ => false,
         }
     }
@@ -142,6 +156,10 @@ impl Request {
             Self::Delete(delete) => delete.takes_consensus(),
             Self::Get(Get { at, .. }) | Self::List(Range { at, .. }) => at.is_some(),
             Self::Txn(_)
+            | Self::Transact(_)
+            | Self::DeleteRange(_)
+            | Self::Scan(_)
+            | Self::MemberUrls(_)
             | Self::Compact(_)
             | Self::History(_)
             | Self::Diff(_)
@@ -164,6 +182,7 @@ impl Request {
         match self {
             Self::Get(Get { read, .. })
             | Self::List(Range { read, .. })
+            | Self::Scan(Scan { read, .. })
             | Self::History(History { read, .. })
             | Self::Diff(Diff { read, .. })
             | Self::Backup(Backup { read, .. })
@@ -217,7 +236,8 @@ impl Request {
         }
     }
 
-    /// The keys that it concerns. A lock belongs to a mode like a key.
+    /// The keys that it concerns. A lock belongs to a mode like a key. For a range, it is a prefix
+    /// that all its keys have.
     pub fn selections(&self) -> Vec<Selection> {
         if let Some(key) = self.key() {
             return vec![Selection::Key(key.clone())];
@@ -240,7 +260,11 @@ impl Request {
                 let compared = txn.compares.iter().map(|it| Selection::Key(it.key.clone()));
                 compared.chain(txn.ops().flat_map(Self::selections)).collect()
             }
-            _ => Vec::new(),
+            Self::Transact(it) => {
+                let compared = it.comparisons().map(|it| it.span.cover());
+                compared.chain(it.steps().filter_map(|step| Some(step.span()?.cover()))).collect()
+            }
+            _ => self.span().map(Span::cover).into_iter().collect(),
         }
     }
 
@@ -265,8 +289,37 @@ impl Request {
                 watch: Watch { selection: Selection::Key(key), .. },
                 ..
             }) => Some(key),
+            _ => self.span()?.key(),
+        }
+    }
+
+    /// The keys of an operation on a range.
+    pub fn span(&self) -> Option<&Span> {
+        match self {
+            Self::Scan(Scan { span, .. })
+            | Self::DeleteRange(DeleteRange { span, .. })
+            | Self::WatchRange(WatchRange { span, .. }) => Some(span),
             _ => None,
         }
+    }
+
+    /// Whether it has a value that only raft mode accepts, from cluster version 2 on. General
+    /// transactions need both anyway.
+    pub(crate) fn has_long_value(&self) -> bool {
+        let is_long = |value: &Value| value.as_bytes().len() > VALUE_BYTES_MAX;
+        let has_another = match self {
+            Self::Put(Put { conditions, .. }) | Self::Delete(Delete { conditions, .. }) => {
+                conditions.if_value.as_ref().is_some_and(is_long)
+            }
+            Self::Lock(lock) | Self::Elect(lock) => is_long(&lock.value),
+            Self::Txn(txn) => {
+                let mut targets = txn.compares.iter().map(|it| &it.target);
+                targets.any(|it| matches!(it, Target::Value(value) if is_long(value)))
+                    || txn.ops().any(Self::has_long_value)
+            }
+            _ => false,
+        };
+        has_another || self.value().is_some_and(is_long)
     }
 
     /// The value that it writes.
@@ -299,6 +352,8 @@ impl Request {
             Self::Put(put) => put.check(),
             Self::Delete(delete) => delete.check(),
             Self::Txn(txn) => txn.check(),
+            Self::Transact(it) => it.check(),
+            Self::MemberUrls(it) => it.check(),
             Self::AccessAllow(allow) => allow.check(),
             Self::AccessCheck(inquiry) => check_who(&inquiry.who),
             Self::MemberInvite(invite) => invite.check(),
@@ -306,8 +361,10 @@ impl Request {
             Self::Elect(lock) if lock.sharing != Sharing::Exclusive => Err(Failure::bad_request(
                 "an election has a single winner; it can't be shared or have slots",
             )),
-            Self::Watch(watch) | Self::FilteredWatch(FilteredWatch { watch, .. })
-                if watch.progress.is_some_and(|it| it < PROGRESS_MIN) =>
+            Self::Watch(Watch { progress, .. })
+            | Self::FilteredWatch(FilteredWatch { watch: Watch { progress, .. }, .. })
+            | Self::WatchRange(WatchRange { progress, .. })
+                if progress.is_some_and(|it| it < PROGRESS_MIN) =>
             {
                 Err(Failure::bad_request("field `progress_ms`: expected 10 or more"))
             }

@@ -16,9 +16,13 @@ use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
+use crate::ops::range_watch::{Progress, WatchRange};
 use crate::ops::request::Request;
+use crate::ops::scan::{DeleteRange, Scan};
+use crate::ops::transaction::Transaction;
 use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::txn::Txn;
+use crate::ops::urls::MemberUrls;
 
 /// Defines the enums. Their variants have the names of those of [`Request`].
 macro_rules! served {
@@ -72,6 +76,9 @@ served! {
         Delete(&'a Delete),
         Incr(&'a Incr),
         Txn(&'a Txn),
+        Transact(&'a Transaction),
+        DeleteRange(&'a DeleteRange),
+        MemberUrls(&'a MemberUrls),
         Compact(&'a Compact),
         LeaseGrant(&'a LeaseGrant),
         LeaseRevoke(&'a NamedLease),
@@ -88,10 +95,12 @@ served! {
         BackupDone,
     }
 
-    /// Raft mode: reads of the state. `ModeSet` is a dry run here.
+    /// Raft mode: reads of the state. `ModeSet` is a dry run here, and `Transact` only reads.
     pub(crate) enum QueryOp<'a> from &'a Request {
         Get(&'a Get),
         List(&'a Range),
+        Scan(&'a Scan),
+        Transact(&'a Transaction),
         History(&'a History),
         Diff(&'a Diff),
         LeaseShow(&'a LeaseShow),
@@ -157,6 +166,8 @@ served! {
         AccessCheck(Inquiry),
         Watch(Watch),
         FilteredWatch(FilteredWatch),
+        WatchRange(WatchRange),
+        Progress(Progress),
         Wait(Condition),
         Cancel(Cancel),
         MemberInvite(Invite),

@@ -109,54 +109,61 @@ impl Group for Compare {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let key: Key = from.require("key")?;
         let relation: Relation = from.require("is")?;
-        let target: String = from.require("target")?;
-        let target = match &*target {
-            "value" => Target::Value(from.require("to")?),
-            "version" => Target::Version(from.require("to")?),
-            "create" => Target::Create(from.require("to")?),
-            "mod" => Target::Mod(from.require("to")?),
-            "lease" => Target::Lease(lease(from)?),
-            "number" => Target::Number(number(from)?),
-            other => {
-                let why =
-                    format!("{other:?} is not one of: value, number, version, create, mod, lease");
-                return Err(from.wrong("target", &why));
-            }
-        };
-        Ok(Self { key, relation, target })
+        Ok(Self { key, relation, target: read_target(from)? })
     }
 
     fn write(&self, to: &mut Object) {
         self.key.put("key", to);
-        let name = match &self.target {
-            Target::Value(value) => {
-                value.put("to", to);
-                "value"
-            }
-            Target::Version(version) => {
-                version.put("to", to);
-                "version"
-            }
-            Target::Create(revision) => {
-                revision.put("to", to);
-                "create"
-            }
-            Target::Mod(revision) => {
-                revision.put("to", to);
-                "mod"
-            }
-            Target::Lease(lease) => {
-                lease.map_or(String::new(), |lease| lease.to_string()).put("to", to);
-                "lease"
-            }
-            Target::Number(number) => {
-                number.to_string().put("to", to);
-                "number"
-            }
-        };
-        name.to_owned().put("target", to);
+        write_target(&self.target, to);
         self.relation.put("is", to);
     }
+}
+
+pub(super) fn read_target(from: &mut Members<'_>) -> Result<Target, Failure> {
+    let target: String = from.require("target")?;
+    Ok(match &*target {
+        "value" => Target::Value(from.require("to")?),
+        "version" => Target::Version(from.require("to")?),
+        "create" => Target::Create(from.require("to")?),
+        "mod" => Target::Mod(from.require("to")?),
+        "lease" => Target::Lease(lease(from)?),
+        "number" => Target::Number(number(from)?),
+        other => {
+            let why =
+                format!("{other:?} is not one of: value, number, version, create, mod, lease");
+            return Err(from.wrong("target", &why));
+        }
+    })
+}
+
+pub(super) fn write_target(target: &Target, to: &mut Object) {
+    let name = match target {
+        Target::Value(value) => {
+            value.put("to", to);
+            "value"
+        }
+        Target::Version(version) => {
+            version.put("to", to);
+            "version"
+        }
+        Target::Create(revision) => {
+            revision.put("to", to);
+            "create"
+        }
+        Target::Mod(revision) => {
+            revision.put("to", to);
+            "mod"
+        }
+        Target::Lease(lease) => {
+            lease.map_or(String::new(), |lease| lease.to_string()).put("to", to);
+            "lease"
+        }
+        Target::Number(number) => {
+            number.to_string().put("to", to);
+            "number"
+        }
+    };
+    name.to_owned().put("target", to);
 }
 
 /// The number to compare with. JSON numbers other than integers arrive rounded, so they are refused.

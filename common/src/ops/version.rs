@@ -17,6 +17,22 @@ pub(crate) struct Feature {
 const FEATURES: &[Feature] = &[
     Feature {
         version: 2,
+        name: "a general transaction",
+        is_used_by: |it| matches!(it, Request::Transact(it) if it.writes()),
+    },
+    Feature {
+        version: 2,
+        name: "deleting a range",
+        is_used_by: |it| matches!(it, Request::DeleteRange(_)),
+    },
+    Feature {
+        version: 2,
+        name: "setting client URLs",
+        is_used_by: |it| matches!(it, Request::MemberUrls(_)),
+    },
+    Feature { version: 2, name: "a value of more than 1 MiB", is_used_by: Request::has_long_value },
+    Feature {
+        version: 2,
         name: "a numeric comparison",
         is_used_by: |it| compares(it).iter().any(|it| matches!(it.target, Target::Number(_))),
     },

@@ -13,6 +13,7 @@ use crate::ops::access::By;
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::failure::Failure;
 use crate::ops::members::Object;
+use crate::ops::range_watch::{KeyMeta, RangeEvent};
 use crate::sizes::CONTENTS_BYTES_MAX;
 
 /// A watch has begun.
@@ -85,13 +86,26 @@ pub struct Events(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     list: Vec<WatchEvent>,
+    /// For `watch_range`: one for each event. Otherwise empty.
+    metas: Vec<Metas>,
     json: OnceLock<Vec<u8>>,
 }
+
+/// What a key has beside its value, after and before a change.
+pub(crate) type Metas = [Option<KeyMeta>; 2];
 
 impl Events {
     /// `list` in a form that can be shared.
     pub fn new(list: Vec<WatchEvent>) -> Self {
-        Self(Arc::new(Shared { list, json: OnceLock::new() }))
+        Self(Arc::new(Shared { list, metas: Vec::new(), json: OnceLock::new() }))
+    }
+
+    /// The events with all that `watch_range` tells of them.
+    pub fn complete(&self) -> impl Iterator<Item = RangeEvent> {
+        self.0.list.iter().enumerate().map(|(at, event)| {
+            let [meta, previous_meta] = self.0.metas.get(at).copied().unwrap_or_default();
+            RangeEvent { event: event.clone(), meta, previous_meta }
+        })
     }
 
     /// The length of its JSON, in bytes.
@@ -101,7 +115,7 @@ impl Events {
 
     /// Their JSON, made once for all that share it.
     fn json(&self) -> &[u8] {
-        let encode = || serde_json::to_vec(&self.0.list).expect("strings and numbers serialize");
+        let encode = || serde_json::to_vec(self).expect("strings and numbers serialize");
         self.0.json.get_or_init(encode)
     }
 }
@@ -116,19 +130,30 @@ impl Deref for Events {
 
 impl PartialEq for Events {
     fn eq(&self, other: &Self) -> bool {
-        self.0.list == other.0.list
+        self.0.list == other.0.list && self.complete().eq(other.complete())
     }
 }
 
 impl Serialize for Events {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.0.list.serialize(serializer)
+        if self.0.metas.is_empty() {
+            return self.0.list.serialize(serializer);
+        }
+        serializer.collect_seq(self.complete())
     }
 }
 
 impl<'de> Deserialize<'de> for Events {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Vec::deserialize(deserializer).map(Self::new)
+        Vec::<RangeEvent>::deserialize(deserializer).map(Self::from_iter)
+    }
+}
+
+impl FromIterator<RangeEvent> for Events {
+    fn from_iter<I: IntoIterator<Item = RangeEvent>>(events: I) -> Self {
+        let parts = events.into_iter().map(|it| (it.event, [it.meta, it.previous_meta]));
+        let (list, metas) = parts.unzip();
+        Self(Arc::new(Shared { list, metas, json: OnceLock::new() }))
     }
 }
 
@@ -136,6 +161,7 @@ impl<'de> Deserialize<'de> for Events {
 #[derive(Debug, Default)]
 pub struct Piece {
     list: Vec<WatchEvent>,
+    metas: Vec<Metas>,
     /// The JSON of the list, without its closing bracket.
     json: Vec<u8>,
 }
@@ -147,15 +173,25 @@ impl Piece {
     ///
     /// The change does not fit into the line.
     pub fn push(&mut self, event: WatchEvent) -> Result<(), Box<WatchEvent>> {
-        let before = self.json.len();
+        self.push_with(event, None)
+    }
+
+    /// The same for `watch_range`. Either all changes of a piece have `metas`, or none.
+    pub(crate) fn push_with(
+        &mut self,
+        event: WatchEvent,
+        metas: Option<Metas>,
+    ) -> Result<(), Box<WatchEvent>> {
+        let [meta, previous_meta] = metas.unwrap_or_default();
+        let (before, event) = (self.json.len(), RangeEvent { event, meta, previous_meta });
         self.json.push(if self.list.is_empty() { b'[' } else { b',' });
         serde_json::to_writer(&mut self.json, &event).expect("strings and numbers serialize");
-        if self.json.len() >= CONTENTS_BYTES_MAX {
-            assert!(!self.list.is_empty(), "a line has room for the longest change");
+        if self.json.len() >= CONTENTS_BYTES_MAX && !self.list.is_empty() {
             self.json.truncate(before);
-            return Err(Box::new(event));
+            return Err(Box::new(event.event));
         }
-        self.list.push(event);
+        self.list.push(event.event);
+        self.metas.extend(metas);
         Ok(())
     }
 
@@ -171,13 +207,13 @@ impl Piece {
 
     /// Returns the changes, and leaves it empty.
     pub fn take(&mut self) -> Events {
-        let Self { list, mut json } = std::mem::take(self);
+        let Self { list, metas, mut json } = std::mem::take(self);
         if list.is_empty() {
             json.push(b'[');
         }
         json.push(b']');
         json.shrink_to_fit();
-        Events(Arc::new(Shared { list, json: json.into() }))
+        Events(Arc::new(Shared { list, metas, json: json.into() }))
     }
 }
 

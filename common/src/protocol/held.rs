@@ -183,9 +183,12 @@ impl<P: Protocol> Stage<P> {
     /// Counts an answer that is about to wait here. One page too many becomes a refusal.
     fn admit(&mut self, request: RequestId, answer: &mut Answer) {
         self.connections.insert(request.connection);
-        let Answer::Reply(_, outcome @ Ok(Reply::List(_) | Reply::Conflicts(_))) = answer else {
+        let Answer::Reply(_, outcome) = answer else { return };
+        if !matches!(outcome, Ok(Reply::List(_) | Reply::Conflicts(_)))
+            && !matches!(outcome, Ok(Reply::Page(page)) if page.items.len() > 1)
+        {
             return;
-        };
+        }
         if self.pages.len() < PAGES_MAX {
             self.pages.insert(request);
         } else {

@@ -24,7 +24,7 @@ use crate::ops::served::QueryOp;
 use crate::ops::trust::OpenInvitations;
 use crate::raft_mode::outcome::refused;
 use crate::raft_mode::replica::Replica;
-use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_JSON_BYTES_MAX};
+use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::term::Stamp;
 
 pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Failure> {
@@ -32,6 +32,11 @@ pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Fai
     Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
         QueryOp::Get(asked) => Reply::Get(Box::new(get(replica, asked)?)),
         QueryOp::List(range) => Reply::List(list(replica, range)?),
+        QueryOp::Scan(scan) => Reply::Page(state.scan(scan).map_err(refused)?),
+        QueryOp::Transact(transaction) => {
+            let outcome = state.evaluate(transaction).map_err(refused)?;
+            outcome.into_reply(false).expect("a transaction has a reply")
+        }
         QueryOp::History(History { key, from, limit, .. }) => {
             Reply::History(history_of(replica, key, *from, *limit)?)
         }
@@ -111,15 +116,11 @@ fn revision_at(replica: &Replica, at: Moment) -> Result<u64, Failure> {
 }
 
 fn check_revision(replica: &Replica, revision: u64) -> Result<u64, Failure> {
-    let floor = replica.state().history.floor();
-    if revision > replica.state().revision {
-        let message = format!(
-            "revision {revision} does not exist yet; the latest is {}",
-            replica.state().revision
-        );
-        return Err(Failure::bad_request(message));
-    }
-    if revision >= floor { Ok(revision) } else { Err(compacted(floor)) }
+    // Released clients don't know the code `future`.
+    replica.state().check_revision(revision).map(|()| revision).map_err(|why| match refused(why) {
+        it if it.code == ErrorCode::Future => Failure { code: ErrorCode::BadRequest, ..it },
+        other => other,
+    })
 }
 
 fn history_of(
@@ -204,10 +205,12 @@ fn diff(
         if before.map(store::Item::bytes) == after.map(store::Item::bytes) {
             continue;
         }
-        if items.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
+        let size = |item: Option<&store::Item>| item.map_or(0, |item| item.bytes().len());
+        // Two of the longest values leave no room for a page before them.
+        let is_too_long = !items.is_empty() && size(before).max(size(after)) > VALUE_BYTES_MAX;
+        if items.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX || is_too_long {
             return reply::Diff { items, more: true, next: Some(key.clone()), to };
         }
-        let size = |item: Option<&store::Item>| item.map_or(0, |item| item.bytes().len());
         bytes += key.as_str().len() + size(before) + size(after);
         let split = |item: Option<&store::Item>| {
             item.map_or((None, None), |item| bytes::split(item.value()))

@@ -9,6 +9,7 @@ use crate::ops::compare::Target;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::raft_mode::answer::{RETRY_AFTER_MS, has_keys};
+use crate::raft_mode::compacted;
 
 /// If a transaction compares numbers: the failure for a value that is none, with the keys that may
 /// have it.
@@ -91,11 +92,30 @@ pub(crate) fn refused(why: Refused) -> Failure {
                 .with_hint("delete the prefix outside the transaction")
         }
         Refused::Trust(why) => distrusted(why),
+        Refused::NoKey => Failure::new(ErrorCode::NotFound, "the key does not exist"),
+        Refused::FutureRevision { latest } => future(latest),
+        Refused::Compacted { floor } => compacted(floor),
+        Refused::LostInRestore { next } => lost_in_restore(next),
+        Refused::TooMuchWork => {
+            Failure::new(ErrorCode::TooLarge, "the transaction reads the same keys too often")
+        }
         Refused::OtherChange => {
             let message = "a mode change of another prefix is in progress";
             Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)
         }
     }
+}
+
+fn future(latest: u64) -> Failure {
+    let message = format!("that revision does not exist yet; the latest is {latest}");
+    Failure::new(ErrorCode::Future, message)
+}
+
+fn lost_in_restore(next: u64) -> Failure {
+    let message = format!(
+        "the cluster was restored from a backup before that revision; history continues at {next}"
+    );
+    Failure { message, ..compacted(next) }
 }
 
 fn distrusted(why: Distrust) -> Failure {

@@ -157,7 +157,15 @@ impl Replica {
 
     fn count_as_applied(&mut self, index: Index, payload: &Payload) {
         self.reserve_seat(index, payload);
+        self.forget_urls(payload);
         self.raft.on_applied(|| self.state.hash());
+    }
+
+    /// Only members have client URLs.
+    fn forget_urls(&mut self, payload: &Payload) {
+        let Payload::Configuration(members) = payload else { return };
+        let urls = std::mem::take(&mut self.state.client_urls).into_iter();
+        self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
     }
 
     /// An entry is being applied. If it removes a voter to free its name, the entry before it has

@@ -121,6 +121,7 @@ fn freshness(request: &Request) -> Freshness {
         Request::Get(Get { min_revision, .. }) | Request::List(Range { min_revision, .. }) => {
             *min_revision
         }
+        Request::Scan(scan) => scan.min_revision,
         _ => None,
     };
     Freshness::of(request.read(), min_revision)

@@ -35,7 +35,7 @@ impl Writing {
 // A value of the command line, or of stdin.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Source {
-    /// The value, up to 1 MiB; default, or '-': stdin
+    /// The value, up to 1 MiB (1.5 in raft mode); default, or '-': stdin
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<OsString>,
     /// Whether the value stands behind `--`, so that `-` is a value.

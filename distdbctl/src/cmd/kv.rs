@@ -13,7 +13,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Range, Selection};
 use common::ops::reply;
 use common::ops::request::Request;
-use common::sizes::VALUE_BYTES_MAX;
+use common::sizes::RAFT_VALUE_BYTES_MAX;
 use common::time::millis;
 use common::value::Value;
 use serde::Serialize;
@@ -182,7 +182,7 @@ pub(super) fn value(source: &Source) -> Result<Value, Problem> {
 fn read_value() -> Result<Vec<u8>, Problem> {
     let mut bytes = Vec::new();
     // One byte past the bound tells a value that is too long from one that just fits.
-    let mut limited = stdin().lock().take(VALUE_BYTES_MAX as u64 + 1);
+    let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
     match limited.read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes),
         Err(error) => Err(Problem::new(OwnCode::Input, format!("can't read stdin: {error}"))),
@@ -190,10 +190,10 @@ fn read_value() -> Result<Vec<u8>, Problem> {
 }
 
 pub(super) fn checked(bytes: Vec<u8>) -> Result<Value, Problem> {
-    let is_cut = bytes.len() > VALUE_BYTES_MAX;
+    let is_cut = bytes.len() > RAFT_VALUE_BYTES_MAX;
     Value::try_from(bytes).map_err(|error| {
         let message = if is_cut {
-            "value is longer than the limit of 1,048,576 bytes".to_owned()
+            "value is longer than the limit of 1,572,864 bytes".to_owned()
         } else {
             error.to_string()
         };

@@ -72,7 +72,10 @@ impl Exit {
             ErrorCode::Conflict => Self::CONFLICT,
             ErrorCode::LeaseLost => Self::LEASE_LOST,
             ErrorCode::Compacted => Self::COMPACTED,
-            ErrorCode::BadRequest | ErrorCode::TooLarge | ErrorCode::ModeMismatch => Self::BAD_DATA,
+            ErrorCode::BadRequest
+            | ErrorCode::TooLarge
+            | ErrorCode::ModeMismatch
+            | ErrorCode::Future => Self::BAD_DATA,
             ErrorCode::NoLeader
             | ErrorCode::NoQuorum
             | ErrorCode::NotReady

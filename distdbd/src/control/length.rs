@@ -2,7 +2,9 @@
 
 use common::ops::bytes::{Base64Bytes, TextBytes};
 use common::ops::failure::Failure;
-use common::ops::reply::Reply;
+use common::ops::reply::{Item, Reply};
+use common::ops::scan::Page;
+use common::ops::transaction::StepDone;
 use common::ops::watching::{WatchEvent, WatchLine};
 
 /// Answers shorter than this do not have to wait for others.
@@ -20,12 +22,38 @@ pub(super) fn bytes_of_reply(outcome: &Result<Reply, Failure>) -> usize {
     if let Reply::Status(status) = reply {
         return (status.modes.len() + status.peers.len()) * ROW_BYTES;
     }
+    if let Reply::Page(page) = reply {
+        return bytes_of_page(page);
+    }
+    if let Reply::Transacted(done) = reply {
+        return done.results.iter().map(bytes_of_step).sum();
+    }
+    if let Reply::RangeDeleted(done) = reply {
+        return done.previous.as_ref().map_or(0, bytes_of_page);
+    }
     let Reply::Get(get) = reply else { return SHORT_BYTES_MAX + 1 };
-    let values = get.item.iter().map(|item| {
-        let text = item.value.as_ref().map_or(0, TextBytes::byte_count);
-        text + item.value_b64.as_ref().map_or(0, Base64Bytes::byte_count)
-    });
-    values.sum::<usize>() + get.siblings.len() * SHORT_BYTES_MAX
+    get.item.as_ref().map_or(0, bytes_of_value) + get.siblings.len() * SHORT_BYTES_MAX
+}
+
+fn bytes_of_step(step: &StepDone) -> usize {
+    LINE_BYTES
+        + match step {
+            StepDone::Put { previous } | StepDone::DeleteRange { previous, .. } => {
+                previous.as_ref().map_or(0, bytes_of_page)
+            }
+            StepDone::Scan(page) => bytes_of_page(page),
+            StepDone::Incr { .. } => 0,
+            StepDone::Transact { results, .. } => results.iter().map(bytes_of_step).sum(),
+        }
+}
+
+fn bytes_of_page(page: &Page) -> usize {
+    page.items.iter().map(|item| LINE_BYTES + item.key.as_str().len() + bytes_of_value(item)).sum()
+}
+
+fn bytes_of_value(item: &Item) -> usize {
+    let text = item.value.as_ref().map_or(0, TextBytes::byte_count);
+    text + item.value_b64.as_ref().map_or(0, Base64Bytes::byte_count)
 }
 
 /// The approximate size of keys and values in a line.

@@ -29,7 +29,7 @@ pub(super) fn log(node: &Node, call: &mut Call) {
 }
 
 fn details(request: &Request) -> String {
-    if request.need() != Need::Admin {
+    if !matches!(request.need(), Need::Admin | Need::Urls) {
         let keys = request.selections();
         let mut shown = keys
             .iter()

@@ -49,6 +49,8 @@ impl Model {
                 Ok(Outcome::Counted { value, revision: self.close_with_deletions() })
             }
             Request::Txn(txn) => self.txn(txn),
+            Request::Transact(transaction) => self.transact(transaction),
+            Request::DeleteRange(delete) => self.delete_range(delete),
             Request::Compact(Compact::To(floor)) => self.compact(*floor),
             Request::Compact(Compact::Older(age_ms)) => self.compact_older(*age_ms),
             Request::LeaseGrant(LeaseGrant { ttl_ms, lease }) => {
@@ -125,7 +127,7 @@ impl Model {
         self.keys.keys().filter(|key| key.as_str().starts_with(prefix)).cloned().collect()
     }
 
-    fn add(&mut self, key: &Key, delta: i64) -> Result<i64, Refused> {
+    pub(super) fn add(&mut self, key: &Key, delta: i64) -> Result<i64, Refused> {
         self.check_mode(key)?;
         let (before, lease) = match self.keys.get(key) {
             None => (0, None),
@@ -209,6 +211,14 @@ impl Model {
     }
 
     fn holds(&self, compare: &Compare) -> Result<bool, Refused> {
+        Self::relates(self.keys.get(&compare.key), compare.relation, &compare.target)
+    }
+
+    pub(super) fn relates(
+        held: Option<&Item>,
+        relation: Relation,
+        target: &Target,
+    ) -> Result<bool, Refused> {
         fn related<T: Ord>(relation: Relation, one: T, other: T) -> bool {
             match relation {
                 Relation::Equal => one == other,
@@ -219,9 +229,7 @@ impl Model {
                 Relation::AtLeast => one >= other,
             }
         }
-        let held = self.keys.get(&compare.key);
-        let relation = compare.relation;
-        Ok(match &compare.target {
+        Ok(match target {
             Target::Value(value) => {
                 held.is_some_and(|item| related(relation, item.bytes(), value.as_bytes()))
             }

@@ -1,5 +1,7 @@
 //! Random commands, done by the state and by the [`Model`], are held against each other.
 
+mod ranges;
+
 use bytes::Bytes;
 use proptest::option;
 use proptest::prelude::*;
@@ -209,6 +211,7 @@ fn any_of_leases() -> impl Strategy<Value = Request> {
 fn any_command() -> impl Strategy<Value = Command> {
     prop_oneof![
         22 => any_of_keys().prop_map(Command::Asked),
+        12 => ranges::any_of_ranges().prop_map(Command::Asked),
         20 => any_of_leases().prop_map(Command::Asked),
         2 => (any_name(), 0_u64..40).prop_map(|(name, token)| Command::Withdraw { name, token }),
         1 => Just(Command::Tick),

@@ -14,6 +14,9 @@ use common::ops::locks::{
     Claimant, Leader, LeaseGrant, LeaseList, Lock, NamedLease, Sharing, Unlock,
 };
 use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, Scan};
+use common::ops::span::Span;
+use common::ops::transaction::{Comparison, Step, Transaction};
 use common::ops::txn::Txn;
 
 use crate::check::raft::clients::Ask;
@@ -29,7 +32,8 @@ const TTL: Duration = Duration::from_millis(600);
 impl World {
     /// A request of the data model, and how to judge what comes of it.
     pub(super) fn draw_data(&mut self) -> (Request, Option<Ask>) {
-        match self.dice.below(12) {
+        match self.dice.below(14) {
+            12 => (self.draw_sweep(), None),
             0..3 => self.draw_transfer(),
             3 => self.draw_swap(),
             4 => {
@@ -57,6 +61,30 @@ impl World {
         let add = |key: &Key, delta| Request::Incr(Incr { delta, ..Incr::new(key.clone()) });
         let then = vec![add(&from, -amount), add(&to, amount)];
         (Request::Txn(Txn { then, ..Txn::new() }), Some(Ask::Transfer { from, to }))
+    }
+
+    /// Moves an amount within a nested transaction, and removes a range in the same revision.
+    fn draw_sweep(&mut self) -> Request {
+        let (start, end) = (self.draw_key_below("e"), self.draw_key_below("e"));
+        let span = Span::bounded("e/", Some(start.as_str()), Some(end.as_str()));
+        let mut delete = DeleteRange::new(span.clone());
+        delete.previous = true;
+        if self.dice.chance(0.3) {
+            return Request::DeleteRange(delete);
+        }
+        let add = |name, delta| Step::Incr(Incr { delta, ..Incr::new(key(name)) });
+        let mut inner = Transaction::of([add("t/0", 1), Step::Scan(self.draw_scan("e"))]);
+        inner.compares.push(Comparison::new(span, Relation::Greater, Target::Version(0)));
+        inner.otherwise.push(add("t/1", 1));
+        let steps = [add("t/2", -1), Step::DeleteRange(delete), Step::Transact(inner)];
+        Request::Transact(Transaction::of(steps))
+    }
+
+    fn draw_scan(&mut self, folder: &str) -> Scan {
+        let mut scan = Scan::new(Span::prefix(&format!("{folder}/")));
+        scan.revision = self.dice.chance(0.3).then(|| self.dice.below(300) as u64);
+        scan.descending = self.dice.chance(0.5);
+        scan
     }
 
     fn draw_swap(&mut self) -> (Request, Option<Ask>) {
@@ -144,7 +172,8 @@ impl World {
     fn draw_look(&mut self) -> Request {
         let folder = self.dice.pick(&["e", "r"]);
         let key = self.draw_key_below(folder);
-        match self.dice.below(5) {
+        match self.dice.below(7) {
+            5.. => Request::Scan(self.draw_scan(folder)),
             0 => {
                 let revision = self.dice.below(300) as u64;
                 Request::Get(Get { at: Some(Moment::Revision(revision)), ..Get::new(key) })

@@ -34,7 +34,7 @@ impl History {
     pub fn kept(&self) -> impl Iterator<Item = Kept> + use<> {
         let floor = self.floor;
         self.events.clone().into_iter().map(move |event| {
-            let Event { key, kind, revision, author, log_ms, before, after: _, previous } = event;
+            let Event { key, kind, revision, author, log_ms, before, previous, .. } = event;
             let before = before.filter(|_| revision > floor);
             Kept { key, kind, revision, author, log_ms, before, previous }
         })
@@ -58,7 +58,8 @@ impl History {
     pub fn restore((floor, digest): (u64, u64), kept: Vec<Kept>, store: &Store) -> Self {
         let mut next: BTreeMap<Key, Option<Item>> = BTreeMap::new();
         let mut history = Self { floor, digest, ..Self::default() };
-        for kept in kept.into_iter().rev() {
+        let runs = runs_of(&kept);
+        for (kept, run) in kept.into_iter().zip(runs).rev() {
             let Kept { key, kind, revision, author, log_ms, before, previous } = kept;
             let after = match next.get(&key) {
                 Some(after) => after.clone(),
@@ -71,11 +72,22 @@ impl History {
                 }
             };
             next.insert(key.clone(), before.clone());
-            let event = Event { key, kind, revision, author, log_ms, before, after, previous };
+            let event = Event { key, kind, revision, author, log_ms, before, after, previous, run };
             history.bytes += event.weight();
             history.events.push_front(event);
         }
         history.events.iter().for_each(|event| note(&mut history.times, event));
         history
     }
+}
+
+/// The run of each change within its revision.
+fn runs_of(kept: &[Kept]) -> Vec<u32> {
+    let mut runs = vec![0; kept.len()];
+    for (at, (last, next)) in kept.iter().zip(kept.iter().skip(1)).enumerate() {
+        if last.revision == next.revision {
+            runs[at + 1] = runs[at] + u32::from(next.key < last.key);
+        }
+    }
+    runs
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::access::AccessRule;
+use crate::identity::NodeId;
 use crate::invitation::Invitation;
 use crate::key::Key;
 use crate::kv::history::{History, Kept};
@@ -47,6 +48,8 @@ pub enum Part {
     Access(AccessRule),
     /// The time of the last backup.
     BackedUp(u64),
+    /// The client URLs of a member; from cluster version 2 on.
+    ClientUrls(NodeId, Vec<String>),
 }
 
 /// A state that is being restored from its items.
@@ -89,6 +92,7 @@ impl State {
             .chain(self.invitations.iter().cloned().map(Part::Invitation))
             .chain(self.rules.rows().map(Part::Access))
             .chain(self.backup_ms.map(Part::BackedUp))
+            .chain(self.client_urls.iter().map(|(id, urls)| Part::ClientUrls(*id, urls.clone())))
     }
 
     /// The pieces beside keys and history that belong into a backup.
@@ -140,6 +144,7 @@ impl Assembly {
                 state.locks.load(row) && has_lease
             }
             Part::BackedUp(unix_ms) => state.backup_ms.replace(unix_ms).is_none(),
+            Part::ClientUrls(member, urls) => state.client_urls.insert(member, urls).is_none(),
             Part::Key(key, item) => self.add_key(key, item),
         };
     }

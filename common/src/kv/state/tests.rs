@@ -1,3 +1,4 @@
+mod ranges;
 mod scenarios;
 
 use bytes::Bytes;

@@ -1,16 +1,18 @@
-//! Commands about invitations and access rules.
+//! Commands about invitations, access rules and the URLs of members.
 
 use std::sync::Arc;
 
 use crate::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
-use crate::identity::InvitationId;
+use crate::identity::{InvitationId, LeaseId};
 use crate::invitation::INVITATION_BYTES_MAX;
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::state::{Execution, State};
 use crate::ops::access::{Allow, Disallow};
 use crate::ops::locks::{Claimant, Unlock};
 use crate::ops::request::Request;
+use crate::ops::transaction::Step;
 use crate::ops::trust::Invite;
+use crate::ops::urls::MemberUrls;
 use crate::sizes::KEY_BYTES_MAX;
 use crate::term::Stamp;
 
@@ -33,6 +35,15 @@ impl State {
             .withdraw(id)
             .then_some(Outcome::Withdrawn(id))
             .ok_or(Refused::Trust(Distrust::NoInvitation))
+    }
+
+    pub(super) fn set_urls(&mut self, it: &MemberUrls) -> Result<Outcome, Refused> {
+        let member = it.member.filter(|_| it.check().is_ok()).ok_or(Refused::Unreadable)?;
+        let before = match it.urls.as_slice() {
+            [] => self.client_urls.remove(&member),
+            urls => self.client_urls.insert(member, urls.to_vec()),
+        };
+        Ok(Outcome::UrlsSet(before.unwrap_or_default() != it.urls))
     }
 
     pub(super) fn allow(&mut self, allow: &Allow) -> Result<Outcome, Refused> {
@@ -67,6 +78,11 @@ impl State {
     pub(super) fn owns_leases(&self, actor: Option<&Actor>, request: &Request) -> bool {
         let lease = match request {
             Request::Txn(txn) => return txn.ops().all(|op| self.owns_leases(actor, op)),
+            Request::Transact(it) => {
+                let mut steps = it.steps();
+                return !steps
+                    .any(|it| matches!(it, Step::Put(put) if !self.owns(actor, put.lease)));
+            }
             Request::Put(put) => put.lease,
             Request::LeaseRevoke(it) | Request::LeaseKeepAlive(it) => Some(it.lease),
             Request::Lock(lock) | Request::Elect(lock) => Some(lock.lease),
@@ -77,6 +93,10 @@ impl State {
             },
             _ => None,
         };
+        self.owns(actor, lease)
+    }
+
+    fn owns(&self, actor: Option<&Actor>, lease: Option<LeaseId>) -> bool {
         let lease = lease.and_then(|id| self.leases.get(id));
         lease.is_none_or(|it| it.owner.as_ref().map(Actor::user) == actor.map(Actor::user))
     }

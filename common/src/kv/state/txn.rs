@@ -7,7 +7,7 @@ use crate::kv::history::Author;
 use crate::kv::outcome::{OpOutcome, Outcome, Refused};
 use crate::kv::state::{Execution, State};
 use crate::kv::store::Item;
-use crate::ops::compare::{Compare, Target};
+use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::keys::{Delete, Get, Incr, Put, Range, Selection, at_most};
 use crate::ops::request::Request;
 use crate::ops::txn::Txn;
@@ -122,22 +122,29 @@ impl State {
     }
 
     fn holds(&self, compare: &Compare) -> Result<bool, Refused> {
-        let held = self.store.get(&compare.key);
-        let number = |of: fn(&Item) -> u64| held.map_or(0, of);
-        let relation = compare.relation;
-        Ok(match &compare.target {
-            Target::Value(value) => {
-                held.is_some_and(|item| relation.holds(item.bytes(), value.as_bytes()))
-            }
-            Target::Version(version) => relation.holds(&number(|item| item.version), version),
-            Target::Create(at) => relation.holds(&number(|item| item.create_revision), at),
-            Target::Mod(at) => relation.holds(&number(|item| item.mod_revision), at),
-            Target::Lease(lease) => relation.holds(&held.and_then(|item| item.lease), lease),
-            Target::Number(number) => {
-                // A missing key counts as 0, as for `incr`.
-                let order = number.order_of(held.map_or(b"0", Item::bytes));
-                relation.holds(&order.ok_or(Refused::NotANumber)?, &Ordering::Equal)
-            }
-        })
+        relates(self.store.get(&compare.key), compare.relation, &compare.target)
     }
+}
+
+/// Whether a condition holds for a key with this item.
+pub(super) fn relates(
+    held: Option<&Item>,
+    relation: Relation,
+    target: &Target,
+) -> Result<bool, Refused> {
+    let number = |of: fn(&Item) -> u64| held.map_or(0, of);
+    Ok(match target {
+        Target::Value(value) => {
+            held.is_some_and(|item| relation.holds(item.bytes(), value.as_bytes()))
+        }
+        Target::Version(version) => relation.holds(&number(|item| item.version), version),
+        Target::Create(at) => relation.holds(&number(|item| item.create_revision), at),
+        Target::Mod(at) => relation.holds(&number(|item| item.mod_revision), at),
+        Target::Lease(lease) => relation.holds(&held.and_then(|item| item.lease), lease),
+        Target::Number(number) => {
+            // A missing key counts as 0, as for `incr`.
+            let order = number.order_of(held.map_or(b"0", Item::bytes));
+            relation.holds(&order.ok_or(Refused::NotANumber)?, &Ordering::Equal)
+        }
+    })
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::key::Key;
 use crate::kv::watch::Follower;
 use crate::ops::keys::Selection;
-use crate::ops::watching::{EventKinds, Events, Piece};
+use crate::ops::span::Span;
+use crate::ops::watching::{EventKind, EventKinds, Events, Metas, Piece};
 use crate::protocol::Change;
 use crate::protocol::RequestId;
 
@@ -16,10 +17,12 @@ pub(super) const LIVE_EVENTS_MAX: usize = 4_096;
 pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The options that decide which lines a watch gets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Shape {
-    previous: bool,
-    kinds: EventKinds,
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Shape {
+    pub(super) previous: bool,
+    pub(super) kinds: EventKinds,
+    /// Only for `watch_range`, whose events also have the revisions and leases of their keys.
+    pub(super) span: Option<Span>,
 }
 
 /// The watches of the same keys, by their options.
@@ -36,7 +39,7 @@ pub(super) struct Groups {
 
 /// Identifies watches with the same lines: the key or prefix, whether it is a prefix, and their
 /// options.
-type GroupKey<'a> = (&'a str, bool, Shape);
+type GroupKey<'a> = (&'a str, bool, &'a Shape);
 
 /// The beginning of a revision.
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,8 +75,20 @@ struct Told<'a> {
 }
 
 impl Shape {
-    fn of(follower: &Follower) -> Self {
-        Self { previous: follower.watch.previous, kinds: follower.kinds }
+    /// Whether it gets this change of a key in its selection.
+    pub(super) fn wants(&self, kind: EventKind, key: &Key) -> bool {
+        self.kinds.contains(kind) && self.span.as_ref().is_none_or(|it| it.contains(key.as_str()))
+    }
+
+    /// Adds a change to a line. Returns whether it fits.
+    pub(super) fn add_to(
+        &self,
+        piece: &mut Piece,
+        change: &Change,
+        [after, before]: Metas,
+    ) -> bool {
+        let metas = self.span.is_some().then(|| [after, before.filter(|_| self.previous)]);
+        piece.push_with(change.to_event(self.previous), metas).is_ok()
     }
 }
 
@@ -88,11 +103,11 @@ impl Groups {
                 self.of_prefixes.entry(prefix.clone()).or_default()
             }
         };
-        group.entry(Shape::of(follower)).or_default().insert(request);
+        group.entry(follower.shape.clone()).or_default().insert(request);
     }
 
     pub(super) fn remove(&mut self, request: RequestId, follower: &Follower) {
-        let shape = Shape::of(follower);
+        let shape = &follower.shape;
         match &follower.watch.selection {
             Selection::Key(key) => {
                 let Some(group) = self.of_keys.get_mut(key) else { return };
@@ -136,11 +151,11 @@ impl Groups {
 }
 
 /// Returns whether the group is empty now.
-fn leave(group: &mut Group, shape: Shape, request: RequestId) -> bool {
-    if let Some(requests) = group.get_mut(&shape) {
+fn leave(group: &mut Group, shape: &Shape, request: RequestId) -> bool {
+    if let Some(requests) = group.get_mut(shape) {
         requests.remove(&request);
         if requests.is_empty() {
-            group.remove(&shape);
+            group.remove(shape);
         }
     }
     group.is_empty()
@@ -154,20 +169,28 @@ impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
     }
 
     /// Adds a change to the lines of all watches of its key.
-    pub(super) fn take(&mut self, change: &Change) {
+    pub(super) fn take(&mut self, change: &Change, metas: Metas) {
         if change.revision != self.begun.revision {
             self.end_revision();
             self.begun = Start { revision: change.revision, passed: self.taken };
         }
         self.taken += 1;
         for (text, is_prefix, group) in self.groups.of(&change.key) {
-            for (shape, requests) in group.iter().filter(|(it, _)| it.kinds.contains(change.kind)) {
-                self.add((text, is_prefix, *shape), requests, change);
+            for (shape, requests) in
+                group.iter().filter(|(it, _)| it.wants(change.kind, &change.key))
+            {
+                self.add((text, is_prefix, shape), requests, change, metas);
             }
         }
     }
 
-    fn add(&mut self, place: GroupKey<'a>, requests: &'a BTreeSet<RequestId>, change: &Change) {
+    fn add(
+        &mut self,
+        place: GroupKey<'a>,
+        requests: &'a BTreeSet<RequestId>,
+        change: &Change,
+        metas: Metas,
+    ) {
         let told = self.told.entry(place).or_insert_with(|| Told {
             requests,
             piece: Piece::default(),
@@ -185,7 +208,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
             }
             self.concerned.push(place);
         }
-        if told.piece.push(change.to_event(place.2.previous)).is_err() {
+        if !place.2.add_to(&mut told.piece, change, metas) {
             told.piece.take();
             told.waits_from = Some(self.begun);
         }

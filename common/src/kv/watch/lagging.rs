@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::kv::history::History;
-use crate::kv::watch::Watches;
 use crate::kv::watch::newest::Notes;
+use crate::kv::watch::{Watches, metas_of};
 use crate::modes::Mode;
 use crate::ops::watching::Piece;
 use crate::protocol::Change;
@@ -122,10 +122,9 @@ impl Watches {
                 follower.next = Some(next);
                 return true;
             }
-            let is_asked = follower.kinds.contains(event.kind)
+            let is_asked = follower.shape.wants(event.kind, &event.key)
                 && follower.watch.selection.contains(&event.key);
-            if is_asked && piece.push(Change::of(event).to_event(follower.watch.previous)).is_err()
-            {
+            if is_asked && !follower.shape.add_to(&mut piece, &Change::of(event), metas_of(event)) {
                 follower.next = Some(next);
                 turn.told += line(&mut piece, next.revision, true);
                 return true;

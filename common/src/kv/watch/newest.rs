@@ -234,7 +234,7 @@ impl Watches {
             passed += 1;
             if watch.selection.contains(key) && told.insert(key) {
                 let change = holder.newest(key);
-                if follower.kinds.contains(change.kind) {
+                if follower.shape.kinds.contains(change.kind) {
                     piece.push(change.to_event(false)).expect("a line has room for it");
                 }
             }

@@ -14,12 +14,15 @@ struct Served {
     asked: u64,
     lines: Vec<WatchLine>,
     begun: Option<WatchBegun>,
+    /// The last answer to `progress`, as its `revision` and `latest`.
+    progressed: Option<(u64, u64)>,
 }
 
 impl Served {
     fn by(mode: Mode) -> Self {
         let (node, now) = (founder(mode), Time::default());
-        let mut served = Self { node, now, asked: 0, lines: Vec::new(), begun: None };
+        let mut served =
+            Self { node, now, asked: 0, lines: Vec::new(), begun: None, progressed: None };
         served.step(Input::Start);
         served
     }
@@ -34,6 +37,9 @@ impl Served {
             match answer {
                 Answer::Watch(line) => self.lines.push(line),
                 Answer::Reply(_, Ok(Reply::Watch(begun))) => self.begun = Some(begun),
+                Answer::Reply(_, Ok(Reply::Progressed(it))) => {
+                    self.progressed = Some((it.revision, it.latest));
+                }
                 Answer::Reply(_, outcome) => assert!(outcome.is_ok(), "{outcome:?}"),
             }
         }
@@ -222,4 +228,48 @@ fn a_filtered_watch_is_a_watch_in_every_other_way() {
         }
     }
     assert!(Call::parse(br#"{"op":"get","key":"a","events":["put"]}"#).is_err());
+}
+
+#[test]
+fn a_watch_of_a_range_gets_complete_keys_in_raft_mode_live_and_from_history() {
+    let mut served = Served::by(Mode::Raft);
+    served.rest();
+    served.ask(r#"{"op":"watch_range","id":1,"start":"b","end":"d","previous":true}"#);
+    served.ask(r#"{"op":"mode_set","prefix":"c","mode":"broadcast"}"#);
+    served.now = served.now + std::time::Duration::from_secs(1);
+    served.rest();
+    assert_eq!(served.node.mode_of("c"), Ok(Mode::Broadcast));
+    ["a", "b", "c", "d", "b"].into_iter().for_each(|key| served.put(key));
+    served.ask(r#"{"op":"delete_range","prefix":""}"#);
+    served.ask(r#"{"op":"watch_range","id":2,"start":"b","end":"d","previous":true,"from":1}"#);
+    served.read();
+    let mut told = Vec::new();
+    for line in &served.lines {
+        let mut json = Vec::new();
+        line.append_to(&mut json);
+        let read = serde_json::from_slice(&json).expect("a line");
+        let WatchLine::Events { events, .. } = read else { panic!("{line:?}") };
+        told.extend(events.complete().map(|it| {
+            assert_eq!(it.event.key.as_str(), "b");
+            [it.previous_item(), it.item()].map(|it| it.map(|it| (it.create_revision, it.version)))
+        }));
+    }
+    let [first, second] = [1, 2].map(|version| Some((4, version)));
+    assert_eq!(told, [[None, first], [first, second], [second, None]].repeat(2));
+}
+
+#[test]
+fn progress_stays_behind_a_watch_that_is_catching_up() {
+    let mut served = Served::by(Mode::Raft);
+    served.rest();
+    served.ask(r#"{"op":"watch_range","id":1,"key":"quiet"}"#);
+    ["a", "b", "c"].into_iter().for_each(|key| served.put(key));
+    served.ask(r#"{"op":"watch_range","id":2,"prefix":"","from":3}"#);
+    served.ask(r#"{"op":"progress"}"#);
+    assert_eq!(served.progressed, Some((2, 4)));
+    served.ask(r#"{"op":"progress","watches":[1]}"#);
+    assert_eq!(served.progressed, Some((4, 4)));
+    served.read();
+    served.ask(r#"{"op":"progress"}"#);
+    assert_eq!((served.progressed, served.lines.len()), (Some((4, 4)), 2));
 }

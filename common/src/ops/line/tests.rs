@@ -230,7 +230,7 @@ fn a_carriage_return_is_white_space() {
 fn what_is_past_its_bound_is_too_large() {
     let key = format!(r#"{{"op":"get","key":"{}"}}"#, "k".repeat(1_025));
     assert_eq!(fail(key.as_bytes()).failure.code, ErrorCode::TooLarge);
-    let value = format!(r#"{{"op":"put","key":"k","value":"{}"}}"#, "v".repeat(1024 * 1024 + 1));
+    let value = format!(r#"{{"op":"put","key":"k","value":"{}"}}"#, "v".repeat(1536 * 1024 + 1));
     assert_eq!(fail(value.as_bytes()).failure.code, ErrorCode::TooLarge);
 }
 

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::access::{Right, User, Visible};
 use crate::clock::context::Context;
-use crate::identity::{ClusterId, InvitationId, LeaseId, NodeName};
+use crate::identity::{ClusterId, InvitationId, LeaseId, NodeId, NodeName};
 use crate::invitation::Verifier;
 use crate::key::{Key, KeyError};
 use crate::modes::{Mode, Resolver};
@@ -23,6 +23,7 @@ use crate::ops::fault::Direction;
 use crate::ops::keys::Read;
 use crate::ops::members::{Group, Member, Members, Object};
 use crate::ops::request::{OPERATIONS, OnceId, Request, RequestTag};
+use crate::ops::scan::Sort;
 use crate::value::Value;
 
 /// Types that are read and written by their own `Serialize` and `Deserialize`.
@@ -42,7 +43,7 @@ macro_rules! as_serde_has_it {
 
 as_serde_has_it! {
     bool, u32, u64, usize, i64, f64, String, Vec<String>, Id, Mode, Resolver, Direction, Read, Purpose,
-    RequestTag, Relation, NodeName, ClusterId, InvitationId, Right, Vec<Right>
+    RequestTag, Sort, Vec<Id>, Relation, NodeName, ClusterId, InvitationId, Right, Vec<Right>
 }
 
 /// Types that the node adds to a request. No line has them; their fields are `#[doc(hidden)]`.
@@ -58,7 +59,7 @@ macro_rules! added_by_the_node {
     )*};
 }
 
-added_by_the_node!(Verifier, Visible, Arc<User>);
+added_by_the_node!(Verifier, Visible, Arc<User>, NodeId);
 
 impl Member for Context {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {

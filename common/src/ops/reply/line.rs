@@ -3,6 +3,7 @@
 
 use crate::ops::members::{Member, Object};
 use crate::ops::reply::{Get, Item, List, Reply, ReplyLine};
+use crate::ops::scan::Page;
 
 impl ReplyLine<Reply> {
     /// Appends the line's JSON, without its newline.
@@ -16,6 +17,7 @@ impl ReplyLine<Reply> {
             match result {
                 Some(Reply::Get(get)) => line.object("result", |result| get.write(result)),
                 Some(Reply::List(list)) => line.object("result", |result| list.write(result)),
+                Some(Reply::Page(page)) => line.object("result", |result| page.write(result)),
                 other => line.some("result", other.as_ref()),
             }
         });
@@ -41,6 +43,17 @@ impl List {
         more.put("more", to);
         to.some("next", next.as_ref());
         to.some("context", context.as_ref());
+    }
+}
+
+impl Page {
+    fn write(&self, to: &mut Object) {
+        let Self { items, count, more, cut, revision } = self;
+        to.objects("items", items, Item::write);
+        to.some("count", count.as_ref());
+        to.some("more", more.then_some(more));
+        to.some("cut", cut.then_some(cut));
+        to.some("revision", revision.as_ref());
     }
 }
 
@@ -80,8 +93,9 @@ mod tests {
             let item = Item { lease: number.map(LeaseId), ..Item::new(key.clone(), value, 1, 2, 3) };
             let items = vec![item; usize::from(flag) * 2];
             let get = Get { conflict: flag, context: context.clone(), ..Get::of(items.first().cloned()) };
+            let page = Page { items: items.clone(), count: number, more: flag, cut: !flag, revision: number };
             let list = List { items, count: 2, more: flag, next: flag.then_some(key), context };
-            for outcome in [Ok(Reply::Get(get.into())), Ok(Reply::List(list)), Err(Failure::bad_request("no"))] {
+            for outcome in [Ok(Reply::Get(get.into())), Ok(Reply::List(list)), Ok(Reply::Page(page)), Err(Failure::bad_request("no"))] {
                 let header = Header::of("n1".parse().expect("a name"));
                 let (line, mut bytes) = (ReplyLine::new(number.map(Id::Unsigned), header, outcome), Vec::new());
                 line.append_to(&mut bytes);

@@ -158,6 +158,7 @@ fn once_bytes(proposal: &[u8]) -> Option<u64> {
         Command::Asked(Request::ModeSet(_)) => RESULT_BYTES,
         Command::Asked(request) if request.tells() => once::OUTCOME_BYTES_MAX,
         Command::Asked(Request::Txn(txn)) => txn.ops().count() as u64 * RESULT_BYTES,
+        Command::Asked(Request::Transact(it)) => it.steps().count() as u64 * RESULT_BYTES,
         _ => RESULT_BYTES,
     };
     Some(once::BASE_BYTES + ONCE_BYTES_MAX as u64 + answered)

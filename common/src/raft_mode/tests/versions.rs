@@ -20,6 +20,30 @@ fn a_numeric_comparison_stays_out_of_the_log_until_the_upgrade_is_finalized() {
 }
 
 #[test]
+fn so_do_general_transactions_deleted_ranges_client_urls_and_long_values() {
+    let mut cluster = upgraded();
+    let length = cluster.log(1).len();
+    let long = format!(r#"{{"op":"put","key":"k","value":"{}"}}"#, "v".repeat(1024 * 1024 + 1));
+    for line in [
+        r#"{"op":"transact","else":[{"op":"transact","then":[{"op":"incr","key":"k"}]}]}"#,
+        r#"{"op":"delete_range","start":"a"}"#,
+        r#"{"op":"member_urls","urls":[]}"#,
+        &format!(r#"{{"op":"txn","else":[{long}]}}"#),
+        &long,
+    ] {
+        let id = cluster.call(2, Call::parse(line.as_bytes()).expect("a request"));
+        cluster.settle();
+        assert_eq!(outcome(&cluster, id).map_err(|it| it.code), Err(ErrorCode::Version));
+    }
+    let reading = br#"{"op":"transact","then":[{"op":"scan","key":"k"}]}"#;
+    let id = cluster.call(2, Call::parse(reading).expect("a request"));
+    cluster.settle();
+    cluster.beat(1);
+    assert!(matches!(outcome(&cluster, id), Ok(Reply::Transacted(_))));
+    assert_eq!(cluster.log(1).len(), length);
+}
+
+#[test]
 fn a_leader_that_knows_only_version_1_is_not_sent_one() {
     let mut cluster = upgraded();
     cluster.nodes.get_mut(&2).expect("it runs").replica.on_peer_up(NodeId(1), 1);

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::key::Key;
 use common::ops::bytes::join;
 use common::ops::keys::{Diff, Get, History, Moment};
-use common::ops::reply::{Reply, Version};
+use common::ops::reply::{Item, Reply, Version};
 use common::ops::request::Request;
 
 use super::clients::value_of;
@@ -40,6 +40,17 @@ pub(super) fn judge(
             let keys = keys.into_iter().filter(is_told);
             let differ = keys.filter(|key| before.get(key) != after.get(key));
             compare(told.items.iter().map(|it| &it.key).collect::<Vec<_>>(), differ.collect())
+        }
+        (Request::Scan(scan), Reply::Page(page)) => {
+            let held = ledger.range_at("", scan.revision.unwrap_or(state));
+            let held = held.filter(|(key, _)| scan.span.contains(key.as_str()));
+            let mut held: Vec<_> = held.map(|(key, it)| (key, Ok(Some(it.clone())))).collect();
+            if scan.descending {
+                held.reverse();
+            }
+            let value = |it: &Item| join(it.value.clone(), it.value_b64.clone());
+            let told = page.items.iter().map(|it| (&it.key, value(it))).collect();
+            compare((page.count, told), (Some(held.len() as u64), held))
         }
         _ => Err("it answers another question".into()),
     }

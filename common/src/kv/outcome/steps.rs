@@ -1,0 +1,93 @@
+//! The outcomes of the steps of a general transaction.
+
+use serde::{Deserialize, Serialize};
+
+use crate::key::Key;
+use crate::kv::store::{Head, Item};
+use crate::ops::scan::Page;
+use crate::ops::transaction::{DEPTH_MAX, StepDone};
+
+/// The outcome of a step. Those of all levels are in one list, so that reading them takes no
+/// recursion. Add variants only at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StepOutcome {
+    Put {
+        previous: Option<Rows>,
+    },
+    Deleted {
+        deleted: u64,
+        previous: Option<Rows>,
+    },
+    Scanned(Rows),
+    /// The new value of a counter.
+    Counted(i64),
+    /// A nested transaction. The outcomes of its `steps` follow.
+    Branch {
+        succeeded: bool,
+        steps: usize,
+    },
+}
+
+/// A [`Page`] as nodes remember and forward it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rows {
+    pub items: Vec<(Key, Item)>,
+    /// Whether the values are left out.
+    pub keys_only: bool,
+    pub count: Option<u64>,
+    pub more: bool,
+    pub cut: bool,
+    pub revision: Option<u64>,
+}
+
+impl StepOutcome {
+    /// Whether the step changed the state.
+    pub fn has_changed(&self) -> bool {
+        match self {
+            Self::Put { .. } | Self::Counted(_) => true,
+            Self::Deleted { deleted, .. } => *deleted > 0,
+            Self::Scanned(_) | Self::Branch { .. } => false,
+        }
+    }
+}
+
+impl Rows {
+    pub(crate) fn drop_values(&mut self) {
+        self.items.iter_mut().for_each(|(_, item)| *item = Item::new(Head::clone(item), &[]));
+    }
+
+    pub(crate) fn into_page(self) -> Page {
+        let Self { items, keys_only, count, more, cut, revision } = self;
+        let items = items.iter().map(|(key, item)| item.row(key).into_item(!keys_only)).collect();
+        Page { items, count, more, cut, revision }
+    }
+}
+
+/// The results of a transaction, with those of nested ones inside them.
+pub(super) fn nest(outcomes: Vec<StepOutcome>) -> Vec<StepDone> {
+    branch(&mut outcomes.into_iter(), usize::MAX, 1)
+}
+
+fn branch(rest: &mut std::vec::IntoIter<StepOutcome>, steps: usize, depth: usize) -> Vec<StepDone> {
+    let mut results = Vec::new();
+    // No correct leader sends deeper ones.
+    while results.len() < steps
+        && depth <= DEPTH_MAX
+        && let Some(outcome) = rest.next()
+    {
+        results.push(match outcome {
+            StepOutcome::Put { previous } => {
+                StepDone::Put { previous: previous.map(Rows::into_page) }
+            }
+            StepOutcome::Deleted { deleted, previous } => {
+                StepDone::DeleteRange { deleted, previous: previous.map(Rows::into_page) }
+            }
+            StepOutcome::Scanned(rows) => StepDone::Scan(rows.into_page()),
+            StepOutcome::Counted(value) => StepDone::Incr { value },
+            StepOutcome::Branch { succeeded, steps } => {
+                StepDone::Transact { succeeded, results: branch(rest, steps, depth + 1) }
+            }
+        });
+    }
+    results
+}

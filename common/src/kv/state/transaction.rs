@@ -1,0 +1,251 @@
+//! General transactions.
+//!
+//! The conditions choose a *path*: the steps to do, at all levels. Then the path is checked, and
+//! done. If a step is refused, the old state is restored.
+//!
+//! # Long results
+//!
+//! All results together have room for one answer, which is also what nodes remember and forward. A
+//! page that does not fit is *cut*, and names a revision at which a scan finds the rest: the one
+//! before the transaction if no earlier step writes to its keys, or else that of the transaction if
+//! no later step does. If there is no such revision, the transaction is refused.
+
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::kv::history::Author;
+use crate::kv::outcome::{OUTCOME_BYTES_MAX, Outcome, Refused, Rows, StepOutcome};
+use crate::kv::state::scan::Budget;
+use crate::kv::state::txn::relates;
+use crate::kv::state::{Execution, State};
+use crate::kv::store::Item;
+use crate::ops::scan::{DeleteRange, Scan};
+use crate::ops::span::Span;
+use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
+use crate::ops::watching::EventKind;
+use crate::value::Value;
+
+/// A transaction may look at each key of the store so often. All nodes wait while it does.
+const LOOKS_PER_KEY: u64 = 4;
+
+/// It may look at so many keys in any case.
+const LOOKS_MIN: u64 = 1_000_000;
+
+/// A part of a path.
+#[derive(Debug, Clone, Copy)]
+enum Chosen<'a> {
+    /// The branch of a nested transaction, with the number of its steps, which follow.
+    Branch {
+        succeeded: bool,
+        steps: usize,
+    },
+    Step(&'a Step),
+}
+
+/// A transaction that is being done.
+struct Run<'a> {
+    path: &'a [Chosen<'a>],
+    /// The position of the current step.
+    at: usize,
+    author: &'a Author,
+    budget: Budget,
+    has_written: bool,
+}
+
+impl State {
+    /// The outcome of a transaction that only reads.
+    pub(crate) fn evaluate(&self, transaction: &Transaction) -> Result<Outcome, Refused> {
+        let (author, turns) = (Author::default(), &mut Vec::new());
+        let step = Execution { index: 0, author, turns, outcome_max: OUTCOME_BYTES_MAX };
+        self.clone().transact(transaction, &step)
+    }
+
+    pub(super) fn delete_range(
+        &mut self,
+        delete: &DeleteRange,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        let only = Step::DeleteRange(delete.clone());
+        match self.do_path(&[Chosen::Step(&only)], self.budget(step), &step.author)?.pop() {
+            Some(StepOutcome::Deleted { deleted, previous }) => {
+                Ok(Outcome::RangeDeleted { deleted, previous, revision: self.revision })
+            }
+            other => unreachable!("a deletion has the outcome {other:?}"),
+        }
+    }
+
+    pub(super) fn transact(
+        &mut self,
+        transaction: &Transaction,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        transaction.check().map_err(|_| Refused::Unreadable)?;
+        let (mut budget, mut path) = (self.budget(step), Vec::new());
+        let (succeeded, branch) = self.choose(transaction, &mut budget)?;
+        self.follow(branch, &mut budget, &mut path)?;
+        let results = self.do_path(&path, budget, &step.author)?;
+        Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
+    }
+
+    fn budget(&self, step: &Execution<'_>) -> Budget {
+        let bytes = usize::try_from(step.outcome_max).expect("an outcome fits into memory");
+        Budget { bytes, looks: LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys()) }
+    }
+
+    /// Whether the conditions hold, and the branch for that. A false one guards those after it.
+    fn choose<'a>(
+        &self,
+        transaction: &'a Transaction,
+        budget: &mut Budget,
+    ) -> Result<(bool, &'a [Step]), Refused> {
+        for comparison in &transaction.compares {
+            if !self.holds_for_all(comparison, budget)? {
+                return Ok((false, &transaction.otherwise));
+            }
+        }
+        Ok((true, &transaction.then))
+    }
+
+    fn holds_for_all(&self, it: &Comparison, budget: &mut Budget) -> Result<bool, Refused> {
+        self.check_span(&it.span)?;
+        let mut is_empty = true;
+        for (_, item) in self.within(&it.span, None, None) {
+            budget.look_at(1)?;
+            is_empty = false;
+            if !relates(Some(item), it.relation, &it.target)? {
+                return Ok(false);
+            }
+        }
+        Ok(!is_empty || relates(None, it.relation, &it.target)?)
+    }
+
+    /// A range has only keys in raft mode; a key that is named must be in it.
+    fn check_span(&self, span: &Span) -> Result<(), Refused> {
+        span.key().map_or(Ok(()), |key| self.check_raft(key.as_str()))
+    }
+
+    /// Adds a branch to the path.
+    fn follow<'a>(
+        &self,
+        branch: &'a [Step],
+        budget: &mut Budget,
+        path: &mut Vec<Chosen<'a>>,
+    ) -> Result<(), Refused> {
+        for step in branch {
+            let Step::Transact(inner) = step else {
+                path.push(Chosen::Step(step));
+                continue;
+            };
+            let (succeeded, branch) = self.choose(inner, budget)?;
+            path.push(Chosen::Branch { succeeded, steps: branch.len() });
+            self.follow(branch, budget, path)?;
+        }
+        Ok(())
+    }
+
+    fn do_path(
+        &mut self,
+        path: &[Chosen<'_>],
+        budget: Budget,
+        author: &Author,
+    ) -> Result<Vec<StepOutcome>, Refused> {
+        // As in etcd, the failure of a put comes before that of a read.
+        for step in steps_of(path) {
+            if let Step::Put(put) = step {
+                self.check_put(put)?;
+            }
+        }
+        // A step is refused before it writes. A clone takes no time, but makes the next write copy
+        // some nodes of the trees; so it is made only if a step may follow a write.
+        let may_undo = steps_of(path).skip_while(|step| !step.writes()).nth(1).is_some();
+        let before =
+            may_undo.then(|| (self.store.clone(), self.history.clone(), self.leases.clone()));
+        let mut run = Run { path, at: 0, author, budget, has_written: false };
+        let results = (0..path.len()).map(|at| {
+            run.at = at;
+            self.do_step(&mut run)
+        });
+        let results: Result<Vec<_>, _> = results.collect();
+        match (&results, before) {
+            (Ok(_), _) => self.revision += u64::from(run.has_written),
+            (Err(_), Some(before)) => (self.store, self.history, self.leases) = before,
+            (Err(_), None) => assert!(!run.has_written, "only the last step has written"),
+        }
+        results
+    }
+
+    fn do_step(&mut self, run: &mut Run<'_>) -> Result<StepOutcome, Refused> {
+        let revision = self.revision + 1;
+        let outcome = match run.path[run.at] {
+            Chosen::Branch { succeeded, steps } => StepOutcome::Branch { succeeded, steps },
+            Chosen::Step(Step::Put(put)) => {
+                let (held, lease) = self.check_put(put)?;
+                let previous = self.previous(put.previous, || put.key.clone().into(), run)?;
+                let value = put.value.as_ref().map(Value::as_bytes);
+                let value = value.or(held.as_ref().map(Item::bytes)).unwrap_or_default();
+                self.store_at(put.key.clone(), value, lease, revision, run.author);
+                StepOutcome::Put { previous }
+            }
+            Chosen::Step(Step::DeleteRange(DeleteRange { span, previous })) => {
+                self.check_span(span)?;
+                let previous = self.previous(*previous, || span.clone(), run)?;
+                let keys: Vec<Key> = self.within(span, None, None).map(|it| it.0.clone()).collect();
+                let deleted = keys.len() as u64;
+                for key in keys {
+                    self.remove_at(key, EventKind::Delete, revision, run.author);
+                }
+                StepOutcome::Deleted { deleted, previous }
+            }
+            Chosen::Step(Step::Scan(scan)) => StepOutcome::Scanned(self.read_in(scan, run)?),
+            Chosen::Step(Step::Incr(incr)) => {
+                StepOutcome::Counted(self.add_at(&incr.key, incr.delta, revision, run.author)?)
+            }
+            Chosen::Step(Step::Transact(_)) => unreachable!("a path has its branch instead"),
+        };
+        run.has_written |= outcome.has_changed();
+        Ok(outcome)
+    }
+
+    /// The item of which a put keeps something, and the lease that the key gets.
+    fn check_put(&self, put: &Assign) -> Result<(Option<Item>, Option<LeaseId>), Refused> {
+        self.check_raft(put.key.as_str())?;
+        let keeps = put.keep_value || put.keep_lease;
+        let held = keeps.then(|| self.store.get(&put.key).ok_or(Refused::NoKey)).transpose()?;
+        let kept = held.filter(|_| put.keep_lease).and_then(|item| item.lease);
+        let given = put.lease.map(|lease| self.running(lease)).transpose()?;
+        Ok((held.cloned(), given.or(kept)))
+    }
+
+    fn previous(
+        &self,
+        is_asked: bool,
+        span: impl FnOnce() -> Span,
+        run: &mut Run<'_>,
+    ) -> Result<Option<Rows>, Refused> {
+        is_asked.then(|| self.read_in(&Scan::new(span()), run)).transpose()
+    }
+
+    /// Reads for the current step, before that writes anything.
+    fn read_in(&self, scan: &Scan, run: &mut Run<'_>) -> Result<Rows, Refused> {
+        let mut rows = self.rows(scan, &mut run.budget)?;
+        if scan.keys_only {
+            rows.drop_values();
+        }
+        if rows.cut {
+            let (earlier, later) = run.path.split_at(run.at);
+            let before = !run.has_written || !writes_to(earlier, &scan.span);
+            let after = !writes_to(later, &scan.span);
+            let own = before.then_some(self.revision).or(after.then_some(self.revision + 1));
+            rows.revision = Some(scan.revision.or(own).ok_or(Refused::TooLarge)?);
+        }
+        Ok(rows)
+    }
+}
+
+fn steps_of<'a>(path: &'a [Chosen<'a>]) -> impl Iterator<Item = &'a Step> {
+    path.iter().filter_map(|it| if let Chosen::Step(step) = it { Some(*step) } else { None })
+}
+
+fn writes_to(path: &[Chosen<'_>], span: &Span) -> bool {
+    let mut written = steps_of(path).filter(|step| step.writes()).filter_map(Step::span);
+    written.any(|written| written.overlaps(span))
+}

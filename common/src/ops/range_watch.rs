@@ -1,0 +1,103 @@
+//! Watches of ranges, whose events have complete keys; and requests for their progress.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::LeaseId;
+use crate::ops::Id;
+use crate::ops::members::members;
+use crate::ops::reply::Item;
+use crate::ops::span::Span;
+use crate::ops::watching::{EventKinds, WatchEvent};
+
+members! {
+    /// Follows the changes of a key or a range, in raft mode only.
+    #[non_exhaustive]
+    WatchRange(span: Span) {
+        /// The first revision; `None` starts with the next change.
+        from: Option<u64> = None,
+        /// Whether events have the key as it was.
+        previous: bool = false,
+        /// The longest silence before the watch reports its revision.
+        progress as "progress_ms": Option<Duration> = None,
+        #[serde(skip)]
+        events: Option<EventKinds> = None,
+    }
+}
+
+/// What a key has beside its value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeyMeta {
+    /// The revision that created the key.
+    pub create_revision: u64,
+    /// The revision of its last write.
+    pub mod_revision: u64,
+    /// The number of writes since it was created.
+    pub version: u64,
+    /// The lease that removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseId>,
+}
+
+/// An event of `watch_range`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RangeEvent {
+    #[serde(flatten)]
+    pub event: WatchEvent,
+    /// For a put: the revisions and the lease of the key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub meta: Option<KeyMeta>,
+    /// The same before the change, if the watch has `previous` and the key existed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_meta: Option<KeyMeta>,
+}
+
+impl RangeEvent {
+    /// The key after a put.
+    pub fn item(&self) -> Option<Item> {
+        let WatchEvent { value, value_b64, .. } = &self.event;
+        Some(Item { value: value.clone(), value_b64: value_b64.clone(), ..self.bare(self.meta?) })
+    }
+
+    /// The key before the change.
+    pub fn previous_item(&self) -> Option<Item> {
+        let (value, value_b64) = (self.event.previous.clone(), self.event.previous_b64.clone());
+        Some(Item { value, value_b64, ..self.bare(self.previous_meta?) })
+    }
+
+    fn bare(&self, KeyMeta { create_revision, mod_revision, version, lease }: KeyMeta) -> Item {
+        let key = self.event.key.clone();
+        Item { lease, ..Item::new(key, None, create_revision, mod_revision, version) }
+    }
+}
+
+impl From<WatchEvent> for RangeEvent {
+    fn from(event: WatchEvent) -> Self {
+        Self { event, meta: None, previous_meta: None }
+    }
+}
+
+members! {
+    /// Asks how far watches of the same connection have got in raft mode.
+    #[derive(Default)]
+    #[non_exhaustive]
+    Progress() {
+        /// Their ids; `None` means all. Those that have ended don't count.
+        watches: Option<Vec<Id>> = None,
+    }
+}
+
+/// The answer to `progress`. It comes after the events that it speaks of.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Progressed {
+    /// These watches were sent all their changes up to this revision.
+    pub revision: u64,
+    /// The node's current revision. It is greater while one of the watches is catching up.
+    pub latest: u64,
+    /// Whether the node hears from the cluster. If not, there may be later changes.
+    pub fresh: bool,
+}

@@ -1,0 +1,127 @@
+//! Reads and deletions of ranges. They see only keys in raft mode.
+
+use serde::{Deserialize, Serialize};
+
+use crate::access::Visible;
+use crate::key::Key;
+use crate::ops::keys::Read;
+use crate::ops::members::members;
+use crate::ops::reply::Item;
+use crate::ops::span::Span;
+
+members! {
+    /// Reads a key or a range: first it filters, then it sorts, and then it applies the limit.
+    #[non_exhaustive]
+    Scan(span: Span) {
+        /// The most items to return; 0 means no limit.
+        limit: u64 = 0,
+        /// What to sort by. Keys that are equal in that are in the order of their bytes.
+        sort: Sort = Sort::Key,
+        /// Begins with the greatest.
+        descending: bool = false,
+        /// Leaves out the values.
+        keys_only: bool = false,
+        /// Leaves out the items.
+        count_only: bool = false,
+        /// Leaves out keys that were created before this revision.
+        min_create_revision: u64 = 0,
+        /// Leaves out keys that were created after this revision; 0 means no limit.
+        max_create_revision: u64 = 0,
+        /// Leaves out keys that were last written before this revision.
+        min_mod_revision: u64 = 0,
+        /// Leaves out keys that were last written after this revision; 0 means no limit.
+        max_mod_revision: u64 = 0,
+        /// Reads the state after this revision.
+        revision: Option<u64> = None,
+        /// Continues after this key, the last one of the previous page.
+        after: Option<Key> = None,
+        /// Not in a transaction.
+        #[serde(skip)]
+        read: Option<Read> = None,
+        /// For a session: the revision that the node must have reached.
+        #[serde(skip)]
+        min_revision: Option<u64> = None,
+        #[serde(skip)]
+        #[doc(hidden)]
+        visible: Visible = Visible::default(),
+    }
+}
+
+/// A property of keys by which they are sorted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Sort {
+    Key,
+    Version,
+    /// The revision that created the key.
+    Create,
+    /// The revision of its last write.
+    Mod,
+    /// Byte by byte.
+    Value,
+}
+
+impl Scan {
+    /// The request for the rest, if `page`, the answer to this one, was cut. For the `previous` of
+    /// a put or a deletion, call it on a new scan of the same keys.
+    pub fn rest(&self, page: &Page) -> Option<Self> {
+        page.cut.then(|| Self {
+            limit: self.limit.saturating_sub(page.items.len() as u64),
+            revision: page.revision,
+            after: page.items.last().map(|item| &item.key).or(self.after.as_ref()).cloned(),
+            ..self.clone()
+        })
+    }
+}
+
+/// The keys that a scan has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Page {
+    pub items: Vec<Item>,
+    /// The number of keys in the whole range, before filters and limit. It is left out with `after`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// Whether further keys pass the filters.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+    /// Whether the answer was full before the limit was reached. A `scan` at `revision`, `after` the last item, reads the rest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cut: bool,
+    /// The revision that was read. In a transaction it is there only with `cut`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+}
+
+impl Page {
+    /// Adds the answer to [`Scan::rest`].
+    pub fn append(&mut self, rest: Self) {
+        self.items.extend(rest.items);
+        (self.more, self.cut) = (rest.more, rest.cut);
+    }
+}
+
+members! {
+    /// Removes a key or a range, at one revision.
+    #[non_exhaustive]
+    DeleteRange(span: Span) {
+        /// Whether the answer has the keys as they were.
+        previous: bool = false,
+    }
+}
+
+/// A range was removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RangeDeleted {
+    /// The number of keys.
+    pub deleted: u64,
+    /// The keys as they were, if that was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Page>,
+    /// The revision of the removal; if it removed nothing, the latest.
+    pub revision: u64,
+    /// Whether an earlier request with the same `request` or `once` did it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub duplicate: bool,
+}

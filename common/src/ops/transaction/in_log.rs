@@ -1,0 +1,118 @@
+//! A branch of a transaction in the log. It is a flat list, so that reading it takes no recursion,
+//! whatever bytes come.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::ops::keys::Incr;
+use crate::ops::scan::{DeleteRange, Scan};
+use crate::ops::transaction::{Assign, Comparison, DEPTH_MAX, STEPS_MAX, Step, Transaction};
+
+/// Add variants only at the end.
+#[derive(Serialize, Deserialize)]
+enum Token<'a> {
+    Put(Cow<'a, Assign>),
+    DeleteRange(Cow<'a, DeleteRange>),
+    Scan(Cow<'a, Scan>),
+    Incr(Cow<'a, Incr>),
+    /// A nested transaction begins. Its branches follow, each with its `End`.
+    If(Cow<'a, [Comparison]>),
+    End,
+}
+
+/// A nested transaction takes three tokens.
+const TOKENS_MAX: usize = 3 * STEPS_MAX;
+
+pub(super) fn serialize<S: Serializer>(steps: &[Step], to: S) -> Result<S::Ok, S::Error> {
+    let mut tokens = Vec::with_capacity(steps.len());
+    flatten(steps, &mut tokens);
+    tokens.serialize(to)
+}
+
+fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<Token<'a>>) {
+    for step in steps {
+        match step {
+            Step::Put(it) => tokens.push(Token::Put(Cow::Borrowed(it))),
+            Step::DeleteRange(it) => tokens.push(Token::DeleteRange(Cow::Borrowed(it))),
+            Step::Scan(it) => tokens.push(Token::Scan(Cow::Borrowed(it))),
+            Step::Incr(it) => tokens.push(Token::Incr(Cow::Borrowed(it))),
+            Step::Transact(inner) => {
+                tokens.push(Token::If(Cow::Borrowed(&inner.compares)));
+                for branch in [&inner.then, &inner.otherwise] {
+                    flatten(branch, tokens);
+                    tokens.push(Token::End);
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Step>, D::Error> {
+    from.deserialize_seq(Nesting::default())
+}
+
+/// The steps so far.
+#[derive(Default)]
+struct Nesting {
+    /// Those of the innermost branch.
+    steps: Vec<Step>,
+    open: Vec<Open>,
+}
+
+/// A nested transaction that has not ended.
+struct Open {
+    /// The steps before it.
+    outer: Vec<Step>,
+    compares: Vec<Comparison>,
+    then: Option<Vec<Step>>,
+}
+
+impl Nesting {
+    /// `None` if the token does not fit.
+    fn add(&mut self, token: Token<'_>) -> Option<()> {
+        let step = match token {
+            Token::Put(it) => Step::Put(it.into_owned()),
+            Token::DeleteRange(it) => Step::DeleteRange(it.into_owned()),
+            Token::Scan(it) => Step::Scan(it.into_owned()),
+            Token::Incr(it) => Step::Incr(it.into_owned()),
+            Token::If(compares) => {
+                let outer = std::mem::take(&mut self.steps);
+                self.open.push(Open { outer, compares: compares.into_owned(), then: None });
+                return (self.open.len() < DEPTH_MAX).then_some(());
+            }
+            Token::End => {
+                let (open, branch) = (self.open.pop()?, std::mem::take(&mut self.steps));
+                let Some(then) = open.then else {
+                    self.open.push(Open { then: Some(branch), ..open });
+                    return Some(());
+                };
+                self.steps = open.outer;
+                Step::Transact(Transaction { compares: open.compares, then, otherwise: branch })
+            }
+        };
+        self.steps.push(step);
+        Some(())
+    }
+}
+
+impl<'de> Visitor<'de> for Nesting {
+    type Value = Vec<Step>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the steps of a transaction")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut tokens: A) -> Result<Vec<Step>, A::Error> {
+        let wrong = || A::Error::custom("too many steps, or wrongly nested ones");
+        for _ in 0..=TOKENS_MAX {
+            let Some(token) = tokens.next_element()? else {
+                return self.open.is_empty().then_some(self.steps).ok_or_else(wrong);
+            };
+            self.add(token).ok_or_else(wrong)?;
+        }
+        Err(wrong())
+    }
+}

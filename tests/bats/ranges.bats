@@ -1,0 +1,76 @@
+#!/usr/bin/env bats
+# Ranges, general transactions, long values and client URLs, in real clusters.
+
+load common
+
+mode=raft
+
+# The result of an operation, through a filter of jq.
+result() {
+    ctl call "$1" "$2" | jq -cr ".result | $3"
+}
+
+@test "a general transaction through a follower is done once, and sees only keys in raft mode" {
+    start_cluster 3
+    DISTDB_NODE=$(other_than "$(leader)")
+    export DISTDB_NODE
+    ctl mode set b/ causal
+    printf 'put %s v\n' a b/k c d | ctl batch
+    asked='{"request":{"client":"00112233445566778899aabbccddeeff","seq":1},
+        "if":[{"start":"a","target":"version","is":"=","to":1}],
+        "then":[{"op":"delete_range","start":"a","end":"d","previous":true},{"op":"transact",
+            "if":[{"key":"a","target":"value","is":"=","to":"v"}],"then":[{"op":"scan","prefix":""}]}]}'
+    keys='[.duplicate, (.results | .[0].previous, .[1].results[0] | [.items[].key])]'
+    [ "$(result transact "$asked" "$keys")" = '[null,["a","c"],["d"]]' ]
+    [ "$(result transact "$asked" "$keys")" = '[true,["a","c"],["d"]]' ]
+    holds "$DISTDB_NODE" b/k v
+    expect 65 ctl call transact '{"then":[{"op":"put","key":"b/k","value":"w"}]}'
+    [[ $output == *mode_mismatch* ]]
+    expect 65 ctl call scan '{"key":"a","revision":99}'
+    [[ $output == *'"future"'* ]]
+    expect 65 ctl call get '{"key":"a","revision":99}'
+    [[ $output == *'"bad_request"'* ]]
+}
+
+@test "every member shows the client URLs of all, until a member is removed" {
+    start_cluster 3
+    export DISTDB_NODE=node1
+    ctl --node node3 call member_urls '{"urls":["http://127.0.0.1:23793"]}'
+    expect 65 ctl call member_urls '{"urls":["127.0.0.1:2379"]}'
+    ctl put synced yes
+    [ "$(result members '{}' '[.members[].client_urls]')" = '[null,null,["http://127.0.0.1:23793"]]' ]
+    ctl member remove node3
+    [ "$(result members '{}' '[.members[].client_urls]')" = '[null,null]' ]
+}
+
+@test "a value of 1.5 MiB passes followers, watches, a backup and a restart" {
+    start_cluster 2
+    export DISTDB_NODE=node2
+    head -c 1572864 /dev/urandom >long
+    ctl put k <long
+    ctl put k --previous -o raw <long | cmp - long
+    echo >>long
+    expect 65 ctl put k <long
+    truncate -s -1 long
+    ctl watch k --from 3 --previous --count 1 -o json | jq -r .previous_b64 | base64 -d | cmp - long
+    ctl backup saved
+    start_node new --restore saved
+    kill_node new
+    start_node new
+    ctl --node new get k -o raw | cmp - long
+}
+
+@test "after a restore, revisions of the old cluster are compacted, and earlier ones are kept" {
+    start_single
+    printf 'put k %s\n' one two | ctl batch
+    ctl backup saved
+    printf 'put k %s\n' lost lost | ctl batch
+    kill_node node1
+    start_node new --restore saved
+    export DISTDB_NODE=new
+    ctl put k three
+    for asked in 'watch {"key":"k","from":6}' 'get {"key":"k","revision":4}'; do
+        [ "$(ctl call "${asked%% *}" "${asked#* }" | jq -r .error.code)" = compacted ]
+    done
+    [ "$(ctl watch k --from 2 --count 3 -o json | jq -r .value | xargs)" = 'one two three' ]
+}
