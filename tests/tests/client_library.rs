@@ -79,6 +79,8 @@ fn writes_a_watch_and_a_lock_outlast_the_leader() -> Result<(), Error> {
     let next = client.lock("l")?;
     assert!(next.token() > token);
     assert!(client.write(Put::new("n", "late").fence(token)).is_err());
+    assert!(client.delete_fenced("n", token).is_err());
+    assert!(client.delete_fenced("n", next.token())?);
     Ok(())
 }
 

@@ -1,9 +1,9 @@
 //! Asks again where that is safe and may help, as long as there is time.
 //!
 //! A request that was certainly not applied is simply sent again. A write of unknown outcome is
-//! sent again with the same request id, so that the node executes it once (Raft §8). Only raft and
-//! causal mode promise that. In broadcast mode a repeated write could undo a later one, so its
-//! outcome stays unknown.
+//! sent again with the same request id, so that the node executes it once (Raft §8). Raft mode
+//! promises that on every node, causal mode only on the node that got the write. In broadcast mode
+//! a repeated write could undo a later one. Without the promise, the outcome stays unknown.
 
 use std::time::Duration;
 
@@ -114,8 +114,10 @@ impl Attempts {
     ) -> Self {
         let request = &call.request;
         let tag = request.is_write().then(|| ids.next());
-        // All other writes are of causal or raft mode, which remember request ids.
         let is_for_all_modes = matches!(request, Request::Put(_) | Request::Delete(_));
+        let may_be_causal =
+            is_for_all_modes || !request.takes_consensus() && request.key().is_some();
+        let depends_on_mode = if changes_node(policy) { may_be_causal } else { is_for_all_modes };
         // Nodes remember an id no longer. To claim a lock, or its lease, again does no harm.
         let is_remembered = tag.is_some() && !request.is_long() && !policy.is_lasting;
         Self {
@@ -125,7 +127,7 @@ impl Attempts {
             pause: PAUSE_MIN,
             is_first: true,
             unknown: None,
-            is_once: (tag.is_none() || !is_for_all_modes).then_some(tag.is_some()),
+            is_once: (tag.is_none() || !depends_on_mode).then_some(tag.is_some()),
             inquiry: None,
             call: Call { tag, ..call },
         }
@@ -192,16 +194,20 @@ impl Attempts {
         }
     }
 
-    /// Learns whether all keys of a put or a delete are in modes that remember request ids.
+    /// Learns whether all keys of the write are in modes that will recognize its request id.
     fn on_status(&mut self, status: &Status) -> Result<(), Error> {
         if !status.ready {
             // Nor does it know for sure which modes there are.
             return Err(Failure::new(ErrorCode::NotReady, status.reason.clone()).into());
         }
+        let forgetful = [Mode::Broadcast, Mode::Causal];
+        let forgetful = &forgetful[..if changes_node(self.policy) { 2 } else { 1 }];
         let remembers = |modes: ModeTable| {
             self.call.request.selections().iter().all(|selection| match selection {
-                Selection::Key(key) => modes.mode_of(key.as_str()) != Mode::Broadcast,
-                Selection::Prefix(prefix) => !modes.may_have(prefix, Mode::Broadcast),
+                Selection::Key(key) => !forgetful.contains(&modes.mode_of(key.as_str())),
+                Selection::Prefix(prefix) => {
+                    !forgetful.iter().any(|it| modes.may_have(prefix, *it))
+                }
             })
         };
         let is_once = modes_of(status).is_some_and(remembers);
@@ -249,6 +255,11 @@ impl Attempts {
         }
         last.after_unconfirmed()
     }
+}
+
+/// Whether a write that must not be repeated may go on at another node.
+fn changes_node(policy: Policy) -> bool {
+    policy.has_others && !policy.is_lasting
 }
 
 fn patience(request: &Request) -> Patience {

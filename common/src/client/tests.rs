@@ -36,6 +36,30 @@ fn an_unknown_outcome_keeps_its_request_id_and_a_refusal_does_not() {
     assert_eq!(error.applied(), Applied::Unknown);
 }
 
+/// Only the node that got a causal write knows its request id.
+#[test]
+fn a_causal_write_is_not_repeated_at_another_node() {
+    for (mode, is_repeated) in [("raft", true), ("causal", false)] {
+        let mut ids = RequestIds::new(1);
+        let mut attempts = Attempts::new(at(0), incr(), at(5_000), policy(true), &mut ids);
+        attempts.on_error::<Count>(at(0), closed().with_applied(Applied::Unknown), &mut ids);
+        assert_eq!(attempts.next_call(at(50), None).0.request, Request::Status);
+        let status = json!({ "node": "n", "id": "00000000000000000000000000000001", "address": "a", "incarnation": 1,
+            "role": "follower", "term": 1, "commit_index": 1, "applied_index": 1, "revision": 1,
+            "state_hash": "0", "ready": true, "reason": "r", "peers": [], "keys": 0,
+            "tombstones": 0, "stored_bytes": 0, "modes": [{ "prefix": "", "mode": mode }] });
+        let line = json!({ "ok": true, "header": { "node": "n" }, "result": status }).to_string();
+        match attempts.on_line::<Count>(at(51), line.as_bytes(), &mut ids) {
+            Step::Failed(error) => {
+                assert_eq!((is_repeated, error.kind()), (false, closed().kind()))
+            }
+            step @ (Step::Done(_) | Step::Continue | Step::Retry(_)) => {
+                assert_eq!((is_repeated, step), (true, Step::Continue));
+            }
+        }
+    }
+}
+
 #[test]
 fn a_node_that_hangs_leaves_time_for_the_next() {
     let mut ids = RequestIds::new(1);

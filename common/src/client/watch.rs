@@ -148,6 +148,9 @@ impl Watches {
     }
 
     fn on_begun(&mut self, now: Time, watch: usize, begun: WatchBegun) -> Result<(), Error> {
+        if self.resume(watch).is_none() {
+            (self.heard_at, self.is_silent) = (now, false);
+        }
         self.all[watch].1.on_begun(&begun)?;
         begun.revision.into_iter().for_each(|revision| self.on_shown(watch, revision));
         self.tell(Event::Begun(watch, begun));

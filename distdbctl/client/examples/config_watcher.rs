@@ -1,4 +1,4 @@
-//! Keeps a copy of the keys below a prefix, and prints it after each change.
+//! Keeps a copy of the keys below a prefix in raft mode, and prints it after each change.
 //!
 //! ```sh
 //! cargo run -p distdb-client --example config_watcher config/

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 use common::client::retry::Awaits;
 use common::client::watch::{CONNECT_MAX, Watches};
 use common::client::{Error, Machine};
+use common::ops::failure::ErrorCode;
 use common::ops::reply::{self, ReplyLine};
 use common::ops::request::{Call, Request};
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::{Config, Local};
-use crate::data::{Entry, Pages, Range};
+use crate::data::{Entry, Pages, Range, invalid};
 use crate::lease::Lock;
 use crate::methods::{Session, lock, methods, result};
 use crate::raw::{self, Clock, Deadline};
@@ -39,10 +40,23 @@ pub struct Client {
 impl Client {
     /// Connects. It waits for a daemon that is starting, up to the timeout.
     pub fn connect(config: impl Into<Config>) -> Result<Self, Error> {
+        let client = Self::new(config);
+        lock(&client.link).connect(Awaits::Known, Deadline::after(client.config.timeout))?;
+        Ok(client)
+    }
+
+    /// A client that connects when it is first used.
+    pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
-        let mut link = Link::new(Local(config.clone()), config.sockets().to_vec(), config.policy());
-        link.connect(Awaits::Known, link.deadline())?;
-        Ok(Self { link: Mutex::new(link), session: Session::new(&config), config })
+        let link = Link::new(Local(config.clone()), config.sockets().to_vec(), config.policy());
+        Self { link: Mutex::new(link), session: Session::new(&config), config }
+    }
+
+    /// A clone whose requests have this timeout.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        // With request ids of its own: a node remembers only the latest writes of each client.
+        Self { session: self.session.clone(), ..Self::new(self.config.clone().timeout(timeout)) }
     }
 
     methods!(;);
@@ -57,8 +71,9 @@ impl Client {
     /// Begins a watch. It sees every change that is made after this returns.
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let (selection, request) = watch.into_request()?;
-        let mut link = self.lasting();
-        let (begun, _) = link.run(link.attempts(Call::new(request.clone()), link.deadline()))?;
+        let mut link = self.another();
+        let (begun, _) =
+            link.run(link.patient_attempts(Call::new(request.clone()), link.deadline()))?;
         let watches =
             Watches::begun(Clock::Monotonic.now(), request, &result(begun), link.policy());
         Ok(Watcher { link, subscription: Subscription::new(watches, selection) })
@@ -66,25 +81,30 @@ impl Client {
 
     /// Grants a lease, which a thread renews until it is dropped.
     pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
-        lease::grant(self.lasting(), ttl)
+        lease::grant(self.another(), ttl)
     }
 
     /// Waits for a lock, and holds it until the guard is dropped.
     pub fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
-        lease::acquire(&self.lasting(), &lock.into())
+        lease::acquire(&self.another(), &lock.into())
     }
 
-    fn lasting(&self) -> Link {
-        lock(&self.link).lasting()
+    fn another(&self) -> Link {
+        lock(&self.link).another()
     }
 
     fn request<R: DeserializeOwned>(
         &self,
         mut call: Call,
     ) -> Result<(ReplyLine<R>, Vec<u8>), Error> {
+        let deadline = Deadline::after(self.config.timeout);
         let mut link = lock(&self.link);
+        if deadline.remaining().is_zero() {
+            let message = "timed out behind the requests of other threads";
+            return Err(invalid(ErrorCode::Timeout, message));
+        }
         let is_of_session = self.session.prepare(&mut call);
-        let attempts = link.attempts(call, link.deadline());
+        let attempts = link.attempts(call, deadline);
         let outcome = link.run(attempts);
         if is_of_session {
             self.session.note(&outcome);
@@ -95,10 +115,7 @@ impl Client {
 
 impl Clone for Client {
     fn clone(&self) -> Self {
-        let config = self.config.clone();
-        // With request ids of its own: a node remembers only the latest writes of each client.
-        let link = Link::new(Local(config.clone()), config.sockets().to_vec(), config.policy());
-        Self { link: Mutex::new(link), config, session: self.session.clone() }
+        self.with_timeout(self.config.timeout)
     }
 }
 
@@ -163,7 +180,8 @@ impl Watcher {
         loop {
             if let Some(check) = subscription.check.clone() {
                 let mut other = link.another();
-                let attempts = other.attempts(Call::new(check), Deadline::after(CONNECT_MAX));
+                let attempts =
+                    other.patient_attempts(Call::new(check), Deadline::after(CONNECT_MAX));
                 subscription.on_checked(other.run::<IgnoredAny>(attempts))?;
             }
             if let Some(event) = link.turn(&mut subscription.watches, Clock::Monotonic)? {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::client::lease::KeepAlive;
 use common::client::lock::Claim;
-use common::client::{Error, Policy};
+use common::client::{Error, Patience, Policy};
 use common::identity::LeaseId;
 use common::ops::failure::ErrorCode;
 use common::ops::locks::{self, LeaseGrant, NamedLease, Sharing};
@@ -113,6 +113,18 @@ impl Standing {
         self.0 = self.remaining().and(deadline);
         self.0.is_ok()
     }
+}
+
+/// How long to pause before asking again for the lease of a lock, if that is worth it.
+pub(crate) fn pause_after(
+    error: Error,
+    give_up_at: Option<Time>,
+    policy: Policy,
+) -> Result<Duration, Error> {
+    let now = Clock::Boot.now();
+    let pause = policy.pause_after(now, &error);
+    let has_time = give_up_at.is_none_or(|at| now + pause < at);
+    if has_time && policy.may_pass(&error, Patience::Lasting) { Ok(pause) } else { Err(error) }
 }
 
 pub(crate) fn grant(ttl: Duration) -> Call {

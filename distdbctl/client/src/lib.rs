@@ -25,15 +25,16 @@
 //! ```
 //!
 //! [`Client`] blocks, and needs no runtime. The feature `tokio` adds `tokio::Client`, which has the
-//! same methods and keeps many requests in flight on one connection.
+//! same operations and keeps many requests in flight on one connection.
 //!
 //! # When nodes fail
 //!
 //! - A request is retried until its timeout, through an election or a restart of the daemon, and at
-//!   the next socket if [`Config`] has several. A repeated write is applied only once.
+//!   the next socket if [`Config`] has several. A write is repeated only where it is then applied
+//!   once: in raft mode, and in causal mode if there is one socket.
 //! - If a write fails, [`Error::applied`] says whether it took effect: `No`, `Yes` or `Unknown`.
-//! - A watch resumes by itself, without a gap and without a duplicate. It fails if the changes that
-//!   it has missed were compacted.
+//! - A watch resumes by itself. In raft mode it has no gap and no duplicate, and fails if the
+//!   changes that it has missed were compacted. [`Watch`] describes the other modes.
 //! - A [`Lease`] and a [`LockGuard`] renew themselves. They report their loss before the cluster
 //!   can give the lock to another client.
 //!

@@ -11,7 +11,8 @@ use crate::data::invalid;
 /// Defines them in an `impl` that has `request`. The arguments are `async` and `.await`, or nothing.
 macro_rules! methods {
     ($($async:ident)?; $($await:tt)*) => {
-        /// Reads a key. In raft mode it sees every write that was confirmed before it began.
+        /// Reads a key. In raft mode it sees every write that was confirmed before it began,
+        /// unless the client has a session.
         pub $($async)? fn get(&self, key: &str) -> Result<Option<crate::Entry>, Error> {
             let got: reply::Get = self.ask(crate::Op::get(key).into_request()?)$($await)*?;
             Ok(got.item.map(crate::Entry::of))
@@ -32,6 +33,14 @@ macro_rules! methods {
         pub $($async)? fn delete(&self, key: &str) -> Result<bool, Error> {
             let done: reply::Delete = self.ask(crate::Op::delete(key).into_request()?)$($await)*?;
             Ok(done.deleted > 0)
+        }
+
+        /// Removes a key, unless somebody has got the lock after the holder of `token`.
+        pub $($async)? fn delete_fenced(&self, key: &str, token: u64) -> Result<bool, Error> {
+            use common::ops::keys::{Delete, Selection};
+            let mut delete = Delete::new(Selection::Key(crate::data::to_key(key)?));
+            delete.conditions.fence = Some(token);
+            Ok(self.call::<crate::op::Delete>(delete)$($await)*?.deleted > 0)
         }
 
         /// Removes all keys with a prefix. Returns their number.

@@ -13,6 +13,10 @@ use crate::data::{joined, to_key, to_prefix};
 /// The keys to watch.
 ///
 /// To miss nothing between a list and a watch, begin the watch at the list's revision plus one.
+///
+/// Causal and broadcast mode keep no history. After a reconnection their watches deliver each key
+/// that differs from what they have delivered before. For a complete copy of such keys, use no
+/// list, and begin the watch at revision 1.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Watch(Result<admin::Watch, Error>);
@@ -51,7 +55,7 @@ impl Watch {
 pub struct Changes {
     /// In the order in which they were made; never empty.
     pub events: Vec<Event>,
-    /// A later watch from this revision plus one misses nothing.
+    /// A later watch from this revision plus one misses no change of raft mode.
     pub revision: u64,
 }
 

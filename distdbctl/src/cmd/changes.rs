@@ -116,6 +116,8 @@ impl Changes {
                 Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
                 Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
                 Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
+                // The start of a watch has a timeout of its own.
+                Ok(Some(Event::Silent)) if !self.has_begun => {}
                 Ok(Some(Event::Silent)) => {
                     let message = "no sign of life from the node; it may be cut off";
                     return Err(Failure::new(ErrorCode::NoQuorum, message).into());

@@ -63,6 +63,9 @@ impl Lease {
 ///
 /// A process can be paused at any time, also right after [`LockGuard::check`]. So pass the
 /// [`LockGuard::token`] to whatever the lock protects, and let that refuse an older one.
+///
+/// If another client revokes the lease, the guard learns of it with the next renewal. If another
+/// client releases the claim with `unlock`, only the token shows it.
 #[derive(Debug)]
 #[must_use = "the lock is released when this is dropped"]
 pub struct LockGuard {
@@ -110,7 +113,7 @@ impl Owner {
     fn revoke(&mut self) -> Result<(), Error> {
         let Some(mut link) = self.link.take() else { return Ok(()) };
         let deadline = link.deadline().min(Deadline::after(self.ttl));
-        link.run::<Revoked>(link.attempts(lease::revoke(self.id), deadline)).map(drop)
+        link.run::<Revoked>(link.patient_attempts(lease::revoke(self.id), deadline)).map(drop)
     }
 }
 
@@ -134,7 +137,13 @@ pub(super) fn grant(link: Link, ttl: Duration) -> Result<Lease, Error> {
 pub(super) fn acquire(link: &Link, lock: &Lock) -> Result<LockGuard, Error> {
     let give_up_at = lock.give_up_at(link.policy());
     loop {
-        let (mut keeper, owner) = Keeper::grant(link.another(), lock.ttl)?;
+        let (mut keeper, owner) = match Keeper::grant(link.another(), lock.ttl) {
+            Ok(granted) => granted,
+            Err(error) => {
+                thread::sleep(lease::pause_after(error, give_up_at, link.policy())?);
+                continue;
+            }
+        };
         match keeper.wait_for_grant(lock.claim(owner.id, give_up_at, link.policy())?) {
             Ok(token) => return Ok(LockGuard { lease: keeper.spawn(owner)?, token }),
             // An outage has ended the lease: join the queue again.
@@ -147,7 +156,7 @@ pub(super) fn acquire(link: &Link, lock: &Lock) -> Result<LockGuard, Error> {
 impl Keeper {
     fn grant(mut link: Link, ttl: Duration) -> Result<(Self, Owner), Error> {
         let sent = Clock::Boot.now();
-        let (granted, _) = link.run(link.attempts(lease::grant(ttl), link.deadline()))?;
+        let (granted, _) = link.run(link.patient_attempts(lease::grant(ttl), link.deadline()))?;
         let keep_alive = KeepAlive::new(sent, &result(granted), link.policy());
         let owner = Owner { id: keep_alive.lease(), ttl, link: Some(link.another()) };
         Ok((Self { link, keep_alive }, owner))

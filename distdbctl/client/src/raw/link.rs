@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use common::client::retry::{Attempts, Awaits, RequestIds, Step};
-use common::client::{Error, ErrorKind, Machine, Output, Policy};
+use common::client::watch::CONNECT_MAX;
+use common::client::{Error, ErrorKind, Machine, Output, Patience, Policy};
 use common::ops::failure::{Applied, ErrorCode};
 use common::ops::reply::ReplyLine;
 use common::ops::request::Call;
@@ -73,14 +74,6 @@ impl<T: Transport> Link<T> {
         Self { transport, policy, sockets, at, channel: None, applied: Applied::No, ids }
     }
 
-    /// The same for requests that can be repeated without harm: see [`Policy::is_lasting`].
-    #[must_use]
-    pub fn lasting(&self) -> Self {
-        let mut link = self.another();
-        link.policy.is_lasting = true;
-        link
-    }
-
     /// Its settings.
     pub fn policy(&self) -> Policy {
         self.policy
@@ -100,6 +93,11 @@ impl<T: Transport> Link<T> {
     pub fn attempts(&self, call: Call, deadline: Deadline) -> Attempts {
         let (now, policy) = (Clock::Monotonic.now(), self.policy);
         Attempts::new(now, call, now + deadline.remaining(), policy, &mut self.ids())
+    }
+
+    /// Begins a request that waits out all transient errors.
+    pub fn patient_attempts(&self, call: Call, deadline: Deadline) -> Attempts {
+        self.attempts(call, deadline).with_patience(Patience::Lasting)
     }
 
     /// Sends a request, and retries until the deadline if that is safe and may help. Returns the
@@ -140,6 +138,8 @@ impl<T: Transport> Link<T> {
 
     fn exchange(&mut self, attempts: &mut Attempts) -> Result<Vec<u8>, Error> {
         let clock = Clock::Monotonic;
+        // The daemon may have restarted since the last request.
+        self.channel.take_if(|channel| channel.receive_ready().is_err());
         self.connect(attempts.awaits(), Deadline { node: clock.instant(attempts.deadline()) })?;
         let (call, due) = attempts.next_call(clock.now(), None);
         let deadline = Deadline { node: clock.instant(due) };
@@ -209,7 +209,10 @@ impl<T: Transport> Link<T> {
         if self.sockets.is_empty() {
             self.sockets = self.transport.sockets()?;
         }
-        open_any(&self.sockets, &mut self.at, |socket| self.transport.open(socket, deadline.ours()))
+        // A node that accepts no connection must leave time for another.
+        let limit = if self.sockets.len() > 1 { Deadline::after(CONNECT_MAX) } else { deadline };
+        let deadline = deadline.min(limit).ours();
+        open_any(&self.sockets, &mut self.at, |socket| self.transport.open(socket, deadline))
     }
 
     /// Sends a call whose answer is fetched later.

@@ -64,6 +64,9 @@ impl Lease {
 ///
 /// A process can be paused at any time, also right after [`LockGuard::check`]. So pass the
 /// [`LockGuard::token`] to whatever the lock protects, and let that refuse an older one.
+///
+/// If another client revokes the lease, the guard learns of it with the next renewal. If another
+/// client releases the claim with `unlock`, only the token shows it.
 #[derive(Debug)]
 #[must_use = "the lock is released when this is dropped"]
 pub struct LockGuard {
@@ -133,7 +136,13 @@ pub(super) async fn grant(client: &Client, ttl: Duration) -> Result<Lease, Error
 pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, Error> {
     let give_up_at = lock.give_up_at(client.policy);
     loop {
-        let (mut keeper, owner) = Keeper::grant(client, lock.ttl).await?;
+        let (mut keeper, owner) = match Keeper::grant(client, lock.ttl).await {
+            Ok(granted) => granted,
+            Err(error) => {
+                tokio::time::sleep(lease::pause_after(error, give_up_at, client.policy)?).await;
+                continue;
+            }
+        };
         match keeper.wait_for_grant(lock.claim(owner.id, give_up_at, client.policy)?).await {
             Ok(token) => return Ok(LockGuard { lease: keeper.spawn(owner).await?, token }),
             // An outage has ended the lease: join the queue again.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::{Id, OUTSTANDING_MAX};
@@ -19,6 +20,9 @@ use crate::tokio::link::Lines;
 
 /// The most requests without an answer. The node reads no more than [`OUTSTANDING_MAX`].
 const IN_FLIGHT_MAX: usize = OUTSTANDING_MAX - 24;
+
+/// A node that answers nothing for this long is left, if there is another.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// A connection, and the task that serves it until this is dropped.
 #[derive(Debug)]
@@ -42,6 +46,10 @@ struct State {
     unsent: Vec<u8>,
     /// Why the connection has ended.
     lost: Option<Lost>,
+    /// What the node has said about that.
+    refusal: Option<Failure>,
+    /// Since when requests have been waiting without any answer.
+    silent_since: Option<Instant>,
 }
 
 #[derive(Deserialize)]
@@ -61,6 +69,16 @@ impl Multiplexer {
 
     pub(super) fn is_open(&self) -> bool {
         lock(&self.shared.state).lost.is_none()
+    }
+
+    /// Why the node has closed the connection, if it has said so.
+    pub(super) fn refusal(&self) -> Option<Failure> {
+        lock(&self.shared.state).refusal.clone()
+    }
+
+    /// Whether the node seems to hang. Callers that drop their futures early never find that out.
+    pub(super) fn is_silent(&self) -> bool {
+        lock(&self.shared.state).silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX)
     }
 
     pub(super) fn next_id(&self) -> u64 {
@@ -107,6 +125,7 @@ impl Shared {
         }
         let (sender, receiver) = oneshot::channel();
         state.waiting.insert(id, (sender, permit));
+        state.silent_since.get_or_insert_with(Instant::now);
         if state.unsent.is_empty() {
             state.unsent = line;
             self.has_unsent.notify_one();
@@ -141,22 +160,20 @@ impl Serving {
     }
 
     async fn read(&self, mut lines: Lines) -> Lost {
-        let mut is_first = true;
         loop {
             let line = match lines.next().await {
                 Ok(line) => line,
                 Err(lost) => return lost,
             };
+            let mut state = lock(&self.0.state);
             let Some(id) = id_of(&line) else {
-                if is_first && is_turned_away(&line) {
-                    let waiting = std::mem::take(&mut lock(&self.0.state).waiting);
-                    waiting.into_values().for_each(|(sender, _)| drop(sender.send(line.clone())));
-                }
+                state.refusal = refusal_in(&line);
                 return Lost::Closed;
             };
-            is_first = false;
-            let waiting = lock(&self.0.state).waiting.remove(&id);
-            waiting.into_iter().zip([line]).for_each(|((sender, _), line)| drop(sender.send(line)));
+            if let Some((sender, _)) = state.waiting.remove(&id) {
+                let _ = sender.send(line); // Its caller may be gone.
+            }
+            state.silent_since = (!state.waiting.is_empty()).then(Instant::now);
         }
     }
 }
@@ -182,8 +199,8 @@ fn id_of(line: &[u8]) -> Option<u64> {
     })
 }
 
-/// Whether a line without an id refuses the connection before any request was read.
-fn is_turned_away(line: &[u8]) -> bool {
-    let failure = serde_json::from_slice::<Outline>(line).ok().and_then(|outline| outline.error);
-    failure.is_some_and(|it| matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied))
+/// A refusal of the whole connection. It does not say which requests were read before.
+fn refusal_in(line: &[u8]) -> Option<Failure> {
+    let failure = serde_json::from_slice::<Outline>(line).ok()?.error;
+    failure.filter(|it| matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied))
 }

@@ -132,7 +132,8 @@ impl Pool {
         }
         let answer = connection.exchange(id, line, Deadline::after(due.since(now))).await;
         answer.map_err(|(lost, applied)| {
-            let error = lost.error(&self.config.sockets()[at], policy.timeout);
+            let error = || lost.error(&self.config.sockets()[at], policy.timeout);
+            let error = connection.refusal().map_or_else(error, Error::from);
             error.with_applied(if may_change { applied } else { Applied::No })
         })
     }
@@ -156,10 +157,15 @@ impl Pool {
 
     fn open(&self) -> Result<(usize, Arc<Multiplexer>), Error> {
         let Current { at, connection } = &mut *lock(&self.current);
+        let count = self.config.sockets().len().max(1);
+        if connection.take_if(|it| count > 1 && it.is_silent()).is_some() {
+            *at = (*at + 1) % count;
+        }
         if let Some(open) = connection.as_ref().filter(|it| it.is_open()) {
             return Ok((*at, Arc::clone(open)));
         }
-        let (lines, writer) = Lines::open(&self.config, at)?;
+        let opened = Lines::open(&self.config, at);
+        let (lines, writer) = opened.inspect_err(|_| *at = (*at + 1) % count)?;
         Ok((*at, Arc::clone(connection.insert(Arc::new(Multiplexer::spawn(lines, writer))))))
     }
 

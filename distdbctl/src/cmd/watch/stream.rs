@@ -15,7 +15,7 @@ use crate::client::outage::Outage;
 use crate::client::{Client, Deadline};
 use crate::cmd::watch::Wish;
 use crate::term::output::Output;
-use crate::term::problem::{Code, Problem};
+use crate::term::problem::{Code, OwnCode, Problem};
 
 /// An element of the stream.
 #[derive(Debug)]
@@ -122,8 +122,11 @@ impl Stream {
 
     /// A revision of this cluster means nothing in the one that has replaced it.
     fn missed(&self, problem: Problem) -> Problem {
-        let is_replaced = problem.code == Code::Node(ErrorCode::BadRequest);
-        if is_replaced { problem } else { missed(problem, Some(self.resume()), &self.wish) }
+        let is_futile = matches!(
+            problem.code,
+            Code::Node(ErrorCode::BadRequest) | Code::Own(OwnCode::Protocol)
+        );
+        if is_futile { problem } else { missed(problem, Some(self.resume()), &self.wish) }
     }
 }
 

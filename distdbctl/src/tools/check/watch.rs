@@ -137,16 +137,24 @@ fn follow(run: &Run, from: u64, node: usize, end: &Mutex<Option<End>>) -> Told {
     let mut client = Client::among(&run.nodes[node].globals, sockets, run.timeout);
     (0..node).for_each(|_| client.leave());
     let selection = Selection::Prefix(run.prefix.clone());
-    let watch = Watch { from: Some(from), progress: Some(PROGRESS), ..Watch::new(selection) };
-    let requests = vec![Request::Watch(watch)];
-    let mut watches = Watches::new(Clock::Monotonic.now(), requests, client.policy());
+    let (policy, progress) = (client.policy(), Some(PROGRESS));
+    let begin = |from, after| {
+        let watch = Watch { from: Some(from), progress, ..Watch::new(selection.clone()) };
+        Watches::new(Clock::Monotonic.now() + after, vec![Request::Watch(watch)], policy)
+    };
+    let (mut watches, mut from) = (begin(from, Duration::ZERO), from);
     let mut told = Told::default();
     loop {
         let end = *end.lock().unwrap_or_else(PoisonError::into_inner);
         match client.turn(&mut watches, Clock::Monotonic) {
             Ok(Some(event)) => told.take(client.node(), event),
             Ok(None) => waiting::until_readable_by(client.as_fd(), Some(Instant::now() + PAUSE)),
-            Err(_) => return told,
+            // Another node may serve what this one refuses.
+            Err(_) => {
+                client.leave();
+                from = watches.resume(0).unwrap_or(from);
+                watches = begin(from, PAUSE);
+            }
         }
         if run.stop.is_over()
             || end.is_some_and(|end| told.reaches(end.last) || Instant::now() >= end.deadline)
