@@ -24,7 +24,9 @@ fn generated_operations_are_up_to_date() {
     page += "\n## Objects\n";
     let mut next = 0;
     while let Some(name) = reader.objects.get(next).cloned() {
-        let rows = reader.request(&name).unwrap_or_else(|| reader.answer(&name));
+        // Other objects are parts of answers, which may have the names of requests.
+        let rows = if name == "Assign" { reader.request(&name) } else { reader.by_hand(&name) };
+        let rows = rows.unwrap_or_else(|| reader.answer(&name));
         page += &format!("\n### {name}\n{TABLE}{rows}");
         next += 1;
     }

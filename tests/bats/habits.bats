@@ -94,7 +94,7 @@ warns() {
 @test "suggestions for keys do what the other tool would" {
     instead get cfg/b cfg1
     [ "$output" = $'cfg/b\t2\ncfg0\t3' ]
-    instead get cfg --prefix --sort-by=MODIFY --order=DESCEND --limit=2
+    expect 0 ctl get cfg --prefix --sort-by=MODIFY --order=DESCEND --limit=2
     [ "$output" = $'cfg0\t3\ncfg/b\t2' ]
     echo text >'a file'
     instead kv put k '@a file'
@@ -109,8 +109,8 @@ warns() {
     instead del cfg/a cfg/b
     instead rm -r cfg
     [ "$output $(ctl list cfg --keys)" = '1 cfg0' ]
-    instead del cfg --prefix --prev-kv
-    [ "$output" = $'cfg0\t3\n1' ]
+    expect 0 ctl del cfg --prefix --prev-kv
+    [ "$output" = $'cfg0\t3' ]
 }
 
 @test "suggestions for locks and for the cluster do what the other tool would" {

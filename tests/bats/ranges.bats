@@ -48,7 +48,8 @@ result() {
     export DISTDB_NODE=node2
     head -c 1572864 /dev/urandom >long
     ctl put k <long
-    ctl put k --previous -o raw <long | cmp - long
+    ctl put k --previous -o raw <long >before
+    cmp before long
     echo >>long
     expect 65 ctl put k <long
     truncate -s -1 long
@@ -73,4 +74,44 @@ result() {
         [ "$(ctl call "${asked%% *}" "${asked#* }" | jq -r .error.code)" = compacted ]
     done
     [ "$(ctl watch k --from 2 --count 3 -o json | jq -r .value | xargs)" = 'one two three' ]
+}
+
+@test "the commands take ranges, sort, nest, and keep values and leases" {
+    start_single
+    ctl lease grant 1h --id 1a
+    printf 'put %s\n' 'c 1 --lease 1a' 'a 2' 'b 3' 'c 4 --keep-lease' 'a --keep-value --lease 1a' | ctl batch
+    [ "$(ctl list --sort-by mod --reverse --limit 2 -o json | jq -r '.value + .lease[-2:]' | xargs)" = '21a 41a' ]
+    expect 1 ctl put missing --keep-value
+    expect 3 ctl put a 5 --keep-lease --if-value 9
+    [ "$(ctl watch --start b --end c --initial --count 1)" = $'put\tb\t3' ]
+    [ "$(ctl watch --start b --from 3 --count 2 | xargs)" = 'put b 3 put c 4' ]
+    [ "$(ctl txn 'delete --end b --previous; if exists a then get a; list --start c end' | xargs)" = \
+        'delete 1 a 2 if true get list c 4' ]
+    expect 2 ctl delete --start ''
+    head -c 1500000 /dev/zero | tr '\0' v >long
+    ctl put b <long
+    ctl put c <long
+    [ "$(ctl delete --start b --previous | cut -c 1-3 | xargs)" = 'b v c v' ]
+    expect 1 ctl delete --end z
+}
+
+@test "access rules hold for ranges, for nested transactions and for client URLs" {
+    setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
+    chmod a+x "$BATS_RUN_TMPDIR"
+    start_node node1 --bootstrap --socket-mode 0666
+    wait_for node1 leader
+    printf 'put %s v\n' app/k secret | ctl batch
+    ctl access allow nobody read,write app/ --yes
+    ask() {
+        printf '%s\n' "$@" | setpriv --reuid nobody socat -t 20 - "UNIX-CONNECT:$(socket node1)" |
+            jq -c '.error.code // .result.count // .ok' | xargs
+    }
+    urls='{"op":"member_urls","urls":["http://127.0.0.1:2379"]}'
+    [ "$(ask '{"op":"scan","start":"a"}' '{"op":"delete_range","start":"app/"}' "$urls" \
+        '{"op":"transact","else":[{"op":"transact","then":[{"op":"scan","key":"secret"}]}]}' \
+        '{"op":"transact","if":[{"start":"a","target":"mod","is":">","to":0}]}' \
+        '{"op":"delete_range","start":"app/a","end":"app0"}')" = '1 denied denied denied denied true' ]
+    ctl access allow nobody write distdb/client-urls
+    [ "$(ask "$urls")" = true ]
+    [ "$(ctl members | cut -f 6 | xargs)" = 'client_urls http://127.0.0.1:2379' ]
 }

@@ -42,6 +42,26 @@ fn values_are_bytes_and_a_failure_says_whether_it_was_applied() -> Result<(), Er
 }
 
 #[test]
+fn ranges_work_in_nested_transactions_deletions_and_watches() -> Result<(), Error> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0))?;
+    ["a", "b", "c", "d"].into_iter().try_for_each(|key| client.put(key, "v").map(drop))?;
+    let inner = Txn::new().when(Compare::exists("a").up_to("c")).then(Op::list_range("a", "d"));
+    let outer = Txn::new().then(Op::delete_range("a", "c")).then(Op::put_keeping_lease("c", "w"));
+    let done = client.txn(outer.then(inner))?;
+    let [OpResult::Delete(2), OpResult::Put(_), OpResult::Txn(inner)] = &*done.results else {
+        panic!("{done:?}");
+    };
+    let entries = client.get("c")?.into_iter().collect();
+    assert_eq!(inner.results, [OpResult::List { entries, more: false }]);
+    let changes = client.watch(Watch::between("b", "d").from(done.revision))?.next();
+    let keys: Vec<_> = changes.expect("no end")?.events.into_iter().map(|it| it.key).collect();
+    assert_eq!(keys, ["b", "c"]);
+    assert_eq!(client.delete_range("a", "d")?, 1);
+    Ok(())
+}
+
+#[test]
 fn all_pages_of_a_list_are_of_one_revision() -> Result<(), Error> {
     let cluster = LocalCluster::start(1, Mode::Raft);
     let client = Client::connect(config(&cluster, 0).session())?;

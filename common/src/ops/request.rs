@@ -267,7 +267,7 @@ operations! {
     /// `{"op":"upgrade_finalize"}`
     "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
     /// Does steps at one revision: `put`, `delete_range`, `scan`, `incr`, and a nested `transact`.
-    /// `{"op":"transact","then":[{"op":"put","key":"name","keep_value":true,"previous":true}]}`
+    /// `{"op":"transact","then":[{"op":"put","key":"name","keep_value":true}]}`
     "transact" Transact(Transaction) -> transaction::Transacted: Write needs Parts,
     /// Removes those keys of a range that are in raft mode.
     /// `{"op":"delete_range","start":"a","end":"c","previous":true}`

@@ -69,7 +69,7 @@ impl Txn {
 
 /// Checks one operation. It can't have conditions, `acks`, a context or a freshness of its own.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a txn takes no others")]
-fn check_member(op: &Request) -> Result<(), Failure> {
+pub(super) fn check_member(op: &Request) -> Result<(), Failure> {
     let (takes, plain) = match op.clone() {
         Request::Put(Put { key, value, lease, previous, .. }) => {
             let plain = Put { lease, previous, ..Put::new(key, value) };

@@ -42,13 +42,8 @@ pub(crate) fn refused(why: Refused) -> Failure {
             "field `request`: that client and seq were already used for a different request",
         ),
         Refused::Forgotten => forgotten(),
-        Refused::Untold | Refused::UntoldUnchanged => {
-            let message = "field `request`: already executed, but its reply is no longer stored";
-            let failure = Failure::new(ErrorCode::Timeout, message);
-            let has_changed = why == Refused::Untold;
-            let applied = if has_changed { Applied::Yes } else { Applied::No };
-            Failure { applied: Some(applied), ..failure }
-        }
+        Refused::Untold => untold(Applied::Yes),
+        Refused::UntoldUnchanged => untold(Applied::No),
         Refused::TooManyModes => Failure::new(ErrorCode::TooLarge, "the mode table is full"),
         Refused::Unreadable => {
             Failure::new(ErrorCode::Version, "the cluster does not support this operation")
@@ -96,14 +91,19 @@ pub(crate) fn refused(why: Refused) -> Failure {
         Refused::FutureRevision { latest } => future(latest),
         Refused::Compacted { floor } => compacted(floor),
         Refused::LostInRestore { next } => lost_in_restore(next),
-        Refused::TooMuchWork => {
-            Failure::new(ErrorCode::TooLarge, "the transaction reads the same keys too often")
-        }
+        Refused::TooMuchWork => Failure::new(ErrorCode::TooLarge, TOO_MUCH_WORK),
         Refused::OtherChange => {
             let message = "a mode change of another prefix is in progress";
             Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS)
         }
     }
+}
+
+const TOO_MUCH_WORK: &str = "the transaction reads the same keys too often";
+
+fn untold(applied: Applied) -> Failure {
+    let message = "field `request`: already executed, but its reply is no longer stored";
+    Failure { applied: Some(applied), ..Failure::new(ErrorCode::Timeout, message) }
 }
 
 fn future(latest: u64) -> Failure {

@@ -49,6 +49,13 @@ macro_rules! methods {
             Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted)
         }
 
+        /// Removes the keys in raft mode from `start` up to, but not including, `end`. Returns their
+        /// number.
+        pub $($async)? fn delete_range(&self, start: &str, end: &str) -> Result<u64, Error> {
+            let asked = common::ops::scan::DeleteRange::new(crate::txn::between(start, end));
+            Ok(self.call::<crate::op::DeleteRange>(asked)$($await)*?.deleted)
+        }
+
         /// Adds to a number, which starts at 0. Returns the sum.
         pub $($async)? fn incr(&self, key: &str, delta: i64) -> Result<i64, Error> {
             let request = crate::Op::incr(key, delta).into_request()?;
@@ -57,7 +64,11 @@ macro_rules! methods {
 
         /// Applies a transaction.
         pub $($async)? fn txn(&self, txn: crate::Txn) -> Result<crate::TxnResult, Error> {
-            Ok(crate::TxnResult::of(self.ask(txn.into_request()?)$($await)*?))
+            let request = txn.into_request()?;
+            let Request::Transact(asked) = &request else {
+                return Ok(crate::TxnResult::of(self.ask(request)$($await)*?));
+            };
+            Ok(crate::TxnResult::of_general(asked, self.ask(request.clone())$($await)*?))
         }
 
         /// The value of the leader of an election, if there is one. For a lock it may be empty.

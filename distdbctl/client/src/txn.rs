@@ -1,17 +1,23 @@
 //! Transactions.
 
 use common::client::Error;
+use common::identity::LeaseId;
 use common::ops::compare::{self, Relation, Target};
 use common::ops::failure::ErrorCode;
 use common::ops::keys::{self, Selection};
 use common::ops::reply::{OpDone, TxnDone};
 use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, Page, Scan};
+use common::ops::span::Span;
+use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 use common::ops::txn;
 
 use crate::data::{Entry, Put, Written, invalid, to_key, to_prefix, to_value};
 
 /// Operations that are applied together, at one revision, if all conditions hold. If one does not,
-/// the other branch is applied.
+/// the other branch is applied. A `Txn` converts into an [`Op`], so transactions can be nested; all
+/// conditions see the state before the outermost. Nesting, ranges and puts that keep a value or a
+/// lease need cluster version 2.
 ///
 /// ```no_run
 /// use distdb_client::{Client, Compare, Op, Relation, Txn};
@@ -62,19 +68,39 @@ impl Txn {
     }
 
     pub(crate) fn into_request(self) -> Result<Request, Error> {
-        let branch = |ops: Vec<Op>| ops.into_iter().map(|op| op.0).collect::<Result<_, _>>();
-        let compares = self.compares.into_iter().map(|it| it.0).collect::<Result<_, _>>()?;
-        let txn =
-            txn::Txn { compares, then: branch(self.then)?, otherwise: branch(self.otherwise)? };
-        txn.check()?;
-        Ok(Request::Txn(txn))
+        if let Some(txn) = self.simple() {
+            txn.check()?;
+            return Ok(Request::Txn(txn));
+        }
+        self.into_general().map(Request::Transact)
+    }
+
+    /// Its form for cluster version 1, if it has one.
+    fn simple(&self) -> Option<txn::Txn> {
+        let op = |op: &Op| if let Ok(Form::Simple(it)) = &op.0 { Some(it.clone()) } else { None };
+        let branch = |ops: &[Op]| ops.iter().map(op).collect::<Option<_>>();
+        let compares = self.compares.iter().map(|it| {
+            let Comparison { span, relation, target, .. } = it.0.clone().ok()?;
+            Some(compare::Compare { key: span.key()?.clone(), relation, target })
+        });
+        let compares = compares.collect::<Option<_>>()?;
+        Some(txn::Txn { compares, then: branch(&self.then)?, otherwise: branch(&self.otherwise)? })
+    }
+
+    fn into_general(self) -> Result<Transaction, Error> {
+        let branch = |ops: Vec<Op>| ops.into_iter().map(Op::into_step).collect::<Result<_, _>>();
+        let mut it = Transaction::new();
+        it.compares = self.compares.into_iter().map(|it| it.0).collect::<Result<_, _>>()?;
+        (it.then, it.otherwise) = (branch(self.then)?, branch(self.otherwise)?);
+        it.check()?;
+        Ok(it)
     }
 }
 
 /// A condition of a [`Txn`]. For a key that does not exist the numbers are 0, and no comparison of
 /// values holds.
 #[derive(Debug, Clone)]
-pub struct Compare(Result<compare::Compare, Error>);
+pub struct Compare(Result<Comparison, Error>);
 
 impl Compare {
     /// Compares the key's value, byte by byte.
@@ -107,14 +133,47 @@ impl Compare {
         Self::version(key, Relation::Equal, 0)
     }
 
+    /// Makes it a condition for each key from its key up to, but not including, `end`. An empty
+    /// range counts as one missing key.
+    #[must_use]
+    pub fn up_to(self, end: &str) -> Self {
+        self.widened(|start| between(start, end))
+    }
+
+    /// The same for each key that begins with its key.
+    #[must_use]
+    pub fn as_prefix(self) -> Self {
+        self.widened(Span::prefix)
+    }
+
+    fn widened(mut self, span: impl FnOnce(&str) -> Span) -> Self {
+        if let Ok(it) = &mut self.0
+            && let Some(key) = it.span.key()
+        {
+            it.span = span(key.as_str());
+        }
+        self
+    }
+
     fn new(key: &str, relation: Relation, target: Result<Target, Error>) -> Self {
-        Self(to_key(key).and_then(|key| Ok(compare::Compare { key, relation, target: target? })))
+        Self(to_key(key).and_then(|key| Ok(Comparison::new(key.into(), relation, target?))))
     }
 }
 
 /// An operation of a [`Txn`]. A [`Put`] with `lease` or `previous` converts into one.
 #[derive(Debug, Clone)]
-pub struct Op(Result<Request, Error>);
+pub struct Op(Result<Form, Error>);
+
+/// An operation that every cluster version has, or another.
+#[derive(Debug, Clone)]
+enum Form {
+    Simple(Request),
+    General(Step),
+}
+
+pub(crate) fn between(start: &str, end: &str) -> Span {
+    Span::bounded("", Some(start), Some(end))
+}
 
 impl Op {
     /// Stores a value.
@@ -124,12 +183,12 @@ impl Op {
 
     /// Reads a key.
     pub fn get(key: &str) -> Self {
-        Self(to_key(key).map(|key| Request::get(key, None)))
+        Self::simple(to_key(key).map(|key| Request::get(key, None)))
     }
 
     /// Reads the keys with a prefix.
     pub fn list(prefix: &str) -> Self {
-        Self(
+        Self::simple(
             to_prefix(prefix)
                 .map(|prefix| Request::List(keys::Range { prefix, ..keys::Range::new() })),
         )
@@ -137,27 +196,75 @@ impl Op {
 
     /// Removes a key.
     pub fn delete(key: &str) -> Self {
-        Self(to_key(key).map(|key| Request::delete(Selection::Key(key))))
+        Self::simple(to_key(key).map(|key| Request::delete(Selection::Key(key))))
     }
 
     /// Removes all keys with a prefix.
     pub fn delete_prefix(prefix: &str) -> Self {
-        Self(to_prefix(prefix).map(|prefix| Request::delete(Selection::Prefix(prefix))))
+        Self::simple(to_prefix(prefix).map(|prefix| Request::delete(Selection::Prefix(prefix))))
     }
 
     /// Adds to a number.
     pub fn incr(key: &str, delta: i64) -> Self {
-        Self(to_key(key).map(|key| Request::Incr(keys::Incr { delta, ..keys::Incr::new(key) })))
+        Self::simple(
+            to_key(key).map(|key| Request::Incr(keys::Incr { delta, ..keys::Incr::new(key) })),
+        )
+    }
+
+    /// Reads the keys from `start` up to, but not including, `end`.
+    pub fn list_range(start: &str, end: &str) -> Self {
+        Self(Ok(Form::General(Step::Scan(Scan::new(between(start, end))))))
+    }
+
+    /// Removes the keys from `start` up to, but not including, `end`.
+    pub fn delete_range(start: &str, end: &str) -> Self {
+        Self(Ok(Form::General(Step::DeleteRange(DeleteRange::new(between(start, end))))))
+    }
+
+    /// Stores a value under a key that exists, and keeps its lease.
+    pub fn put_keeping_lease(key: &str, value: impl AsRef<[u8]>) -> Self {
+        Self(to_key(key).map(Assign::new).and_then(|mut put| {
+            (put.value, put.keep_lease) = (Some(to_value(value.as_ref())?), true);
+            Ok(Form::General(Step::Put(put)))
+        }))
+    }
+
+    /// Gives a key that exists another lease, or none, and keeps its value.
+    pub fn set_lease(key: &str, lease: Option<LeaseId>) -> Self {
+        Self(to_key(key).map(Assign::new).map(|mut put| {
+            (put.keep_value, put.lease) = (true, lease);
+            Form::General(Step::Put(put))
+        }))
+    }
+
+    fn simple(request: Result<Request, Error>) -> Self {
+        Self(request.map(Form::Simple))
+    }
+
+    fn into_step(self) -> Result<Step, Error> {
+        match self.0? {
+            Form::Simple(request) => Ok(request.try_into()?),
+            Form::General(step) => Ok(step),
+        }
     }
 
     pub(crate) fn into_request(self) -> Result<Request, Error> {
-        self.0
+        Ok(match self.0? {
+            Form::Simple(request) => request,
+            Form::General(step) => Request::Transact(Transaction::of([step])),
+        })
+    }
+}
+
+impl From<Txn> for Op {
+    fn from(txn: Txn) -> Self {
+        Self(txn.into_general().map(Step::Transact).map(Form::General))
     }
 }
 
 impl From<Put> for Op {
     fn from(put: Put) -> Self {
-        Self(put.into_call().and_then(|call| match call.once {
+        Self::simple(put.into_call().and_then(|call| match call.once {
             Some(_) => Err(invalid(ErrorCode::BadRequest, "in a txn, put does not accept `once`")),
             None => Ok(call.request),
         }))
@@ -191,9 +298,50 @@ pub enum OpResult {
     Delete(u64),
     /// The new number.
     Incr(i64),
+    /// A nested transaction.
+    Txn(TxnResult),
+    /// The operation was applied, but the answer had no room for the value that it has read. That
+    /// is the value at this revision.
+    TooLong {
+        revision: u64,
+    },
 }
 
 impl TxnResult {
+    pub(crate) fn of_general(asked: &Transaction, done: Transacted) -> Self {
+        Self::of_steps(asked, (done.succeeded, done.results), done.revision)
+    }
+
+    fn of_steps(
+        asked: &Transaction,
+        (succeeded, done): (bool, Vec<StepDone>),
+        revision: u64,
+    ) -> Self {
+        let first = |page: Page| page.items.into_iter().next().map(Entry::of);
+        let result = |(step, done): (&Step, StepDone)| match (step, done) {
+            (Step::Scan(Scan { span: Span::Range { .. }, .. }), StepDone::Scan(page)) => {
+                let entries = page.items.into_iter().map(Entry::of).collect();
+                OpResult::List { entries, more: page.more }
+            }
+            (_, StepDone::Scan(page) | StepDone::Put { previous: Some(page) }) if page.cut => {
+                OpResult::TooLong { revision: page.revision.unwrap_or(revision) }
+            }
+            (_, StepDone::Scan(page)) => OpResult::Get(first(page)),
+            (_, StepDone::Put { previous }) => {
+                let previous = previous.and_then(first).map(|entry| entry.value);
+                OpResult::Put(Written { revision, previous })
+            }
+            (_, StepDone::DeleteRange { deleted, .. }) => OpResult::Delete(deleted),
+            (_, StepDone::Incr { value }) => OpResult::Incr(value),
+            (_, StepDone::Transact { succeeded, results }) => {
+                let inner = if let Step::Transact(inner) = step { inner } else { asked };
+                OpResult::Txn(Self::of_steps(inner, (succeeded, results), revision))
+            }
+        };
+        let results = asked.branch(succeeded).iter().zip(done).map(result).collect();
+        Self { succeeded, revision, results }
+    }
+
     pub(crate) fn of(done: TxnDone) -> Self {
         let result = |op| match op {
             OpDone::Put(written) => OpResult::Put(Written::of(written)),

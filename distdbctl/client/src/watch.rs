@@ -5,7 +5,9 @@ use common::client::watch::{self, PROGRESS, Watches};
 use common::ops::admin;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::Selection;
+use common::ops::range_watch::WatchRange;
 use common::ops::request::Request;
+use common::ops::span::Span;
 use common::ops::watching::{EventKind, WatchEvent};
 
 use crate::data::{joined, to_key, to_prefix};
@@ -19,33 +21,43 @@ use crate::data::{joined, to_key, to_prefix};
 /// list, and begin the watch at revision 1.
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Watch(Result<admin::Watch, Error>);
+pub struct Watch(Result<admin::Watch, Error>, Option<Span>);
 
 impl Watch {
     /// One key.
     pub fn key(key: &str) -> Self {
-        Self(to_key(key).map(Selection::Key).map(admin::Watch::new))
+        Self(to_key(key).map(Selection::Key).map(admin::Watch::new), None)
     }
 
     /// All keys that begin with `prefix`.
     pub fn prefix(prefix: &str) -> Self {
-        Self(to_prefix(prefix).map(Selection::Prefix).map(admin::Watch::new))
+        Self(to_prefix(prefix).map(Selection::Prefix).map(admin::Watch::new), None)
+    }
+
+    /// The keys in raft mode from `start` up to, but not including, `end`.
+    pub fn between(start: &str, end: &str) -> Self {
+        let span = crate::txn::between(start, end);
+        Self(Ok(admin::Watch::new(span.cover())), Some(span))
     }
 
     /// Begins at this revision, instead of with the next change. Keys in a mode without history
     /// then begin with their current values.
     pub fn from(self, revision: u64) -> Self {
-        Self(self.0.map(|watch| admin::Watch { from: Some(revision), ..watch }))
+        Self(self.0.map(|watch| admin::Watch { from: Some(revision), ..watch }), self.1)
     }
 
     /// Gives each event the value that it replaced.
     pub fn previous(self) -> Self {
-        Self(self.0.map(|watch| admin::Watch { previous: true, ..watch }))
+        Self(self.0.map(|watch| admin::Watch { previous: true, ..watch }), self.1)
     }
 
     pub(crate) fn into_request(self) -> Result<(Selection, Request), Error> {
         let watch = admin::Watch { progress: Some(PROGRESS), ..self.0? };
-        Ok((watch.selection.clone(), Request::Watch(watch)))
+        let Some(mut range) = self.1.map(WatchRange::new) else {
+            return Ok((watch.selection.clone(), Request::Watch(watch)));
+        };
+        (range.from, range.previous, range.progress) = (watch.from, watch.previous, watch.progress);
+        Ok((watch.selection, Request::WatchRange(range)))
     }
 }
 

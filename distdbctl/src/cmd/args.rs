@@ -13,6 +13,7 @@ use distdb_input::variables::Variables;
 
 use crate::cmd::command::{Command, Help};
 use crate::cmd::conflicts::{Conflicts, Resolve};
+use crate::cmd::flags::PutGuard;
 use crate::cmd::flags::Source;
 use crate::cmd::kv::Put;
 use crate::cmd::queue::flags::{Push, Queue};
@@ -204,7 +205,7 @@ impl CommandReader {
 
 /// Where a command has its value from, if it takes one.
 fn source(command: &mut Command) -> Option<&mut Source> {
-    if let Command::Put(Put { source, .. })
+    if let Command::Put(Put { source, put_guard: PutGuard { keep_value: false, .. }, .. })
     | Command::Conflicts(Conflicts::Resolve(Resolve { source, take: None, .. }))
     | Command::Queue(Queue::Push(Push { source, .. })) = command
     {

@@ -13,7 +13,7 @@ use common::ops::{keys, reply};
 use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Source;
-use crate::cmd::{kv, siblings};
+use crate::cmd::{items, kv, siblings};
 use crate::term::answer::{self, Said, Text};
 use crate::term::arguments;
 use crate::term::exit::Exit;
@@ -86,7 +86,7 @@ pub(super) fn resolve(resolve: Resolve) -> Result<Ask, Problem> {
     let (key, context) = (arguments::key(&resolve.key)?, resolve.context);
     let resolve = keys::Resolve::new(key, kv::value(&resolve.source)?);
     let request = Request::Resolve(keys::Resolve { context, ..resolve });
-    Ok(Ask::new(request, kv::written))
+    Ok(Ask::new(request, items::written))
 }
 
 /// Replaces the current siblings with one of them. A sibling written meanwhile is kept.
@@ -107,5 +107,5 @@ pub(super) fn take(
     })?;
     let value = kv::checked(answer::value(&value, &value_b64)?.unwrap_or_default())?;
     let resolve = keys::Resolve { context, ..keys::Resolve::new(key, value) };
-    output.answer(&kv::written(client.ask(&Request::Resolve(resolve))?))
+    output.answer(&items::written(client.ask(&Request::Resolve(resolve))?))
 }

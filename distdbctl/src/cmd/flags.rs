@@ -75,6 +75,12 @@ pub(crate) struct PutGuard {
     /// Delete the key when this lease expires (raft mode)
     #[arg(long, value_name = "ID")]
     pub(crate) lease: Option<LeaseId>,
+    /// Keep the lease of the key, which must exist; else exit 1 (raft mode)
+    #[arg(long, conflicts_with_all = ["lease", "ttl", "if_absent", "fence"])]
+    pub(crate) keep_lease: bool,
+    /// Keep the value of the key, which must exist; else exit 1 (raft mode)
+    #[arg(long, conflicts_with_all = ["value", "ttl", "if_absent", "fence"])]
+    pub(crate) keep_value: bool,
 }
 
 // That something is done once.

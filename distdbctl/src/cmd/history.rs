@@ -15,7 +15,7 @@ use common::time::millis;
 use crate::client::{Client, decode};
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Once;
-use crate::cmd::kv;
+use crate::cmd::{items, kv};
 use crate::term::answer::{self, Said, Text, or_dash};
 use crate::term::arguments::{self, duration};
 use crate::term::exit::Exit;
@@ -153,7 +153,7 @@ pub(super) fn revert(
             decode::result::<reply::Delete>(&client.ask_line(&delete, once)?)?.written
         }
     };
-    output.answer(&kv::written(written))
+    output.answer(&items::written(written))
 }
 
 pub(super) fn compact(compact: &Compact) -> Result<Ask, Problem> {

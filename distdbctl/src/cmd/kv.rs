@@ -13,6 +13,8 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Range, Selection};
 use common::ops::reply;
 use common::ops::request::Request;
+use common::ops::scan::Sort;
+use common::ops::span::Span;
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use common::time::millis;
 use common::value::Value;
@@ -21,6 +23,8 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::{Guard, PutGuard, Source, When, Writing};
+use crate::cmd::items::{listed, written};
+use crate::cmd::ranges::{self, Bounds, SortBy};
 use crate::cmd::siblings;
 use crate::term::answer::{self, Answer, Said, Text};
 use crate::term::arguments;
@@ -68,17 +72,22 @@ pub(crate) struct Get {
     pub(crate) freshness: Freshness,
 }
 
+/// The flags of `delete` that stand for its key.
+const MANY: [&str; 4] = ["prefix", "all", "start", "end"];
+
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Delete {
     /// The key
-    #[arg(required_unless_present_any = ["prefix", "all"], conflicts_with_all = ["prefix", "all"])]
+    #[arg(required_unless_present_any = MANY, conflicts_with_all = MANY)]
     pub(crate) key: Option<OsString>,
     /// Delete all keys with this prefix; it must not be empty (use --all for all keys)
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
     /// Delete all keys
-    #[arg(long, conflicts_with = "prefix")]
+    #[arg(long, conflicts_with_all = ["prefix", "start", "end"])]
     pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) bounds: Bounds,
     #[command(flatten)]
     pub(crate) guard: Guard,
     #[command(flatten)]
@@ -107,6 +116,12 @@ pub(crate) struct List {
     /// The maximum number of keys; 0: no limit
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
+    /// Sort by this, before the limit applies (raft mode)
+    #[arg(long, value_name = "WHAT", value_enum, conflicts_with_all = ["count", "at"])]
+    pub(crate) sort_by: Option<SortBy>,
+    /// Begin with the greatest (raft mode)
+    #[arg(long, conflicts_with_all = ["count", "at"])]
+    pub(crate) reverse: bool,
     #[command(flatten)]
     pub(crate) when: When,
     #[command(flatten)]
@@ -132,8 +147,15 @@ pub(super) fn put(put: Put) -> Result<Ask, Problem> {
         previous,
         ..keys::Put::new(arguments::key(&put.key)?, Value::default())
     };
-    check_acks(asked.takes_consensus(), asked.acks)?;
-    let request = Request::Put(keys::Put { value: value(&put.source)?, ..asked });
+    let keeps = guard.keep_value || guard.keep_lease;
+    check_acks(asked.takes_consensus() || keeps, asked.acks)?;
+    let asked =
+        if guard.keep_value { asked } else { keys::Put { value: value(&put.source)?, ..asked } };
+    if keeps {
+        let ask = ranges::put_keeping(asked, guard.keep_value, guard.keep_lease);
+        return Ok(ask.once(put.writing.once));
+    }
+    let request = Request::Put(asked);
     let ask = if previous {
         Ask::trying(request, |reply: reply::Written| {
             let value = answer::value(&reply.previous, &reply.previous_b64)?;
@@ -143,11 +165,6 @@ pub(super) fn put(put: Put) -> Result<Ask, Problem> {
         Ask::new(request, written)
     };
     Ok(ask.once(put.writing.once))
-}
-
-/// A write prints nothing by default.
-pub(super) fn written(reply: reply::Written) -> Said<reply::Written> {
-    Said::new(Text::Extra(reply.revision.to_string()), reply)
 }
 
 fn conditions(guard: &Guard) -> Conditions {
@@ -255,6 +272,16 @@ pub(super) fn delete(delete: Delete) -> Result<Ask, Problem> {
         (None, Some(prefix)) => Selection::Prefix(arguments::prefix(prefix)?),
         (None, None) => Selection::Prefix(String::new()),
     };
+    if let Selection::Prefix(prefix) = &selection
+        && let Some(span) =
+            delete.bounds.span(prefix)?.or(delete.guard.previous.then(|| Span::prefix(prefix)))
+    {
+        if !conditions(&delete.guard).is_empty() {
+            return Err(Problem::usage("--if-revision and --fence don't work with a range"));
+        }
+        check_acks(true, delete.writing.acks())?;
+        return Ok(ranges::delete(span, delete.guard.previous).once(delete.writing.once));
+    }
     let asked = keys::Delete {
         acks: delete.writing.acks(),
         context: delete.writing.context,
@@ -285,6 +312,9 @@ pub(super) fn delete_any(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let ask = self::delete(delete)?;
+    if let Some(span) = ask.request.span() {
+        return ranges::delete_and_list(client, &ask, span, output);
+    }
     match ask.ask(client) {
         Err(problem)
             if problem.code == Code::Node(ErrorCode::ModeMismatch) && ask.once.is_none() =>
@@ -334,7 +364,7 @@ struct Count {
 /// However long the list, the memory it takes is a page's. In raft mode all pages are as of the
 /// revision of the first.
 pub(super) fn list(list: List) -> Result<Ask, Problem> {
-    let request = Request::List(Range {
+    let range = Range {
         prefix: prefix(list.prefix.as_deref())?,
         start: list.start.as_deref().map(arguments::prefix).transpose()?,
         end: list.end.as_deref().map(arguments::prefix).transpose()?,
@@ -345,28 +375,22 @@ pub(super) fn list(list: List) -> Result<Ask, Problem> {
         read: list.freshness.read(),
         at: list.when.moment(),
         ..Range::new()
-    });
+    };
+    let sort = list.sort_by.map_or(Sort::Key, Sort::from);
+    if sort != Sort::Key || list.reverse {
+        return Ok(ranges::sorted(&range, sort, list.reverse, list.values));
+    }
+    let request = Request::List(range);
     Ok(if list.count {
         Ask::new(request, |reply: reply::List| {
             Said::new(Text::plain(reply.count), Count { count: reply.count })
         })
     } else {
-        Ask::trying(request, move |reply: reply::List| {
-            let shown =
-                |it| if list.values { answer::of(it).map(|it| vec![it]) } else { cells(it) };
-            let lines = reply.items.iter().map(shown).collect::<Result<_, _>>()?;
-            Ok(Said::each(Text::Cells(lines), reply.items))
-        })
+        Ask::trying(request, move |reply: reply::List| listed(reply.items, list.values))
     })
 }
 
 /// Without one, all keys are meant.
 pub(super) fn prefix(text: Option<&OsStr>) -> Result<String, Problem> {
     text.map_or(Ok(String::new()), arguments::prefix)
-}
-
-/// A key, and its value if that was asked for.
-pub(super) fn cells(item: &reply::Item) -> Result<Vec<Vec<u8>>, Problem> {
-    let value = answer::value(&item.value, &item.value_b64)?;
-    Ok([item.key.as_str().into()].into_iter().chain(value).collect())
 }

@@ -13,7 +13,7 @@ use common::value::Value;
 use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Writing;
-use crate::cmd::kv;
+use crate::cmd::{items, kv};
 use crate::term::answer::{Said, Text};
 use crate::term::arguments;
 use crate::term::exit::Exit;
@@ -55,7 +55,7 @@ pub(super) fn incr(incr: Incr) -> Result<Ask, Problem> {
 
 /// A request for each element.
 pub(super) fn add(add: &Elements) -> Result<Vec<Ask>, Problem> {
-    each(add, |element| Ask::new(Request::Add(element), kv::written))
+    each(add, |element| Ask::new(Request::Add(element), items::written))
 }
 
 /// A request for each element.

@@ -6,9 +6,8 @@ use std::time::Duration;
 use clap::Args as ClapArgs;
 use common::identity::NodeName;
 use common::ops::request::Request;
-use common::ops::status::{
-    MemberStatus, Members, PeerState, PeerStatus, RaftStatus, Status, Suspicion,
-};
+use common::ops::status::{MemberStatus, PeerState, PeerStatus, RaftStatus, Status, Suspicion};
+use common::ops::urls::{ListedMember, MemberList};
 
 use crate::client::{self, Client, decode, sockets};
 use crate::cmd::ask::Ask;
@@ -238,10 +237,17 @@ fn own_state(status: &Status) -> PeerState {
 }
 
 pub(super) fn members() -> Ask {
-    Ask::new(Request::Members, |Members { members }: Members| {
-        let rows = members.iter().map(member_row).collect();
-        let is_well = members.iter().all(|member| member.state == PeerState::Up);
-        Said::each(Text::Table(&["name", "id", "address", "role", "state"], rows), members)
+    Ask::new(Request::Members, |MemberList { members, .. }: MemberList| {
+        const COLUMNS: &[&str] = &["name", "id", "address", "role", "state", "client_urls"];
+        // Clusters without gateways keep the released columns.
+        let has_urls = members.iter().any(|it| !it.client_urls.is_empty());
+        let row = |it: &ListedMember| {
+            let urls = Some(it.client_urls.join(",")).filter(|urls| !urls.is_empty());
+            member_row(&it.member).into_iter().chain(has_urls.then(|| or_dash(urls))).collect()
+        };
+        let columns = &COLUMNS[..COLUMNS.len() - usize::from(!has_urls)];
+        let is_well = members.iter().all(|it| it.member.state == PeerState::Up);
+        Said::each(Text::Table(columns, members.iter().map(row).collect()), members)
             .if_well(is_well)
     })
 }

@@ -3,6 +3,7 @@
 mod escapes;
 mod grammar;
 mod layout;
+mod results;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -21,7 +22,7 @@ use common::text;
 
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Once;
-use crate::cmd::{dollar_quote, kv};
+use crate::cmd::{dollar_quote, items};
 use crate::term::answer::{self, Said, Text};
 use crate::term::arguments;
 use crate::term::exit::Exit;
@@ -52,6 +53,10 @@ const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
 pub(super) fn txn(txn: Txn) -> Result<Ask, Problem> {
     let (request, warnings) = parse(&read(&txn)?)?;
+    if let Request::Transact(asked) = request.clone() {
+        let ask = Ask::trying(request, move |done| results::Results::of(&asked, &done));
+        return Ok(Ask { warnings, ..ask.once(txn.once) });
+    }
     let ask = Ask::trying(request, |done: TxnDone| {
         let (lines, succeeded) = (done.results.iter().map(cells), done.succeeded);
         let text = Text::Cells(lines.collect::<Result<_, _>>()?);
@@ -77,14 +82,16 @@ fn blame_version(request: &Request, problem: Problem) -> Problem {
 fn parse(text: &str) -> Result<(Request, Vec<String>), Problem> {
     if !text.trim_start().starts_with('{') {
         let parsed = layout::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
-        let (txn, warnings) = parsed?;
+        let (request, warnings) = parsed?;
         let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
         warnings.extend(text.trim().is_empty().then(|| "the transaction is empty".to_owned()));
-        return Ok((Request::Txn(txn), warnings));
+        return Ok((request, warnings));
     }
     let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
         .map_err(|error| Failure::bad_request(format!("the txn is not a JSON object: {error}")))?;
-    members.insert("op".to_owned(), "txn".into());
+    if members.get("op").is_none_or(|op| op != "transact") {
+        members.insert("op".to_owned(), "txn".into());
+    }
     let line = serde_json::to_vec(&members).expect("it was just parsed");
     let request = Call::parse(&line).map_err(|error| error.failure)?.request;
     let warning = warning_of_json(&request);
@@ -136,7 +143,7 @@ fn cells(result: &OpDone) -> Result<Vec<Vec<u8>>, Problem> {
             ("get", vec![], value.transpose()?.flatten())
         }
         OpDone::List(list) => {
-            let items = list.items.iter().map(kv::cells).collect::<Result<Vec<_>, _>>()?;
+            let items = list.items.iter().map(items::cells).collect::<Result<Vec<_>, _>>()?;
             ("list", items.concat(), None)
         }
         OpDone::Incr(count) => ("incr", number(count.value.to_string()), None),

@@ -15,7 +15,9 @@ use common::client::watch::{PROGRESS, has_reached};
 use common::ops::admin;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::Selection;
+use common::ops::range_watch::WatchRange;
 use common::ops::request::Request;
+use common::ops::span::Span;
 use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
@@ -42,7 +44,7 @@ pub(crate) fn watch(
     if !watch.command.is_empty() {
         child::close_inherited();
     }
-    let selection = selection(watch)?;
+    let (selection, span) = (selection(watch)?, watch.bounds.span("")?);
     let mut client = Client::lasting(globals)?;
     let mut cursor = match &watch.cursor {
         Some(path) => Some(Cursor::open(path, &mut client)?),
@@ -53,7 +55,7 @@ pub(crate) fn watch(
         Some(handled) => Some(handled + 1),
         None => watch.from,
     };
-    let wish = Wish::new(selection, watch);
+    let wish = Wish::new(selection, span, watch);
     if let Some(handled) = cursor.as_ref().and_then(Cursor::position) {
         let deadline = client.deadline();
         check_reached(&mut client, &wish, handled, deadline)?;
@@ -126,6 +128,8 @@ fn selection(watch: &Watch) -> Result<Selection, Problem> {
 /// The watch to request, from any node.
 struct Wish {
     selection: Selection,
+    /// A range within the selection.
+    span: Option<Span>,
     previous: bool,
     only: Option<Vec<EventKind>>,
     requires_quorum: bool,
@@ -134,14 +138,15 @@ struct Wish {
 }
 
 impl Wish {
-    fn new(selection: Selection, watch: &Watch) -> Self {
+    fn new(selection: Selection, span: Option<Span>, watch: &Watch) -> Self {
         let only: Vec<_> = watch.only.iter().copied().map(EventKind::from).collect();
         let anew = watch.cursor.as_ref().map_or_else(
             || "start again with --initial".to_owned(),
             |path| format!("remove {} and start again with --initial", path.display()),
         );
         Self {
-            selection,
+            selection: span.as_ref().map_or(selection, Span::cover),
+            span,
             previous: watch.previous,
             only: (!only.is_empty()).then_some(only),
             requires_quorum: watch.require_quorum,
@@ -151,6 +156,11 @@ impl Wish {
 
     /// Asks for all kinds of changes: to detect missed deletions we must know which keys existed.
     fn request(&self, from: Option<u64>) -> Request {
+        if let Some(span) = self.span.clone() {
+            let mut watch = WatchRange::new(span);
+            (watch.from, watch.previous, watch.progress) = (from, self.previous, Some(PROGRESS));
+            return Request::WatchRange(watch);
+        }
         let (selection, progress) = (self.selection.clone(), Some(PROGRESS));
         Request::Watch(admin::Watch { selection, from, previous: self.previous, progress })
     }
@@ -176,7 +186,7 @@ fn take_initial(
     hand: &mut Hand<'_>,
     output: &mut Output,
 ) -> Result<Begun, Problem> {
-    let mut initial = Initial::new(&wish.selection);
+    let mut initial = Initial::new(&wish.selection, wish.span.clone());
     while let Some(mut events) = initial.page(client)? {
         if !wish.has(EventKind::Put) {
             events.clear();

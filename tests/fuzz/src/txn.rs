@@ -20,11 +20,13 @@ use common::ops::txn::Txn;
 pub fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     match layout::parse(text) {
-        Ok((txn, _)) => {
-            let said = said(&txn);
-            let again = layout::parse(&said).map(|(txn, _)| txn);
-            assert_eq!(again.as_ref().map_err(ToString::to_string), Ok(&txn), "{said}");
-            let call = Call::new(Request::Txn(txn));
+        Ok((request, _)) => {
+            if let Request::Txn(txn) = &request {
+                let said = said(txn);
+                let again = layout::parse(&said).map(|(request, _)| request);
+                assert_eq!(again.as_ref().map_err(ToString::to_string), Ok(&request), "{said}");
+            }
+            let call = Call::new(request);
             let line = call.to_line();
             assert_eq!(Call::parse(line.strip_suffix(b"\n").expect("it ends")), Ok(call));
         }

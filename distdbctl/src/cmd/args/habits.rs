@@ -158,7 +158,7 @@ fn check_value(line: &mut Line, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();
     let follows_key = matches!(line.operands.as_slice(), [key] if Some(key) != words.last());
-    if takes_value && is_run && follows_key {
+    if takes_value && is_run && follows_key && !line.has(&["--keep-value"]) {
         line.suggest(
             "the value would come from stdin; if the flag is the value, write -- before it",
         );

@@ -10,8 +10,11 @@
 //!            | "delete" ( KEY [ "--previous" ] | "--prefix" PREFIX | "--all" ) | "incr" KEY [ DELTA ]
 //! ```
 //!
-//! A word in quotes is never a keyword. An operation may go on in the next line, unless that begins
+//! [`general`] adds ranges and nesting. A word in quotes is never a keyword. An operation may go on in the next line, unless that begins
 //! with a keyword. etcdctl's names for operands and flags are accepted, too.
+
+#[path = "general.rs"] // The fuzzer includes this file by its path.
+mod general;
 
 use std::str::FromStr;
 
@@ -21,6 +24,8 @@ use common::ops::compare::{Compare, Relation, Target};
 use common::ops::keys::{Delete, Incr, Put, Range, Selection};
 use common::ops::number::Number;
 use common::ops::request::Request;
+use common::ops::span::Span;
+use common::ops::transaction::{Assign, Comparison, Step, Transaction};
 use common::ops::txn::Txn;
 use common::value::Value;
 
@@ -45,6 +50,11 @@ const RELATIONS: [(&str, Relation); 7] = [
 pub(super) struct Parser<'a> {
     pub(super) words: Words<'a>,
     txn: Txn,
+    /// Takes the place of `txn` once the text has something that cluster version 1 lacks. Within a
+    /// nested transaction, it is that one.
+    general: Option<Transaction>,
+    /// The number of transactions around the current one.
+    depth: usize,
     separators: Separators,
     /// Whether the verb of the current operation has upper-case letters.
     is_shouted: bool,
@@ -58,6 +68,12 @@ pub(super) struct Separators {
     pub(super) has_semicolon: bool,
 }
 
+/// An operation that every cluster version has, or another.
+enum Op {
+    Simple(Request),
+    General(Step),
+}
+
 /// Where an operation belongs.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Branch {
@@ -67,18 +83,21 @@ pub(super) enum Branch {
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        let (txn, separators, is_shouted) = Default::default();
-        Self { words: Words::new(text), txn, separators, is_shouted }
+        let (txn, general, depth, separators, is_shouted) = Default::default();
+        Self { words: Words::new(text), txn, general, depth, separators, is_shouted }
     }
 
     /// The transaction, and the warnings.
-    pub(super) fn finish(self) -> (Txn, Vec<Remark>) {
-        (self.txn, self.words.into_warnings())
+    pub(super) fn finish(self) -> (Request, Vec<Remark>) {
+        (self.general.map_or(Request::Txn(self.txn), Request::Transact), self.words.into_warnings())
     }
 
     /// Whether it has neither conditions nor an else branch.
     pub(super) fn is_plain(&self) -> bool {
-        self.txn.compares.is_empty() && self.txn.otherwise.is_empty()
+        let is_plain = |it: &Transaction| it.compares.is_empty() && it.otherwise.is_empty();
+        self.txn.compares.is_empty()
+            && self.txn.otherwise.is_empty()
+            && self.general.as_ref().is_none_or(is_plain)
     }
 
     pub(super) fn separators(&self) -> Separators {
@@ -87,6 +106,15 @@ impl<'a> Parser<'a> {
 
     /// Reads the whole text.
     pub(super) fn txn(&mut self) -> Result<(), Remark> {
+        self.branches()?;
+        if self.words.take("end") {
+            self.words.take(";");
+        }
+        if self.words.is_at_end() { Ok(()) } else { Err(self.words.expected("the end")) }
+    }
+
+    /// Reads the conditions and both branches.
+    fn branches(&mut self) -> Result<(), Remark> {
         if self.words.take("if") {
             self.add_condition()?;
             while self.words.take("&&") {
@@ -99,46 +127,53 @@ impl<'a> Parser<'a> {
         if self.words.take("else") {
             self.ops(Branch::Else)?;
         }
-        if self.words.take("end") {
-            self.words.take(";");
-        }
-        if self.words.is_at_end() { Ok(()) } else { Err(self.words.expected("the end")) }
+        Ok(())
     }
 
     pub(super) fn add_condition(&mut self) -> Result<(), Remark> {
         self.words.skip_gap();
         let start = self.words.next();
-        let compare = self.condition()?;
-        self.txn.compares.push(compare);
+        match (self.condition()?, &self.general) {
+            (Comparison { span: Span::Key(key), relation, target, .. }, None) => {
+                self.txn.compares.push(Compare { key, relation, target });
+            }
+            (comparison, _) => self.general().compares.push(comparison),
+        }
         self.check(start)
     }
 
     pub(super) fn add_op(&mut self, branch: Branch) -> Result<(), Remark> {
         let start = self.words.next();
-        let op = self.op()?;
-        match branch {
-            Branch::Then => self.txn.then.push(op),
-            Branch::Else => self.txn.otherwise.push(op),
+        let op = match self.general_op()? {
+            Some(step) => Op::General(step),
+            None => self.op()?,
+        };
+        match (op, &self.general, branch) {
+            (Op::Simple(op), None, Branch::Then) => self.txn.then.push(op),
+            (Op::Simple(op), None, Branch::Else) => self.txn.otherwise.push(op),
+            (op, _, Branch::Then) => self.general().then.push(op.into_step()),
+            (op, _, Branch::Else) => self.general().otherwise.push(op.into_step()),
         }
         self.check(start)
     }
 
     /// Blames the part at `start`, which was just added, if the transaction has become invalid.
     fn check(&self, start: usize) -> Result<(), Remark> {
-        self.txn.check().map_err(|failure| self.words.remark(start, failure.message))
+        let checked = self.general.as_ref().map_or_else(|| self.txn.check(), Transaction::check);
+        checked.map_err(|failure| self.words.remark(start, failure.message))
     }
 
-    fn condition(&mut self) -> Result<Compare, Remark> {
+    fn condition(&mut self) -> Result<Comparison, Remark> {
         let (start, (name, after)) = (self.words.next(), self.words.look_ahead());
         for (keyword, relation) in [("exists", Relation::NotEqual), ("absent", Relation::Equal)] {
             if !matches!(after, Some('=' | '!' | '<' | '>')) && self.words.take(keyword) {
-                let (key, _) = self.operand()?;
-                return Ok(Compare { key, relation, target: Target::Create(0) });
+                let (span, _) = self.operand()?;
+                return Ok(Comparison::new(span, relation, Target::Create(0)));
             }
         }
         let is_called = after == Some('(') && self.words.take(name);
         let function = if is_called { name.to_ascii_lowercase() } else { "value".to_owned() };
-        let (key, typed) = self.operand()?;
+        let (span, typed) = self.operand()?;
         let (sign, relation) = self.relation()?;
         let target = match &*function {
             "value" | "val" => {
@@ -160,17 +195,21 @@ impl<'a> Parser<'a> {
                 return Err(self.words.expected_at(start, known));
             }
         };
-        Ok(Compare { key, relation, target })
+        Ok(Comparison::new(span, relation, target))
     }
 
-    /// A key, in parentheses or not, and how it was typed.
-    fn operand(&mut self) -> Result<(Key, &'a str), Remark> {
+    /// A key, in parentheses or not, or a range in parentheses; and how it was typed.
+    fn operand(&mut self) -> Result<(Span, &'a str), Remark> {
         let has_parentheses = self.words.take("(");
+        if has_parentheses && let Some(span) = self.range_operand()? {
+            self.require(")")?;
+            return Ok((span, "RANGE"));
+        }
         let word = self.words.word("a key")?;
         if has_parentheses {
             self.require(")")?;
         }
-        Ok((self.key_of(&word)?, word.typed))
+        Ok((self.key_of(&word)?.into(), word.typed))
     }
 
     fn relation(&mut self) -> Result<(&'static str, Relation), Remark> {
@@ -237,9 +276,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn op(&mut self) -> Result<Request, Remark> {
-        let (verb, _) = self.words.look_ahead();
-        self.is_shouted = verb.contains(char::is_uppercase);
+    fn op(&mut self) -> Result<Op, Remark> {
         if self.words.take("put") {
             return self.put();
         }
@@ -253,9 +290,15 @@ impl<'a> Parser<'a> {
             if has_flag || self.words.take("--prefix") {
                 return self.prefix_of(&word).map(list);
             }
-            return Ok(Request::get(self.key_of(&word)?, None));
+            return match self.etcd_range(&word)? {
+                Some(span) => Ok(Op::scan(span)),
+                None => Ok(Op::Simple(Request::get(self.key_of(&word)?, None))),
+            };
         }
         if self.words.take("list") || self.words.take("ls") {
+            if let Some(span) = self.bounds()? {
+                return Ok(Op::scan(span));
+            }
             if !self.has_argument() {
                 return Ok(list(String::new()));
             }
@@ -265,39 +308,58 @@ impl<'a> Parser<'a> {
         if self.words.take("incr") {
             let key = self.key()?;
             let delta = if self.has_argument() { self.number("a number")? } else { 1 };
-            return Ok(Request::Incr(Incr { delta, ..Incr::new(key) }));
+            return Ok(Op::Simple(Request::Incr(Incr { delta, ..Incr::new(key) })));
         }
-        Err(self.words.expected("put, get, delete, list or incr"))
+        Err(self.words.expected("put, get, delete, list, incr, touch or if"))
     }
 
-    fn put(&mut self) -> Result<Request, Remark> {
-        let (key, value) = (self.key()?, self.value()?);
-        let (mut lease, mut previous) = (None, self.previous());
-        if self.words.take("--lease") {
+    fn put(&mut self) -> Result<Op, Remark> {
+        let mut put = Assign::new(self.key()?);
+        let is_etcd = self.words.dialect() == Dialect::EtcdOperation;
+        put.keep_value = is_etcd && self.words.take("--ignore-value");
+        put.value = (!put.keep_value).then(|| self.value()).transpose()?;
+        Ok(match self.put_flags(put)? {
+            Assign { key, value: Some(value), lease, previous, keep_lease: false, .. } => {
+                Op::Simple(Request::Put(Put { lease, previous, ..Put::new(key, value) }))
+            }
+            keeping => Op::General(Step::Put(keeping)),
+        })
+    }
+
+    fn put_flags(&mut self, mut put: Assign) -> Result<Assign, Remark> {
+        put.previous = self.previous();
+        put.keep_lease = self.words.take("--keep-lease") || self.words.take("--ignore-lease");
+        if !put.keep_lease && self.words.take("--lease") {
             self.words.take("=");
             let word = self.argument(LEASE)?;
-            lease = self.lease(&word)?;
-            previous = previous || self.previous();
+            put.lease = self.lease(&word)?;
         }
-        Ok(Request::Put(Put { lease, previous, ..Put::new(key, value) }))
+        put.previous = put.previous || self.previous();
+        Ok(put)
     }
 
-    fn delete(&mut self) -> Result<Request, Remark> {
+    fn delete(&mut self) -> Result<Op, Remark> {
         if self.words.take("--all") {
-            return Ok(Request::delete(Selection::Prefix(String::new())));
+            return Ok(self.delete_prefix(String::new()));
+        }
+        if let Some(span) = self.bounds()? {
+            return Ok(self.delete_range(span));
         }
         let has_flag = self.words.take("--prefix");
         let word = self.argument(if has_flag { "a prefix" } else { "a key" })?;
         if !has_flag && !self.words.take("--prefix") {
+            if let Some(span) = self.etcd_range(&word)? {
+                return Ok(self.delete_range(span));
+            }
             let delete = Delete::new(Selection::Key(self.key_of(&word)?));
-            return Ok(Request::Delete(Delete { previous: self.previous(), ..delete }));
+            return Ok(Op::Simple(Request::Delete(Delete { previous: self.previous(), ..delete })));
         }
         // As the command has it: a variable that is empty must not mean all.
         if word.bytes.is_empty() {
             let what = "the prefix is empty; to delete all keys, write delete --all";
             return Err(self.words.remark(word.start, what));
         }
-        self.prefix_of(&word).map(Selection::Prefix).map(Request::delete)
+        self.prefix_of(&word).map(|prefix| self.delete_prefix(prefix))
     }
 
     fn previous(&mut self) -> bool {
@@ -306,7 +368,13 @@ impl<'a> Parser<'a> {
 
     /// Whether the optional argument of an operation follows.
     fn has_argument(&self) -> bool {
-        let (next, _) = self.words.look_ahead();
+        let (next, after) = self.words.look_ahead();
+        if next == "if"
+            && after.is_some_and(|it| it != ';')
+            && self.words.begins_line(self.words.next())
+        {
+            return false;
+        }
         // In `list END`, END is a prefix.
         let is_shouted = self.is_shouted && self.words.is_at(&["else", "end"]);
         let is_over = self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_shouted;
@@ -379,8 +447,8 @@ impl<'a> Parser<'a> {
 
 const LEASE: &str = "a lease: up to 16 hexadecimal digits";
 
-fn list(prefix: String) -> Request {
-    Request::List(Range { prefix, ..Range::new() })
+fn list(prefix: String) -> Op {
+    Op::Simple(Request::List(Range { prefix, ..Range::new() }))
 }
 
 /// Whether comparing bytes with this value is probably meant to compare numbers, and would differ.

@@ -3,7 +3,7 @@
 //! That has three sections with an item on each line, and an empty line after each: the conditions,
 //! the operations if they hold, and the operations if not.
 
-use common::ops::txn::Txn;
+use common::ops::request::Request;
 
 use super::grammar::{Branch, Parser, Separators};
 use super::words::{Dialect, LINE_ENDS, Remark};
@@ -12,7 +12,7 @@ use super::words::{Dialect, LINE_ENDS, Remark};
 const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests ("];
 
 /// Reads a transaction in either form. Also returns warnings.
-pub(super) fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
+pub(super) fn parse(text: &str) -> Result<(Request, Vec<Remark>), Remark> {
     let mut parser = Parser::new(text);
     let (first, after) = parser.words.look_ahead();
     let is_condition = after == Some('(') && !parser.words.is_at(&["if"]);
@@ -35,7 +35,7 @@ pub(super) fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
 }
 
 /// Reads etcdctl's form from the line that has the offset `first`.
-fn etcd(text: &str, first: usize) -> Result<(Txn, Vec<Remark>), Remark> {
+fn etcd(text: &str, first: usize) -> Result<(Request, Vec<Remark>), Remark> {
     let (mut parser, mut section) = (Parser::new(text), 0);
     for (start, line) in lines(text).filter(|(start, line)| start + line.len() >= first) {
         let dialect = if section == 0 { Dialect::EtcdCondition } else { Dialect::EtcdOperation };
@@ -59,7 +59,7 @@ fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
         }
         1 | 2 => {
             parser.add_op(if section == 1 { Branch::Then } else { Branch::Else })?;
-            "a new line (of etcdctl's options, only --prefix, --lease and --prev-kv work)"
+            "a new line (etcdctl's options for sorting, limits and revisions don't work)"
         }
         _ => "nothing after the third empty line of etcdctl's form",
     };

@@ -5,7 +5,7 @@ use common::ops::keys::{Incr, Range, Selection};
 use common::ops::txn::Txn;
 use common::value::Value;
 
-use super::layout::parse;
+use super::words::Remark;
 use super::*;
 
 #[test]
@@ -199,8 +199,11 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
         ("if a & b then", (1, 6), "&"),
         ("value(\"a\") = \"1\"\nput a 2", (2, 1), "an empty line"),
         ("value(a) = 1 then put a 2", (1, 14), "'if'"),
-        ("value(a) = 1\n\nget a z", (3, 7), "a new line"),
-        ("value(a) = 1\n\nput a --ignore-value", (3, 7), "a value"),
+        ("value(a) = 1\n\nget a --limit=1", (3, 7), "a new line"),
+        ("value(a) = 1\n\nput a --ignore-lease", (3, 7), "a value"),
+        ("delete --start ''", (1, 16), "empty"),
+        ("get a; if a = 1 then get b", (1, 27), "'end'"),
+        (&"if a = 1 then\n".repeat(8), (8, 1), "7 levels"),
         ("value(a) = 1\n\nget a\n\nget b\n\nget c", (7, 1), "third"),
         ("\nput a 1\n\ndel b\n\n", (3, 1), "else branch"),
         ("\nput a \"k=1; j=2\"\n\n  del b\n\n", (3, 1), "else branch"),
@@ -230,6 +233,40 @@ fn released_texts_of_several_lines_keep_their_meaning() {
     assert_eq!(quiet("put method\n  GET").then, [put("method", "GET")]);
     assert_eq!(quiet("\n  put a 1;\n\n  put b 2\n").then.len(), 2);
     assert_eq!(quiet("\n  put a 1\n  put b 2\n\n").then.len(), 2);
+}
+
+#[test]
+fn ranges_nesting_and_kept_values_make_a_general_transaction() {
+    let json = r#"{"op":"transact","if":[{"key":"a","target":"value","is":"=","to":"1"}],"then":[
+        {"op":"scan","key":"a"},{"op":"delete_range","start":"a","end":"c","previous":true},
+        {"op":"scan","start":"b"},{"op":"put","key":"k","keep_value":true,"lease":"1a"}],
+        "else":[{"op":"put","key":"k","value":"v","keep_lease":true}]}"#;
+    let nested = r#"{"op":"transact","then":[{"op":"scan","prefix":""},{"op":"transact",
+        "if":[{"prefix":"p/","target":"mod","is":"<","to":9}],"else":[{"op":"incr","key":"n"}]},
+        {"op":"scan","key":"z"}]}"#;
+    for (text, json) in [
+        (
+            "if a = 1 then get a; delete --start a --end=c --previous; list --start b
+             touch k --lease 1a else put k v --keep-lease end",
+            json,
+        ),
+        (
+            "value(\"a\") = \"1\"\n\nget a\ndel a c --prev-kv\nget b --from-key\n\
+             put k --ignore-value --lease=1a\n\nput k v --ignore-lease\n",
+            json,
+        ),
+        ("list\nif rev(--prefix p/) < 9 then else incr n end\nget z", nested),
+    ] {
+        assert_eq!(super::parse(text), super::parse(json), "{text}");
+        assert!(super::parse(text).is_ok(), "{text}");
+    }
+    assert_eq!(quiet("put k --keep-value; delete --end").then[0], put("k", "--keep-value"));
+}
+
+/// A text that needs nothing of cluster version 2 is a simple transaction.
+fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
+    let (Request::Txn(txn), warnings) = layout::parse(text)? else { panic!("{text} is general") };
+    Ok((txn, warnings))
 }
 
 /// The transaction of a text that deserves no warning.

@@ -6,15 +6,19 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, ValueEnum};
 use common::ops::watching::EventKind;
 
+use crate::cmd::ranges::Bounds;
 use crate::term::flags::words;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Watch {
     /// The key; default: all keys
+    #[arg(conflicts_with_all = ["start", "end"])]
     pub(crate) key: Option<OsString>,
     /// Watch all keys that begin with KEY
     #[arg(long, requires = "key")]
     pub(crate) prefix: bool,
+    #[command(flatten)]
+    pub(crate) bounds: Bounds,
     /// Begin at this revision
     #[arg(long, value_name = "N", conflicts_with = "initial")]
     pub(crate) from: Option<u64>,

@@ -5,6 +5,8 @@ use common::modes::Mode;
 use common::ops::keys::{Moment, Range, Selection};
 use common::ops::reply::{Item, ReplyLine};
 use common::ops::request::Request;
+use common::ops::scan::Scan;
+use common::ops::span::Span;
 use common::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
@@ -29,10 +31,11 @@ struct Found {
 }
 
 impl Initial {
-    pub(super) fn new(selection: &Selection) -> Self {
-        let next = match selection.clone() {
-            Selection::Key(key) => Request::get(key, None),
-            Selection::Prefix(prefix) => Request::List(Range { prefix, ..Range::new() }),
+    pub(super) fn new(selection: &Selection, span: Option<Span>) -> Self {
+        let next = match (span, selection.clone()) {
+            (Some(span), _) => Request::Scan(Scan::new(span)),
+            (None, Selection::Key(key)) => Request::get(key, None),
+            (None, Selection::Prefix(prefix)) => Request::List(Range { prefix, ..Range::new() }),
         };
         Self { next: Some(next), revision: None }
     }

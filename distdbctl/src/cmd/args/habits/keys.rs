@@ -112,7 +112,7 @@ pub(super) fn is_folder(start: &OsStr, end: &OsStr) -> bool {
     name.is_some() && name == end.as_bytes().strip_suffix(b"0")
 }
 
-fn range(line: &mut Line, start: &OsStr, end: Option<&OsStr>) {
+pub(super) fn range(line: &mut Line, start: &OsStr, end: Option<&OsStr>) {
     line.accept();
     line.operands.clear();
     for (name, key) in [("--start", Some(start)), ("--end", end)] {
@@ -129,48 +129,33 @@ fn list_flags(line: &mut Line) -> Translated {
     let mut upper = |name| line.value(&[name]).map(|it| it.to_string_lossy().to_uppercase());
     let (target, order) = (upper("--sort-by"), upper("--order"));
     let field = match target.as_deref() {
-        None | Some("" | "KEY") => "key",
-        Some("CREATE") => "create_revision",
-        Some("MODIFY") => "mod_revision",
-        Some("VALUE") => "value",
-        Some("VERSION") => "version",
+        None | Some("" | "KEY") => None,
+        Some("CREATE") => Some("create"),
+        Some("MODIFY" | "MOD") => Some("mod"),
+        Some("VALUE") => Some("value"),
+        Some("VERSION") => Some("version"),
         Some(_) => return Err(Untranslated::Unknown),
     };
-    match order.as_deref() {
-        _ if line.has(&["--count"]) => {}
-        None | Some("" | "ASCEND") if field == "key" => {}
-        None | Some("" | "ASCEND") => sort(line, &format!("sort_by(.{field})")),
-        Some("DESCEND") => sort(line, &format!("sort_by(.{field}) | reverse")),
+    let is_reversed = match order.as_deref() {
+        None | Some("" | "ASCEND") => false,
+        Some("DESCEND") => true,
         Some(_) => return Err(Untranslated::Unknown),
+    };
+    if !line.has(&["--count"]) {
+        field.into_iter().for_each(|field| line.add("--sort-by", Some(field.as_ref())));
+        if is_reversed {
+            line.add("--reverse", None);
+        }
     }
     Ok(())
 }
 
-/// The limit counts after the sorting.
-fn sort(line: &mut Line, order: &str) {
-    let limit = line.value(&["--limit"]).and_then(|limit| limit.to_str()?.parse::<u64>().ok());
-    let limit = limit.filter(|limit| *limit > 0).map(|limit| format!("[:{limit}]"));
-    let shown = match (line.discard(&["--keys"]), line.discard(&["--values"])) {
-        (true, _) => ".key",
-        (false, true) => ".value",
-        (false, false) => "[.key, .value] | @tsv",
-    };
-    line.set_output("json");
-    line.append(&format!("| jq -rs '{order} | .{}[] | {shown}'", limit.unwrap_or_default()));
-    line.suggest("list prints keys only in ascending order");
-}
-
 pub(super) fn put(line: &mut Line) -> Translated {
     line.rename(&["--prev-kv"], "--previous");
+    line.rename(&["--ignore-lease"], "--keep-lease");
+    line.rename(&["--ignore-value"], "--keep-value");
     conditions(line);
     let Some(key) = line.operands.first().cloned() else { return Ok(()) };
-    if line.switch(&["--ignore-lease"]) | line.switch(&["--ignore-value"]) {
-        let get = line.another("get").with_operand(key).with_output("json");
-        return lacking(
-            "put always replaces both the value and the lease; pass VALUE and --lease ID again",
-            format!("to see them, use: {get}"),
-        );
-    }
     if line.has(&["-acquire", "-release", "-session"]) {
         let lock = line.another("lock").with_operand(key);
         return lacking(
@@ -295,10 +280,10 @@ pub(super) fn delete(line: &mut Line) -> Translated {
         }
         ([prefix], true, false) => delete_prefix(line, prefix),
         ([start, end], false, false) if is_folder(start, end) => {
-            line.suggest("delete takes a key or a prefix, not a range");
+            line.suggest("delete takes one key; to etcdctl, two keys are a range");
             delete_prefix(line, start);
         }
-        ([start], false, true) => delete_from(line, start),
+        ([start], false, true) => range(line, start, None),
         ([first, others @ ..], false, false) if others.len() < KEYS_MAX => {
             delete_each(line, first, others);
         }
@@ -311,13 +296,6 @@ pub(super) fn delete(line: &mut Line) -> Translated {
 fn delete_prefix(line: &mut Line, prefix: &OsStr) {
     line.operands.clear();
     line.add("--prefix", Some(prefix));
-    if line.discard(&["--previous"]) {
-        let delete = format!("&& {line}");
-        line.become_another("list");
-        line.operands.push(prefix.into());
-        line.append(&delete);
-        line.suggest("delete prints the previous value only of a single key");
-    }
 }
 
 /// Two keys may be etcdctl's range. The suggestion deletes only the keys that were named.
@@ -331,24 +309,10 @@ fn delete_each(line: &mut Line, first: &OsStr, others: &[OsString]) {
         && first < end.as_os_str()
         && !line.is_renamed()
     {
-        let mut list = line.another("list");
-        range(&mut list, first, Some(end));
-        line.suggest(format!("to etcdctl, two keys are a range, which {list} shows"));
+        let mut whole = line.another("delete");
+        range(&mut whole, first, Some(end));
+        line.suggest(format!("to etcdctl, two keys are a range, as in {whole}"));
     }
-}
-
-fn delete_from(line: &mut Line, start: &OsStr) {
-    line.operands.clear();
-    let each = format!("| xargs -rd '\\n' -n 1 {line} --");
-    line.become_another("list");
-    range(line, start, None);
-    line.add("--keys", None);
-    line.set_output("raw");
-    line.append(&each);
-    line.suggest(
-        "delete takes one key or a prefix; for several keys, run it once for each. etcdctl \
-         would delete the whole range, which here takes a request for each key",
-    );
 }
 
 fn delete_if_value(line: &mut Line, key: &OsStr, value: &OsStr) -> Translated {

@@ -97,12 +97,6 @@ impl Line {
         self
     }
 
-    #[must_use]
-    pub(super) fn with_output(mut self, format: &str) -> Self {
-        self.set_output(format);
-        self
-    }
-
     /// Drops the operands and the command's own flags.
     pub(super) fn become_another(&mut self, command: &str) {
         let (reasons, is_renamed) = (std::mem::take(&mut self.reasons), self.is_renamed);

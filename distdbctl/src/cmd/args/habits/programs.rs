@@ -78,10 +78,9 @@ fn changes(line: &mut Line) -> Translated {
         line.accept();
         line.operands = vec![start.clone()];
         if !keys::is_folder(start, end) {
-            let (start, end) = (start.to_string_lossy(), end.to_string_lossy());
-            let shared = start.chars().zip(end.chars()).take_while(|(one, other)| one == other);
-            line.operands = vec![shared.map(|(sign, _)| sign).collect::<String>().into()];
-            line.suggest("watch takes one key or a prefix; this prefix includes the whole range");
+            keys::range(line, start, Some(end));
+            line.suggest("watch takes one key; to etcdctl, two keys are a range");
+            return Ok(());
         }
         is_prefix = true;
     }

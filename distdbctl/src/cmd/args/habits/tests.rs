@@ -21,6 +21,11 @@ set k -5 --ttl 60 --swap-with-value old => put k -5 --ttl 60 --if-value old
 set k v --ttl 0 --swap-with-index 0 -qv => -q -v put k v
 set k -- - => put -- k -
 set k -- --prev-kv => put -- k --prev-kv
+get p --prefix --sort-by MODIFY --order DESCEND --limit 1 --keys-only => list p --limit 1 --keys --sort-by mod --reverse
+put k v --ignore-lease => put k v --keep-lease
+put k --ignore-value --lease=1a => put k --lease 1a --keep-value
+del p --prefix --prev-kv => delete --previous --prefix p
+del a --from-key => delete --start a
 mk k v => put k v --if-absent
 update k v => put k v --if-exists
 del cfg/ --prefix => delete --prefix cfg/
@@ -70,27 +75,23 @@ get a b => distdbctl list --start a --end b
 get k --endpoints=https://web2:2379,web3:2379 => distdbctl --host web2 get k
 --endpoints [::1]:2379 --user root:secret put k '~' => distdbctl put k '~'
 get -http-addr=10.0.0.2:8500 k => distdbctl --host 10.0.0.2 get k
-get p --prefix --sort-by MODIFY --order DESCEND --limit 1 --keys-only => distdbctl -o json list p | jq -rs 'sort_by(.mod_revision) | reverse | .[:1][] | .key'
 get k --hex => distdbctl -o raw get k | od -An -tx1
 put k --debug => distdbctl put k
 put k --prev-kv => distdbctl put k --previous
 put k = v => distdbctl put k v
 put k two words => distdbctl put k 'two words'
 put k -f 'a b' => distdbctl put k <'a b'
-put k v --ignore-lease => distdbctl -o json get k
 mk --in-order /jobs/a v => distdbctl queue push jobs-a v
 del '' --prefix => distdbctl delete --all
 del cfg/ cfg0 => distdbctl delete --prefix cfg/
-del p --prefix --prev-kv => distdbctl list p && distdbctl delete --prefix p
 del a b --node n => distdbctl --node n delete a ; distdbctl --node n delete b
-del a --from-key => distdbctl -o raw list --start a --keys | xargs -rd '\n' -n 1 distdbctl delete --
 rm a b => distdbctl delete a ; distdbctl delete b
 rm -f a => distdbctl delete a
 rm -rf dir => distdbctl delete --prefix dir/
 rm k --with-value 'a"b' => distdbctl txn 'if "k" = "a\"b" then delete "k" end'
 remove k => distdbctl delete k
 rmdir d => distdbctl delete d
-watch cfg/a cfg/m => distdbctl watch cfg/ --prefix
+watch cfg/a cfg/m => distdbctl watch --start cfg/a --end cfg/m
 watch k sh -c x => distdbctl watch k -- sh -c x
 exec-watch -r dir -- sh -c x => distdbctl watch dir/ --prefix -- sh -c x
 lock l make -n => distdbctl lock l -- make -n

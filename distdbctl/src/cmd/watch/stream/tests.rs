@@ -63,6 +63,7 @@ fn begin(directory: &TempDir, from: Option<u64>) -> Result<Stream, Problem> {
 fn begin_by(globals: &Globals, from: Option<u64>) -> Result<Stream, Problem> {
     let client = Client::lasting(globals).unwrap();
     let wish = Wish {
+        span: None,
         selection: Selection::Prefix(String::new()),
         previous: false,
         only: None,

@@ -1,0 +1,24 @@
+//! How commands show keys and writes.
+
+use common::ops::reply;
+
+use crate::term::answer::{self, Said, Text};
+use crate::term::problem::Problem;
+
+/// A write prints nothing by default.
+pub(super) fn written(reply: reply::Written) -> Said<reply::Written> {
+    Said::new(Text::Extra(reply.revision.to_string()), reply)
+}
+
+/// A line for each item; with `values`, without its key.
+pub(super) fn listed(items: Vec<reply::Item>, values: bool) -> Result<Said<reply::Item>, Problem> {
+    let shown = |it| if values { answer::of(it).map(|it| vec![it]) } else { cells(it) };
+    let lines = items.iter().map(shown).collect::<Result<_, _>>()?;
+    Ok(Said::each(Text::Cells(lines), items))
+}
+
+/// A key, and its value if that was asked for.
+pub(super) fn cells(item: &reply::Item) -> Result<Vec<Vec<u8>>, Problem> {
+    let value = answer::value(&item.value, &item.value_b64)?;
+    Ok([item.key.as_str().into()].into_iter().chain(value).collect())
+}

@@ -1,0 +1,160 @@
+//! What `put`, `delete` and `list` do with ranges and general transactions, in raft mode.
+
+use std::ffi::OsString;
+
+use clap::Args as ClapArgs;
+use common::ops::compare::{Relation, Target};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys;
+use common::ops::reply::{Item, Written};
+use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan, Sort};
+use common::ops::span::Span;
+use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
+use serde::Serialize;
+
+use crate::client::{Client, decode};
+use crate::cmd::ask::Ask;
+use crate::cmd::items::{self, cells};
+use crate::term::answer::{self, Answer, Said, Text};
+use crate::term::arguments;
+use crate::term::exit::Exit;
+use crate::term::flags::words;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+// The bounds of a range.
+#[derive(Debug, Clone, Default, ClapArgs)]
+pub(crate) struct Bounds {
+    /// Only this key and those after it (raft mode)
+    #[arg(long, value_name = "KEY")]
+    start: Option<OsString>,
+    /// Only the keys before this one (raft mode)
+    #[arg(long, value_name = "KEY")]
+    end: Option<OsString>,
+}
+
+impl Bounds {
+    /// The keys with `prefix` within the bounds; `None` if there are no bounds.
+    pub(crate) fn span(&self, prefix: &str) -> Result<Option<Span>, Problem> {
+        let read = |it: &Option<OsString>| it.as_deref().map(arguments::prefix).transpose();
+        let (start, end) = (read(&self.start)?, read(&self.end)?);
+        // It is usually an empty variable.
+        if [&start, &end].into_iter().flatten().any(String::is_empty) {
+            return Err(Problem::usage("--start and --end must not be empty")
+                .with_hint("leave out the flag for a range without that bound"));
+        }
+        let is_range = start.is_some() || end.is_some();
+        Ok(is_range.then(|| Span::bounded(prefix, start.as_deref(), end.as_deref())))
+    }
+}
+
+words! {
+    /// What keys are sorted by.
+    SortBy: Sort {
+        /// The key's bytes
+        Key,
+        /// The number of writes
+        Version,
+        /// The revision that created it
+        Create,
+        /// The revision of its last write
+        Mod,
+        /// The value's bytes
+        Value,
+    }
+}
+
+/// A list in another order than that of the keys.
+pub(super) fn sorted(range: &keys::Range, sort: Sort, descending: bool, values: bool) -> Ask {
+    let keys::Range { prefix, start, end, limit, keys_only, read, at, .. } = range;
+    let mut scan = Scan::new(Span::bounded(prefix, start.as_deref(), end.as_deref()));
+    (scan.sort, scan.descending, scan.limit) = (sort, descending, limit.unwrap_or(0));
+    (scan.keys_only, scan.read) = (*keys_only, *read);
+    scan.revision = if let Some(keys::Moment::Revision(it)) = at { Some(*it) } else { None };
+    Ask::trying(Request::Scan(scan), move |page: Page| items::listed(page.items, values))
+}
+
+/// A put that keeps the value or the lease of its key.
+pub(super) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) -> Ask {
+    let keys::Put { key, value, conditions, lease, previous, .. } = put;
+    let mut assign = Assign::new(key.clone());
+    (assign.value, assign.keep_value) = ((!keep_value).then_some(value), keep_value);
+    (assign.lease, assign.keep_lease, assign.previous) = (lease, keep_lease, previous);
+    let conditions = [
+        conditions.if_exists.then_some((Relation::Greater, Target::Version(0))),
+        conditions.if_revision.map(|revision| (Relation::Equal, Target::Mod(revision))),
+        conditions.if_value.map(|value| (Relation::Equal, Target::Value(value))),
+    ];
+    let of_key = |(relation, target)| Comparison::new(key.clone().into(), relation, target);
+    let mut transaction = Transaction::of([Step::Put(assign)]);
+    transaction.compares = conditions.into_iter().flatten().map(of_key).collect();
+    Ask::trying(Request::Transact(transaction), kept)
+}
+
+fn kept(done: Transacted) -> Result<Said<Written>, Problem> {
+    let Some(StepDone::Put { previous }) = done.results.into_iter().next() else {
+        return Err(Failure::new(ErrorCode::ConditionFailed, "the condition is false").into());
+    };
+    let written = Written { duplicate: done.duplicate, ..Written::at(done.revision) };
+    let Some(page) = previous else { return Ok(items::written(written)) };
+    let item = page.items.into_iter().next();
+    let (previous, previous_b64) = item.map_or((None, None), |it| (it.value, it.value_b64));
+    let text = Text::Previous(done.revision.to_string(), answer::value(&previous, &previous_b64)?);
+    Ok(Said::new(text, Written { previous, previous_b64, ..written }))
+}
+
+pub(super) fn delete(span: Span, previous: bool) -> Ask {
+    let mut delete = DeleteRange::new(span);
+    delete.previous = previous;
+    Ask::new(Request::DeleteRange(delete), Deleted)
+}
+
+/// Outside a batch, all previous keys are fetched, page by page.
+pub(super) fn delete_and_list(
+    client: &mut Client,
+    ask: &Ask,
+    span: &Span,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let mut done: RangeDeleted = decode::result(&ask.ask(client)?)?;
+    let rest = done.previous.as_ref().and_then(|page| Scan::new(span.clone()).rest(page));
+    if let Some((all, rest)) = done.previous.as_mut().zip(rest) {
+        let fetched = client.pages(Request::Scan(rest), |_, page| {
+            all.append(page);
+            Ok(())
+        });
+        // The keys are gone, so this is no failure of the command.
+        fetched.err().iter().for_each(|problem| output.note(&problem.to_string()));
+    }
+    output.answer(&Deleted(done))
+}
+
+/// The number of keys, or the keys as they were.
+#[derive(Serialize)]
+struct Deleted(RangeDeleted);
+
+impl Answer for Deleted {
+    fn text(&self) -> Result<Text, Problem> {
+        let Some(page) = &self.0.previous else { return Ok(Text::plain(self.0.deleted)) };
+        rows(&page.items).map(Text::Cells)
+    }
+
+    fn note(&self, _is_verbose: bool) -> Option<String> {
+        self.0.previous.as_ref().and_then(note_of_cut)
+    }
+
+    fn exit(&self) -> Exit {
+        if self.0.deleted > 0 { Exit::DONE } else { Exit::NO }
+    }
+}
+
+/// The key and the value of each item.
+pub(super) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, Problem> {
+    items.iter().map(cells).collect()
+}
+
+pub(super) fn note_of_cut(page: &Page) -> Option<String> {
+    let revision = page.revision.filter(|_| page.cut)?;
+    Some(format!("the answer lacks some keys; read them with distdbctl list --rev {revision}"))
+}

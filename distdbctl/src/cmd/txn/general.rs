@@ -1,0 +1,122 @@
+//! The part of the text form that needs a general transaction:
+//!
+//! ```text
+//! bounds     = "--start" KEY [ "--end" KEY ] | "--end" KEY
+//! operand    = ... | NAME "(" ( bounds | "--prefix" PREFIX ) ")"
+//! op         = ... | "list" bounds | "delete" ( bounds | "--prefix" PREFIX | "--all" ) [ "--previous" ]
+//!            | "put" KEY VALUE "--keep-lease" | "touch" KEY [ "--lease" ID | "--keep-lease" ]
+//!            | "if" condition { "&&" condition } "then" ops [ "else" ops ] "end"
+//! ```
+//!
+//! `put KEY --keep-value` stores that word, as it always has; so keeping a value has its own verb.
+
+use common::ops::keys::Selection;
+use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, Scan};
+use common::ops::span::Span;
+use common::ops::transaction::{Assign, DEPTH_MAX, Step, Transaction};
+
+use super::{Dialect, Op, Parser, Remark, Word};
+
+impl Op {
+    pub(super) fn scan(span: Span) -> Self {
+        Self::General(Step::Scan(Scan::new(span)))
+    }
+
+    pub(super) fn into_step(self) -> Step {
+        match self {
+            Self::Simple(op) => op.try_into().expect("the grammar has only operations of a txn"),
+            Self::General(step) => step,
+        }
+    }
+}
+
+impl Parser<'_> {
+    /// The current transaction, which is a general one from now on.
+    pub(super) fn general(&mut self) -> &mut Transaction {
+        let lift = || std::mem::take(&mut self.txn).try_into().expect("it was checked");
+        self.general.get_or_insert_with(lift)
+    }
+
+    /// Begins an operation, and reads it if it is `touch` or a nested transaction.
+    pub(super) fn general_op(&mut self) -> Result<Option<Step>, Remark> {
+        let (verb, _) = self.words.look_ahead();
+        self.is_shouted = verb.contains(char::is_uppercase);
+        if self.words.take("touch") {
+            let mut put = Assign::new(self.key()?);
+            put.keep_value = true;
+            return self.put_flags(put).map(|put| Some(Step::Put(put)));
+        }
+        if !self.words.is_at(&["if"]) {
+            return Ok(None);
+        }
+        self.depth += 1;
+        if self.depth == DEPTH_MAX {
+            let what = format!("a transaction is limited to {DEPTH_MAX} levels");
+            return Err(self.words.remark(self.words.next(), what));
+        }
+        let outer = std::mem::take(self.general());
+        self.branches()?;
+        self.require("end")?;
+        self.depth -= 1;
+        Ok(Some(Step::Transact(std::mem::replace(self.general(), outer))))
+    }
+
+    pub(super) fn range_operand(&mut self) -> Result<Option<Span>, Remark> {
+        match self.flag("--prefix")? {
+            Some(prefix) => Ok(Some(Span::prefix(&prefix))),
+            None => self.bounds(),
+        }
+    }
+
+    pub(super) fn bounds(&mut self) -> Result<Option<Span>, Remark> {
+        let (start, end) = (self.flag("--start")?, self.flag("--end")?);
+        let is_range = start.is_some() || end.is_some();
+        Ok(is_range.then(|| Span::Range { start: start.unwrap_or_default(), end }))
+    }
+
+    /// The value of a flag. Without a value, the word is a key.
+    fn flag(&mut self, name: &str) -> Result<Option<String>, Remark> {
+        let (_, after) = self.words.look_ahead();
+        if matches!(after, None | Some(';' | ')')) || !self.words.take(name) {
+            return Ok(None);
+        }
+        self.words.take("=");
+        let word = self.argument("a key")?;
+        self.bound_of(&word).map(Some)
+    }
+
+    /// In etcdctl's form, a second key or `--from-key` makes a key the start of a range.
+    pub(super) fn etcd_range(&mut self, first: &Word<'_>) -> Result<Option<Span>, Remark> {
+        if self.words.dialect() != Dialect::EtcdOperation || self.words.is_at_end() {
+            return Ok(None);
+        }
+        let end = if self.words.take("--from-key") {
+            None
+        } else if self.words.look_ahead().0.starts_with('-') {
+            return Ok(None);
+        } else {
+            let word = self.argument("a key")?;
+            Some(self.bound_of(&word)?)
+        };
+        Ok(Some(Span::Range { start: self.bound_of(first)?, end }))
+    }
+
+    /// An empty variable must not mean all keys.
+    fn bound_of(&self, word: &Word<'_>) -> Result<String, Remark> {
+        self.key_of(word).map(|key| key.to_string())
+    }
+
+    pub(super) fn delete_prefix(&mut self, prefix: String) -> Op {
+        if self.words.is_at(&["--previous", "--prev-kv"]) {
+            return self.delete_range(Span::prefix(&prefix));
+        }
+        Op::Simple(Request::delete(Selection::Prefix(prefix)))
+    }
+
+    pub(super) fn delete_range(&mut self, span: Span) -> Op {
+        let mut delete = DeleteRange::new(span);
+        delete.previous = self.previous();
+        Op::General(Step::DeleteRange(delete))
+    }
+}
