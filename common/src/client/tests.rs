@@ -51,7 +51,7 @@ fn a_causal_write_is_not_repeated_at_another_node() {
         let line = json!({ "ok": true, "header": { "node": "n" }, "result": status }).to_string();
         match attempts.on_line::<Count>(at(51), line.as_bytes(), &mut ids) {
             Step::Failed(error) => {
-                assert_eq!((is_repeated, error.kind()), (false, closed().kind()))
+                assert_eq!((is_repeated, error.kind()), (false, closed().kind()));
             }
             step @ (Step::Done(_) | Step::Continue | Step::Retry(_)) => {
                 assert_eq!((is_repeated, step), (true, Step::Continue));

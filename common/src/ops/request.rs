@@ -79,7 +79,8 @@ macro_rules! operations {
         /// A type for each operation, which pairs its arguments with its answer: see [`Operation`].
         pub mod op {
             $(
-                #[doc = concat!("The operation `", $name, "`.")]
+                /// The operation
+                #[doc = concat!("`", $name, "`.")]
                 #[derive(Debug)]
                 pub enum $variant {}
             )*

@@ -261,14 +261,7 @@ mod tests {
         let (term, command) = (Term(term), vec![0; TURN_BYTES].into());
         let entry = Entry { term, payload: Payload::Written { stamp: Stamp::default(), command } };
         let (prev, entries) = (EntryId { term, index: Index(prev) }, vec![entry; entries]);
-        raft(Raft::Append(Append {
-            term,
-            prev,
-            entries,
-            commit: Index(0),
-            round,
-            is_writable: true,
-        }))
+        raft(Raft::Append(Append { term, prev, entries, commit: Index(0), round, has_room: true }))
     }
 
     fn ask(ask: u64, what: Ask) -> Message {

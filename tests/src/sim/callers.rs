@@ -280,7 +280,7 @@ pub(super) fn line_of(answer: &Answer) -> Vec<u8> {
     let mut line = Vec::new();
     match answer.clone() {
         Answer::Reply(header, outcome) => {
-            ReplyLine::new(None, header, outcome).append_to(&mut line)
+            ReplyLine::new(None, header, outcome).append_to(&mut line);
         }
         Answer::Watch(it) => it.append_to(&mut line),
     }

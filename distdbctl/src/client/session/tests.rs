@@ -21,7 +21,6 @@ use crate::client::Client;
 use crate::client::session::file::SessionFile;
 use crate::cmd::args::{self, Args};
 use crate::term::exit::Exit;
-use crate::term::problem::Problem;
 
 fn seen(dots: &[(u64, u64)], revision: u64) -> Seen {
     let dot = |(node, counter): &(u64, u64)| Dot { node: NodeId(*node), counter: *counter };
