@@ -39,6 +39,17 @@ impl Lines {
         Ok((Self { reader, line: Vec::new() }, writer))
     }
 
+    /// Waits until a line begins to arrive, or the connection ends.
+    pub async fn readable(&mut self) {
+        // `next` finds the error again.
+        let _ = self.reader.fill_buf().await;
+    }
+
+    /// Whether the next line has been read ahead completely.
+    pub fn has_line(&self) -> bool {
+        self.reader.buffer().contains(&b'\n')
+    }
+
     /// The next line, without its newline. It is cancel safe.
     pub async fn next(&mut self) -> Result<Vec<u8>, Lost> {
         let limit = (Connection::LINE_BYTES_MAX - self.line.len()) as u64;
