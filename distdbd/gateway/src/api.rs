@@ -1,0 +1,13 @@
+//! etcd's services, in terms of the daemon's operations. A handler knows neither gRPC nor JSON.
+
+pub(crate) mod cluster;
+pub(crate) mod election;
+mod keys;
+pub(crate) mod kv;
+pub(crate) mod lease;
+pub(crate) mod lock;
+mod queue;
+mod range;
+pub(crate) mod txn;
+mod validation;
+pub(crate) mod watch;

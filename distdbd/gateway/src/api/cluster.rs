@@ -1,0 +1,136 @@
+//! The services Cluster and Maintenance.
+
+use common::ops::admin::TransferLeader;
+use common::ops::cluster::Transferred;
+use common::ops::request::Request;
+use common::ops::status::Status as NodeStatus;
+use common::ops::urls::{ListedMember, MemberList};
+
+use crate::api::kv;
+use crate::node::Context;
+use crate::proto::{AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use crate::proto::{DefragmentRequest, DefragmentResponse, MoveLeaderRequest, MoveLeaderResponse};
+use crate::proto::{Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse};
+use crate::status::{Code, Status};
+
+/// The etcd whose behaviour the gateway has. Kubernetes trusts progress requests from 3.5.13 on.
+pub(crate) const VERSION: &str = "3.5.30";
+pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
+
+/// etcd's file is never empty, and clients divide by its size.
+const DB_BYTES_MIN: u64 = 4_096;
+
+pub(crate) async fn member_list(
+    context: Context,
+    request: MemberListRequest,
+) -> Result<MemberListResponse, Status> {
+    if request.linearizable {
+        kv::catch_up(&context).await?;
+    }
+    let node = &context.node;
+    let member = |ListedMember { member, client_urls, .. }| Member {
+        id: member.id.0,
+        name: member.name.to_string(),
+        peer_urls: vec![format!("http://{}", member.address)],
+        // Ours may not be published yet.
+        client_urls: match member.id.0 == node.id {
+            true => node.settings.client_urls.clone(),
+            false => client_urls,
+        },
+        is_learner: !votes(&member.role),
+    };
+    let mut members: Vec<_> = members(&context).await?.into_iter().map(member).collect();
+    members.sort_by_key(|member| member.id);
+    // etcd leaves the revision out.
+    Ok(MemberListResponse { header: node.header(0), members })
+}
+
+pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusResponse, Status> {
+    let status = node_status(&context).await?;
+    let members = members(&context).await?;
+    let leader = members.iter().find(|it| Some(&it.member.name) == status.leader.as_ref());
+    let mut errors = Vec::from_iter(leader.is_none().then(|| Status::NO_LEADER.to_string()));
+    let alarm = || format!("memberID:{} alarm:NOSPACE ", context.node.id);
+    errors.extend(lacks_space(&status).then(alarm));
+    let used = status.raft.as_ref().map_or(0, |raft| raft.quota_used_bytes);
+    let db_size = used.max(DB_BYTES_MIN).cast_signed();
+    Ok(StatusResponse {
+        header: context.node.latest_header(),
+        version: VERSION.to_owned(),
+        db_size,
+        leader: leader.map_or(0, |leader| leader.member.id.0),
+        raft_index: status.commit_index,
+        raft_term: status.term,
+        raft_applied_index: status.applied_index,
+        errors,
+        db_size_in_use: db_size,
+        is_learner: !votes(&status.role),
+    })
+}
+
+/// The only alarm is NOSPACE. It lasts as long as its cause, so disarming it does nothing.
+pub(crate) async fn alarm(
+    context: Context,
+    request: AlarmRequest,
+) -> Result<AlarmResponse, Status> {
+    let is_raised = match request.action {
+        AlarmAction::GET => {
+            matches!(request.alarm, AlarmType::NONE | AlarmType::NOSPACE)
+                && lacks_space(&node_status(&context).await?)
+        }
+        AlarmAction::DEACTIVATE => false,
+        _ => {
+            let message = "not supported: alarms can't be raised; distdbctl health shows problems";
+            return Err(Status::own(Code::Unimplemented, message));
+        }
+    };
+    let alarm = AlarmMember { member_id: context.node.id, alarm: AlarmType::NOSPACE };
+    let alarms = Vec::from_iter(is_raised.then_some(alarm));
+    Ok(AlarmResponse { header: context.node.latest_header(), alarms })
+}
+
+/// There is no file to defragment. As in etcd, the answer has no header.
+pub(crate) async fn defragment(
+    _: Context,
+    _: DefragmentRequest,
+) -> Result<DefragmentResponse, Status> {
+    Ok(DefragmentResponse::default())
+}
+
+/// As in etcd, only the leader does it, and the answer has no header.
+pub(crate) async fn move_leader(
+    context: Context,
+    request: MoveLeaderRequest,
+) -> Result<MoveLeaderResponse, Status> {
+    let members = members(&context).await?;
+    let find = |id| members.iter().map(|it| &it.member).find(|it| it.id.0 == id);
+    find(context.node.id).filter(|own| own.role == "leader").ok_or(Status::NOT_LEADER)?;
+    let target =
+        find(request.target_id).filter(|it| votes(&it.role)).ok_or(Status::BAD_TRANSFEREE)?;
+    if target.id.0 != context.node.id {
+        let transfer = TransferLeader { member: Some(target.name.to_string()) };
+        context.ask::<Transferred>(Request::TransferLeader(transfer)).await?;
+    }
+    Ok(MoveLeaderResponse::default())
+}
+
+pub(crate) async fn node_status(context: &Context) -> Result<NodeStatus, Status> {
+    let status: NodeStatus = context.ask(Request::Status).await?;
+    context.node.note_term(status.term);
+    context.node.note_revision(status.revision);
+    Ok(status)
+}
+
+/// Whether the disk or the quota is full.
+pub(crate) fn lacks_space(status: &NodeStatus) -> bool {
+    let quota = status.raft.as_ref().and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
+    status.disk_full || quota.is_some_and(|(used, quota)| used >= quota)
+}
+
+async fn members(context: &Context) -> Result<Vec<ListedMember>, Status> {
+    Ok(context.ask::<MemberList>(Request::Members).await?.members)
+}
+
+fn votes(role: &str) -> bool {
+    !matches!(role, "learner" | "observer")
+}

@@ -1,0 +1,100 @@
+//! The service Election.
+
+use distdb_client::Watch;
+
+use crate::api::queue::{Claim, first_of, next_change, without_code};
+use crate::api::{keys, kv};
+use crate::node::Context;
+use crate::proto::{CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse};
+use crate::proto::{
+    ProclaimRequest, ProclaimResponse, RangeRequest, ResignRequest, ResignResponse,
+};
+use crate::server::requests::Requests;
+use crate::server::response::Sink;
+use crate::status::{Code, Status};
+
+pub(crate) async fn campaign(
+    context: Context,
+    CampaignRequest { name, lease, value }: CampaignRequest,
+) -> Result<CampaignResponse, Status> {
+    let (claim, header) = Claim::make(&context, &name, lease, value).await.map_err(without_code)?;
+    claim.wait(&context, &name).await.map_err(without_code)?.ok_or_else(not_leader)?;
+    let leader = LeaderKey { name, key: claim.key, rev: claim.revision, lease: claim.lease };
+    Ok(CampaignResponse { header, leader: Some(leader) })
+}
+
+pub(crate) async fn proclaim(
+    context: Context,
+    request: ProclaimRequest,
+) -> Result<ProclaimResponse, Status> {
+    let claim = claim_of(request.leader)?;
+    let done = claim.publish(&context, request.value).await.map_err(without_code)?;
+    done.succeeded.then_some(ProclaimResponse { header: done.header }).ok_or_else(not_leader)
+}
+
+pub(crate) async fn resign(
+    context: Context,
+    request: ResignRequest,
+) -> Result<ResignResponse, Status> {
+    let done = claim_of(request.leader)?.withdraw(&context).await.map_err(without_code)?;
+    Ok(ResignResponse { header: done.header })
+}
+
+pub(crate) async fn leader(
+    context: Context,
+    request: LeaderRequest,
+) -> Result<LeaderResponse, Status> {
+    let found = leader_at(&context, &request.name, 0).await.map_err(without_code)?;
+    let none = || Status::new(Code::Unknown, "election: no leader");
+    Some(found).filter(|found| found.kv.is_some()).ok_or_else(none)
+}
+
+/// Sends the leader, and then each new leader and each new value.
+pub(crate) async fn observe(
+    context: Context,
+    mut requests: Requests,
+    mut sink: Sink,
+) -> Result<(), Status> {
+    let LeaderRequest { name } = requests.only().await?;
+    let prefix = keys::key(&[&name[..], b"/"].concat())?;
+    let (mut revision, mut told) = (0, None);
+    loop {
+        let found = match leader_at(&context, &name, std::mem::take(&mut revision)).await {
+            Err(status) if status == Status::COMPACTED => continue,
+            found => found?,
+        };
+        let watch = match &found.kv {
+            Some(pair) => {
+                if told.replace(pair.clone()).as_ref() != Some(pair) {
+                    sink.send(&found).await;
+                }
+                Watch::key(&String::from_utf8_lossy(&pair.key))
+            }
+            None => Watch::prefix(prefix.as_str()),
+        };
+        revision = next_change(&context, watch, &found.header).await?;
+    }
+}
+
+/// The leader at a revision, which its header has; 0 means the latest.
+async fn leader_at(
+    context: &Context,
+    name: &[u8],
+    revision: i64,
+) -> Result<LeaderResponse, Status> {
+    let mut found = kv::range(context.clone(), RangeRequest { revision, ..first_of(name) }).await?;
+    if revision > 0 {
+        found.header = context.node.header(revision.cast_unsigned());
+    }
+    Ok(LeaderResponse { header: found.header, kv: found.kvs.pop() })
+}
+
+fn claim_of(leader: Option<LeaderKey>) -> Result<Claim, Status> {
+    let missing = || Status::new(Code::Unknown, r#""leader" field must be provided"#);
+    let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(missing)?;
+    Ok(Claim { key, revision: rev, lease })
+}
+
+fn not_leader() -> Status {
+    Status::new(Code::Unknown, "election: not leader")
+}

@@ -1,0 +1,156 @@
+//! The service KV, except transactions.
+
+use std::time::Duration;
+
+use common::client::Error;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Compact, Read};
+use common::ops::reply::Compacted;
+use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
+use common::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
+use common::value::Value;
+
+use crate::api::keys;
+use crate::api::range::{self, Reader};
+use crate::api::validation::{Op, check_size};
+use crate::node::Context;
+use crate::proto::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
+};
+use crate::proto::{KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse};
+use crate::status::Status;
+
+/// How often a read of the latest state begins again if a compaction overtakes its pages.
+const RESTARTS_MAX: usize = 3;
+
+/// How long a serializable read waits for a follower to apply the writes that it has answered.
+const LAG_MAX: Duration = Duration::from_millis(500);
+
+pub(crate) async fn range(
+    context: Context,
+    request: RangeRequest,
+) -> Result<RangeResponse, Status> {
+    Op::Range(&request).check()?;
+    let mut restarts = if request.revision > 0 { 0 } else { RESTARTS_MAX };
+    loop {
+        let mut scan = range::scan_of(&request)?;
+        scan.read = request.serializable.then_some(Read::Stale);
+        let (page, revision) = match request.serializable {
+            true => Box::pin(read_locally(&context, scan.clone())).await?,
+            false => context.ask_at(Request::Scan(scan.clone())).await?,
+        };
+        match Reader::new(&context).complete(page, || Ok(scan)).await {
+            Err(status) if status == Status::COMPACTED && restarts > 0 => restarts -= 1,
+            found => {
+                let header = context.node.header(revision);
+                return Ok(RangeResponse { header, ..range::response_of(&request, found?) });
+            }
+        }
+    }
+}
+
+/// Reads without a majority. As in etcd, it sees the writes that this member has answered.
+async fn read_locally(context: &Context, mut scan: Scan) -> Result<(Page, u64), Error> {
+    let known = context.node.revision();
+    let stale = context.ask_at(Request::Scan(scan.clone())).await;
+    let is_behind = match &stale {
+        Ok((_, revision)) => *revision < known,
+        Err(error) => error.code() == Some(ErrorCode::Future) && scan.revision <= Some(known),
+    };
+    if !is_behind {
+        return stale;
+    }
+    (scan.read, scan.min_revision) = (Some(Read::Session), Some(known));
+    Context::new(&context.node, LAG_MAX).ask_at(Request::Scan(scan)).await.or(stale)
+}
+
+/// Waits until the node has applied all that is committed. That takes a majority.
+pub(crate) async fn catch_up(context: &Context) -> Result<(), Status> {
+    match context.ask::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
+        // A user who may read nothing has no way to ask.
+        Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+pub(crate) async fn put(context: Context, request: PutRequest) -> Result<PutResponse, Status> {
+    Op::Put(&request).check().and(check_size(&request))?;
+    // The operation `put` would also write to keys that are not in raft mode.
+    let transaction = Transaction::of([put_step(&request)?]);
+    let mut done: Transacted = context.ask(Request::Transact(transaction)).await?;
+    let prev_kv = match done.results.pop() {
+        Some(StepDone::Put { previous: page @ Some(_) }) => {
+            let mut reader = Reader::new(&context);
+            previous(&mut reader, page, &request.key, b"").await.map_err(after_write)?.pop()
+        }
+        _ => None,
+    };
+    Ok(PutResponse { header: context.node.header(done.revision), prev_kv })
+}
+
+pub(super) fn put_step(request: &PutRequest) -> Result<Step, Status> {
+    let mut put = Assign::new(keys::key(&request.key)?);
+    let value = Value::try_from(request.value.clone()).map_err(|_| Status::TOO_LARGE)?;
+    (put.value, put.keep_value) = ((!request.ignore_value).then_some(value), request.ignore_value);
+    (put.lease, put.keep_lease) = (keys::lease(request.lease), request.ignore_lease);
+    put.previous = request.prev_kv;
+    Ok(Step::Put(put))
+}
+
+pub(crate) async fn delete_range(
+    context: Context,
+    request: DeleteRangeRequest,
+) -> Result<DeleteRangeResponse, Status> {
+    Op::Delete(&request).check().and(check_size(&request))?;
+    let done: RangeDeleted = context.ask(Request::DeleteRange(deletion(&request)?)).await?;
+    let mut reader = Reader::new(&context);
+    let prev_kvs = previous(&mut reader, done.previous, &request.key, &request.range_end).await;
+    Ok(DeleteRangeResponse {
+        header: context.node.header(done.revision),
+        deleted: done.deleted.cast_signed(),
+        prev_kvs: prev_kvs.map_err(after_write)?,
+    })
+}
+
+pub(super) fn deletion(request: &DeleteRangeRequest) -> Result<DeleteRange, Status> {
+    let mut delete = DeleteRange::new(keys::span(&request.key, &request.range_end)?);
+    delete.previous = request.prev_kv;
+    Ok(delete)
+}
+
+/// All pairs that a write has replaced, from their first page on.
+pub(super) async fn previous(
+    reader: &mut Reader<'_>,
+    page: Option<Page>,
+    key: &[u8],
+    range_end: &[u8],
+) -> Result<Vec<KeyValue>, Status> {
+    let Some(page) = page else { return Ok(Vec::new()) };
+    Ok(reader.complete(page, || keys::span(key, range_end).map(Scan::new)).await?.kvs)
+}
+
+/// The error for a write that was done, but whose answer can't be read. No other one leaves open
+/// that it took effect.
+pub(super) fn after_write(status: Status) -> Status {
+    tracing::warn!("a write was done, but the rest of its answer can't be read: {status}");
+    Status::TIMED_OUT
+}
+
+pub(crate) async fn compact(
+    context: Context,
+    request: CompactionRequest,
+) -> Result<CompactionResponse, Status> {
+    let revision = u64::try_from(request.revision).map_err(|_| Status::COMPACTED)?;
+    // The daemon accepts a compaction that removes nothing. So the revision before must be readable.
+    let mut probe = Scan::new(keys::nothing());
+    probe.revision = Some(revision.saturating_sub(1).max(1));
+    let (_, latest) = context.ask_at::<Page>(Request::Scan(probe)).await?;
+    if revision > latest {
+        return Err(Status::FUTURE_REVISION);
+    }
+    context.ask::<Compacted>(Request::Compact(Compact::To(revision.max(1)))).await?;
+    // It is done even if this fails; a watch here may then begin in the history for a moment longer.
+    let _ = catch_up(&Context::new(&context.node, LAG_MAX)).await;
+    Ok(CompactionResponse { header: context.node.latest_header() })
+}

@@ -1,0 +1,28 @@
+//! The service Lock.
+
+use bytes::Bytes;
+
+use crate::api::kv;
+use crate::api::queue::{Claim, without_code};
+use crate::node::Context;
+use crate::proto::{DeleteRangeRequest, LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use crate::status::{Code, Status};
+
+pub(crate) async fn lock(context: Context, request: LockRequest) -> Result<LockResponse, Status> {
+    let LockRequest { name, lease } = request;
+    let (claim, _) =
+        Claim::make(&context, &name, lease, Bytes::new()).await.map_err(without_code)?;
+    match claim.wait(&context, &name).await.map_err(without_code)? {
+        None => Err(Status::new(Code::Unknown, "mutex: session is expired")),
+        header => Ok(LockResponse { header, key: claim.key }),
+    }
+}
+
+pub(crate) async fn unlock(
+    context: Context,
+    request: UnlockRequest,
+) -> Result<UnlockResponse, Status> {
+    let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
+    let deleted = kv::delete_range(context, delete).await.map_err(without_code)?;
+    Ok(UnlockResponse { header: deleted.header })
+}

@@ -1,0 +1,182 @@
+//! The queue behind locks and elections. It is that of Go's client, so that both exclude each other.
+//!
+//! A claim is the key `NAME/LEASE`, with the lease in hexadecimal, and ends with that lease. The
+//! claim that was created first holds the lock. Each other one waits for the end of the one before.
+
+use bytes::Bytes;
+use distdb_client::Watch;
+
+use crate::api::{keys, kv, lease, txn};
+use crate::node::{Context, TIMEOUT};
+use crate::proto::{Compare, CompareTarget, DeleteRangeRequest, KeyValue, LeaseGrantRequest};
+use crate::proto::{PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader};
+use crate::proto::{SortOrder, SortTarget, TxnRequest, TxnResponse};
+use crate::status::{Code, Status};
+
+/// The seconds of the lease that a claim gets if it names none, as in etcd.
+const TTL_DEFAULT: i64 = 60;
+
+/// A key in a queue.
+#[derive(Debug, Clone)]
+pub(super) struct Claim {
+    pub(super) key: Bytes,
+    /// The revision that created the key.
+    pub(super) revision: i64,
+    pub(super) lease: i64,
+}
+
+impl Claim {
+    /// Joins the queue, unless the lease is in it. Returns the header of that step, too.
+    pub(super) async fn make(
+        context: &Context,
+        name: &[u8],
+        mut lease: i64,
+        value: Bytes,
+    ) -> Result<(Self, Option<ResponseHeader>), Status> {
+        keys::key(&[name, b"/"].concat())?;
+        if lease == 0 {
+            let grant = LeaseGrantRequest { ttl: TTL_DEFAULT, id: 0 };
+            lease = lease::grant(context.clone(), grant).await?.id;
+        }
+        let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
+        let mut claim = Self { key: [name, suffix.as_bytes()].concat().into(), revision: 0, lease };
+        let get = RangeRequest { key: claim.key.clone(), ..RangeRequest::default() };
+        let get = RequestOp { request_range: Some(get.into()), ..RequestOp::default() };
+        let done = claim.guarded(context, claim.put(value.clone()), Some(get)).await?;
+        let found = done.responses.first().and_then(|it| it.response_range.as_ref()?.kvs.first());
+        claim.revision = found.map_or(revision_of(&done.header), |pair| pair.create_revision);
+        if found.is_some_and(|pair| pair.value != value) {
+            claim.publish(context, value).await?;
+        }
+        Ok((claim, done.header))
+    }
+
+    /// Waits until no claim is before this one. Returns the header of the read that has shown that,
+    /// or `None` if the claim itself is gone by then. Dropping the future withdraws the claim.
+    pub(super) async fn wait(
+        &self,
+        context: &Context,
+        name: &[u8],
+    ) -> Result<Option<ResponseHeader>, Status> {
+        let mut waiting = Waiting(Some((Context::new(&context.node, TIMEOUT), self.clone())));
+        loop {
+            let last = RangeRequest {
+                sort_order: SortOrder::DESCEND,
+                max_create_revision: self.revision,
+                limit: 2,
+                keys_only: true,
+                ..first_of(name)
+            };
+            let RangeResponse { header, kvs, .. } = kv::range(context.clone(), last).await?;
+            let is_own =
+                |pair: &KeyValue| pair.key == self.key && pair.create_revision == self.revision;
+            let Some(before) = kvs.iter().find(|pair| pair.create_revision < self.revision) else {
+                waiting.0 = None;
+                return Ok(header.filter(|_| kvs.iter().any(is_own)));
+            };
+            next_change(context, Watch::key(&String::from_utf8_lossy(&before.key)), &header)
+                .await?;
+        }
+    }
+
+    /// Replaces its value, if it still exists.
+    pub(super) async fn publish(
+        &self,
+        context: &Context,
+        value: Bytes,
+    ) -> Result<TxnResponse, Status> {
+        self.guarded(context, self.put(value), None).await
+    }
+
+    /// Deletes it, if it still exists.
+    pub(super) async fn withdraw(&self, context: &Context) -> Result<TxnResponse, Status> {
+        let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
+        let delete =
+            RequestOp { request_delete_range: Some(delete.into()), ..RequestOp::default() };
+        self.guarded(context, delete, None).await
+    }
+
+    fn put(&self, value: Bytes) -> RequestOp {
+        let put =
+            PutRequest { key: self.key.clone(), value, lease: self.lease, ..Default::default() };
+        RequestOp { request_put: Some(put.into()), ..RequestOp::default() }
+    }
+
+    /// Does `then` if the key has the claim's revision.
+    async fn guarded(
+        &self,
+        context: &Context,
+        then: RequestOp,
+        otherwise: Option<RequestOp>,
+    ) -> Result<TxnResponse, Status> {
+        let compare = vec![Compare {
+            target: CompareTarget::CREATE,
+            key: self.key.clone(),
+            create_revision: Some(self.revision),
+            ..Compare::default()
+        }];
+        let request =
+            TxnRequest { compare, success: vec![then], failure: Vec::from_iter(otherwise) };
+        txn::txn(context.clone(), request).await
+    }
+}
+
+/// Withdraws a claim that nobody waits for any more.
+struct Waiting(Option<(Context, Claim)>);
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        // When the port closes, the client asks another member for the same claim.
+        let Some((context, claim)) = self.0.take().filter(|it| !it.0.node.stopping.is_cancelled())
+        else {
+            return;
+        };
+        // If this fails, the claim ends with its lease.
+        tokio::spawn(async move { claim.withdraw(&context).await });
+    }
+}
+
+/// The request for the first claim of a queue.
+pub(super) fn first_of(name: &[u8]) -> RangeRequest {
+    RangeRequest {
+        key: [name, b"/"].concat().into(),
+        range_end: [name, b"0"].concat().into(),
+        limit: 1,
+        sort_order: SortOrder::ASCEND,
+        sort_target: SortTarget::CREATE,
+        ..RangeRequest::default()
+    }
+}
+
+/// Waits for the first change after a read, and returns its revision; 0 if it was compacted.
+pub(super) async fn next_change(
+    context: &Context,
+    watch: Watch,
+    read: &Option<ResponseHeader>,
+) -> Result<i64, Status> {
+    let _counted = context.node.admit_watch()?;
+    let watch = watch.from(revision_of(read).cast_unsigned() + 1);
+    let waited = async {
+        let mut watcher = context.node.client().watch(watch).await?;
+        while let Some(changes) = watcher.next().await {
+            if let Some(event) = changes?.events.first() {
+                return Ok(event.revision.cast_signed());
+            }
+        }
+        Err(Status::STOPPED)
+    };
+    waited.await.or_else(|status| if status == Status::COMPACTED { Ok(0) } else { Err(status) })
+}
+
+fn revision_of(header: &Option<ResponseHeader>) -> i64 {
+    header.as_ref().map_or(0, |header| header.revision)
+}
+
+/// etcd's services for locks and elections pass on the texts of errors, but not their codes.
+pub(super) fn without_code(status: Status) -> Status {
+    let is_transient = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
+    if is_transient || !status.message.starts_with("etcdserver: ") {
+        return status;
+    }
+    Status { code: Code::Unknown, ..status }
+}

@@ -1,0 +1,111 @@
+//! A range of etcd as a scan, and the scan's pages as one answer.
+
+use common::ops::request::Request;
+use common::ops::scan::{Page, Scan, Sort};
+
+use crate::api::keys;
+use crate::node::Context;
+use crate::proto::{KeyValue, Message, RangeRequest, RangeResponse, SortOrder, SortTarget};
+use crate::status::{Code, Status};
+
+/// The most pairs that one call reads, in bytes. They are in memory, twice, until they are sent.
+pub(super) const ANSWER_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// The scan for a request that was checked.
+pub(super) fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
+    let positive = |number: i64| u64::try_from(number).unwrap_or(0);
+    let mut scan = Scan::new(keys::span(&request.key, &request.range_end)?);
+    scan.limit = positive(request.limit);
+    scan.revision = Some(positive(request.revision)).filter(|revision| *revision > 0);
+    scan.count_only = request.count_only;
+    if sorts_afterwards(request) {
+        scan.limit += 1;
+        return Ok(scan);
+    }
+    scan.keys_only = request.keys_only;
+    scan.descending = request.sort_order == SortOrder::DESCEND;
+    scan.sort = match request.sort_target {
+        SortTarget::VERSION => Sort::Version,
+        SortTarget::CREATE => Sort::Create,
+        SortTarget::MOD => Sort::Mod,
+        SortTarget::VALUE => Sort::Value,
+        _ => Sort::Key,
+    };
+    scan.min_create_revision = positive(request.min_create_revision);
+    scan.max_create_revision = positive(request.max_create_revision);
+    scan.min_mod_revision = positive(request.min_mod_revision);
+    scan.max_mod_revision = positive(request.max_mod_revision);
+    if request.max_create_revision < 0 || request.max_mod_revision < 0 {
+        scan.min_mod_revision = u64::MAX;
+    }
+    Ok(scan)
+}
+
+/// With a sort target but no order and no filter, etcd reads the first keys, one more than the
+/// limit, and sorts only these.
+fn sorts_afterwards(request: &RangeRequest) -> bool {
+    let by_creation = [request.min_create_revision, request.max_create_revision];
+    request.limit > 0
+        && request.sort_order == SortOrder::NONE
+        && request.sort_target != SortTarget::KEY
+        && [by_creation, [request.min_mod_revision, request.max_mod_revision]] == [[0; 2]; 2]
+}
+
+/// The answer, without a header, from all that [`scan_of`] has found.
+pub(super) fn response_of(request: &RangeRequest, mut found: RangeResponse) -> RangeResponse {
+    if sorts_afterwards(request) {
+        found.kvs.sort_by(|one, other| match request.sort_target {
+            SortTarget::VERSION => one.version.cmp(&other.version),
+            SortTarget::CREATE => one.create_revision.cmp(&other.create_revision),
+            SortTarget::MOD => one.mod_revision.cmp(&other.mod_revision),
+            _ => one.value.cmp(&other.value),
+        });
+        let limit = usize::try_from(request.limit).unwrap_or(usize::MAX);
+        found.more = found.kvs.len() > limit;
+        found.kvs.truncate(limit);
+        if request.keys_only {
+            found.kvs.iter_mut().for_each(|pair| pair.value.clear());
+        }
+    }
+    found
+}
+
+/// Reads the pages of one call.
+#[derive(Debug)]
+pub(super) struct Reader<'a> {
+    context: &'a Context,
+    bytes: usize,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(context: &'a Context) -> Self {
+        Self { context, bytes: 0 }
+    }
+
+    /// All that a scan finds, from its first page on. Few pages are cut, so `scan` is seldom called.
+    pub(super) async fn complete(
+        &mut self,
+        mut page: Page,
+        scan: impl FnOnce() -> Result<Scan, Status>,
+    ) -> Result<RangeResponse, Status> {
+        let count = page.count.unwrap_or(0).cast_signed();
+        let mut found = RangeResponse { count, ..RangeResponse::default() };
+        let mut rest = if page.cut { scan()?.rest(&page) } else { None };
+        loop {
+            found.more = page.more;
+            let before = found.kvs.len();
+            found.kvs.extend(page.items.into_iter().map(keys::pair));
+            let Some(scan) = rest else { return Ok(found) };
+            self.count(&found.kvs[before..])?;
+            page = Box::pin(self.context.ask(Request::Scan(scan.clone()))).await?;
+            rest = scan.rest(&page);
+        }
+    }
+
+    fn count(&mut self, pairs: &[KeyValue]) -> Result<(), Status> {
+        self.bytes += pairs.iter().map(Message::encoded_len).sum::<usize>();
+        let message = "the answer would exceed 1 GiB; read the range in pages, with a limit";
+        let fits = self.bytes <= ANSWER_BYTES_MAX;
+        fits.then_some(()).ok_or_else(|| Status::own(Code::ResourceExhausted, message))
+    }
+}

@@ -1,0 +1,154 @@
+//! Transactions. Each is one `transact`, so it is atomic.
+
+use common::ops::compare::{Relation, Target};
+use common::ops::request::Request;
+use common::ops::transaction::{Comparison, Step, StepDone, Transacted, Transaction};
+use common::value::Value;
+
+use crate::api::range::{self, Reader};
+use crate::api::validation::{Op, check_size};
+use crate::api::{keys, kv};
+use crate::node::Context;
+use crate::proto::{Compare, CompareResult, CompareTarget, DeleteRangeResponse, PutResponse};
+use crate::proto::{RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
+use crate::status::{Code, Status};
+
+pub(crate) async fn txn(context: Context, request: TxnRequest) -> Result<TxnResponse, Status> {
+    Op::Txn(&request).check()?;
+    let transaction = transaction_of(&request)?;
+    // All else that this checks was checked before.
+    transaction.check().map_err(|_| Status::TOO_MANY_OPS)?;
+    if transaction.writes() {
+        check_size(&request)?;
+    }
+    let done: Transacted = context.ask(Request::Transact(transaction)).await?;
+    let has_written = done.results.iter().any(has_written);
+    let mut answers = Answers {
+        reader: Reader::new(&context),
+        revision: done.revision - u64::from(has_written),
+        last: done.revision,
+    };
+    match answers.of_branch(&request, done.succeeded, done.results).await {
+        Ok(response) => Ok(TxnResponse { header: context.node.header(done.revision), ..response }),
+        Err(status) if has_written => Err(kv::after_write(status)),
+        Err(status) => Err(status),
+    }
+}
+
+fn transaction_of(request: &TxnRequest) -> Result<Transaction, Status> {
+    let steps = |ops: &[RequestOp]| ops.iter().map(step_of).collect::<Result<Vec<_>, _>>();
+    let mut transaction = Transaction::of(steps(&request.success)?);
+    transaction.otherwise = steps(&request.failure)?;
+    transaction.compares = request.compare.iter().map(comparison_of).collect::<Result<_, _>>()?;
+    Ok(transaction)
+}
+
+fn step_of(op: &RequestOp) -> Result<Step, Status> {
+    match Op::of(op)? {
+        Op::Range(request) => {
+            let mut scan = range::scan_of(request)?;
+            // In a transaction, etcd finds a negative revision compacted. So is revision 0 here.
+            scan.revision = scan.revision.or((request.revision < 0).then_some(0));
+            Ok(Step::Scan(scan))
+        }
+        Op::Put(request) => kv::put_step(request),
+        Op::Delete(request) => kv::deletion(request).map(Step::DeleteRange),
+        Op::Txn(request) => transaction_of(request).map(Step::Transact),
+    }
+}
+
+fn comparison_of(compare: &Compare) -> Result<Comparison, Status> {
+    let unknown = |what| Status::own(Code::InvalidArgument, format!("unknown compare {what}"));
+    let span = keys::span(&compare.key, &compare.range_end)?;
+    let relation = match compare.result {
+        CompareResult::EQUAL => Relation::Equal,
+        CompareResult::GREATER => Relation::Greater,
+        CompareResult::LESS => Relation::Less,
+        CompareResult::NOT_EQUAL => Relation::NotEqual,
+        _ => return Err(unknown("result")),
+    };
+    let (target, number): (fn(u64) -> Target, _) = match compare.target {
+        CompareTarget::VERSION => (Target::Version, compare.version),
+        CompareTarget::CREATE => (Target::Create, compare.create_revision),
+        CompareTarget::MOD => (Target::Mod, compare.mod_revision),
+        CompareTarget::LEASE => (|id| Target::Lease(keys::lease(id.cast_signed())), compare.lease),
+        CompareTarget::VALUE => {
+            let value = Value::try_from(compare.value.clone().unwrap_or_default());
+            let value = value.map_err(|_| Status::TOO_LARGE)?;
+            return Ok(Comparison::new(span, relation, Target::Value(value)));
+        }
+        _ => return Err(unknown("target")),
+    };
+    // The daemon's numbers have no sign. A negative one is below all, and as unsigned it equals none.
+    let (relation, number) = match (relation, number.unwrap_or(0)) {
+        (Relation::Greater, ..0) => (Relation::AtLeast, 0),
+        (Relation::Less, ..0) => (Relation::Less, 0),
+        (relation, number) => (relation, number.cast_unsigned()),
+    };
+    Ok(Comparison::new(span, relation, target(number)))
+}
+
+fn has_written(result: &StepDone) -> bool {
+    match result {
+        StepDone::Put { .. } | StepDone::Incr { .. } => true,
+        StepDone::DeleteRange { deleted, .. } => *deleted > 0,
+        StepDone::Scan(_) => false,
+        StepDone::Transact { results, .. } => results.iter().any(has_written),
+    }
+}
+
+/// Turns the results of steps into etcd's, in their order.
+struct Answers<'a> {
+    reader: Reader<'a>,
+    /// What the header of an operation has: the revision before the transaction, until it writes.
+    revision: u64,
+    last: u64,
+}
+
+impl Answers<'_> {
+    async fn of_branch(
+        &mut self,
+        request: &TxnRequest,
+        succeeded: bool,
+        results: Vec<StepDone>,
+    ) -> Result<TxnResponse, Status> {
+        let ops = if succeeded { &request.success } else { &request.failure };
+        let mut responses = Vec::with_capacity(results.len());
+        for (op, result) in ops.iter().zip(results) {
+            responses.push(self.of_step(Op::of(op)?, result).await?);
+        }
+        Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded, responses })
+    }
+
+    async fn of_step(&mut self, op: Op<'_>, result: StepDone) -> Result<ResponseOp, Status> {
+        if !matches!(op, Op::Txn(_)) && has_written(&result) {
+            self.revision = self.last;
+        }
+        let revision = self.revision.cast_signed();
+        let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
+        let (reader, mut answer) = (&mut self.reader, ResponseOp::default());
+        match (op, result) {
+            (Op::Range(request), StepDone::Scan(page)) => {
+                let found = reader.complete(page, || range::scan_of(request)).await?;
+                let response = RangeResponse { header, ..range::response_of(request, found) };
+                answer.response_range = Some(response.into());
+            }
+            (Op::Put(request), StepDone::Put { previous }) => {
+                let prev_kv = kv::previous(reader, previous, &request.key, b"").await?.pop();
+                answer.response_put = Some(PutResponse { header, prev_kv }.into());
+            }
+            (Op::Delete(it), StepDone::DeleteRange { deleted, previous }) => {
+                let prev_kvs = kv::previous(reader, previous, &it.key, &it.range_end).await?;
+                let response =
+                    DeleteRangeResponse { header, deleted: deleted.cast_signed(), prev_kvs };
+                answer.response_delete_range = Some(response.into());
+            }
+            (Op::Txn(request), StepDone::Transact { succeeded, results }) => {
+                let response = Box::pin(self.of_branch(request, succeeded, results)).await?;
+                answer.response_txn = Some(response.into());
+            }
+            _ => return Err(Status::own(Code::Internal, "the daemon has answered another step")),
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,175 @@
+//! The requests that etcd refuses without looking at its keys.
+
+use std::collections::BTreeSet;
+
+use common::ops::transaction::DEPTH_MAX;
+use common::sizes::RAFT_VALUE_BYTES_MAX;
+
+use crate::proto::{DeleteRangeRequest, Message, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::proto::{SortOrder, SortTarget};
+use crate::status::{Code, Status};
+
+/// The most compares of a transaction, and operations of a branch. A nested one has what is left.
+const OPS_MAX: usize = 128;
+
+/// etcd's limit includes the envelope of a log entry, which has about so many bytes.
+const ENVELOPE_BYTES: usize = 17;
+
+/// The operation in a [`RequestOp`].
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Op<'a> {
+    Range(&'a RangeRequest),
+    Put(&'a PutRequest),
+    Delete(&'a DeleteRangeRequest),
+    Txn(&'a TxnRequest),
+}
+
+impl<'a> Op<'a> {
+    pub(super) fn of(op: &'a RequestOp) -> Result<Self, Status> {
+        (op.request_txn.as_deref().map(Self::Txn))
+            .or(op.request_delete_range.as_deref().map(Self::Delete))
+            .or(op.request_put.as_deref().map(Self::Put))
+            .or(op.request_range.as_deref().map(Self::Range))
+            .ok_or(Status::KEY_NOT_FOUND)
+    }
+
+    /// Checks it as a whole request.
+    pub(super) fn check(self) -> Result<(), Status> {
+        self.check_within(OPS_MAX, 1)?;
+        let Self::Txn(txn) = self else { return Ok(()) };
+        Writes::of(&txn.success).and(Writes::of(&txn.failure)).map(drop)
+    }
+
+    fn check_within(self, ops_max: usize, depth: usize) -> Result<(), Status> {
+        match self {
+            Self::Range(RangeRequest { key, .. })
+            | Self::Put(PutRequest { key, .. })
+            | Self::Delete(DeleteRangeRequest { key, .. })
+                if key.is_empty() =>
+            {
+                Err(Status::EMPTY_KEY)
+            }
+            Self::Range(range) => {
+                let is_valid = (0..=SortOrder::DESCEND.0).contains(&range.sort_order.0)
+                    && (0..=SortTarget::VALUE.0).contains(&range.sort_target.0);
+                is_valid.then_some(()).ok_or(Status::INVALID_SORT)
+            }
+            Self::Put(put) if put.ignore_value && !put.value.is_empty() => {
+                Err(Status::VALUE_PROVIDED)
+            }
+            Self::Put(put) if put.ignore_lease && put.lease != 0 => Err(Status::LEASE_PROVIDED),
+            Self::Put(_) | Self::Delete(_) => Ok(()),
+            Self::Txn(txn) => check_txn(txn, ops_max, depth),
+        }
+    }
+}
+
+fn check_txn(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Status> {
+    let count = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+    let left = ops_max.checked_sub(count).ok_or(Status::TOO_MANY_OPS)?;
+    if depth > DEPTH_MAX {
+        let message = format!("a transaction is limited to {DEPTH_MAX} levels");
+        return Err(Status::own(Code::InvalidArgument, message));
+    }
+    if txn.compare.iter().any(|compare| compare.key.is_empty()) {
+        return Err(Status::EMPTY_KEY);
+    }
+    let mut ops = txn.success.iter().chain(&txn.failure);
+    ops.try_for_each(|op| Op::of(op)?.check_within(left, depth + 1))
+}
+
+/// Checks the size of a request that writes.
+pub(super) fn check_size(request: &impl Message) -> Result<(), Status> {
+    let fits = request.encoded_len() + ENVELOPE_BYTES <= RAFT_VALUE_BYTES_MAX;
+    fits.then_some(()).ok_or(Status::TOO_LARGE)
+}
+
+/// What a branch may write, whichever way its nested transactions go.
+#[derive(Debug, Default)]
+struct Writes<'a> {
+    puts: BTreeSet<&'a [u8]>,
+    deletes: Vec<&'a DeleteRangeRequest>,
+}
+
+impl<'a> Writes<'a> {
+    /// Fails if a key is put twice, or put and deleted. As in etcd, a nested put is not compared
+    /// with the deletions of later nested transactions.
+    fn of(branch: &'a [RequestOp]) -> Result<Self, Status> {
+        let ops = branch.iter().map(Op::of).collect::<Result<Vec<_>, _>>()?;
+        let deletes =
+            ops.iter().filter_map(|op| if let Op::Delete(it) = op { Some(*it) } else { None });
+        let mut writes = Self { puts: BTreeSet::new(), deletes: deletes.collect() };
+        for op in &ops {
+            let Op::Txn(inner) = op else { continue };
+            let (success, failure) = (Self::of(&inner.success)?, Self::of(&inner.failure)?);
+            success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
+            writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
+        }
+        for op in ops {
+            if let Op::Put(put) = op {
+                writes.put(&put.key)?;
+            }
+        }
+        Ok(writes)
+    }
+
+    fn put(&mut self, key: &'a [u8]) -> Result<(), Status> {
+        // etcd takes the end literally here, also the zero byte that means no end.
+        let covers = |it: &&DeleteRangeRequest| match &it.range_end[..] {
+            [] => it.key == key,
+            end => &it.key[..] <= key && key < end,
+        };
+        let is_only = !self.deletes.iter().any(covers) && self.puts.insert(key);
+        is_only.then_some(()).ok_or(Status::DUPLICATE_KEY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_branch_writes_each_key_once() {
+        let duplicate = Err(Status::DUPLICATE_KEY);
+        assert_eq!(check(vec![put("a"), put("a")]), duplicate);
+        assert_eq!(check(vec![put("b"), delete("a", "c")]), duplicate);
+        assert_eq!(check(vec![put("a"), nested(vec![], vec![put("a")])]), duplicate);
+        assert_eq!(check(vec![put("c"), delete("a", "c"), delete("a", "")]), Ok(()));
+        assert_eq!(check(vec![nested(vec![put("a")], vec![put("a")])]), Ok(()));
+    }
+
+    #[test]
+    fn nested_operations_count_for_the_limit() {
+        let deletes = |count| vec![delete("a", ""); count];
+        assert_eq!(check(deletes(128)), Ok(()));
+        assert_eq!(check(deletes(129)), Err(Status::TOO_MANY_OPS));
+        assert_eq!(check(vec![nested(deletes(127), vec![])]), Ok(()));
+        assert_eq!(check(vec![nested(deletes(128), vec![])]), Err(Status::TOO_MANY_OPS));
+    }
+
+    #[test]
+    fn a_transaction_has_seven_levels() {
+        let levels = |count| (1..count).fold(vec![], |inner, _| vec![nested(inner, vec![])]);
+        assert_eq!(check(levels(7)), Ok(()));
+        assert!(check(levels(8)).is_err_and(|status| status.message.contains("7 levels")));
+    }
+
+    fn check(success: Vec<RequestOp>) -> Result<(), Status> {
+        Op::Txn(&TxnRequest { success, ..TxnRequest::default() }).check()
+    }
+
+    fn put(key: &'static str) -> RequestOp {
+        let put = PutRequest { key: key.into(), ..PutRequest::default() };
+        RequestOp { request_put: Some(put.into()), ..RequestOp::default() }
+    }
+
+    fn delete(key: &'static str, end: &'static str) -> RequestOp {
+        let delete = DeleteRangeRequest { key: key.into(), range_end: end.into(), prev_kv: false };
+        RequestOp { request_delete_range: Some(delete.into()), ..RequestOp::default() }
+    }
+
+    fn nested(success: Vec<RequestOp>, failure: Vec<RequestOp>) -> RequestOp {
+        let txn = TxnRequest { compare: Vec::new(), success, failure };
+        RequestOp { request_txn: Some(txn.into()), ..RequestOp::default() }
+    }
+}

@@ -1,0 +1,217 @@
+//! One watch of a client: what it wants, and how far it has come.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use common::ops::range_watch::{KeyMeta, RangeEvent, WatchRange};
+use common::ops::watching::{EventKind, WatchEvent};
+
+use crate::api::keys::{self, ZERO};
+use crate::api::range::ANSWER_BYTES_MAX;
+use crate::api::watch::feeds::{FeedId, Subscription};
+use crate::metrics::{self, Held};
+use crate::node::Node;
+use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
+use crate::proto::{WatchCreateRequest, WatchResponse};
+use crate::server::response::Sink;
+use crate::status::{Code, Status};
+
+/// A quiet watch gets progress this often without asking. Its client would resume at a revision
+/// that the daemon has compacted by itself otherwise.
+const UNASKED_PROGRESS: Duration = Duration::from_mins(10);
+
+/// With `fragment`, a message has at most so many bytes, or one event.
+const FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024 - 1024;
+
+/// An event takes at most this much beside its own bytes.
+const EVENT_OVERHEAD_BYTES: usize = 5;
+
+/// Invariant: all changes below the position `request.from` were sent, and none from there on.
+#[derive(Debug)]
+pub(super) struct Watcher {
+    id: i64,
+    request: WatchRange,
+    pub(super) subscription: Option<Subscription>,
+    /// Whether the daemon has confirmed the subscription.
+    is_running: bool,
+    /// The first events of a revision that has several lines, and their size.
+    pending: (Vec<Event>, usize),
+    may_fragment: bool,
+    wants_progress: bool,
+    /// The revision of its last message, and when that was sent.
+    told: (u64, Instant),
+    /// The ticks since its last events.
+    quiet_ticks: u32,
+    is_due: bool,
+    _counted: Held,
+}
+
+impl Watcher {
+    /// An error is the reason for the client.
+    pub(super) fn new(node: &Node, id: i64, asked: WatchCreateRequest) -> Result<Self, String> {
+        let (key, end) =
+            (if asked.key.is_empty() { ZERO } else { &asked.key }, &asked.range_end[..]);
+        let start =
+            u64::try_from(asked.start_revision).map_err(|_| Status::COMPACTED.to_string())?;
+        if !end.is_empty() && end != ZERO && key >= end {
+            return Err("mvcc: watcher range is empty".to_owned());
+        }
+        let mut request = WatchRange::new(keys::span(key, end).map_err(|it| reason(&it))?);
+        (request.from, request.previous) = (Some(start).filter(|start| *start > 0), asked.prev_kv);
+        let is_wanted = |kind: &EventKind| {
+            let filter =
+                if *kind == EventKind::Put { FilterType::NOPUT } else { FilterType::NODELETE };
+            !asked.filters.contains(&filter)
+        };
+        let kinds = [EventKind::Put, EventKind::Delete, EventKind::Expire];
+        request.events = Some(kinds.into_iter().filter(is_wanted).collect());
+        Ok(Self {
+            id,
+            request,
+            subscription: None,
+            is_running: false,
+            pending: Default::default(),
+            may_fragment: asked.fragment,
+            wants_progress: asked.progress_notify,
+            told: (0, Instant::now()),
+            quiet_ticks: 1,
+            is_due: false,
+            _counted: node.admit_watch().map_err(|it| reason(&it))?,
+        })
+    }
+
+    /// The request for a subscription from its position on.
+    pub(super) fn request(&self) -> WatchRange {
+        self.request.clone()
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.is_running
+    }
+
+    pub(super) fn is_running_on(&self, feed: FeedId) -> bool {
+        self.is_running && self.subscription.is_some_and(|it| it.feed == feed)
+    }
+
+    /// Whether it continues right after this revision.
+    pub(super) fn is_at(&self, revision: u64) -> bool {
+        self.request.from == Some(revision + 1)
+    }
+
+    /// Whether it should report its progress.
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    /// The subscription is confirmed. A watch without a start begins after `revision`.
+    pub(super) fn on_begun(&mut self, revision: u64) {
+        self.is_running = true;
+        self.request.from.get_or_insert(revision + 1);
+    }
+
+    /// It has no further changes up to this revision.
+    pub(super) fn advance(&mut self, revision: u64) {
+        self.request.from = self.request.from.max(Some(revision + 1));
+    }
+
+    /// There was no room for the events of this revision.
+    pub(super) fn on_missed(&mut self, revision: u64) {
+        self.advance(revision.saturating_sub(1));
+    }
+
+    /// Gives up its subscription, and what it has of an incomplete revision.
+    pub(super) fn pause(&mut self) -> Option<Subscription> {
+        (self.is_running, self.pending) = Default::default();
+        self.subscription.take()
+    }
+
+    pub(super) fn on_tick(&mut self) {
+        let (revision, at) = self.told;
+        let is_forgotten = at.elapsed() >= UNASKED_PROGRESS && !self.is_at(revision);
+        self.is_due = self.wants_progress && self.quiet_ticks > 0 || is_forgotten;
+        self.quiet_ticks = self.quiet_ticks.saturating_add(1);
+    }
+
+    /// Takes a line of events. All of a revision are sent together, after its last line.
+    pub(super) fn on_events(
+        &mut self,
+        events: Vec<RangeEvent>,
+        (revision, more): (u64, bool),
+        node: &Node,
+        sink: &mut Sink,
+    ) -> Result<(), Status> {
+        // A follower may apply a write after a later watch has begun.
+        if Some(revision) < self.request.from {
+            return Ok(());
+        }
+        let (pending, bytes) = &mut self.pending;
+        let before = pending.len();
+        pending.extend(events.into_iter().map(event_of));
+        if more {
+            *bytes += pending[before..].iter().map(Message::encoded_len).sum::<usize>();
+            let too_long = || Status::own(Code::ResourceExhausted, "a revision exceeds 1 GiB");
+            return (*bytes <= ANSWER_BYTES_MAX).then_some(()).ok_or_else(too_long);
+        }
+        let (events, _) = std::mem::take(&mut self.pending);
+        metrics::EVENTS.add(events.len());
+        self.advance(revision);
+        self.quiet_ticks = 0;
+        self.send(events, node, sink);
+        Ok(())
+    }
+
+    pub(super) fn report_progress(&mut self, node: &Node, sink: &mut Sink) {
+        self.send(Vec::new(), node, sink);
+    }
+
+    /// Sends a message with the revision before the position.
+    fn send(&mut self, events: Vec<Event>, node: &Node, sink: &mut Sink) {
+        let revision = self.request.from.map_or(0, |next| next - 1);
+        (self.told, self.is_due) = ((revision, Instant::now()), false);
+        let (header, watch_id) = (node.header(revision), self.id);
+        let mut response = WatchResponse { header, watch_id, events, ..WatchResponse::default() };
+        if self.may_fragment {
+            let mut bytes = 0;
+            for event in std::mem::take(&mut response.events) {
+                let length = EVENT_OVERHEAD_BYTES + event.encoded_len();
+                if bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
+                    let events = std::mem::take(&mut response.events);
+                    sink.push(&WatchResponse { events, fragment: true, ..response.clone() });
+                    bytes = 0;
+                }
+                bytes += length;
+                response.events.push(event);
+            }
+        }
+        sink.push(&response);
+    }
+}
+
+/// An error as the reason for a cancellation, in the form that Go's client parses.
+pub(super) fn reason(status: &Status) -> String {
+    format!("rpc error: code = {:?} desc = {status}", status.code)
+}
+
+fn event_of(RangeEvent { event, meta, previous_meta, .. }: RangeEvent) -> Event {
+    let WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, .. } = event;
+    let key = keys::key_bytes(&key);
+    let prev_kv =
+        previous_meta.map(|it| pair(key.clone(), keys::value(previous, previous_b64), it));
+    let kv = match meta {
+        Some(meta) => pair(key, keys::value(value, value_b64), meta),
+        None => KeyValue { key, mod_revision: revision.cast_signed(), ..KeyValue::default() },
+    };
+    let kind = if kind == EventKind::Put { EventType::PUT } else { EventType::DELETE };
+    Event { kind, kv: Some(kv), prev_kv }
+}
+
+fn pair(key: Bytes, value: Bytes, meta: KeyMeta) -> KeyValue {
+    KeyValue {
+        key,
+        create_revision: meta.create_revision.cast_signed(),
+        mod_revision: meta.mod_revision.cast_signed(),
+        version: meta.version.cast_signed(),
+        value,
+        lease: keys::lease_id(meta.lease),
+    }
+}

@@ -1,0 +1,281 @@
+//! The command line.
+
+use std::env;
+use std::ffi::OsString;
+use std::io::IsTerminal;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches, Parser};
+use common::identity::NodeName;
+use common::ops::urls::{URL_BYTES_MAX, URLS_MAX};
+use distdb_client::Config;
+use distdb_client::raw::discovery::{self, SOCKET, SYSTEM};
+use distdb_input::variables::Variables;
+use distdb_input::{duration, flags};
+use hyper::Uri;
+
+use crate::logging::LogFormat;
+use crate::tls::Files;
+
+const AFTER_LONG_HELP: &str = "\
+Clients act as the user who runs the gateway: 'distdbctl access' limits them.
+
+The port is open only while the daemon serves, so that clients move to another member.
+
+Limits: keys are UTF-8 without control characters, up to 1,024 bytes. A message has up to 2 MiB \
+(as JSON 4 MiB), a write 1.5 MiB. A transaction has up to 128 operations in a branch, 512 in all, \
+and 7 levels. There are up to 16,384 connections and 16,384 calls at a time.
+
+Exit codes: 0 stopped on request; 71 the system is not ready yet, try again; 78 the configuration \
+is wrong.";
+
+/// Serves etcd's v3 API, as gRPC and as JSON, from a node of distdb
+#[derive(Debug, Clone, Parser)]
+#[command(name = "distdb-etcd", version, max_term_width = 100, after_long_help = AFTER_LONG_HELP)]
+#[non_exhaustive]
+pub struct Args {
+    /// The daemon's control socket; by default the only one in the runtime directory
+    #[arg(long, env = "DISTDB_SOCKET", value_name = "PATH")]
+    pub socket: Option<PathBuf>,
+
+    /// The node's name, instead of --socket
+    #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
+    pub node: Option<NodeName>,
+
+    /// The address to listen on for clients. Beyond loopback it needs --cert, --key and
+    /// --client-ca, or --insecure
+    #[arg(long, env = "DISTDB_ETCD_LISTEN", value_name = "HOST:PORT")]
+    #[arg(default_value = "127.0.0.1:2379", value_parser = address)]
+    pub listen: SocketAddr,
+
+    /// Where clients reach this gateway, for the list of members; by default it follows from
+    /// --listen. Several URLs have commas between them
+    #[arg(long, env = "DISTDB_ETCD_ADVERTISE", value_name = "URL")]
+    #[arg(value_delimiter = ',', value_parser = url)]
+    pub advertise: Vec<String>,
+
+    /// Serve TLS with this certificate chain, in PEM. All three files are reloaded when they change
+    #[arg(long, env = "DISTDB_ETCD_CERT", value_name = "FILE")]
+    pub cert: Option<PathBuf>,
+
+    /// The private key of --cert, in PEM
+    #[arg(long, env = "DISTDB_ETCD_KEY", value_name = "FILE")]
+    pub key: Option<PathBuf>,
+
+    /// Accept only clients with a certificate from one of these authorities, in PEM
+    #[arg(long, env = "DISTDB_ETCD_CLIENT_CA", value_name = "FILE")]
+    pub client_ca: Option<PathBuf>,
+
+    /// Listen beyond loopback without client certificates: everybody who reaches the port gets in
+    #[arg(long, env = "DISTDB_ETCD_INSECURE", value_parser = switch)]
+    pub insecure: bool,
+
+    /// Also serve /metrics, /health, /readyz and /livez here, without TLS and without the daemon;
+    /// only on 127.0.0.1, unless an IP address is given
+    #[arg(long, env = "DISTDB_ETCD_METRICS", value_name = "[IP:]PORT", value_parser = local)]
+    pub metrics: Option<SocketAddr>,
+
+    /// How often a quiet watch with progress_notify reports its revision
+    #[arg(long, env = "DISTDB_ETCD_PROGRESS_INTERVAL", value_name = "DURATION")]
+    #[arg(default_value = "5s", value_parser = interval)]
+    pub progress_interval: Duration,
+
+    /// The most watches at a time; by default 3,072, or 65,536 as root or as the daemon's user
+    #[arg(long, env = "DISTDB_ETCD_MAX_WATCHES", value_name = "N")]
+    pub max_watches: Option<NonZeroUsize>,
+
+    /// Where the nodes' sockets are, as for distdbctl
+    #[arg(long, env = "DISTDB_RUNTIME_DIR", value_name = "DIR", hide_short_help = true)]
+    pub runtime_dir: Option<PathBuf>,
+
+    /// Trust a socket that this user serves, as for distdbctl
+    #[arg(long, env = "DISTDB_DAEMON_USER", value_name = "USER", hide_short_help = true)]
+    pub daemon_user: Option<String>,
+
+    /// The format of logs, on standard error
+    #[arg(long, env = "DISTDB_LOG", value_enum, default_value_t = LogFormat::Text)]
+    pub log: LogFormat,
+
+    /// The log level
+    #[arg(long, env = "DISTDB_LOG_LEVEL", value_name = "LEVEL")]
+    #[arg(default_value = "info", value_parser = level)]
+    pub log_level: tracing::Level,
+}
+
+/// What the command line and the environment say.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Reading {
+    pub args: Result<Args, clap::Error>,
+    /// Warnings about what may be meant otherwise.
+    pub doubts: Vec<String>,
+    pub variables: Variables,
+}
+
+/// Reads a command line, and the variables of the flags that it lacks.
+pub fn read(words: &[OsString]) -> Reading {
+    let command = Args::command();
+    let variables = Variables::read(&command, words, &[]);
+    let mut command = flags::ignoring_case(command).mut_args(|arg| arg.hide_env_values(true));
+    // The help names all variables.
+    if !words.iter().any(|word| word == "-h" || word == "--help") {
+        command = variables.apply(command);
+    }
+    if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
+        command = command.term_width(80);
+    }
+    let mut doubts = variables.doubts();
+    let matches = command.try_get_matches_from_mut(words).map_err(|it| variables.blame(it));
+    let args = matches.and_then(|matches| {
+        doubts.extend(flags::doubts(&command, &matches, &variables, &|_, _| Vec::new()));
+        let mut args = Args::from_arg_matches(&matches)?;
+        // The flag --node overrides the variable of --socket.
+        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        args.socket.take_if(|_| is_typed("node") && !is_typed("socket"));
+        Ok(args)
+    });
+    Reading { args, doubts, variables }
+}
+
+impl Args {
+    /// Checks the rules that involve more than one flag.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        ensure!(self.cert.is_some() == self.key.is_some(), "--cert and --key need each other");
+        ensure!(
+            self.cert.is_some() || self.client_ca.is_none(),
+            "--client-ca needs --cert and --key"
+        );
+        ensure!(
+            self.insecure || !self.is_exposed(),
+            "--listen {} is not on loopback, and would let everybody in; add --cert, --key and \
+             --client-ca, or --insecure",
+            self.listen
+        );
+        ensure!(self.advertise.len() <= URLS_MAX, "--advertise takes at most {URLS_MAX} URLs");
+        let is_shared = |it: SocketAddr| it.port() != 0 && it.port() == self.listen.port();
+        ensure!(
+            !self.metrics.is_some_and(is_shared),
+            "--listen and --metrics have the same port; give --metrics another, such as 2381"
+        );
+        Ok(())
+    }
+
+    /// Whether other machines get in without a certificate.
+    pub(crate) fn is_exposed(&self) -> bool {
+        self.client_ca.is_none() && !self.listen.ip().to_canonical().is_loopback()
+    }
+
+    pub(crate) fn tls_files(&self) -> Option<Files> {
+        let (cert, key) = self.cert.clone().zip(self.key.clone())?;
+        Some(Files { cert, key, client_ca: self.client_ca.clone() })
+    }
+
+    /// The way to the daemon.
+    pub(crate) fn config(&self) -> anyhow::Result<Config> {
+        let config = Config::new([self.socket_path()?]);
+        Ok(self.daemon_user.iter().fold(config, |config, name| config.daemon_user(name)))
+    }
+
+    fn socket_path(&self) -> anyhow::Result<PathBuf> {
+        if let Some(socket) = &self.socket {
+            return Ok(socket.clone());
+        }
+        let is_root = nix::unistd::geteuid().is_root();
+        let own = || discovery::runtime_dir(None, is_root, env::var_os("XDG_RUNTIME_DIR"));
+        let dir = self.runtime_dir.clone().or_else(|| own().filter(|dir| dir.exists()));
+        let dir = dir.unwrap_or_else(|| SYSTEM.into());
+        match (&self.node, discovery::sockets_in(&dir).as_slice()) {
+            (Some(node), _) => Ok(dir.join(node.as_str()).join(SOCKET)),
+            (None, [(_, only)]) => Ok(only.clone()),
+            (None, all) => {
+                bail!("{} has {} sockets; add --node or --socket", dir.display(), all.len())
+            }
+        }
+    }
+}
+
+fn address(text: &str) -> Result<SocketAddr, String> {
+    if let Some((_, rest)) = text.split_once("://") {
+        return Err(format!("expected HOST:PORT, not a URL: try {}", rest.trim_end_matches('/')));
+    }
+    let wrong = |error| format!("{error}; expected HOST:PORT, such as 127.0.0.1:2379");
+    // Most clients of `localhost` try IPv4.
+    let found = text.trim().to_socket_addrs().map_err(wrong)?.min_by_key(SocketAddr::is_ipv6);
+    found.ok_or_else(|| "the name has no address".to_owned())
+}
+
+fn local(text: &str) -> Result<SocketAddr, String> {
+    let port = text.trim().trim_start_matches(':').parse::<u16>();
+    port.map_or_else(|_| address(text), |port| Ok(([127, 0, 0, 1], port).into()))
+}
+
+fn url(text: &str) -> Result<String, String> {
+    let text = text.trim().trim_end_matches('/');
+    let is_plain = |uri: Uri| {
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.port().is_some()
+            && uri.path_and_query().is_none_or(|rest| rest.as_str() == "/")
+    };
+    if text.len() <= URL_BYTES_MAX && text.parse().is_ok_and(is_plain) {
+        return Ok(text.to_owned());
+    }
+    Err("expected a URL with a port, such as https://10.0.0.1:2379".to_owned())
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let allowed = Duration::from_millis(100)..=Duration::from_mins(10);
+    let read = Some(duration::read(text)?).filter(|it| allowed.contains(it));
+    read.ok_or_else(|| duration::refusal(text, "expected a duration from 100ms to 10m"))
+}
+
+fn switch(text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "1" | "true" | "yes" | "on" => Ok(true),
+        "0" | "false" | "no" | "off" => Ok(false),
+        _ => Err("expected 1 or 0, true or false, yes or no, on or off".to_owned()),
+    }
+}
+
+fn level(text: &str) -> Result<tracing::Level, String> {
+    // The first two are the names of syslog and journalctl.
+    match text.to_ascii_lowercase().as_str() {
+        "warning" => Ok(tracing::Level::WARN),
+        "err" => Ok(tracing::Level::ERROR),
+        name => name.parse().map_err(|_| "expected error, warn, info, debug or trace".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn beyond_loopback_it_takes_client_certificates_or_the_word_insecure() {
+        for (flags, is_allowed) in [
+            ("--listen 127.0.0.2:1", true),
+            ("--listen [::1]:1", true),
+            ("--listen 0.0.0.0:1", false),
+            ("--listen [::]:1", false),
+            ("--listen 192.0.2.1:1 --cert c --key k", false),
+            ("--listen 192.0.2.1:1 --client-ca a", false),
+            ("--listen 192.0.2.1:1 --cert c --key k --client-ca a", true),
+            ("--listen 192.0.2.1:1 --insecure", true),
+        ] {
+            let args = Args::parse_from(["distdb-etcd"].into_iter().chain(flags.split(' ')));
+            assert_eq!(args.check().is_ok(), is_allowed, "{flags}");
+        }
+    }
+
+    #[test]
+    fn an_advertised_url_has_a_scheme_and_a_port_and_no_path() {
+        assert_eq!(url("https://[::1]:2379/").as_deref(), Ok("https://[::1]:2379"));
+        for wrong in ["db:2379", "http://db", "unix://db:1", "http://db:2379/v3"] {
+            assert!(url(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Finds out whether the daemon serves, and whether it has a leader.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::client::{Error, ErrorKind, decode};
+use common::ops::failure::ErrorCode;
+use common::ops::keys::Read;
+use common::ops::request::{Call, Request};
+use common::ops::scan::{Page, Scan};
+use common::ops::span::Span;
+use common::ops::status::Status;
+use common::ops::urls::{MemberUrls, UrlsSet};
+use distdb_client::Config;
+use distdb_client::tokio::Lines;
+use serde::de::DeserializeOwned;
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::node::{Context, Leadership, Node, TIMEOUT};
+
+/// How often a daemon with a leader is asked for its status. Its end shows at once, without that.
+const POLL: Duration = Duration::from_millis(500);
+
+/// How often a daemon is asked that is absent, not ready, or without a leader.
+pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
+
+/// A daemon never waits for a disk or a peer before it tells its status. After this time it hangs.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// Clients that require a leader are turned away after this time without one, as by etcd.
+const ELECTION_MAX: Duration = Duration::from_secs(3);
+
+/// How often to try again to publish the client URLs.
+const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
+
+/// A connection to a daemon that serves.
+#[derive(Debug)]
+pub(crate) struct Daemon {
+    lines: Lines,
+    writer: OwnedWriteHalf,
+}
+
+impl Daemon {
+    /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
+    pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
+        let (lines, writer) = Lines::open(config, &mut 0)?;
+        let mut daemon = Self { lines, writer };
+        let status = if_ready(daemon.ask(Request::Status).await?)?;
+        Ok((daemon, status))
+    }
+
+    /// Whether the daemon exempts this process from its limits for users.
+    pub(crate) fn is_trusting(&self) -> bool {
+        let ours = nix::unistd::geteuid();
+        ours.is_root() || self.writer.as_ref().peer_cred().is_ok_and(|it| it.uid() == ours.as_raw())
+    }
+
+    /// Keeps `node` up to date. Returns why the daemon no longer serves.
+    pub(crate) async fn follow(&mut self, node: &Node) -> Error {
+        let mut led_at = Instant::now();
+        loop {
+            let status = match self.status().await {
+                Ok(status) => status,
+                // Our own clients have taken all requests that the daemon allows this user.
+                Err(error) if error.code() == Some(ErrorCode::Overloaded) => {
+                    sleep(POLL_EAGER).await;
+                    continue;
+                }
+                Err(error) => return error,
+            };
+            node.note_term(status.term);
+            node.note_revision(status.revision);
+            let (leadership, pause) = match status.leader {
+                Some(_) => {
+                    led_at = Instant::now();
+                    (Leadership::Known, POLL)
+                }
+                None if led_at.elapsed() < ELECTION_MAX => (Leadership::Electing, POLL_EAGER),
+                None => (Leadership::Lost, POLL_EAGER),
+            };
+            node.leadership.send_if_modified(|it| std::mem::replace(it, leadership) != leadership);
+            if timeout(pause, self.lines.next()).await.is_ok() {
+                return closed();
+            }
+        }
+    }
+
+    /// The status of a daemon that still serves. One without a leader does, if it answers local
+    /// reads; one that was removed from its cluster does not.
+    async fn status(&mut self) -> Result<Status, Error> {
+        let status: Status = self.ask(Request::Status).await?;
+        if status.ready || status.leader.is_some() {
+            return if_ready(status);
+        }
+        let mut scan = Scan::new(Span::Range { start: String::new(), end: Some(String::new()) });
+        scan.read = Some(Read::Stale);
+        match self.ask::<Page>(Request::Scan(scan)).await {
+            Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error),
+            Ok(_) | Err(_) => Ok(status),
+        }
+    }
+
+    async fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, Error> {
+        let call = Call { timeout: Some(SILENCE_MAX / 2), ..Call::new(request) };
+        let exchange = async {
+            // If this fails, there may still be a line that says why.
+            let _ = self.writer.write_all(&call.to_line()).await;
+            self.lines.next().await.map_err(|_| closed())
+        };
+        let hangs = |_| Error::new(ErrorKind::Node(ErrorCode::Timeout), "the daemon hangs");
+        decode::result(&timeout(SILENCE_MAX, exchange).await.map_err(hangs)??)
+    }
+}
+
+fn if_ready(status: Status) -> Result<Status, Error> {
+    if status.ready {
+        return Ok(status);
+    }
+    let message = format!("the daemon is not ready: {}", status.reason);
+    Err(Error::new(ErrorKind::Node(ErrorCode::NotReady), message))
+}
+
+fn closed() -> Error {
+    Error::new(ErrorKind::Disconnected, "the daemon has closed the connection")
+}
+
+/// Tells the cluster where clients reach this gateway. It tries until that is done.
+pub(crate) async fn publish_urls(node: &Arc<Node>) -> Infallible {
+    let (context, mut reported) = (Context::new(node, TIMEOUT), None);
+    let request = Request::MemberUrls(MemberUrls::new(node.settings.client_urls.clone()));
+    while let Err(error) = context.ask::<UrlsSet>(request.clone()).await {
+        if reported.replace(error.kind()) != Some(error.kind()) {
+            tracing::warn!("other gateways can't list this one's URL yet: {error}");
+        }
+        sleep(PUBLISH_PAUSE).await;
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,31 @@
+//! The gateway that lets etcd's clients use distdb. It serves etcd's v3 API, as gRPC and as JSON on
+//! one port, from the control socket of one node.
+//!
+//! ```text
+//!  client ─▶ server ─────────────▶ api ─────────────▶ node ─▶ control socket
+//!            TLS, HTTP, framing    etcd's semantics    retries, headers
+//! ```
+//!
+//! - [`proto`] has etcd's messages, and [`status`] its errors.
+//! - [`args`] is the command line. [`serve`] opens the port whenever the daemon serves.
+//!
+//! # Invariants
+//!
+//! - The gateway holds no data. Each write of a client is one atomic request to the daemon.
+//! - A write whose outcome is unknown fails with "request timed out", whatever else went wrong.
+//! - A watch delivers each change once and in order. Progress is never ahead of the events.
+//! - Without a serving daemon the port is closed, so that clients move to another member.
+
+mod api;
+pub mod args;
+mod daemon;
+mod lifecycle;
+pub mod logging;
+mod metrics;
+mod node;
+pub mod proto;
+mod server;
+pub mod status;
+mod tls;
+
+pub use lifecycle::{Failure, serve};

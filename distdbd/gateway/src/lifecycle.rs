@@ -1,0 +1,266 @@
+//! Opens the port while the daemon serves, and closes it while it does not.
+
+use std::io;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use common::client::ErrorKind;
+use common::modes::Mode;
+use common::ops::failure::ErrorCode;
+use common::ops::status::Status;
+use distdb_client::Config;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use sd_notify::NotifyState;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::args::Args;
+use crate::daemon::{self, Daemon, POLL_EAGER};
+use crate::metrics;
+use crate::node::{Node, Settings};
+use crate::server::{self, Server};
+use crate::tls::Tls;
+
+/// After a signal, calls get this long to finish.
+const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// After the daemon's end, streams get this long to say so.
+const LOSS_GRACE: Duration = Duration::from_millis(100);
+
+/// The kernel lowers it to `net.core.somaxconn`.
+const ACCEPT_QUEUE: u32 = 4_096;
+
+/// The most watches, by default.
+const WATCHES_MAX: usize = 65_536;
+
+/// The same if the daemon limits our user to 4,096 open requests. Other calls need some of them.
+const WATCHES_OF_USER_MAX: usize = 3_072;
+
+/// Why the gateway can't run. The exit codes are those of `distdbd`.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Failure {
+    /// 78: a person must correct flags, files or the cluster.
+    Configuration(anyhow::Error),
+    /// 71: the system is not ready yet.
+    Unready(anyhow::Error),
+}
+
+impl Failure {
+    /// The exit code, and the reason.
+    pub fn into_parts(self) -> (ExitCode, anyhow::Error) {
+        match self {
+            Self::Configuration(error) => (78.into(), error),
+            Self::Unready(error) => (71.into(), error),
+        }
+    }
+}
+
+/// Runs the gateway until SIGTERM or SIGINT.
+pub async fn serve(args: &Args) -> Result<(), Failure> {
+    args.check().map_err(Failure::Configuration)?;
+    let config = args.config().map_err(Failure::Configuration)?;
+    let tls = args.tls_files().map(Tls::load).transpose().map_err(Failure::Configuration)?;
+    let stop = on_signals().context("can't handle signals").map_err(Failure::Unready)?;
+    let mut port = Port::reserve(args.listen)?;
+    let server = Arc::new(Server::new(tls, raise_file_limit()));
+    let current = watch::Sender::new(None);
+    if let Some(address) = args.metrics {
+        let listener = Port::reserve(address)?.open().await;
+        tokio::spawn(server::serve_probes(listener, current.subscribe()));
+    }
+    warn_of_risks(args);
+    let mut is_first = true;
+    loop {
+        let opened = async {
+            let (daemon, status) = await_daemon(&config, is_first).await?;
+            check_mode(&status)?;
+            Ok((daemon, status, port.open().await))
+        };
+        let Some(opened) = stop.run_until_cancelled(opened).await else { return Ok(()) };
+        let (daemon, status, listener) = opened?;
+        let settings = settings(args, config.clone(), port.address, &daemon, &status);
+        let urls = settings.client_urls.join(",");
+        tracing::info!(node = %status.node, listen = %port.address, %urls, "serving etcd clients");
+        notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {urls}"))]);
+        let node = Arc::new(Node::new(settings, &status));
+        current.send_replace(Some(Arc::clone(&node)));
+        serve_node(&server, listener, daemon, &node, &stop).await;
+        current.send_replace(None);
+        if stop.is_cancelled() {
+            return Ok(());
+        }
+        port.reserve_again();
+        is_first = false;
+    }
+}
+
+/// Serves until the daemon is lost, or until `stop`. Then all connections are closed.
+async fn serve_node(
+    server: &Arc<Server>,
+    listener: TcpListener,
+    mut daemon: Daemon,
+    node: &Arc<Node>,
+    stop: &CancellationToken,
+) {
+    let mut connections = JoinSet::new();
+    let grace = tokio::select! {
+        never = server.accept(listener, node, &mut connections) => match never {},
+        never = daemon::publish_urls(node) => match never {},
+        error = daemon.follow(node) => {
+            tracing::warn!("closing the port: {error}");
+            metrics::DAEMON_LOSSES.add(1);
+            LOSS_GRACE
+        }
+        () = stop.cancelled() => {
+            tracing::info!("stopping");
+            notify(&[NotifyState::Stopping]);
+            STOP_GRACE
+        }
+    };
+    node.stopping.cancel();
+    let _ = timeout(grace, async { while connections.join_next().await.is_some() {} }).await;
+    connections.shutdown().await;
+}
+
+/// Waits for a daemon that is ready. At the start, a way that can't lead to one is an error.
+async fn await_daemon(config: &Config, is_first: bool) -> Result<(Daemon, Status), Failure> {
+    let mut reported = None;
+    loop {
+        let error = match Daemon::connect(config).await {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+        let kind = error.kind();
+        if is_first && matches!(kind, ErrorKind::Configuration | ErrorKind::Node(ErrorCode::Denied))
+        {
+            let advice = "check --socket, --daemon-user, and this user's access to the socket";
+            return Err(Failure::Configuration(anyhow!("{}; {advice}", error.message())));
+        }
+        if reported.replace(kind) != Some(kind) {
+            let text = format!("waiting for the daemon: {}", error.message());
+            tracing::info!("{text}");
+            // A cluster may take any time to get its majority, and systemd would give up.
+            notify(&[NotifyState::Ready, NotifyState::Status(&text)]);
+        }
+        sleep(POLL_EAGER).await;
+    }
+}
+
+fn check_mode(status: &Status) -> Result<(), Failure> {
+    let default = status.modes.iter().find(|row| row.prefix.is_empty()).map(|row| row.mode);
+    if default == Some(Mode::Raft) {
+        return Ok(());
+    }
+    Err(Failure::Configuration(anyhow!(
+        "the cluster's default mode is {}, but etcd's clients need raft mode; see distdbctl mode",
+        default.map_or("unknown", Mode::as_str)
+    )))
+}
+
+fn settings(
+    args: &Args,
+    config: Config,
+    address: SocketAddr,
+    daemon: &Daemon,
+    status: &Status,
+) -> Settings {
+    let mut client_urls = args.advertise.clone();
+    if client_urls.is_empty() {
+        let scheme = if args.cert.is_some() { "https" } else { "http" };
+        // Nobody can connect to a wildcard. Where peers reach the machine, clients probably do.
+        let of_peers = status.address.rsplit_once(':').filter(|_| address.ip().is_unspecified());
+        client_urls.push(match of_peers {
+            Some((host, _)) => format!("{scheme}://{host}:{}", address.port()),
+            None => format!("{scheme}://{address}"),
+        });
+    }
+    let default = if daemon.is_trusting() { WATCHES_MAX } else { WATCHES_OF_USER_MAX };
+    let watches_max = args.max_watches.map_or(default, usize::from);
+    Settings { config, client_urls, watches_max, progress_interval: args.progress_interval }
+}
+
+fn warn_of_risks(args: &Args) {
+    if args.is_exposed() {
+        tracing::warn!("everybody who reaches {} can read and write as this user", args.listen);
+    }
+    if nix::unistd::geteuid().is_root() {
+        tracing::warn!("running as root, so access rules don't limit clients; use another user");
+    }
+}
+
+fn on_signals() -> io::Result<CancellationToken> {
+    let stop = CancellationToken::new();
+    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
+        let (mut signal, stop) = (signal(kind)?, stop.clone());
+        tokio::spawn(async move {
+            signal.recv().await;
+            stop.cancel();
+        });
+    }
+    Ok(stop)
+}
+
+/// Returns how many files the process may open.
+fn raise_file_limit() -> u64 {
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return u64::MAX };
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard)
+}
+
+fn notify(state: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(state) {
+        tracing::debug!(%error, "can't notify the service manager");
+    }
+}
+
+/// A TCP port. While it is closed it stays bound, so that no outgoing connection takes its number.
+#[derive(Debug)]
+struct Port {
+    address: SocketAddr,
+    bound: Option<TcpSocket>,
+}
+
+impl Port {
+    fn reserve(address: SocketAddr) -> Result<Self, Failure> {
+        let bound = bind(address).and_then(|socket| Ok((socket.local_addr()?, socket)));
+        bound.map(|(address, socket)| Self { address, bound: Some(socket) }).map_err(|error| {
+            // An interface may get its address later.
+            let is_early = error.kind() == io::ErrorKind::AddrNotAvailable;
+            let error = anyhow!(error).context(format!("can't listen on {address}"));
+            if is_early { Failure::Unready(error) } else { Failure::Configuration(error) }
+        })
+    }
+
+    fn reserve_again(&mut self) {
+        self.bound = bind(self.address).ok();
+    }
+
+    /// Listens, as soon as that is possible.
+    async fn open(&mut self) -> TcpListener {
+        let mut is_reported = false;
+        loop {
+            let socket = self.bound.take().map_or_else(|| bind(self.address), Ok);
+            match socket.and_then(|socket| socket.listen(ACCEPT_QUEUE)) {
+                Ok(listener) => return listener,
+                Err(_) if is_reported => {}
+                Err(error) => tracing::error!(%error, "can't listen on {} yet", self.address),
+            }
+            is_reported = true;
+            sleep(POLL_EAGER).await;
+        }
+    }
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    Ok(socket)
+}

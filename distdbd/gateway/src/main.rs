@@ -1,0 +1,42 @@
+//! `distdb-etcd`: reads the command line, and runs the gateway in one thread.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use distdb_etcd::args::{self, Args, Reading};
+use distdb_etcd::{Failure, logging};
+
+/// Returns memory to the system after clients have disconnected.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> ExitCode {
+    let words: Vec<_> = std::env::args_os().collect();
+    let Reading { args, doubts, variables, .. } = args::read(&words);
+    doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
+    let args = match args {
+        Ok(args) => args,
+        Err(error) if error.use_stderr() => {
+            logging::last_words(&error.to_string());
+            return ExitCode::from(78);
+        }
+        Err(error) => {
+            // If this fails, nobody reads the output of --help.
+            let _ = error.print();
+            return ExitCode::SUCCESS;
+        }
+    };
+    logging::start(args.log, args.log_level);
+    let Err(failure) = run(&args) else { return ExitCode::SUCCESS };
+    let (code, error) = failure.into_parts();
+    let message = format!("{error:#}");
+    let sources = variables.sources(&message).map(|it| format!(" ({it})")).unwrap_or_default();
+    logging::last_words(&format!("distdb-etcd: {message}{sources}\n"));
+    code
+}
+
+fn run(args: &Args) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.context("can't start the runtime").map_err(Failure::Unready)?;
+    runtime.block_on(distdb_etcd::serve(args))
+}

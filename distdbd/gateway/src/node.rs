@@ -1,0 +1,152 @@
+//! The node behind the gateway, from the time when its daemon serves until it no longer does.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use common::client::Error;
+use common::ops::request::{Call, Request};
+use common::ops::status::Status as NodeStatus;
+use distdb_client::Config;
+use distdb_client::tokio::Client;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::metrics::{self, Held};
+use crate::proto::ResponseHeader;
+use crate::status::Status;
+
+/// How long a request is retried if its client names no deadline. It is etcd's default.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// What the gateway's flags say about its work.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    pub(crate) config: Config,
+    pub(crate) client_urls: Vec<String>,
+    pub(crate) watches_max: usize,
+    pub(crate) progress_interval: Duration,
+}
+
+/// Invariant: term and revision only grow. They are the latest that any answer has shown.
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) settings: Settings,
+    pub(crate) id: u64,
+    cluster: u64,
+    term: AtomicU64,
+    revision: AtomicU64,
+    /// The daemon stops reading a connection while many long answers are due on it. So each kind of
+    /// request has its own: see [`lane_of`].
+    lanes: [Client; 5],
+    pub(crate) leadership: watch::Sender<Leadership>,
+    /// Cancelled when the port closes.
+    pub(crate) stopping: CancellationToken,
+}
+
+/// Whether the node knows a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Leadership {
+    Known,
+    Electing,
+    /// There was none for longer than elections take.
+    Lost,
+}
+
+impl Node {
+    pub(crate) fn new(settings: Settings, status: &NodeStatus) -> Self {
+        Self {
+            id: status.id.0,
+            cluster: status.cluster.map_or(0, |cluster| cluster.0),
+            term: status.term.into(),
+            revision: status.revision.into(),
+            lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
+            leadership: watch::Sender::new(Leadership::Known),
+            stopping: CancellationToken::new(),
+            settings,
+        }
+    }
+
+    /// The latest revision that a client of this gateway can know. A follower answers writes before
+    /// it has applied them, so its own state may be older.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_revision(&self, revision: u64) {
+        self.revision.fetch_max(revision, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_term(&self, term: u64) {
+        self.term.fetch_max(term, Ordering::Relaxed);
+    }
+
+    /// The header of an answer at this revision.
+    pub(crate) fn header(&self, revision: u64) -> Option<ResponseHeader> {
+        Some(ResponseHeader {
+            cluster_id: self.cluster,
+            member_id: self.id,
+            revision: revision.cast_signed(),
+            raft_term: self.term.load(Ordering::Relaxed),
+        })
+    }
+
+    /// The header of an answer that has no revision of its own.
+    pub(crate) fn latest_header(&self) -> Option<ResponseHeader> {
+        self.header(self.revision())
+    }
+
+    /// Counts a watch for as long as the result is kept.
+    pub(crate) fn admit_watch(&self) -> Result<Held, Status> {
+        metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
+    }
+
+    /// A client for watches, which open connections of their own.
+    pub(crate) fn client(&self) -> &Client {
+        &self.lanes[0]
+    }
+}
+
+/// The way from one call to the node.
+#[derive(Debug, Clone)]
+pub(crate) struct Context {
+    pub(crate) node: Arc<Node>,
+    /// For each request to the daemon.
+    pub(crate) timeout: Duration,
+}
+
+impl Context {
+    pub(crate) fn new(node: &Arc<Node>, timeout: Duration) -> Self {
+        Self { node: Arc::clone(node), timeout }
+    }
+
+    /// Sends a request, with retries.
+    pub(crate) async fn ask<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
+        self.ask_at(request).await.map(|(result, _)| result)
+    }
+
+    /// The same, with the revision of the state that has answered.
+    pub(crate) async fn ask_at<R: DeserializeOwned>(
+        &self,
+        request: Request,
+    ) -> Result<(R, u64), Error> {
+        let client = self.node.lanes[lane_of(&request)].with_timeout(self.timeout);
+        let (reply, _) = client.request(Call::new(request)).await?;
+        // Only raft mode has terms.
+        let (term, revision) = reply.header.term.zip(reply.header.revision).unwrap_or_default();
+        self.node.note_term(term);
+        self.node.note_revision(revision);
+        Ok((reply.result.expect("a success has a result"), revision))
+    }
+}
+
+fn lane_of(request: &Request) -> usize {
+    match request {
+        _ if request.is_local() => 0,
+        _ if request.lists() => 1,
+        Request::LeaseKeepAlive(_) => 2,
+        _ if request.may_change() => 3,
+        _ => 4,
+    }
+}

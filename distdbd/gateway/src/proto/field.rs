@@ -1,0 +1,111 @@
+//! The fields of messages, and their encoding in protobuf.
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::DecodeError;
+use prost::encoding::{DecodeContext, WireType, merge_loop};
+
+use crate::proto::{DeleteRangeRequest, Json, PutRequest, RangeRequest, TxnRequest};
+use crate::proto::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
+
+/// One value of a field.
+pub(super) trait Element: Default + PartialEq + Json {
+    /// Whether a list of them may arrive as one field.
+    const IS_PACKED: bool;
+
+    fn encode_as(&self, tag: u32, to: &mut impl BufMut);
+
+    fn length_as(&self, tag: u32) -> usize;
+
+    fn merge_from(
+        &mut self,
+        wire: WireType,
+        from: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError>;
+}
+
+element!(bool: bool);
+element!(int64: i64);
+element!(uint64: u64);
+element!(bytes: Bytes);
+element!(string: String);
+element!(message: Box<RangeRequest>);
+element!(message: Box<PutRequest>);
+element!(message: Box<DeleteRangeRequest>);
+element!(message: Box<TxnRequest>);
+element!(message: Box<RangeResponse>);
+element!(message: Box<PutResponse>);
+element!(message: Box<DeleteRangeResponse>);
+element!(message: Box<TxnResponse>);
+
+/// A plain, an optional or a repeated field.
+pub(super) trait Field {
+    type Element: Element;
+    const IS_LIST: bool = false;
+
+    /// The values that are written.
+    fn elements(&self) -> &[Self::Element];
+
+    /// Where the next value that is read goes.
+    fn slot(&mut self) -> &mut Self::Element;
+}
+
+impl<E: Element> Field for E {
+    type Element = E;
+
+    fn elements(&self) -> &[E] {
+        if *self == E::default() { &[] } else { std::slice::from_ref(self) }
+    }
+
+    fn slot(&mut self) -> &mut E {
+        self
+    }
+}
+
+impl<E: Element> Field for Option<E> {
+    type Element = E;
+
+    fn elements(&self) -> &[E] {
+        self.as_slice()
+    }
+
+    fn slot(&mut self) -> &mut E {
+        self.get_or_insert_default()
+    }
+}
+
+impl<E: Element> Field for Vec<E> {
+    type Element = E;
+    const IS_LIST: bool = true;
+
+    fn elements(&self) -> &[E] {
+        self
+    }
+
+    fn slot(&mut self) -> &mut E {
+        self.push(E::default());
+        self.last_mut().expect("one was just added")
+    }
+}
+
+pub(super) fn encode(field: &impl Field, tag: u32, to: &mut impl BufMut) {
+    field.elements().iter().for_each(|element| element.encode_as(tag, to));
+}
+
+pub(super) fn encoded_len(field: &impl Field, tag: u32) -> usize {
+    field.elements().iter().map(|element| element.length_as(tag)).sum()
+}
+
+pub(super) fn merge<F: Field>(
+    field: &mut F,
+    wire: WireType,
+    from: &mut impl Buf,
+    context: DecodeContext,
+) -> Result<(), DecodeError> {
+    if F::IS_LIST && F::Element::IS_PACKED && wire == WireType::LengthDelimited {
+        return merge_loop(field, from, context, |field, from, context| {
+            field.slot().merge_from(WireType::Varint, from, context)
+        });
+    }
+    field.slot().merge_from(wire, from, context)
+}

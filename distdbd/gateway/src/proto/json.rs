@@ -1,0 +1,152 @@
+//! The JSON form of messages: protobuf's canonical mapping, with the fields' original names.
+
+use base64::engine::DecodePaddingMode;
+use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig, STANDARD};
+use base64::{Engine, alphabet};
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::proto::field::Field;
+
+/// Something that etcd's JSON gateway reads or writes.
+pub trait Json: Sized {
+    /// Appends it. Fields that have their default value are left out.
+    fn write_json(&self, to: &mut Vec<u8>);
+
+    /// Reads it. Null and unknown fields are ignored; an error names the field.
+    fn from_json(value: &Value) -> Result<Self, String>;
+}
+
+/// Appends a field to an object that was begun.
+pub(super) fn write<F: Field>(field: &F, name: &str, to: &mut Vec<u8>) {
+    let Some((first, others)) = field.elements().split_first() else { return };
+    if to.last() != Some(&b'{') {
+        to.push(b',');
+    }
+    append(name, to);
+    to.extend_from_slice(if F::IS_LIST { b":[" } else { b":" });
+    first.write_json(to);
+    for element in others {
+        to.push(b',');
+        element.write_json(to);
+    }
+    to.extend(F::IS_LIST.then_some(b']'));
+}
+
+/// Reads a member of an object into a field, if it has the field's name.
+pub(super) fn read<F: Field>(
+    field: &mut F,
+    name: &str,
+    given: &str,
+    value: &Value,
+) -> Result<(), String> {
+    if value.is_null() || !letters(name).eq(letters(given)) {
+        return Ok(());
+    }
+    let values = match F::IS_LIST {
+        true => value.as_array().ok_or_else(|| format!("{name}: expected a list"))?.as_slice(),
+        false => std::slice::from_ref(value),
+    };
+    for value in values {
+        *field.slot() = Json::from_json(value).map_err(|error| format!("{name}: {error}"))?;
+    }
+    Ok(())
+}
+
+/// What `range_end` and `rangeEnd` have in common.
+fn letters(name: &str) -> impl Iterator<Item = u8> {
+    name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
+}
+
+pub(super) fn write_enumeration(number: i32, names: &[(i32, &str)], to: &mut Vec<u8>) {
+    match names.iter().find(|(it, _)| *it == number) {
+        Some((_, name)) => append(name, to),
+        None => append(number, to),
+    }
+}
+
+pub(super) fn read_enumeration(value: &Value, names: &[(i32, &str)]) -> Result<i32, String> {
+    let named = names.iter().find(|(_, name)| value == name).map(|(number, _)| *number);
+    named.or_else(|| integer(value).ok()).ok_or_else(|| {
+        let names: Vec<_> = names.iter().map(|(_, name)| *name).collect();
+        format!("expected one of {}", names.join(", "))
+    })
+}
+
+fn integer<T: std::str::FromStr>(value: &Value) -> Result<T, String> {
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    // Python writes a time that it has computed as 30.0.
+    text.strip_suffix(".0").unwrap_or(&text).parse().map_err(|_| "expected an integer".to_owned())
+}
+
+fn append(value: impl Serialize, to: &mut Vec<u8>) {
+    serde_json::to_writer(to, &value).expect("strings and numbers serialize");
+}
+
+macro_rules! quoted_integers {
+    ($($type:ty),*) => {$(
+        impl Json for $type {
+            fn write_json(&self, to: &mut Vec<u8>) {
+                to.push(b'"');
+                append(self, to);
+                to.push(b'"');
+            }
+
+            fn from_json(value: &Value) -> Result<Self, String> {
+                integer(value)
+            }
+        }
+    )*};
+}
+
+quoted_integers!(i64, u64);
+
+impl Json for bool {
+    fn write_json(&self, to: &mut Vec<u8>) {
+        append(self, to);
+    }
+
+    fn from_json(value: &Value) -> Result<Self, String> {
+        value.as_bool().ok_or_else(|| "expected true or false".to_owned())
+    }
+}
+
+impl Json for String {
+    fn write_json(&self, to: &mut Vec<u8>) {
+        append(self, to);
+    }
+
+    fn from_json(value: &Value) -> Result<Self, String> {
+        value.as_str().map(str::to_owned).ok_or_else(|| "expected a string".to_owned())
+    }
+}
+
+impl Json for Bytes {
+    fn write_json(&self, to: &mut Vec<u8>) {
+        to.push(b'"');
+        to.extend_from_slice(STANDARD.encode(self).as_bytes());
+        to.push(b'"');
+    }
+
+    /// Either alphabet, with or without padding, and with the line breaks of base64(1).
+    fn from_json(value: &Value) -> Result<Self, String> {
+        const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
+            .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+            .with_decode_allow_trailing_bits(true);
+        const ENGINE: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
+        let plain = |text: &str| text.replace(['\r', '\n'], "").replace('-', "+").replace('_', "/");
+        let decode = |text| ENGINE.decode(text).or_else(|_| ENGINE.decode(plain(text))).ok();
+        value.as_str().and_then(decode).map(Self::from).ok_or_else(|| "expected base64".to_owned())
+    }
+}
+
+impl<T: Json> Json for Box<T> {
+    fn write_json(&self, to: &mut Vec<u8>) {
+        T::write_json(self, to);
+    }
+
+    fn from_json(value: &Value) -> Result<Self, String> {
+        T::from_json(value).map(Self::new)
+    }
+}

@@ -1,0 +1,214 @@
+//! The port: connections, TLS and HTTP, and the framing of gRPC and of the JSON gateway.
+//!
+//! [`methods`] routes a request. A [`call`] reads its [`requests`], runs its handler, and makes the
+//! [`response`]. [`backlog`] limits what clients leave unread. [`probes`] answers the plain GETs.
+
+pub(crate) mod backlog;
+mod call;
+mod methods;
+mod probes;
+pub(crate) mod requests;
+pub(crate) mod response;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto::Builder;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::metrics;
+use crate::node::Node;
+use crate::server::backlog::Backlog;
+use crate::tls::Tls;
+
+/// The most connections, if there are enough file descriptors.
+const CONNECTIONS_MAX: usize = 16_384;
+
+/// The descriptors for everything but clients.
+const FILES_KEPT: u64 = 64;
+
+/// The most calls and streams at a time, of one connection and of all.
+const CALLS_MAX: u16 = 16_384;
+
+/// Above this, no stream gets further messages, and those that are not read lose their connection.
+const STREAM_BYTES_MAX: usize = 128 * 1024 * 1024;
+const STREAM_PATIENCE: Duration = Duration::from_secs(1);
+
+/// Above this, clients that don't read their long answers lose their connection.
+const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
+const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
+
+const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Finds the watchers whose machine is gone, within two minutes.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(10));
+
+/// `accept` fails again at once while descriptors or memory are short.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The most connections to the port of `--metrics`, and how long each may last.
+const PROBES_MAX: usize = 32;
+const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// What all connections share.
+pub(crate) struct Server {
+    http: Builder<TokioExecutor>,
+    tls: Option<Tls>,
+    connections_max: usize,
+    streams: Arc<Backlog>,
+    answers: Arc<Backlog>,
+}
+
+/// One client's connection, as its calls see it.
+struct Connection {
+    server: Arc<Server>,
+    node: Arc<Node>,
+    /// Closes it at once.
+    evicted: CancellationToken,
+}
+
+/// A connection with or without TLS.
+trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
+
+impl Server {
+    /// For a process that may open so many files.
+    pub(crate) fn new(tls: Option<Tls>, files_max: u64) -> Self {
+        let mut http = Builder::new(TokioExecutor::new());
+        // Without `writev`, hyper would copy answers out of the backlog's sight.
+        http.http1().writev(true).max_buf_size(64 * 1024);
+        http.http2()
+            .auto_date_header(false)
+            .max_concurrent_streams(u32::from(CALLS_MAX))
+            .max_pending_accept_reset_streams(usize::from(CALLS_MAX))
+            .max_send_buf_size(64 * 1024)
+            // A stream that is not read must leave most of the connection's window to the others.
+            .initial_stream_window_size(512 * 1024)
+            .initial_connection_window_size(4 * 1024 * 1024);
+        // A client that watches takes a connection to the daemon, too.
+        let pairs = usize::try_from(files_max.saturating_sub(FILES_KEPT) / 2);
+        Self {
+            http,
+            tls,
+            connections_max: pairs.map_or(CONNECTIONS_MAX, |pairs| pairs.min(CONNECTIONS_MAX)),
+            streams: Backlog::spawn(&metrics::STREAM_BYTES, STREAM_BYTES_MAX, STREAM_PATIENCE),
+            answers: Backlog::spawn(&metrics::ANSWER_BYTES, ANSWER_BYTES_MAX, ANSWER_PATIENCE),
+        }
+    }
+
+    /// Serves each client in a task of `connections`. Dropping the future closes the port.
+    pub(crate) async fn accept(
+        self: &Arc<Self>,
+        listener: TcpListener,
+        node: &Arc<Node>,
+        connections: &mut JoinSet<()>,
+    ) -> Infallible {
+        loop {
+            let (stream, client) = next_client(&listener).await;
+            while connections.try_join_next().is_some() {}
+            let Some(counted) = metrics::CONNECTIONS.hold(1, self.connections_max) else {
+                metrics::REFUSED.add(1);
+                continue;
+            };
+            let (server, node) = (Arc::clone(self), Arc::clone(node));
+            let connection = Connection { server, node, evicted: CancellationToken::new() };
+            connections.spawn(async move {
+                Arc::new(connection).serve(stream, client).await;
+                drop(counted);
+            });
+        }
+    }
+
+    async fn secure(&self, stream: TcpStream) -> std::io::Result<Box<dyn Transport>> {
+        stream.set_nodelay(true)?;
+        SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
+        Ok(Box::new(timeout(HANDSHAKE_TIME_MAX, tls.acceptor().accept(stream)).await??))
+    }
+}
+
+impl Connection {
+    async fn serve(self: Arc<Self>, stream: TcpStream, client: SocketAddr) {
+        let transport = match self.server.secure(stream).await {
+            Ok(transport) => transport,
+            Err(error) => return report_handshake(client, &error),
+        };
+        let service = service_fn(|request| methods::route(&self, request));
+        let mut http = pin!(self.server.http.serve_connection(TokioIo::new(transport), service));
+        let outcome = tokio::select! {
+            biased;
+            outcome = http.as_mut() => outcome,
+            () = self.evicted.cancelled() => {
+                metrics::EVICTED.add(1);
+                return tracing::warn!(%client, "disconnecting a client that does not read");
+            }
+            () = self.node.stopping.cancelled() => {
+                http.as_mut().graceful_shutdown();
+                http.await
+            }
+        };
+        if let Err(error) = outcome {
+            tracing::debug!(%client, %error, "a connection has failed");
+        }
+    }
+}
+
+/// Warns of the first failures, and then of ever fewer: anybody can cause them.
+fn report_handshake(client: SocketAddr, error: &std::io::Error) {
+    // Load balancers connect and leave.
+    if error.kind() == std::io::ErrorKind::UnexpectedEof {
+        return;
+    }
+    metrics::HANDSHAKES_FAILED.add(1);
+    match metrics::HANDSHAKES_FAILED.get() {
+        count if count < 16 || count.is_power_of_two() => {
+            tracing::warn!(%client, %error, count, "a TLS handshake has failed");
+        }
+        _ => tracing::debug!(%client, %error, "a TLS handshake has failed"),
+    }
+}
+
+async fn next_client(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+    let mut is_reported = false;
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return accepted,
+            Err(_) if is_reported => {}
+            Err(error) => tracing::warn!(%error, "can't accept a connection"),
+        }
+        is_reported = true;
+        sleep(ACCEPT_PAUSE).await;
+    }
+}
+
+/// Serves the port of `--metrics`, which stays open without a daemon.
+pub(crate) async fn serve_probes(listener: TcpListener, node: watch::Receiver<Option<Arc<Node>>>) {
+    let mut connections = JoinSet::new();
+    loop {
+        let (stream, _) = next_client(&listener).await;
+        while connections.try_join_next().is_some() {}
+        if connections.len() >= PROBES_MAX {
+            continue;
+        }
+        let node = node.clone();
+        let service = service_fn(move |request: hyper::Request<_>| {
+            probes::answer(node.borrow().clone(), request.into_parts().0)
+        });
+        let mut http = hyper::server::conn::http1::Builder::new();
+        let connection = http.keep_alive(false).serve_connection(TokioIo::new(stream), service);
+        connections.spawn(timeout(PROBE_TIME_MAX, connection));
+    }
+}

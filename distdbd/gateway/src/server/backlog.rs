@@ -1,0 +1,229 @@
+//! Limits the memory for what clients have not read yet.
+//!
+//! Each response has an [`Account`], which counts its chunks until HTTP has sent them. A stream makes
+//! further messages only while its account and the whole [`Backlog`] have room. If the backlog stays
+//! full, the connections of those who don't read are closed, so that the others can go on.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::metrics::Number;
+
+/// With this much unsent, a stream waits. The kernel buffers more behind it.
+pub(super) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
+
+/// A client that reads nothing for this long is stalled.
+const STALL: Duration = Duration::from_secs(1);
+
+/// A client that reads this much within the backlog's patience is never disconnected.
+const READ_BYTES_MIN: usize = 1024 * 1024;
+
+/// What all responses of one kind have not sent.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    bytes: &'static Number,
+    bytes_max: usize,
+    accounts: Mutex<BTreeMap<u64, Weak<Account>>>,
+    last_id: AtomicU64,
+    filled: Notify,
+    freed: Notify,
+}
+
+impl Backlog {
+    /// Starts the task that disconnects clients which read too little within `patience`.
+    pub(super) fn spawn(bytes: &'static Number, bytes_max: usize, patience: Duration) -> Arc<Self> {
+        let backlog = Arc::new(Self {
+            bytes,
+            bytes_max,
+            accounts: Mutex::default(),
+            last_id: AtomicU64::default(),
+            filled: Notify::new(),
+            freed: Notify::new(),
+        });
+        tokio::spawn(Arc::clone(&backlog).evict(patience));
+        backlog
+    }
+
+    /// An account for a response. Cancelling `evicted` closes its connection.
+    pub(super) fn open(self: &Arc<Self>, evicted: CancellationToken) -> Arc<Account> {
+        let account = Arc::new(Account {
+            backlog: Arc::clone(self),
+            id: self.last_id.fetch_add(1, Ordering::Relaxed),
+            unsent: Number::new(),
+            sent: Number::new(),
+            is_stalled: AtomicBool::new(false),
+            freed: Notify::new(),
+            evicted,
+        });
+        self.accounts().insert(account.id, Arc::downgrade(&account));
+        account
+    }
+
+    async fn evict(self: Arc<Self>, patience: Duration) {
+        loop {
+            while !self.is_full() {
+                self.filled.notified().await;
+            }
+            let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
+            let mut all: Vec<_> =
+                all.into_iter().map(|it| (it.unsent.get(), it.sent.get(), it)).collect();
+            all.sort_by_key(|(unsent, ..)| std::cmp::Reverse(*unsent));
+            sleep(patience).await;
+            let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
+            for (unsent, sent, account) in all {
+                let has_read = account.sent.get() - sent >= unsent.min(READ_BYTES_MIN);
+                // A chunk that is partly sent still counts as a whole.
+                let is_done = account.unsent.get() == 0;
+                if excess > 0 && !has_read && !is_done {
+                    account.evicted.cancel();
+                    excess = excess.saturating_sub(account.unsent.get());
+                }
+            }
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.bytes.get() >= self.bytes_max
+    }
+
+    fn accounts(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Account>>> {
+        self.accounts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What one response has not sent.
+#[derive(Debug)]
+pub(crate) struct Account {
+    backlog: Arc<Backlog>,
+    id: u64,
+    unsent: Number,
+    sent: Number,
+    /// From a wait in vain until the client reads again.
+    is_stalled: AtomicBool,
+    freed: Notify,
+    evicted: CancellationToken,
+}
+
+impl Account {
+    /// Waits until there is room for more messages.
+    pub(crate) async fn room(&self) {
+        while !self.has_room() {
+            let is_own = self.unsent.get() >= ACCOUNT_BYTES_MAX;
+            let mut freed = pin!(if is_own { &self.freed } else { &self.backlog.freed }.notified());
+            freed.as_mut().enable();
+            if !self.has_room() {
+                freed.await;
+            }
+        }
+    }
+
+    /// The same for as long as the client reads. Returns whether there is room.
+    pub(crate) async fn room_unless_stalled(&self) -> bool {
+        while !self.has_room() {
+            if self.is_stalled.load(Ordering::Relaxed) {
+                return false;
+            }
+            let sent = self.sent.get();
+            let is_in_vain = timeout(STALL, self.room()).await.is_err() && self.sent.get() == sent;
+            self.is_stalled.store(is_in_vain, Ordering::Relaxed);
+        }
+        true
+    }
+
+    fn has_room(&self) -> bool {
+        self.unsent.get() < ACCOUNT_BYTES_MAX && !self.backlog.is_full()
+    }
+
+    /// A chunk that counts until it is dropped.
+    pub(super) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> Chunk {
+        self.unsent.add(bytes.len());
+        self.backlog.bytes.add(bytes.len());
+        if self.backlog.is_full() {
+            self.backlog.filled.notify_one();
+        }
+        Chunk { charged: Some((Arc::clone(self), bytes.len())), bytes: bytes.into() }
+    }
+
+    fn discharge(&self, length: usize) {
+        let was_full = self.backlog.is_full();
+        self.unsent.subtract(length);
+        self.backlog.bytes.subtract(length);
+        self.freed.notify_waiters();
+        if was_full && !self.backlog.is_full() {
+            self.backlog.freed.notify_waiters();
+        }
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.backlog.accounts().remove(&self.id);
+    }
+}
+
+/// A piece of a response.
+#[derive(Debug)]
+pub(crate) struct Chunk {
+    bytes: Bytes,
+    charged: Option<(Arc<Account>, usize)>,
+}
+
+impl From<Vec<u8>> for Chunk {
+    /// One that is too short to count.
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { bytes: bytes.into(), charged: None }
+    }
+}
+
+impl Buf for Chunk {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.bytes.advance(count);
+        if let Some((account, _)) = &self.charged {
+            account.sent.add(count);
+            account.is_stalled.store(false, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        self.charged.iter().for_each(|(account, length)| account.discharge(*length));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_full_backlog_disconnects_the_client_that_does_not_read_and_no_other() {
+        static BYTES: Number = Number::new();
+        let backlog = Backlog::spawn(&BYTES, 1_000, Duration::from_millis(1));
+        let [slow, quick] = [(); 2].map(|()| backlog.open(CancellationToken::new()));
+        let unread = slow.charge(vec![0; 1_000]);
+        assert!(!quick.has_room());
+
+        slow.evicted.cancelled().await;
+        drop(unread);
+
+        quick.room().await;
+        assert!(!quick.evicted.is_cancelled());
+        assert_eq!(BYTES.get(), 0);
+    }
+}

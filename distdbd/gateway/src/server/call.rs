@@ -1,0 +1,173 @@
+//! One call, from its headers to its response.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use hyper::HeaderMap;
+use hyper::body::Incoming;
+use tokio::sync::mpsc;
+
+use crate::metrics::{self, Held};
+use crate::node::{Context, Leadership, Node, TIMEOUT};
+use crate::proto::{Json, Message};
+use crate::server::backlog::ACCOUNT_BYTES_MAX;
+use crate::server::requests::Requests;
+use crate::server::response::{self, Format, Response, Sink};
+use crate::server::{CALLS_MAX, Connection};
+use crate::status::{Code, Status};
+
+/// The longest time for which a request is retried, whatever its client allows.
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+/// A call that was admitted.
+pub(super) struct Call {
+    connection: Arc<Connection>,
+    context: Context,
+    format: Format,
+    requests: Requests,
+    needs_leader: bool,
+    record: Record,
+}
+
+/// Counts a call when it is dropped.
+struct Record {
+    method: &'static str,
+    code: Code,
+    /// `None` for a stream.
+    began: Option<Instant>,
+    _counted: Held,
+}
+
+impl Call {
+    pub(super) fn admit(
+        connection: &Arc<Connection>,
+        method: &'static str,
+        format: Format,
+        request: hyper::Request<Incoming>,
+    ) -> Result<Self, Status> {
+        let (head, body) = request.into_parts();
+        let names = ["hasleader", "grpc-metadata-hasleader"];
+        let needs_leader = head.headers.get(names[usize::from(format == Format::Json)]);
+        let needs_leader = needs_leader.is_some_and(|value| value == "true");
+        if needs_leader && *connection.node.leadership.borrow() == Leadership::Lost {
+            return Err(Status::NO_LEADER);
+        }
+        let counted = metrics::CALLS.hold(1, CALLS_MAX.into()).ok_or(Status::TOO_MANY_REQUESTS)?;
+        let timeout = timeout_of(&head.headers).map_or(TIMEOUT, |it| it.min(TIMEOUT_MAX));
+        Ok(Self {
+            connection: Arc::clone(connection),
+            context: Context::new(&connection.node, timeout),
+            format,
+            requests: Requests::new(body, format),
+            needs_leader,
+            record: Record { method, code: Code::Canceled, began: None, _counted: counted },
+        })
+    }
+
+    /// Answers one message with one. If the client leaves, the handler's future is dropped.
+    pub(super) async fn unary<Q, A, F>(self, handler: fn(Context, Q) -> F) -> Response
+    where
+        Q: Message + Json + Default,
+        A: Message + Json,
+        F: Future<Output = Result<A, Status>>,
+    {
+        let Self { connection, context, format, mut requests, mut record, .. } = self;
+        record.began = Some(Instant::now());
+        let outcome = async { handler(context, requests.only().await?).await }.await;
+        record.conclude(&outcome);
+        let mut bytes = Vec::new();
+        match outcome {
+            Ok(answer) => format.encode(&answer, &mut bytes),
+            Err(status) => return format.refusal(&status),
+        }
+        if bytes.len() < ACCOUNT_BYTES_MAX {
+            return format.answer(bytes.into());
+        }
+        format.answer(connection.server.answers.open(connection.evicted.clone()).charge(bytes))
+    }
+
+    /// Runs the handler of a stream in a task, until it ends, the client leaves, or the port closes.
+    pub(super) async fn stream<F>(self, handler: fn(Context, Requests, Sink) -> F) -> Response
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let Self { connection, context, format, requests, needs_leader, mut record } = self;
+        let (sender, mut pieces) = mpsc::unbounded_channel();
+        let account = connection.server.streams.open(connection.evicted.clone());
+        let handling = handler(context, requests, Sink::new(format, sender.clone(), account));
+        tokio::spawn(async move {
+            let outcome = tokio::select! {
+                biased;
+                outcome = handling => outcome,
+                () = sender.closed() => return,
+                status = interruption(&connection.node, needs_leader) => Err(status),
+            };
+            record.conclude(&outcome);
+            if let Err(status) = outcome {
+                let _ = sender.send(Err(status));
+            }
+        });
+        if format == Format::Grpc {
+            return format.stream(None, pieces);
+        }
+        // With the status 200, Patroni would take a failed keep-alive for an expired lease.
+        match pieces.recv().await.transpose() {
+            Ok(first) => format.stream(first, pieces),
+            Err(it) => {
+                response::plain(it.code.http(), "application/json", response::stream_error(&it))
+            }
+        }
+    }
+}
+
+impl Record {
+    fn conclude<T>(&mut self, outcome: &Result<T, Status>) {
+        self.code = outcome.as_ref().map_or_else(|status| status.code, |_| Code::Ok);
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        metrics::count_call(self.method, self.code, self.began.map(|began| began.elapsed()));
+    }
+}
+
+/// Waits until a stream must end.
+async fn interruption(node: &Node, needs_leader: bool) -> Status {
+    let mut leadership = node.leadership.subscribe();
+    tokio::select! {
+        () = node.stopping.cancelled() => Status::STOPPED,
+        _ = leadership.wait_for(|it| *it == Leadership::Lost), if needs_leader => Status::NO_LEADER,
+    }
+}
+
+fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_hours(1),
+        "M" => Duration::from_mins(1),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timeout_is_a_number_and_a_unit() {
+        for (text, ms) in
+            [("4999000u", Some(4_999)), ("2M", Some(120_000)), ("5", None), ("", None)]
+        {
+            let mut headers = HeaderMap::new();
+            headers.insert("grpc-timeout", text.try_into().expect("it is ASCII"));
+            assert_eq!(timeout_of(&headers), ms.map(Duration::from_millis), "{text}");
+        }
+    }
+}

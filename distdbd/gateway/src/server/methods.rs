@@ -1,0 +1,137 @@
+//! The table of methods, and the way of a request to its handler.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, ORIGIN};
+
+use crate::api::{cluster, election, kv, lease, lock, txn, watch};
+use crate::metrics;
+use crate::server::call::Call;
+use crate::server::response::{Format, Response};
+use crate::server::{Connection, probes};
+use crate::status::{Code, Status};
+
+type Responding = Pin<Box<dyn Future<Output = Result<Response, Infallible>> + Send>>;
+
+struct Method {
+    /// The path of gRPC.
+    path: &'static str,
+    /// The paths of the JSON gateway, after `/v3/`.
+    json: &'static [&'static str],
+    handler: fn(Call) -> Responding,
+}
+
+macro_rules! methods {
+    ($($path:literal $json:tt $kind:ident $handler:path,)*) => {
+        static METHODS: &[Method] = &[$(Method {
+            path: $path,
+            json: &$json,
+            handler: |call| Box::pin(async { Ok(call.$kind($handler).await) }),
+        }),*];
+    };
+}
+
+methods! {
+    "/etcdserverpb.KV/Range" ["kv/range"] unary kv::range,
+    "/etcdserverpb.KV/Put" ["kv/put"] unary kv::put,
+    "/etcdserverpb.KV/Txn" ["kv/txn"] unary txn::txn,
+    "/etcdserverpb.KV/DeleteRange" ["kv/deleterange"] unary kv::delete_range,
+    "/etcdserverpb.KV/Compact" ["kv/compaction"] unary kv::compact,
+    "/etcdserverpb.Watch/Watch" ["watch"] stream watch::watch,
+    "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] unary lease::grant,
+    "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"] unary lease::revoke,
+    "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] stream lease::keep_alive,
+    "/etcdserverpb.Lease/LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"]
+        unary lease::time_to_live,
+    "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"] unary lease::leases,
+    "/etcdserverpb.Cluster/MemberList" ["cluster/member/list"] unary cluster::member_list,
+    "/etcdserverpb.Maintenance/Status" ["maintenance/status"] unary cluster::status,
+    "/etcdserverpb.Maintenance/Alarm" ["maintenance/alarm"] unary cluster::alarm,
+    "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"] unary cluster::defragment,
+    "/etcdserverpb.Maintenance/MoveLeader" ["maintenance/transfer-leadership"]
+        unary cluster::move_leader,
+    "/v3lockpb.Lock/Lock" ["lock/lock"] unary lock::lock,
+    "/v3lockpb.Lock/Unlock" ["lock/unlock"] unary lock::unlock,
+    "/v3electionpb.Election/Campaign" ["election/campaign"] unary election::campaign,
+    "/v3electionpb.Election/Proclaim" ["election/proclaim"] unary election::proclaim,
+    "/v3electionpb.Election/Leader" ["election/leader"] unary election::leader,
+    "/v3electionpb.Election/Observe" ["election/observe"] stream election::observe,
+    "/v3electionpb.Election/Resign" ["election/resign"] unary election::resign,
+}
+
+/// What distdb does in another way: how its paths begin in gRPC and in JSON, and what to do.
+const ELSEWHERE: [(&str, &str, &str); 8] = [
+    (
+        "Auth/",
+        "auth/",
+        "there are no users and roles; use client certificates and distdbctl access",
+    ),
+    ("Cluster/MemberAdd", "cluster/member/add", "add a member with distdbctl member invite"),
+    ("Cluster/MemberRemove", "cluster/member/remove", "use distdbctl member remove"),
+    ("Cluster/MemberPromote", "cluster/member/promote", "use distdbctl member promote"),
+    (
+        "Cluster/MemberUpdate",
+        "cluster/member/update",
+        "restart distdbd with the new --advertise; distdbctl member list shows the addresses",
+    ),
+    ("Maintenance/Snapshot", "maintenance/snapshot", "make a backup with distdbctl backup"),
+    ("Maintenance/Hash", "maintenance/hash", "distdbctl status shows the hash of the state"),
+    ("Maintenance/Downgrade", "maintenance/downgrade", "see distdbctl upgrade"),
+];
+
+/// Begins to answer a request.
+pub(super) fn route(connection: &Arc<Connection>, request: hyper::Request<Incoming>) -> Responding {
+    if request.method() != hyper::Method::POST {
+        return Box::pin(probes::answer(
+            Some(Arc::clone(&connection.node)),
+            request.into_parts().0,
+        ));
+    }
+    let kind = request.headers().get(CONTENT_TYPE);
+    let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+    let format = if is_grpc { Format::Grpc } else { Format::Json };
+    let (name, begun) = match find(format, &request) {
+        Ok(method) => {
+            let name = method.path.rsplit_once('/').map_or(method.path, |(_, name)| name);
+            (name, Call::admit(connection, name, format, request).map(method.handler))
+        }
+        Err(status) => ("other", Err(status)),
+    };
+    begun.unwrap_or_else(|status| {
+        metrics::count_call(name, status.code, None);
+        Box::pin(std::future::ready(Ok(format.refusal(&status))))
+    })
+}
+
+fn find(format: Format, request: &hyper::Request<Incoming>) -> Result<&'static Method, Status> {
+    let path = request.uri().path();
+    if format == Format::Grpc {
+        return METHODS.iter().find(|method| method.path == path).ok_or_else(|| {
+            let rest = path.strip_prefix("/etcdserverpb.").unwrap_or_default();
+            let unknown = || Status::new(Code::Unimplemented, format!("unknown method {path}"));
+            elsewhere(format, rest).unwrap_or_else(unknown)
+        });
+    }
+    // Any web page can make a browser post to loopback.
+    if request.headers().contains_key(ORIGIN) {
+        return Err(Status::own(Code::PermissionDenied, "requests from web pages are refused"));
+    }
+    let rest = path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/")).unwrap_or_default();
+    let found = METHODS.iter().find(|method| method.json.contains(&rest));
+    found.ok_or_else(|| elsewhere(format, rest).unwrap_or(Status::new(Code::NotFound, "Not Found")))
+}
+
+fn elsewhere(format: Format, path: &str) -> Option<Status> {
+    // After this answer, a client with a password goes on without it.
+    if matches!(path, "Auth/Authenticate" | "auth/authenticate") {
+        return Some(Status::AUTH_NOT_ENABLED);
+    }
+    let is_meant = |(grpc, json, _): &&(&str, &str, &str)| {
+        path.starts_with(if format == Format::Grpc { grpc } else { json })
+    };
+    let (.., advice) = ELSEWHERE.iter().find(is_meant)?;
+    Some(Status::own(Code::Unimplemented, format!("not supported: {advice}")))
+}

@@ -1,0 +1,193 @@
+//! Reads the messages of a call from its body.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use hyper::body::{Body, Incoming};
+use tokio::time::timeout;
+
+use crate::metrics::{self, Held};
+use crate::proto::{Json, Message};
+use crate::server::response::{Format, PREFIX_BYTES};
+use crate::status::{Code, Status};
+
+/// The longest message, as in etcd: the longest write, with room for a clear refusal.
+const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// The same in JSON, with base64 and white space.
+const JSON_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+
+/// A longer request counts for [`LONG_BYTES_MAX`], from its arrival until it is answered.
+const SHORT_BYTES_MAX: usize = 8 * 1024;
+const LONG_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// How long the only message of a call may take to arrive.
+const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// A client of HTTP/1.1 sees a refusal only after it has sent everything. It gets this long.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The messages that a client sends in one call.
+#[derive(Debug)]
+pub(crate) struct Requests {
+    body: Incoming,
+    format: Format,
+    buffer: BytesMut,
+    outline: Outline,
+    held: Vec<Held>,
+}
+
+impl Requests {
+    pub(super) fn new(body: Incoming, format: Format) -> Self {
+        let (buffer, outline, held) = Default::default();
+        Self { body, format, buffer, outline, held }
+    }
+
+    /// The message of a call that has only one. In JSON, an empty body is an empty message.
+    pub(crate) async fn only<M: Message + Json + Default>(&mut self) -> Result<M, Status> {
+        let late = || Status::own(Code::DeadlineExceeded, "the request arrives too slowly");
+        let read = timeout(ARRIVAL_TIME_MAX, self.next_bytes()).await.map_err(|_| late())?;
+        if self.format == Format::Json && !self.body.is_end_stream() {
+            let drain = async { while let Ok(Some(_)) = self.receive().await {} };
+            let _ = timeout(DRAIN_TIME_MAX, drain).await;
+        }
+        match (read?, self.format) {
+            (Some(bytes), format) => decode(bytes, format),
+            (None, Format::Json) => Ok(M::default()),
+            (None, Format::Grpc) => Err(Status::new(Code::Internal, "grpc: no request message")),
+        }
+    }
+
+    /// The next message of a stream; `None` after the last. It is cancel safe.
+    pub(crate) async fn next<M: Message + Json + Default>(&mut self) -> Result<Option<M>, Status> {
+        let bytes = self.next_bytes().await?;
+        if !self.held.is_empty() && self.buffer.len() <= SHORT_BYTES_MAX {
+            (self.buffer, self.held) = (self.buffer[..].into(), Vec::new());
+        }
+        bytes.map(|bytes| decode(bytes, self.format)).transpose()
+    }
+
+    async fn next_bytes(&mut self) -> Result<Option<Bytes>, Status> {
+        loop {
+            let message = match self.format {
+                Format::Grpc => split_frame(&mut self.buffer)?,
+                Format::Json => self.outline.split(&mut self.buffer)?,
+            };
+            if message.is_some() {
+                return Ok(message);
+            }
+            let Some(data) = self.receive().await? else {
+                let cut = || Status::new(Code::InvalidArgument, "unexpected EOF");
+                return self.buffer.is_empty().then_some(None).ok_or_else(cut);
+            };
+            if self.buffer.len() + data.len() > SHORT_BYTES_MAX {
+                let held = metrics::REQUEST_BYTES.hold(data.len(), LONG_BYTES_MAX);
+                self.held.push(held.ok_or(Status::TOO_MANY_REQUESTS)?);
+            }
+            self.buffer.extend_from_slice(&data);
+        }
+    }
+
+    async fn receive(&mut self) -> Result<Option<Bytes>, Status> {
+        let frame = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await;
+        let frame = frame.transpose().map_err(|it| Status::new(Code::Canceled, it.to_string()))?;
+        Ok(frame.and_then(|frame| frame.into_data().ok()))
+    }
+}
+
+fn decode<M: Message + Json + Default>(bytes: Bytes, format: Format) -> Result<M, Status> {
+    if format == Format::Grpc {
+        let wrong = |error| format!("grpc: error unmarshalling request: {error}");
+        return M::decode(bytes).map_err(|error| Status::new(Code::Internal, wrong(error)));
+    }
+    let value = serde_json::from_slice(&bytes).map_err(|error| error.to_string());
+    let message = value.and_then(|value| M::from_json(&value));
+    let message = message.map_err(|error| Status::new(Code::InvalidArgument, error))?;
+    check_length(message.encoded_len(), MESSAGE_BYTES_MAX).map(|()| message)
+}
+
+fn check_length(length: usize, max: usize) -> Result<(), Status> {
+    if length <= max {
+        return Ok(());
+    }
+    let message = format!("grpc: received message larger than max ({length} vs. {max})");
+    Err(Status::new(Code::ResourceExhausted, message))
+}
+
+/// Takes a message of gRPC from the buffer, if it is complete.
+fn split_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
+    let Some(&[is_compressed, a, b, c, d]) = buffer.first_chunk() else { return Ok(None) };
+    if is_compressed != 0 {
+        return Err(Status::own(Code::Unimplemented, "compressed messages are not supported"));
+    }
+    let length = u32::from_be_bytes([a, b, c, d]) as usize;
+    check_length(length, MESSAGE_BYTES_MAX)?;
+    if buffer.len() < PREFIX_BYTES + length {
+        return Ok(None);
+    }
+    buffer.advance(PREFIX_BYTES);
+    Ok(Some(buffer.split_to(length).freeze()))
+}
+
+/// Finds the end of a JSON object that arrives in pieces. It looks at each byte once.
+#[derive(Debug, Default)]
+struct Outline {
+    seen: usize,
+    depth: usize,
+    is_in_string: bool,
+    is_escaped: bool,
+}
+
+impl Outline {
+    /// Takes an object from the buffer, if it is complete.
+    fn split(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
+        if self.seen == 0 {
+            buffer.advance(buffer.len() - buffer.trim_ascii_start().len());
+            if buffer.first().is_some_and(|first| *first != b'{') {
+                return Err(Status::new(Code::InvalidArgument, "expected a JSON object"));
+            }
+        }
+        let is_complete = buffer[self.seen..].iter().any(|byte| self.is_last(*byte));
+        check_length(self.seen, JSON_BYTES_MAX)?;
+        Ok(is_complete.then(|| buffer.split_to(std::mem::take(self).seen).freeze()))
+    }
+
+    fn is_last(&mut self, byte: u8) -> bool {
+        self.seen += 1;
+        match byte {
+            _ if self.is_escaped => self.is_escaped = false,
+            b'"' => self.is_in_string = !self.is_in_string,
+            _ if self.is_in_string => self.is_escaped = byte == b'\\',
+            b'{' => self.depth += 1,
+            b'}' => self.depth -= 1,
+            _ => {}
+        }
+        self.depth == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn objects_are_found_however_they_arrive() {
+        let (mut outline, mut buffer, mut found) =
+            (Outline::default(), BytesMut::new(), Vec::new());
+        for byte in br#" {"a":{"b":"}\"\\"}} {} "# {
+            buffer.extend([byte]);
+            found.extend(outline.split(&mut buffer).expect("it is JSON"));
+        }
+        assert_eq!(found, [r#"{"a":{"b":"}\"\\"}}"#, "{}"]);
+        assert!(buffer.is_empty());
+    }
+
+    #[test]
+    fn a_long_message_is_refused_by_its_prefix() {
+        assert_eq!(split_frame(&mut BytesMut::from(&[0, 0, 0x20, 0, 0][..])), Ok(None));
+        let refused = split_frame(&mut BytesMut::from(&[0, 0, 0x20, 0, 1][..]));
+        assert_eq!(refused.map_err(|status| status.code), Err(Code::ResourceExhausted));
+    }
+}

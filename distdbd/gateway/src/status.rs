@@ -1,0 +1,180 @@
+//! How a call fails. Clients match etcd's texts exactly, so those must not change.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use common::client::{Error, ErrorKind};
+use common::ops::failure::{Applied, ErrorCode};
+use hyper::StatusCode;
+
+/// The status codes of gRPC that the gateway uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Code {
+    Ok = 0,
+    Canceled = 1,
+    Unknown = 2,
+    InvalidArgument = 3,
+    DeadlineExceeded = 4,
+    NotFound = 5,
+    PermissionDenied = 7,
+    ResourceExhausted = 8,
+    FailedPrecondition = 9,
+    OutOfRange = 11,
+    Unimplemented = 12,
+    Internal = 13,
+    Unavailable = 14,
+    DataLoss = 15,
+}
+
+impl Code {
+    /// What the JSON gateway answers with.
+    pub fn http(self) -> StatusCode {
+        match self {
+            Self::Ok => StatusCode::OK,
+            Self::Canceled => StatusCode::REQUEST_TIMEOUT,
+            Self::Unknown | Self::Internal | Self::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::InvalidArgument | Self::FailedPrecondition | Self::OutOfRange => {
+                StatusCode::BAD_REQUEST
+            }
+            Self::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::PermissionDenied => StatusCode::FORBIDDEN,
+            Self::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+            Self::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+            Self::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}
+
+/// A call that failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Status {
+    pub code: Code,
+    pub message: Cow<'static, str>,
+}
+
+macro_rules! errors_of_etcd {
+    ($($(#[$about:meta])* $name:ident: $code:ident $text:literal,)*) => {
+        impl Status {$(
+            $(#[$about])*
+            pub const $name: Self =
+                Self { code: Code::$code, message: Cow::Borrowed(concat!("etcdserver: ", $text)) };
+        )*}
+    };
+}
+
+errors_of_etcd! {
+    EMPTY_KEY: InvalidArgument "key is not provided",
+    KEY_NOT_FOUND: InvalidArgument "key not found",
+    VALUE_PROVIDED: InvalidArgument "value is provided",
+    LEASE_PROVIDED: InvalidArgument "lease is provided",
+    INVALID_SORT: InvalidArgument "invalid sort option",
+    TOO_MANY_OPS: InvalidArgument "too many operations in txn request",
+    DUPLICATE_KEY: InvalidArgument "duplicate key given in txn request",
+    TOO_LARGE: InvalidArgument "request is too large",
+    COMPACTED: OutOfRange "mvcc: required revision has been compacted",
+    FUTURE_REVISION: OutOfRange "mvcc: required revision is a future revision",
+    TTL_TOO_LARGE: OutOfRange "too large lease TTL",
+    LEASE_NOT_FOUND: NotFound "requested lease not found",
+    LEASE_EXISTS: FailedPrecondition "lease already exists",
+    AUTH_NOT_ENABLED: FailedPrecondition "authentication is not enabled",
+    NOT_LEADER: FailedPrecondition "not leader",
+    BAD_TRANSFEREE: FailedPrecondition "bad leader transferee",
+    NO_SPACE: ResourceExhausted "mvcc: database space exceeded",
+    TOO_MANY_REQUESTS: ResourceExhausted "too many requests",
+    DENIED: PermissionDenied "permission denied",
+    CORRUPT: DataLoss "corrupt cluster",
+    /// Nothing was done.
+    NO_LEADER: Unavailable "no leader",
+    /// Nothing was done.
+    STOPPED: Unavailable "server stopped",
+    /// A write may have taken effect.
+    TIMED_OUT: Unavailable "request timed out",
+}
+
+impl Status {
+    /// An error with exactly this text.
+    pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
+        Self { code, message: message.into() }
+    }
+
+    /// An error that etcd does not have.
+    pub(crate) fn own(code: Code, message: impl fmt::Display) -> Self {
+        Self::new(code, format!("distdb: {message}"))
+    }
+}
+
+impl From<Error> for Status {
+    fn from(error: Error) -> Self {
+        if error.applied() != Applied::No {
+            return Self::TIMED_OUT;
+        }
+        let code = match error.kind() {
+            ErrorKind::Node(code) => code,
+            ErrorKind::NoDaemon | ErrorKind::Disconnected => return Self::STOPPED,
+            ErrorKind::Protocol => return Self::own(Code::Internal, error),
+            ErrorKind::UnknownNode
+            | ErrorKind::Unreachable
+            | ErrorKind::Configuration
+            | ErrorKind::Interrupted
+            | _ => return Self::own(Code::Unavailable, error),
+        };
+        match code {
+            ErrorCode::NotFound => Self::KEY_NOT_FOUND,
+            ErrorCode::LeaseLost => Self::LEASE_NOT_FOUND,
+            // Only `lease_grant` has a condition that fails so.
+            ErrorCode::ConditionFailed => Self::LEASE_EXISTS,
+            ErrorCode::Compacted => Self::COMPACTED,
+            ErrorCode::Future => Self::FUTURE_REVISION,
+            ErrorCode::TooLarge => Self::TOO_LARGE,
+            ErrorCode::NoLeader | ErrorCode::NoQuorum | ErrorCode::LeaderLost => Self::NO_LEADER,
+            ErrorCode::NotReady | ErrorCode::Removed | ErrorCode::ShuttingDown => Self::STOPPED,
+            ErrorCode::Timeout | ErrorCode::Behind => Self::TIMED_OUT,
+            ErrorCode::Overloaded | ErrorCode::SlowConsumer => Self::TOO_MANY_REQUESTS,
+            ErrorCode::Quota => Self::NO_SPACE,
+            ErrorCode::Corrupt => Self::CORRUPT,
+            ErrorCode::Denied => {
+                tracing::debug!(reason = error.message(), "the access rules refuse a request");
+                Self::DENIED
+            }
+            ErrorCode::BadRequest => Self::own(Code::InvalidArgument, error),
+            ErrorCode::Internal => Self::own(Code::Internal, error),
+            ErrorCode::UnknownOp => Self::own(
+                Code::FailedPrecondition,
+                "this distdbd is too old; upgrade all members, then run distdbctl upgrade finalize",
+            ),
+            ErrorCode::ModeMismatch
+            | ErrorCode::Version
+            | ErrorCode::Busy
+            | ErrorCode::Conflict => Self::own(Code::FailedPrecondition, error),
+        }
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Status {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_outcome_is_a_timeout_whatever_failed_last() {
+        for (code, if_not_applied) in [
+            (ErrorCode::NoLeader, Status::NO_LEADER),
+            (ErrorCode::ShuttingDown, Status::STOPPED),
+            (ErrorCode::Overloaded, Status::TOO_MANY_REQUESTS),
+            (ErrorCode::LeaseLost, Status::LEASE_NOT_FOUND),
+        ] {
+            let error = Error::new(ErrorKind::Node(code), "");
+            assert_eq!(Status::from(error.clone()), if_not_applied);
+            assert_eq!(Status::from(error.with_applied(Applied::Unknown)), Status::TIMED_OUT);
+        }
+    }
+}
