@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::term::problem::{OwnCode, Problem};
+use crate::term::replacement::rights::copy_attributes;
 
 /// Far more than a valid file needs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -129,6 +130,7 @@ impl Kept {
             line.push(b'\n');
             file.write_all(&line)?;
             let before = old.metadata()?;
+            copy_attributes(&path, &file)?;
             file.set_permissions(before.permissions())?;
             // Only root can give files away; of others they are their own already.
             let _ = fchown(&file, Some(before.uid()), Some(before.gid()));

@@ -51,18 +51,18 @@ impl Changes {
     pub(super) fn new(globals: &Globals, selections: Vec<Selection>) -> Result<Self, Problem> {
         let mut client = Client::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
-        let request = |(at, selection)| {
-            Request::Watch(Watch {
-                progress: (at == 0).then_some(PROGRESS),
-                ..Watch::new(selection)
-            })
-        };
-        let requests = selections.into_iter().enumerate().map(request).collect();
-        let watches = Watches::new(Clock::Monotonic.now(), requests, client.policy());
+        let watches = watches_of(selections, &client);
         Ok(Self { client, outage: Outage::default(), watches, has_begun: false })
     }
 
-    /// Waits for a change, at most `until` then.
+    /// Ends the watches, and begins these.
+    pub(super) fn watch_instead(&mut self, selections: Vec<Selection>) {
+        // The old ones end with their connection.
+        self.client = self.client.another();
+        (self.watches, self.has_begun) = (watches_of(selections, &self.client), false);
+    }
+
+    /// Waits for a change, at most `until` then. A hangup that is kept ends the wait, too.
     pub(super) fn wait(
         &mut self,
         until: Option<Instant>,
@@ -72,6 +72,9 @@ impl Changes {
         loop {
             if let Some(signal) = signals.ending() {
                 return Ok(Woke::Interrupted(signal));
+            }
+            if signals.has_hangup() {
+                return Ok(Woke::Due);
             }
             match self.turn() {
                 Ok(true) => return Ok(Woke::Changed),
@@ -133,4 +136,12 @@ impl Changes {
         self.has_begun |= has_just_begun;
         Ok(has_just_begun || has_changed && self.watches.is_running())
     }
+}
+
+fn watches_of(selections: Vec<Selection>, client: &Client) -> Watches {
+    let request = |(at, selection)| {
+        Request::Watch(Watch { progress: (at == 0).then_some(PROGRESS), ..Watch::new(selection) })
+    };
+    let requests = selections.into_iter().enumerate().map(request).collect();
+    Watches::new(Clock::Monotonic.now(), requests, client.policy())
 }

@@ -68,11 +68,21 @@ impl<'a> Runner<'a> {
         variables: &[(&str, String)],
         input: Vec<u8>,
     ) -> Result<Exit, Problem> {
+        self.run_instead(self.words, variables, input)
+    }
+
+    /// The same for another command, with the same signals.
+    pub(crate) fn run_instead(
+        &self,
+        words: &[OsString],
+        variables: &[(&str, impl AsRef<OsStr>)],
+        input: Vec<u8>,
+    ) -> Result<Exit, Problem> {
         // Its next run may come soon: two at the same time are one too many.
         let launch = Launch::new(Signal::SIGTERM, false, self.voice);
-        let mut command = launch.command(self.words);
+        let mut command = launch.command(words);
         command.envs(variables.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| not_run(&self.words[0], &error))?;
+        let mut child = command.spawn().map_err(|error| not_run(&words[0], &error))?;
         if let Some(mut stdin) = child.stdin.take() {
             // A command that does not care for the value closes its stdin; that is no failure. Nor
             // is it waited for: what it has left behind may hold its stdin open.

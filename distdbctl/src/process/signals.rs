@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -25,6 +26,8 @@ pub(crate) struct Signals {
     fd: SignalFd,
     /// The first terminating signal that was read.
     ending: OnceLock<Signal>,
+    /// Once hangups are kept: whether one has come.
+    hangup: OnceLock<AtomicBool>,
 }
 
 impl Signals {
@@ -35,6 +38,7 @@ impl Signals {
         Ok(Self {
             fd: fd.map_err(|errno| Problem::broken(errno, "signals"))?,
             ending: OnceLock::new(),
+            hangup: OnceLock::new(),
         })
     }
 
@@ -42,6 +46,10 @@ impl Signals {
     pub(crate) fn next(&self) -> Option<Signal> {
         let info = self.fd.read_signal().ok().flatten()?;
         let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
+        if let (Signal::SIGHUP, Some(hangup)) = (signal, self.hangup.get()) {
+            hangup.store(true, Ordering::Relaxed);
+            return self.next();
+        }
         if ENDING.contains(&signal) && !(signal == Signal::SIGHUP && ignores_hangup()) {
             self.ending.get_or_init(|| signal);
         }
@@ -52,6 +60,20 @@ impl Signals {
     pub(crate) fn ending(&self) -> Option<Signal> {
         while self.next().is_some() {}
         self.ending.get().copied()
+    }
+
+    /// From now on, SIGHUP neither terminates nor is forwarded. It asks to read a file again.
+    pub(crate) fn keep_hangups(&self) {
+        self.hangup.get_or_init(AtomicBool::default);
+    }
+
+    /// Whether a hangup was kept, and not taken yet.
+    pub(crate) fn has_hangup(&self) -> bool {
+        self.hangup.get().is_some_and(|it| it.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn take_hangup(&self) -> bool {
+        self.hangup.get().is_some_and(|it| it.swap(false, Ordering::Relaxed))
     }
 
     pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {

@@ -1,13 +1,19 @@
 //! A file that appears whole or not at all, and that by default only its owner can read.
 
+pub(crate) mod place;
+pub(crate) mod rights;
+
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::term::problem::{OwnCode, Problem};
+use crate::term::replacement::place::{Place, directory_of};
+use crate::term::replacement::rights::{Owner, Rights, copy_attributes};
 
 /// The ending of a file that is being written.
 pub(crate) const UNFINISHED: &str = ".unfinished";
@@ -20,7 +26,7 @@ pub(crate) const SYNC_BYTES: usize = 4 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub(crate) path: PathBuf,
-    /// `None` for a pipe or a device, which is written directly.
+    /// `None` for a pipe, a device or an open descriptor, which is written directly.
     pub(crate) unfinished: Option<PathBuf>,
     file: File,
     unsynced: usize,
@@ -33,19 +39,23 @@ impl Replacement {
 
     /// The same, with a `prefix` for the name that it has until it is whole.
     pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, Problem> {
-        let is_special = path.metadata().is_ok_and(|it| !it.is_file());
-        // A link stays one.
-        let real = fs::canonicalize(path).ok().filter(|_| !is_special);
-        let path = real.unwrap_or_else(|| path.to_owned());
-        let unfinished = (!is_special).then(|| {
-            let mut name = OsString::from(prefix);
-            name.push(path.file_name().unwrap_or_default());
-            name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
-            path.with_file_name(name)
+        let (mut path, mut unfinished) = (path.to_owned(), None);
+        // A descriptor shares its offset with its copy, and a socket can't be opened by name.
+        let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
+        let file = Place::of(&path).and_then(|place| match place {
+            Place::File(real) => {
+                let mut name = OsString::from(prefix);
+                name.push(real.file_name().unwrap_or_default());
+                name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
+                let new = unfinished.insert(real.with_file_name(name));
+                path = real;
+                OpenOptions::new().write(true).create_new(true).mode(0o600).open(new)
+            }
+            Place::Stdout => copy(io::stdout().as_fd()),
+            Place::Stderr => copy(io::stderr().as_fd()),
+            Place::Descriptor => OpenOptions::new().append(true).open(&path),
+            Place::Special => OpenOptions::new().write(true).open(&path),
         });
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(!is_special).mode(0o600);
-        let file = options.open(unfinished.as_ref().unwrap_or(&path));
         let file = file.map_err(|error| unwritable(&path, &error))?;
         Ok(Self { path, unfinished, file, unsynced: 0 })
     }
@@ -59,20 +69,51 @@ impl Replacement {
         written.map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// Gives it the owner and the mode of the file that it replaces; if there is none, `mode`.
-    pub(crate) fn keep_rights(&self, mode: u32) -> Result<(), Problem> {
-        let kept = self.path.metadata().map_or(Ok(mode), |old| {
-            fchown(&self.file, Some(old.uid()), Some(old.gid())).map(|()| old.mode())
-        });
-        let set = kept.and_then(|mode| self.file.set_permissions(Permissions::from_mode(mode)));
-        set.map_err(|error| unwritable(&self.path, &format!("its owner can't be kept: {error}")))
+    /// Gives it the owner, the mode and the ACL of the file that it replaces, except for what is
+    /// `wanted` instead. If there is no such file, it gets `mode`.
+    pub(crate) fn keep_rights(&self, wanted: Rights, mode: u32) -> Result<(), Problem> {
+        if self.unfinished.is_none() {
+            return Ok(());
+        }
+        let failed = |what, error| unwritable(&self.path, &format!("its {what}: {error}"));
+        let old = self.path.metadata().ok();
+        let owner = Owner {
+            uid: wanted.owner.uid.or(old.as_ref().map(MetadataExt::uid)),
+            gid: wanted.owner.gid.or(old.as_ref().map(MetadataExt::gid)),
+        };
+        let what = if owner == wanted.owner { "owner can't be set" } else { "owner can't be kept" };
+        owner.give(&self.file).map_err(|error| failed(what, error))?;
+        if old.is_some() {
+            copy_attributes(&self.path, &self.file)
+                .map_err(|it| failed("ACL can't be kept", it))?;
+        }
+        let mode = wanted.mode.or(old.map(|old| old.mode())).or(Some(mode));
+        let set = Rights { mode, ..Rights::default() }.give(&self.file);
+        set.map_err(|error| failed("mode can't be set", error))
     }
 
     /// Makes it durable, and gives it its name.
     pub(crate) fn finish(self) -> Result<(), Problem> {
+        self.rename().map_err(|error| unwritable(&self.path, &error))
+    }
+
+    /// The same, but a file that is a mount point, as in a container, is overwritten: it can't be
+    /// replaced. That is not atomic, so it is only for a content that can be made again.
+    pub(crate) fn finish_or_overwrite(self, wanted: Rights) -> Result<(), Problem> {
+        let finished = match (self.rename(), &self.unfinished) {
+            (Err(error), Some(unfinished)) if error.kind() == ErrorKind::ResourceBusy => {
+                overwrite(unfinished, &self.path, wanted)
+            }
+            (renamed, _) => renamed,
+        };
+        finished.map_err(|error| unwritable(&self.path, &error))
+    }
+
+    fn rename(&self) -> io::Result<()> {
         let Some(unfinished) = &self.unfinished else { return Ok(()) };
-        let renamed = self.file.sync_all().and_then(|()| fs::rename(unfinished, &self.path));
-        renamed.and_then(|()| sync_name(&self.path)).map_err(|error| unwritable(&self.path, &error))
+        self.file.sync_all()?;
+        fs::rename(unfinished, &self.path)?;
+        sync_name(&self.path)
     }
 }
 
@@ -83,10 +124,24 @@ impl Drop for Replacement {
     }
 }
 
+/// The file is cut only at the end, so that a reader never finds it empty.
+fn overwrite(from: &Path, to: &Path, wanted: Rights) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).open(to)?;
+    wanted.give(&file)?;
+    let length = io::copy(&mut File::open(from)?, &mut file)?;
+    file.set_len(length)?;
+    file.sync_all()
+}
+
 /// Makes the name of a file durable.
 pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| *parent != Path::new(""));
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    match File::open(directory_of(path)) {
+        // A directory that we may only write to can't be opened.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            Ok(rustix::fs::syncfs(File::open(path)?)?)
+        }
+        directory => directory?.sync_all(),
+    }
 }
 
 pub(crate) fn unwritable(path: &Path, why: &impl Display) -> Problem {

@@ -1,4 +1,4 @@
-//! The language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a small part of
+//! The plain language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a small part of
 //! Handlebars, whose libraries can't take slashes in names, nor tell which keys a template needs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,14 +8,19 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
 use common::text::CONVERT_HINT;
 
+use crate::cmd::render::foreign;
 use crate::term::problem::Problem;
 
 /// The most missing keys that a message names.
 const MISSING_MAX: usize = 5;
 
-/// Runs of parts. One with a prefix is repeated for each key with it.
 #[derive(Debug)]
-pub(super) struct Template(Vec<(Option<String>, Vec<Part>)>);
+pub(super) struct Template {
+    /// Runs of parts. One with a prefix is repeated for each key with it.
+    runs: Vec<(Option<String>, Vec<Part>)>,
+    /// Tags that look like another language, with the message. They count if they have no keys.
+    doubts: Vec<(Selection, String)>,
+}
 
 #[derive(Debug)]
 enum Part {
@@ -29,11 +34,19 @@ enum Part {
 impl Template {
     /// The error names the line. Only the tags must be UTF-8.
     pub(super) fn parse(source: &[u8]) -> Result<Self, String> {
-        let (mut template, mut rest) = (Self(vec![(None, Vec::new())]), source);
+        let mut template = Self { runs: vec![(None, Vec::new())], doubts: Vec::new() };
+        let mut rest = source;
         while let Some((text, after)) = split_once(rest, "{{") {
             if let Some(text) = text.strip_suffix(b"\\") {
                 template.push(Part::Text([text, b"{{"].concat()));
                 rest = after;
+                continue;
+            }
+            // In `{{{#each`, the first brace is text.
+            let inner = after.strip_prefix(b"{").map(<[u8]>::trim_ascii_start).unwrap_or_default();
+            if inner.starts_with(b"#each ") || inner.starts_with(b"/each}}") {
+                template.push(Part::Text([text, b"{"].concat()));
+                rest = &rest[text.len() + 1..];
                 continue;
             }
             let before = &source[..source.len() - after.len() - "{{".len()];
@@ -50,7 +63,8 @@ impl Template {
             let is_alone = is_block && lines().next().is_none_or(is_blank) && is_blank(line_end);
             let indent = text.iter().rev().take_while(|it| is_alone && b" \t".contains(it)).count();
             template.push(Part::Text(text[..text.len() - indent].to_owned()));
-            template.add(tag.trim()).map_err(|why| wrong(&why))?;
+            let doubt = template.add(tag.trim()).map_err(|why| wrong(&why))?;
+            template.doubts.extend(doubt.map(|(selection, why)| (selection, wrong(&why))));
             rest = if is_alone { next_line } else { after };
         }
         template.push(Part::Text(rest.to_owned()));
@@ -61,46 +75,60 @@ impl Template {
         }
     }
 
-    fn add(&mut self, tag: &str) -> Result<(), String> {
+    /// Returns the doubt about the tag, if there is one.
+    fn add(&mut self, tag: &str) -> Result<Option<(Selection, String)>, String> {
         match (tag, self.is_in_block()) {
-            ("/each", true) => self.0.push((None, Vec::new())),
+            ("/each", true) => self.runs.push((None, Vec::new())),
             ("key" | "@key", true) => self.push(Part::OwnName),
             ("value" | "this" | ".", true) => self.push(Part::OwnValue),
             ("/each" | "@key" | ".", false) => {
                 return Err(format!("{{{{{tag}}}}} without {{{{#each PREFIX}}}}"));
             }
-            ("else", true) => return Err("{{else}} is not supported; remove it".to_owned()),
-            _ if tag.starts_with("! ") || tag.starts_with("!--") => {
-                return Err("comment tags are not supported; remove it".to_owned());
-            }
+            ("else", true) => return Err("{{else}} is not supported".to_owned()),
             (_, true) if tag.starts_with('#') => {
                 return Err("a block can't be in another".to_owned());
             }
             _ if tag.starts_with('#') => {
                 let prefix =
                     tag.strip_prefix("#each ").ok_or("the only block is {{#each PREFIX}}")?.trim();
-                check_plain(prefix)?;
                 check_prefix(prefix).map_err(|error| error.to_string())?;
-                self.0.push((Some(prefix.to_owned()), Vec::new()));
+                self.runs.push((Some(prefix.to_owned()), Vec::new()));
+                let doubt = foreign::in_prefix(prefix);
+                return Ok(doubt.map(|why| (Selection::Prefix(prefix.to_owned()), why)));
             }
-            _ => self.push(Part::Value(Key::try_from(tag).map_err(|error| error.to_string())?)),
+            (_, is_in_block) => {
+                let key = Key::try_from(tag).map_err(|error| error.to_string())?;
+                self.push(Part::Value(key.clone()));
+                return Ok(foreign::in_key(tag, is_in_block).map(|why| (Selection::Key(key), why)));
+            }
         }
+        Ok(None)
+    }
+
+    /// Refuses the first tag that looks like another language and has no keys. If all have some,
+    /// they are meant as keys, and are not doubted again.
+    pub(super) fn settle_doubts(&mut self, values: &BTreeMap<Key, Vec<u8>>) -> Result<(), String> {
+        let has_keys = |selection: &Selection| values.keys().any(|key| selection.contains(key));
+        if let Some((_, why)) = self.doubts.iter().find(|(selection, _)| !has_keys(selection)) {
+            return Err(why.clone());
+        }
+        self.doubts.clear();
         Ok(())
     }
 
     fn is_in_block(&self) -> bool {
-        self.0.last().is_some_and(|(prefix, _)| prefix.is_some())
+        self.runs.last().is_some_and(|(prefix, _)| prefix.is_some())
     }
 
     fn push(&mut self, part: Part) {
-        self.0.last_mut().expect("there is always a run").1.push(part);
+        self.runs.last_mut().expect("there is always a run").1.push(part);
     }
 
     /// The keys that it needs.
     pub(super) fn selections(&self) -> Vec<Selection> {
         let prefixes =
-            self.0.iter().filter_map(|(prefix, _)| prefix.clone().map(Selection::Prefix));
-        let keys = self.0.iter().flat_map(|(_, parts)| parts).filter_map(|part| {
+            self.runs.iter().filter_map(|(prefix, _)| prefix.clone().map(Selection::Prefix));
+        let keys = self.runs.iter().flat_map(|(_, parts)| parts).filter_map(|part| {
             if let Part::Value(key) = part { Some(Selection::Key(key.clone())) } else { None }
         });
         prefixes.chain(keys).collect::<BTreeSet<_>>().into_iter().collect()
@@ -109,7 +137,7 @@ impl Template {
     /// The text, or `not_found` with the keys that are missing.
     pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, Problem> {
         let (mut text, mut missing) = (Vec::new(), BTreeSet::new());
-        for (prefix, parts) in &self.0 {
+        for (prefix, parts) in &self.runs {
             let turns: Vec<(&str, &[u8])> = match prefix {
                 None => vec![Default::default()],
                 Some(prefix) => values
@@ -138,17 +166,6 @@ impl Template {
     }
 }
 
-/// Refuses what Handlebars allows after `#each`. As a prefix, it would silently match no key.
-fn check_plain(prefix: &str) -> Result<(), String> {
-    if prefix.starts_with(['"', '\'']) {
-        Err("write the prefix without quotes: {{#each PREFIX}}".to_owned())
-    } else if prefix.contains(" as |") {
-        Err("`as` is not supported; write {{#each PREFIX}}, with {{key}} and {{value}}".to_owned())
-    } else {
-        Ok(())
-    }
-}
-
 fn split_once<'a>(text: &'a [u8], sign: &str) -> Option<(&'a [u8], &'a [u8])> {
     let at = memchr::memmem::find(text, sign.as_bytes())?;
     Some((&text[..at], &text[at + sign.len()..]))
@@ -163,10 +180,12 @@ mod tests {
     use super::*;
 
     fn filled(source: &str) -> Result<String, String> {
-        let values = [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3")];
-        let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into()));
-        let text =
-            Template::parse(source.as_bytes())?.fill(&values.into()).map_err(|it| it.message)?;
+        let values =
+            [("port", "80"), ("web/a", "{{port}}"), ("web/b", "2"), ("webs", "3"), ("$x (y)", "4")];
+        let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into())).into();
+        let mut template = Template::parse(source.as_bytes())?;
+        template.settle_doubts(&values)?;
+        let text = template.fill(&values).map_err(|it| it.message)?;
         Ok(String::from_utf8(text).unwrap())
     }
 
@@ -178,6 +197,9 @@ mod tests {
             ("x\n  {{#each web/}} \r\n  {{@key}}\n  {{/each}}\ny\n", "x\n  a\n  b\ny\n"),
             ("{{port}} {{#each web/b}}\n{{this}}{{/each}}\n", "80 \n2\n"),
             ("{{#each none/}}\n{{gone}}\n{{/each}}", ""),
+            ("up {{{#each webs}}server {{value}};{{/each}}}", "up {server 3;}"),
+            ("{{#each web/b}}{{{/each}}", "{"),
+            ("{{$x (y)}} {{#each $x}}{{value}}{{/each}}", "4 4"),
         ] {
             assert_eq!(filled(source).as_deref(), Ok(text), "{source}");
         }
@@ -194,11 +216,34 @@ mod tests {
             ("{{#if a}}", "line 1: the only block is"),
             ("{{}}", "line 1: "),
             ("{{#each \"web/\"}}{{/each}}", "line 1: write the prefix without quotes"),
-            ("{{#each web/ as |s|}}{{/each}}", "line 1: `as` is not supported"),
+            ("{{#each web/ as |s|}}{{/each}}", "line 1: `as` and `in` are not"),
             ("{{#each web/}}\n{{else}}{{/each}}", "line 2: {{else}} is not supported"),
             ("{{! note }}", "line 1: comment tags are not supported"),
         ] {
             assert!(filled(source).is_err_and(|it| it.starts_with(error)), "{source}");
+        }
+    }
+
+    #[test]
+    fn a_tag_of_another_language_is_refused_even_in_a_block_without_keys() {
+        let tags = r#"key "port"; getv "/port"; range service "web"; range $i := x; .Address; - end -
+            ; /* note */; !note; > partial; {value}; this.port; @index; ../port; ~value; if ssl
+            ; port | default(80); key('port'); toJSON .; ^web; & value; /if; else if x"#;
+        for tag in tags.split(';').map(str::trim) {
+            let refusal = filled(&format!("{{{{#each none/}}}}\n{{{{{tag}}}}}{{{{/each}}}}"));
+            assert!(refusal.is_err_and(|it| it.starts_with("line 2: ")), "{tag}");
+        }
+        for prefix in ["'web/'", "“web/”", "web/*", "web/~", "s in web/", "(ls web)", "web/ key=x"]
+        {
+            let refusal = filled(&format!("{{{{#each {prefix}}}}}{{{{/each}}}}"));
+            assert!(refusal.is_err_and(|it| it.starts_with("line 1: ")), "{prefix}");
+        }
+    }
+
+    #[test]
+    fn an_ordinary_key_is_awaited() {
+        for key in ["/app/port", "my key", "app.port", "end", "env/name", "user@host"] {
+            assert_eq!(filled(&format!("{{{{{key}}}}}")), Err(format!("missing key: {key}")));
         }
     }
 }

@@ -1,0 +1,85 @@
+//! JSON and quoting, and the methods that users of Ansible expect.
+
+use minijinja::value::{Kwargs, StringInput, ValueKind};
+use minijinja::{Environment, Error, ErrorKind, State, Value};
+use serde_json::Value as Json;
+
+/// As deep as `from_json` reads. It also ends the walk through a value that contains itself.
+const DEPTH_MAX: usize = 128;
+
+pub(super) fn add(to: &mut Environment<'_>) {
+    for (reader, writer) in [("from_json", "to_json"), ("fromjson", "tojson")] {
+        to.add_filter(reader, from_json);
+        to.add_filter(writer, to_json);
+    }
+    to.add_filter("quote", |it: StringInput<'_>| shell_words::quote(it.as_str()).into_owned());
+    to.set_unknown_method_callback(method);
+}
+
+fn from_json(text: &str) -> Result<Value, Error> {
+    let json = serde_json::from_str(text.trim_start_matches(common::text::MARK));
+    json.map(value_of).map_err(|error| {
+        Error::new(ErrorKind::InvalidOperation, format!("the value is not JSON ({error})"))
+    })
+}
+
+fn value_of(json: Json) -> Value {
+    match json {
+        Json::Null => Value::from(()),
+        Json::Bool(it) => it.into(),
+        Json::Number(it) => it.as_i128().map_or_else(|| it.as_f64().into(), Value::from),
+        Json::String(it) => it.into(),
+        Json::Array(all) => all.into_iter().map(value_of).collect(),
+        Json::Object(all) => {
+            Value::from_pairs(all.into_iter().map(|(key, it)| (key, value_of(it))))
+        }
+    }
+}
+
+/// The library's filter would write a misspelt field as `null`.
+fn to_json(
+    state: &State<'_, '_>,
+    value: &Value,
+    indent: Option<Value>,
+    named: Kwargs,
+) -> Result<Value, Error> {
+    check_defined(state, value, 0)?;
+    minijinja::filters::tojson(value, indent, named)
+}
+
+fn check_defined(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
+    state.consume_fuel(1 + value.as_str().map_or(0, |it| it.len() as u64 / 64))?;
+    if value.is_undefined() {
+        return Err(Error::new(ErrorKind::UndefinedError, "it can't be written as JSON"));
+    }
+    if depth > DEPTH_MAX {
+        return Err(Error::new(ErrorKind::InvalidOperation, "the value is nested too deeply"));
+    }
+    if matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::Map) {
+        for item in value.try_iter()? {
+            let item = if value.kind() == ValueKind::Map { value.get_item(&item)? } else { item };
+            check_defined(state, &item, depth + 1)?;
+        }
+    }
+    Ok(())
+}
+
+/// The most common methods of Python, through the filters that do the same.
+fn method(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    name: &str,
+    arguments: &[Value],
+) -> Result<Value, Error> {
+    let filter = match (value.kind(), name, arguments) {
+        (ValueKind::Map, "items", []) => "items",
+        (ValueKind::Map, "keys", []) => "list",
+        (ValueKind::Map, "values", []) => {
+            return value.try_iter()?.map(|key| value.get_item(&key)).collect();
+        }
+        (ValueKind::String, "split" | "replace" | "lower" | "upper", _) => name,
+        (ValueKind::String, "strip", _) => "trim",
+        _ => return Err(ErrorKind::UnknownMethod.into()),
+    };
+    state.apply_filter(filter, &[std::slice::from_ref(value), arguments].concat())
+}

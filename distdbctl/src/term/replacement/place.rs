@@ -1,0 +1,78 @@
+//! What a path names, for somebody who wants to write to it.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use nix::errno::Errno;
+
+/// As many symbolic links as Linux follows.
+const LINKS_MAX: usize = 40;
+
+/// The kinds of targets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// A regular file, or none yet. This path is no symbolic link, so that links stay what they are.
+    File(PathBuf),
+    /// Our own, by a name such as `/dev/stdout`.
+    Stdout,
+    Stderr,
+    /// Another open descriptor. Whoever has opened its file has truncated it, or wants it to stay.
+    Descriptor,
+    /// A pipe, a device, a socket or a directory.
+    Special,
+}
+
+impl Place {
+    pub(crate) fn of(path: &Path) -> io::Result<Self> {
+        // A link that the kernel refuses to follow, as a stranger's in /tmp, is refused here, too.
+        let is_special = match path.metadata() {
+            Ok(metadata) => !metadata.is_file(),
+            Err(error) if error.kind() == ErrorKind::NotFound => false,
+            Err(error) => return Err(error),
+        };
+        let mut path = path.to_owned();
+        for _ in 0..=LINKS_MAX {
+            let Ok(target) = fs::read_link(&path) else {
+                return Ok(if is_special { Self::Special } else { Self::File(path) });
+            };
+            let directory = fs::canonicalize(directory_of(&path))?;
+            if directory.starts_with("/proc") && directory.ends_with("fd") {
+                let is_own =
+                    fs::canonicalize("/proc/self").is_ok_and(|it| directory.starts_with(it));
+                return Ok(match path.file_name().and_then(|name| name.to_str()) {
+                    Some("1") if is_own => Self::Stdout,
+                    Some("2") if is_own => Self::Stderr,
+                    _ => Self::Descriptor,
+                });
+            }
+            path = directory.join(target);
+        }
+        Err(Errno::ELOOP.into())
+    }
+}
+
+pub(super) fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn links_are_followed_to_a_missing_file_but_not_through_a_descriptor() {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name| directory.path().canonicalize().unwrap().join(name);
+        for (link, target) in [("a", "b"), ("b", "c"), ("out", "/dev/stdout"), ("loop", "loop")] {
+            symlink(target, at(link)).unwrap();
+        }
+        assert_eq!(Place::of(&at("a")).unwrap(), Place::File(at("c")));
+        assert_eq!(Place::of(&at("out")).unwrap(), Place::Stdout);
+        assert_eq!(Place::of(Path::new("/dev/fd/2")).unwrap(), Place::Stderr);
+        assert_eq!(Place::of(Path::new("/dev/null")).unwrap(), Place::Special);
+        assert!(Place::of(&at("loop")).is_err());
+    }
+}
