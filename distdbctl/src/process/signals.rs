@@ -1,9 +1,10 @@
 //! Signals that are blocked and read from a descriptor, so that we choose when to handle them.
 
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
@@ -33,6 +34,11 @@ pub(crate) struct Signals {
 impl Signals {
     /// Starts catching the signals needed to run commands. Call it before spawning any thread.
     pub(crate) fn catch() -> Result<Self, Problem> {
+        // If our caller ignores SIGCHLD, so do we, and the kernel discards our children's exit
+        // codes. Any handler ends that. As with flock(1), commands start with the default action.
+        signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default()).map_err(|error| {
+            Problem::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
+        })?;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let fd = caught().thread_block().and_then(|()| SignalFd::with_flags(&caught(), flags));
         Ok(Self {

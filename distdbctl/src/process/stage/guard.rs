@@ -26,10 +26,10 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, ExitStatus};
+use std::process::{Child, Command};
 use std::time::Duration;
 
+use common::ops::failure::{ErrorCode, Failure};
 use nix::errno::Errno;
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, killpg};
@@ -138,6 +138,8 @@ struct Guard {
     takes_terminal: bool,
     /// The command, which is also the first of its group.
     child: Pid,
+    process: Child,
+    voice: Voice,
     /// Whether the command was asked to end because its time was over.
     is_late: bool,
 }
@@ -152,8 +154,8 @@ impl Guard {
             (signals.map_err(io::Error::other)?, alarm.map_err(io::Error::other)?);
         let Settings { deadlines, takes_terminal, voice, .. } = *settings;
         let launch = Launch::new(Signal::SIGKILL, takes_terminal, voice);
-        let child = launch.command(words).spawn()?;
-        let child = Pid::from_raw(i32::try_from(child.id()).map_err(io::Error::other)?);
+        let process = launch.command(words).spawn()?;
+        let child = Pid::from_raw(i32::try_from(process.id()).map_err(io::Error::other)?);
         let line = Vec::new();
         let mut guard = Self {
             orders,
@@ -164,6 +166,8 @@ impl Guard {
             deadlines,
             takes_terminal,
             child,
+            process,
+            voice,
             is_late: false,
         };
         guard.report(&Report::Started(child.as_raw()));
@@ -171,20 +175,19 @@ impl Guard {
     }
 
     fn watch(mut self) -> Exit {
-        let status = loop {
+        let exit = loop {
             if !self.take_orders() {
                 self.kill();
                 return Exit::BROKEN;
             }
             self.heed_the_time();
-            if let Some(status) = self.reap() {
-                break status;
+            if let Some(exit) = self.reap() {
+                break exit;
             }
             self.wait();
         };
         let grace = if self.is_late { Duration::ZERO } else { GRACE };
         offspring::end((BootTime::now() + grace).min(self.deadlines.kill_at));
-        let exit = Exit::of_child(status);
         self.report(&Report::Ended { code: exit.code(), is_late: self.is_late });
         exit
     }
@@ -254,26 +257,36 @@ impl Guard {
         offspring::end(BootTime::now());
     }
 
-    /// Reaps exited processes. Returns the command's status if it is among them.
-    fn reap(&mut self) -> Option<ExitStatus> {
+    /// Reaps exited processes. Returns the command's exit code if it is among them.
+    fn reap(&mut self) -> Option<Exit> {
         loop {
+            // nix can't say who has died of a real-time signal: it reaps it, and reports EINVAL.
+            match self.process.try_wait() {
+                Ok(Some(status)) => return Some(Exit::of_child(status)),
+                Ok(None) => {}
+                Err(error) => return Some(self.unknown_exit(&error)),
+            }
             let flags = WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED;
             match waitpid(None, Some(flags)) {
                 Ok(WaitStatus::Exited(pid, code)) if pid == self.child => {
-                    return Some(ExitStatus::from_raw(code << 8));
+                    return Some(Exit::of_code(Some(code)));
                 }
                 Ok(WaitStatus::Signaled(pid, signal, _)) if pid == self.child => {
-                    return Some(ExitStatus::from_raw(signal as i32));
+                    return Some(Exit::of_signal(signal as i32));
                 }
                 Ok(WaitStatus::Stopped(pid, _)) if pid == self.child && self.takes_terminal => {
                     self.report(&Report::Stopped);
                 }
                 Ok(WaitStatus::StillAlive) => return None,
-                Err(Errno::EINTR) | Ok(_) => {}
-                // Nobody is left whose end could be told.
-                Err(_) => return Some(ExitStatus::from_raw(Signal::SIGKILL as i32)),
+                Err(Errno::EINTR | Errno::EINVAL) | Ok(_) => {}
+                Err(errno) => return Some(self.unknown_exit(&errno.into())),
             }
         }
+    }
+
+    fn unknown_exit(&self, error: &io::Error) -> Exit {
+        let message = format!("can't learn the command's exit code: {error}");
+        Output::speaking(self.voice).fail(&Failure::new(ErrorCode::Internal, message).into())
     }
 
     fn report(&mut self, report: &Report) {

@@ -48,7 +48,8 @@ pub(crate) fn signal(signal: Signal) {
 fn are_reaped() -> bool {
     loop {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
-            Err(Errno::EINTR) => {}
+            // nix reports a death by a real-time signal as EINVAL.
+            Err(Errno::EINTR | Errno::EINVAL) => {}
             Err(_) => return true,
             Ok(WaitStatus::StillAlive) => return false,
             Ok(_) => {}
