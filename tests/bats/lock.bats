@@ -18,6 +18,36 @@ load locks
     expect 0 ctl lock l -n -- true
 }
 
+@test "a real-time signal is reported as such, and an orphan's death by one is not the command's" {
+    expect 168 ctl lock l -- bash -c 'kill -40 $$'
+    expect 5 ctl lock l -- bash -c '(tail -f never & echo $! >orphan); kill -40 "$(<orphan)"
+        while [ -e "/proc/$(<orphan)" ]; do read -rt 0.02 <>never; done; exit 5'
+}
+
+@test "a caller that ignores SIGCHLD gets the exit code of each wrapper's command" {
+    ignoring() { env --ignore-signal=CHLD "$bin/distdbctl" "$@"; }
+    ctl queue push jobs a
+    for wrapper in 'lock l' 'elect e v' 'once n --per 1d' 'queue take jobs' 'register s v' \
+        'watch queue/jobs/last --initial --count 1'; do
+        # shellcheck disable=SC2086
+        expect 42 ignoring $wrapper -- sh -c 'exit 42'
+    done
+    expect 0 ignoring once n --per 1d -- true
+    expect 4 ignoring once n --per 1d -- true
+}
+
+@test "-c runs a line with the user's shell, and --close is accepted, as by flock" {
+    for wrapper in flock "$bin/distdbctl lock"; do
+        # shellcheck disable=SC2086
+        expect 3 env SHELL="$BASH" $wrapper -n --close l -c 'echo "$0"; exit 3'
+        [ "$output" = "$BASH" ]
+        # shellcheck disable=SC2086
+        expect 0 env -u SHELL $wrapper l --command 'echo "$0"'
+        [ "$output" = /bin/sh ]
+    done
+    expect 2 ctl lock l -c true -- true
+}
+
 @test "the command gets token and lease, stdin and stdout, in a group of its own" {
     expect 0 ctl lock l -- sh -c 'echo "$DISTDB_TOKEN $DISTDB_LEASE $(cat)"; ps -o pgid= -p $$; echo $$' <<<in
     [[ ${lines[0]} =~ ^[0-9]+\ [0-9a-f]{16}\ in$ ]]

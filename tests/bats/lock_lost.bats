@@ -122,3 +122,18 @@ lock_next() {
     [ "$code" = 0 ]
     expect 1 ctl leader l
 }
+
+@test "-w waits through an outage at the call, and no longer than it says" {
+    start_node node2 --join "$(invite node1)"
+    eventually has_voters node1 2
+    export DISTDB_NODE=node1
+    ctl fault isolate
+    background "$bin/distdbctl" lock l -w 60 --timeout 300ms -- true
+    began=$(now_ms)
+    expect 69 ctl lock l -w 1.5 -- true
+    has_passed "$began" 1000
+    refute has_passed "$began" 20000
+    expect 68 ctl --node mistyped lock l -w 1h -- true
+    ctl fault heal
+    wait "$helper"
+}

@@ -40,8 +40,9 @@ pub(crate) fn lock(
     lock: &flags::Lock,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
+    let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);
     // Who wants a list would wait for one, and hold it.
-    if lock.command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
+    if command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
         return Err(Problem::usage(
             "locks can't be listed; distdbctl leader NAME shows who holds one",
         )
@@ -57,7 +58,13 @@ pub(crate) fn lock(
         None => whereabouts(),
     };
     let wanted = Wanted { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
-    hold(globals, wanted, &lock.claim, &lock.command, output)
+    hold(globals, wanted, &lock.claim, &command, output)
+}
+
+/// The words that flock(1) runs for `-c`.
+fn in_users_shell(line: &OsStr) -> Vec<OsString> {
+    let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
+    vec![shell.unwrap_or_else(|| "/bin/sh".into()), "-c".into(), line.to_owned()]
 }
 
 pub(crate) fn elect(
@@ -162,18 +169,30 @@ pub(super) fn get(
 ) -> Result<Result<Held, Exit>, Problem> {
     let wait = claim.nonblock.then_some(globals.timeout).or(claim.wait);
     let give_up_at = wait.map(|wait| BootTime::now() + wait);
-    let mut tenure = Tenure::begin(Client::lasting(globals)?, claim.ttl)?;
+    let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
+    let client = Client::lasting(globals)?;
+    let mut tenure = if give_up_at.is_some() && !no_wait {
+        Tenure::begin_patiently(client, claim.ttl, give_up_at, None)?
+    } else {
+        Tenure::begin(client, claim.ttl)?
+    };
     // From here on a signal has to wait until the claim is given back.
     let signals = Signals::catch()?;
     loop {
-        let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
         let lock = wanted.claim(tenure.lease, no_wait);
         let outcome = Claim::new(lock, no_wait, give_up_at, &mut tenure, &signals).wait(output);
         match outcome {
             Ok(Outcome::Held(token)) => return Ok(Ok(Held { tenure, token, signals })),
             Ok(Outcome::Lapsed) => {
                 output.note("the lease ended while waiting; rejoining the queue");
-                tenure = Tenure::begin(tenure.another_client(), claim.ttl)?;
+                let client = tenure.another_client();
+                tenure =
+                    match Tenure::begin_patiently(client, claim.ttl, give_up_at, Some(&signals)) {
+                        Ok(tenure) => tenure,
+                        Err(problem) => {
+                            return signals.ending().map(signals::die_of).map(Err).ok_or(problem);
+                        }
+                    };
             }
             Ok(Outcome::Interrupted(signal)) => {
                 give_back(tenure, None, output);

@@ -23,6 +23,12 @@ pub(crate) struct Lock {
     /// The value that others see; default: HOST:PID
     #[arg(long, value_name = "V")]
     pub(crate) value: Option<OsString>,
+    /// Run this line with $SHELL -c, instead of CMD
+    #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command")]
+    pub(crate) line: Option<OsString>,
+    /// No effect: CMD never inherits the lock
+    #[arg(long = "close")]
+    _close: bool,
     #[command(flatten)]
     pub(crate) claim: Claim,
     /// The command to run; without one, the lock is held until stdin ends

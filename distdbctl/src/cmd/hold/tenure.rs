@@ -3,8 +3,8 @@
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
 
-use common::client::Machine;
 use common::client::lease::KeepAlive;
+use common::client::{Machine, Patience};
 use common::identity::LeaseId;
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
@@ -17,12 +17,16 @@ use serde::de::DeserializeOwned;
 
 use crate::client::{Client, Deadline};
 use crate::process::boottime::BootTime;
+use crate::process::signals::Signals;
 use crate::process::stage::guard::Deadlines;
 use crate::process::waiting;
-use crate::term::problem::Problem;
+use crate::term::problem::{Code, OwnCode, Problem};
 
 /// A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
+
+/// However short the wait for a lock is, a healthy cluster gets this long to grant its lease.
+const GRANT_MIN: Duration = Duration::from_secs(1);
 
 /// A lease, and who keeps it.
 #[derive(Debug)]
@@ -35,12 +39,41 @@ pub(crate) struct Tenure {
 impl Tenure {
     /// Begins a lease.
     pub(crate) fn begin(mut client: Client, ttl: Duration) -> Result<Self, Problem> {
-        let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
-        // Of several tries the last was heard; what is counted from the first is safe.
-        let sent = Clock::Boot.now();
-        let reply: Lease = client.ask(&request)?;
-        let keep_alive = KeepAlive::new(sent, &reply, client.policy());
-        Ok(Self { client, lease: reply.lease, keep_alive })
+        let deadline = client.deadline();
+        let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
+        Ok(Self { client, lease, keep_alive })
+    }
+
+    /// The same through an outage: until `give_up_at`, or a terminating signal among `signals`.
+    pub(super) fn begin_patiently(
+        mut client: Client,
+        ttl: Duration,
+        give_up_at: Option<BootTime>,
+        signals: Option<&Signals>,
+    ) -> Result<Self, Problem> {
+        let left = || give_up_at.map_or(Duration::MAX, BootTime::remaining);
+        loop {
+            // In rounds, because the lease counts from the start of the request that gets it.
+            let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
+            let problem = match grant(&mut client, ttl, deadline) {
+                Ok((lease, keep_alive)) => return Ok(Self { client, lease, keep_alive }),
+                // Whether a lease was granted that nobody uses is no unknown outcome for the user.
+                Err(problem) if problem.code == Code::Node(ErrorCode::LeaderLost) => {
+                    Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
+                }
+                Err(problem) => Problem { applied: None, ..problem },
+            };
+            let pause = client.pause_after(&problem);
+            let is_mistyped = problem.code == Code::Own(OwnCode::UnknownNode);
+            if is_mistyped
+                || !client.may_pass(&problem, Patience::Lasting)
+                || pause >= left()
+                || signals.and_then(Signals::ending).is_some()
+            {
+                return Err(problem);
+            }
+            waiting::until_readable_by(signals.map(Signals::as_fd), Some(Instant::now() + pause));
+        }
     }
 
     /// Until when the lease is certainly ours.
@@ -131,6 +164,18 @@ impl Tenure {
     fn revoke(&self) -> Request {
         Request::LeaseRevoke(NamedLease { lease: self.lease })
     }
+}
+
+fn grant(
+    client: &mut Client,
+    ttl: Duration,
+    deadline: Deadline,
+) -> Result<(LeaseId, KeepAlive), Problem> {
+    let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
+    // Of several tries the last was heard; what is counted from the first is safe.
+    let sent = Clock::Boot.now();
+    let reply: Lease = client.ask_until(&request, deadline)?.result.expect("it is good news");
+    Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))
 }
 
 /// The error for a lock that was lost while held.

@@ -93,12 +93,6 @@ fn changes(line: &mut Line) -> Translated {
 /// As in etcdctl and flock(1), the program may follow the name.
 pub(super) fn lock(line: &mut Line) -> Translated {
     consul_lock(line);
-    if let Some(script) = line.value(&["-c", "--command"]) {
-        if !line.program.is_empty() {
-            return Err(Untranslated::Unknown);
-        }
-        line.program = vec!["sh".into(), "-c".into(), script];
-    }
     if !line.lacks_dashes {
         return Ok(());
     }
@@ -120,8 +114,11 @@ pub(super) fn lock(line: &mut Line) -> Translated {
         line.program.splice(..0, ["sh".into(), "-c".into()]);
         line.suggest("lock runs its command without a shell");
     }
-    // A flag of ours behind the program may be meant for either.
-    if line.program.iter().any(|word| word == "--" || line.knows(word)) {
+    // A flag of ours behind the program may be meant for either; but our `-c` takes no program.
+    let is_line = |word: &OsStr| {
+        ["-c", "--command"].iter().any(|it| word.as_encoded_bytes().starts_with(it.as_bytes()))
+    };
+    if line.program.iter().any(|word| word == "--" || line.knows(word) && !is_line(word)) {
         return separate(line);
     }
     line.accept();

@@ -38,7 +38,7 @@ watch -r dir --after-index 6 => watch dir/ --count 1 --from 7 --prefix
 watch k --forever => watch k
 lock --ttl 30 l df -h => lock l --ttl 30 -- df -h
 lock l sh -c 'a; b' => lock l -- sh -c 'a; b'
-lock -n l -c 'a; b' => lock l -n -- sh -c 'a; b'
+lock --close l tar -czf a b => lock l --close -- tar -czf a b
 lock -timeout=10s -shell=false l true => lock l --wait 10s -- true
 elect -l e => elect e --observe
 lease timetolive 1a --keys => lease show 1a
