@@ -1,8 +1,10 @@
 //! `once`: a job that all machines start, and one runs.
 //!
-//! `once/NAME` is a lock, and a key. The key says when the last successful run began, and is read and
-//! written under the lock. That is the caller's wall clock, which its timer goes by, too: the clock of
-//! leases stands still while the cluster is down.
+//! `once/NAME` is a lock. Two keys are read and written under it, and each begins with the start of
+//! a [`period`]: `once/NAME` has the last one with a successful run, and `once/NAME/tried` the last
+//! one with any run. Version 0.2.0 knows only the first, and judges it by the same rule.
+
+mod period;
 
 use std::ffi::{OsStr, OsString};
 use std::time::{Duration, SystemTime};
@@ -16,11 +18,13 @@ use common::ops::reply::{Get, Written};
 use common::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
+use crate::client::Client;
 use crate::cmd::hold::charge::Ending;
 use crate::cmd::hold::flags::Claim;
 use crate::cmd::hold::{self, Held, Wanted};
 use crate::cmd::job_flags::name;
 use crate::cmd::kv;
+use crate::cmd::once::period::Record;
 use crate::process::child;
 use crate::term::answer;
 use crate::term::arguments::{self, duration};
@@ -34,9 +38,12 @@ pub(crate) struct Once {
     /// The name of the job
     #[arg(value_parser = name)]
     pub(crate) name: String,
-    /// The period, such as 1d; required
-    #[arg(long, value_name = "DURATION", value_parser = duration)]
-    pub(crate) per: Duration,
+    /// The period, such as 1d; required without --force
+    #[arg(long, value_name = "DURATION", value_parser = duration, required_unless_present = "force")]
+    pub(crate) per: Option<Duration>,
+    /// Run even if the job is done, and don't count it for any period
+    #[arg(long)]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) claim: Claim,
     /// The command to run
@@ -54,7 +61,10 @@ pub(super) fn once(globals: &Globals, once: &Once, output: &mut Output) -> Resul
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
-    let ending = run_if_due(&mut held, &name, once, called, output);
+    let ending = match once.per.filter(|_| !once.force) {
+        Some(per) => run_if_due(&mut held, &name, once, (per, called), output),
+        None => held.run(&once.command, output.voice()),
+    };
     held.release(&name, matches!(ending, Ok(Ending::Lost(_))), output);
     ending?.exit(&name)
 }
@@ -63,39 +73,50 @@ fn run_if_due(
     held: &mut Held,
     name: &Key,
     once: &Once,
-    called: SystemTime,
+    (per, called): (Duration, SystemTime),
     output: &Output,
 ) -> Result<Ending, Problem> {
-    let last: Get = held.tenure.another_client().ask(&Request::get(name.clone(), None))?;
-    let last = last.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
-    let last = String::from_utf8_lossy(&last);
-    // From the call on, so that those who waited for a long run don't repeat it. A run far in the
-    // future was timed by a wrong clock, and must not block the job until then.
-    let most = once.per.mul_f64(0.9);
-    let began = last.split(' ').next().and_then(|time| parse_rfc3339(time).ok());
-    if began.is_some_and(|began| called < began + most && began < SystemTime::now() + most) {
+    let tried_key = arguments::key(OsStr::new(&format!("once/{}/tried", once.name)))?;
+    let mut client = held.tenure.another_client();
+    let (done, tried) = (read(&mut client, name)?, read(&mut client, &tried_key)?);
+    let record = Record { done: start_in(&done), tried: start_in(&tried) };
+    let Some(period) = record.due(per, called, SystemTime::now()) else {
         // Cron would send it as a mail from all other machines.
         if output.has_spectator() || output.is_verbose() {
-            output.note(&format!("{} is done for this period: {last}", once.name));
+            output.note(&format!("{} is done for this period: {done}", once.name));
         }
         return Ok(Ending::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
-    }
-    let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
-    let put = |value| {
-        let put = Put::new(name.clone(), kv::checked(value)?);
-        Ok::<_, Problem>(Request::Put(Put { conditions: conditions.clone(), ..put }))
     };
+    let period = format!("{} ", format_rfc3339_millis(period));
+    let period = [period.as_bytes(), hold::whereabouts().as_bytes()].concat();
     // Without the right or the room to store its result, the job would run at every call.
-    held.tenure.conclude::<Written>(&put(last.as_bytes().to_vec())?)?;
+    write(held, name, done.into_bytes())?;
+    write(held, &tried_key, period.clone())?;
     held.tenure.freshen()?;
     if let Some(signal) = held.signals.ending() {
         return Ok(Ending::Ended(Exit::of_signal(signal as i32)));
     }
-    let began = format!("{} ", format_rfc3339_millis(SystemTime::now()));
     let ending = held.run(&once.command, output.voice())?;
     if ending == Ending::Ended(Exit::DONE) {
-        let put = put([began.as_bytes(), hold::whereabouts().as_bytes()].concat())?;
-        held.tenure.conclude::<Written>(&put).map_err(|problem| hold::unrecorded(&problem))?;
+        write(held, name, period).map_err(|problem| hold::unrecorded(&problem))?;
     }
     Ok(ending)
+}
+
+/// Empty if the key is missing.
+fn read(client: &mut Client, key: &Key) -> Result<String, Problem> {
+    let read: Get = client.ask(&Request::get(key.clone(), None))?;
+    let value = read.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&value).into_owned())
+}
+
+fn start_in(value: &str) -> Option<SystemTime> {
+    parse_rfc3339(value.split(' ').next()?).ok()
+}
+
+/// Fails if somebody has got the lock after us.
+fn write(held: &Held, key: &Key, value: Vec<u8>) -> Result<(), Problem> {
+    let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
+    let put = Put { conditions, ..Put::new(key.clone(), kv::checked(value)?) };
+    held.tenure.conclude::<Written>(&Request::Put(put)).map(drop)
 }
