@@ -55,6 +55,27 @@ load jobs
     expect 0 ctl once n --per 1s -- true
 }
 
+@test "once: a late retry counts for the period of the run that failed" {
+    expect 7 ctl once n --per 1h -- sh -c 'exit 7'
+    [ -z "$(ctl get once/n)" ]
+    [[ $(ctl get once/n/tried) == 20*Z\ * ]]
+    start=$(date -ud '-40 min' +%FT%T.000Z)
+    ctl put once/n/tried "$start web1:1"
+    ctl once n --per 1h -- true
+    [[ $(ctl get once/n) == "$start "* ]]
+    expect 4 ctl once n --per 1h -- true
+}
+
+@test "once: --force runs under the lock, and counts for no period" {
+    expect 4 ctl once n --force -- "$bin/distdbctl" once n --force -n -- true
+    ctl once n --per 1d --force -- true
+    ctl once n --per 1d -- true
+    before=$(ctl list once/)
+    ctl once n --per 1d --force -- touch ran
+    [ -e ran ]
+    [ "$(ctl list once/)" = "$before" ]
+}
+
 once_is_taken_over() {
     job once n --per 1d --ttl 2s -- ./work first
     first=$helper
@@ -131,6 +152,66 @@ once_is_taken_over() {
     done
     eventually has_lines 'done' 30
     [ "$(sort -n 'done')" = "$(seq 30)" ]
+}
+
+# No other part of a queue begins with that letter.
+has_sleepers() {
+    [ "$(ctl list queue/jobs/s --count)" = "$1" ]
+}
+
+@test "queue: an item costs few log entries with many workers, be they busy or idle" {
+    seq -f 'queue/jobs/items/%012.0f' 40 | sed 's/.*/put & a/' | ctl batch >/dev/null
+    ctl put queue/jobs/last 40
+    before=$(of node1 status commit_index)
+    for _ in {1..10}; do job queue take jobs --loop -- sh -c 'echo "$DISTDB_ITEM" >>done'; done
+    eventually has_lines 'done' 40
+    eventually has_sleepers 10
+    between=$(of node1 status commit_index)
+    [ $((between - before)) -le $((40 * 6)) ]
+    for count in {41..45}; do
+        ctl queue push jobs a
+        eventually has_lines 'done' "$count"
+        eventually has_sleepers 10
+    done
+    [ $(($(of node1 status commit_index) - between)) -le $((5 * 12)) ]
+    [ "$(sort -u 'done' | wc -l)" = 45 ]
+    kill "${helpers[@]}"
+    for pid in "${helpers[@]}"; do end_of "$pid"; done
+    [ "$(ctl list queue/ --keys)" = queue/jobs/last ]
+}
+
+@test "queue: idle workers that are dead or stopped hold up no item, and lose their places" {
+    for count in 1 2 3; do
+        job queue take jobs -- sh -c 'cat >>got'
+        eventually has_sleepers "$count"
+    done
+    kill -KILL "${helpers[0]}"
+    kill -STOP "${helpers[1]}"
+    ctl queue push jobs a
+    wait "${helpers[2]}"
+    has_sleepers 0
+    kill -CONT "${helpers[1]}"
+    eventually has_sleepers 1
+    ctl queue push jobs b
+    wait "${helpers[1]}"
+    [ "$(cat got)" = ab ]
+}
+
+@test "queue: --retry-after delays a failed item longer each time, and no other item" {
+    ctl queue push slow a
+    expect 1 ctl queue take slow --retry-after 1h -- false
+    [ "$(ctl queue list slow | cut -f 2,3)" = $'delayed\t1' ]
+    ctl queue list slow -o json | jq -e '.delayed and .worker == null'
+    ctl queue push slow b
+    [ "$(ctl queue take slow -n --loop -- cat)" = b ]
+    ctl queue push jobs bad
+    job queue take jobs --loop --tries 3 --retry-after 500ms -- sh -c 'date +%s%3N >>began; false'
+    eventually holds node1 queue/jobs.failed/items/000000000001 bad
+    mapfile -t at <began
+    [ ${#at[@]} = 3 ]
+    [ $((at[1] - at[0])) -ge 500 ]
+    [ $((at[2] - at[1])) -ge 1000 ]
+    expect 2 ctl queue take jobs --retry-after 10ms -- true
 }
 
 @test "queue: a queue that is full can be emptied" {

@@ -4,14 +4,23 @@
 //! |---|---|
 //! | `last` | the last id that was given out |
 //! | `items/ID` | an item, until it is done |
-//! | `taken/ID` | who works on it; this ends with the worker's lease |
+//! | `taken/ID` | who works on it; this ends with the worker's lease, or with that of a delay |
 //! | `tries/ID` | how often it was taken, counted before the work, so that a death counts, too |
+//! | `ready/LEASE` | the ticket of a worker that is about to claim an item: see [`view`] |
+//! | `sleep/RANDOM` | an idle worker: see [`place`] |
+//!
+//! Workers of 0.2.0 know neither of the last two. They take items out of turn, which is safe.
 
 pub(crate) mod flags;
+mod idle;
+mod job;
+mod place;
+mod view;
 mod worker;
 
 use std::collections::BTreeMap;
 
+use common::identity::LeaseId;
 use common::key::Key;
 use common::ops::bytes::{Base64Bytes, TextBytes};
 use common::ops::compare::Conditions;
@@ -45,6 +54,9 @@ pub(super) fn queue(
     }
 }
 
+/// The value of `taken/ID` while a failed item waits for its next try.
+const DELAYED: &str = "--retry-after";
+
 /// The keys of a queue.
 struct Queue {
     prefix: String,
@@ -60,13 +72,17 @@ impl Queue {
         Key::try_from(&*key).expect("a name is short, and no part is longer than that of items")
     }
 
+    fn ticket(&self, lease: LeaseId) -> Key {
+        self.key("ready/", &lease.to_string())
+    }
+
     fn range(&self, part: &str) -> Range {
         Range { prefix: format!("{}{part}", self.prefix), ..Range::new() }
     }
 
     /// The id in the key of an item. Those of the other parts are as long.
-    fn id<'a>(&self, item: &'a Item) -> &'a str {
-        &item.key.as_str()[self.prefix.len() + "items/".len()..]
+    fn id<'a>(&self, key: &'a Key) -> &'a str {
+        &key.as_str()[self.prefix.len() + "items/".len()..]
     }
 
     /// An id that sorts after all earlier ones.
@@ -81,7 +97,8 @@ impl Queue {
         client.pages(Request::List(self.range(part)), |_, page: List| {
             for item in &page.items {
                 let value = answer::of(item)?;
-                values.insert(self.id(item).to_owned(), String::from_utf8_lossy(&value).into());
+                values
+                    .insert(self.id(&item.key).to_owned(), String::from_utf8_lossy(&value).into());
             }
             Ok(())
         })?;
@@ -119,6 +136,9 @@ struct Row<'a> {
     tries: u64,
     /// HOST:PID, while it is taken.
     worker: Option<&'a String>,
+    /// Whether it waits for the end of `--retry-after`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    delayed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: &'a Option<TextBytes>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -129,10 +149,13 @@ fn list(client: &mut Client, queue: &Queue, output: &mut Output) -> Result<Exit,
     let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
     client.pages(Request::List(queue.range("items/")), |_, page: List| {
         for item @ Item { value, value_b64, .. } in &page.items {
-            let id = queue.id(item);
+            let id = queue.id(&item.key);
             let tries = tries.get(id).and_then(|tries| tries.parse().ok()).unwrap_or(0);
-            let row = Row { id, tries, worker: taken.get(id), value, value_b64 };
-            let state = row.worker.map_or("waiting".to_owned(), |it| format!("taken by {it}"));
+            let delayed = taken.get(id).is_some_and(|it| it == DELAYED);
+            let worker = taken.get(id).filter(|_| !delayed);
+            let row = Row { id, tries, worker, delayed, value, value_b64 };
+            let state = if delayed { "delayed" } else { "waiting" };
+            let state = worker.map_or(state.to_owned(), |it| format!("taken by {it}"));
             let mut cells =
                 Vec::from([id.to_owned(), state, tries.to_string()].map(String::into_bytes));
             cells.extend(answer::value(value, value_b64)?);

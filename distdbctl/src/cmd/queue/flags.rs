@@ -7,7 +7,7 @@ use clap::{Args as ClapArgs, Subcommand};
 
 use crate::cmd::flags::Source;
 use crate::cmd::job_flags::name;
-use crate::term::arguments::ttl;
+use crate::term::arguments::{duration_or_zero, ttl};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Queue {
@@ -47,10 +47,21 @@ pub(crate) struct Take {
     /// Move an item to NAME.failed after this many tries
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) tries: u32,
+    /// Delay a failed item this long, and twice as long after each further try
+    #[arg(long, value_name = "DURATION", value_parser = delay)]
+    pub(crate) retry_after: Option<Duration>,
     /// The maximum time that a worker without contact keeps its item
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
     /// The command to run
     #[arg(last = true, required = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
+}
+
+/// A delay is a lease, and the cluster grants no shorter one.
+const DELAY_MIN: Duration = Duration::from_millis(100);
+
+fn delay(text: &str) -> Result<Duration, String> {
+    let delay = duration_or_zero(text)?;
+    if delay >= DELAY_MIN { Ok(delay) } else { Err("must be at least 100ms".to_owned()) }
 }

@@ -1,70 +1,45 @@
-//! `queue take`: claims an item under a lease, and works on it as under a lock.
+//! `queue take`: gets one item after the other, under a lease that lasts while there is work.
 
 use std::time::{Duration, Instant};
 
 use common::key::Key;
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{Incr, Put, Range, Selection};
-use common::ops::reply::{Get, Item, List, OpDone, TxnDone};
+use common::ops::keys::Put;
+use common::ops::reply::TxnDone;
 use common::ops::request::Request;
 use common::ops::txn::Txn;
 
 use crate::client::Client;
-use crate::cmd::changes::{Changes, Woke};
-use crate::cmd::hold::charge::Charge;
+use crate::cmd::changes::Woke;
+use crate::cmd::hold;
 use crate::cmd::hold::tenure::Tenure;
 use crate::cmd::queue::Queue;
 use crate::cmd::queue::flags::Take;
-use crate::cmd::{hold, kv};
-use crate::process::signals::{self, Signals};
+use crate::cmd::queue::idle::Idle;
+use crate::cmd::queue::job::Job;
+use crate::cmd::queue::place::Plan;
+use crate::cmd::queue::view::View;
+use crate::process::signals::{End, Signals};
 use crate::process::{child, waiting};
-use crate::term::answer;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::Problem;
 
-/// How many free items are tried before the queue is read again: others may be faster.
-const CANDIDATES: usize = 8;
-
-/// How long a loop keeps an item that has failed, so that a short trouble does not use up its tries.
+/// How long a loop without `--retry-after` keeps an item that has failed, so that a short trouble
+/// does not use up its tries.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Exit, Problem> {
     child::close_inherited();
     child::check(&take.command[0])?;
     let queue = Queue::named(&take.name);
-    let mut changes = Changes::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
-    let signals = Signals::catch()?;
-    let mut worker = Worker { client: changes.client.another(), queue, take, signals, output };
-    let mut when_empty = None;
-    loop {
-        match worker.claim() {
-            Ok(Some(job)) => {
-                // Nobody would read the watch meanwhile.
-                changes.rest(Duration::ZERO);
-                changes.outage.end();
-                let outcome = worker.work(job);
-                if !take.repeats {
-                    return outcome;
-                }
-                let exit = outcome
-                    .unwrap_or_else(|problem| Output::speaking(output.voice()).fail(&problem));
-                when_empty = when_empty.filter(|it| *it != Exit::DONE).or(Some(exit));
-                continue;
-            }
-            Ok(None) if take.nonblock && worker.signals.ending().is_none() => {
-                return Ok(when_empty.unwrap_or(Exit::NO));
-            }
-            Ok(None) => drop(changes.outage.end()),
-            Err(problem) if take.nonblock => return Err(problem),
-            Err(problem) => changes.bear(problem, output)?,
-        }
-        if let Woke::Interrupted(signal) = changes.wait(None, &worker.signals, output)? {
-            return Ok(signals::die_of(signal));
-        }
-    }
+    let idle = Idle::new(globals, &queue)?;
+    let (client, signals) = (idle.another_client(), Signals::catch()?);
+    let mut worker = Worker { client, queue, take, signals, output, idle, tenure: None };
+    let end = worker.serve();
+    worker.release();
+    worker.idle.leave(&mut worker.client);
+    end.map(End::reach)
 }
 
 struct Worker<'a> {
@@ -73,148 +48,158 @@ struct Worker<'a> {
     take: &'a Take,
     signals: Signals,
     output: &'a Output,
+    idle: Idle,
+    /// The lease of its ticket or item.
+    tenure: Option<Tenure>,
 }
 
-/// An item that is ours.
-struct Job {
-    tenure: Tenure,
-    id: String,
-    value: Vec<u8>,
-    /// Which try this is.
-    count: i64,
-    /// The revision of the claim.
-    revision: u64,
+/// What came of one look at the queue.
+enum Step<'a> {
+    Claimed(Job<'a>),
+    LookAgain,
+    NoneFree,
 }
 
-impl Worker<'_> {
-    /// The oldest free item, ready to be worked on; none after a terminating signal.
-    fn claim(&mut self) -> Result<Option<Job>, Problem> {
+impl<'a> Worker<'a> {
+    fn serve(&mut self) -> Result<End, Problem> {
+        let (take, output, mut when_empty) = (self.take, self.output, None);
+        loop {
+            let claimed = self.claim();
+            if claimed.is_ok() {
+                self.idle.end_outage();
+            } else {
+                self.abandon();
+            }
+            match claimed {
+                Ok(Some(job)) if !take.repeats => return self.work(&job).map(End::With),
+                Ok(Some(job)) => {
+                    let fail = |problem| Output::speaking(output.voice()).fail(&problem);
+                    let exit = self.work(&job).unwrap_or_else(fail);
+                    when_empty = when_empty.filter(|it| *it != Exit::DONE).or(Some(exit));
+                    continue;
+                }
+                Ok(None) if take.nonblock && self.signals.ending().is_none() => {
+                    return Ok(End::With(when_empty.unwrap_or(Exit::NO)));
+                }
+                Ok(None) => {}
+                Err(problem) if take.nonblock => return Err(problem),
+                Err(problem) => self.idle.bear(problem, output)?,
+            }
+            if let Woke::Interrupted(signal) = self.idle.wait(&self.signals, output)? {
+                return Ok(End::By(signal));
+            }
+        }
+    }
+
+    /// An item that is ready to be worked on; none after a terminating signal.
+    fn claim(&mut self) -> Result<Option<Job<'a>>, Problem> {
+        let mut unmoved = None;
         while self.signals.ending().is_none() {
-            let taken = self.queue.values(&mut self.client, "taken/")?;
-            let limit = Some((taken.len() + CANDIDATES) as u64);
-            let (range, mut free) =
-                (Range { limit, keys_only: true, ..self.queue.range("items/") }, Vec::new());
-            self.client.pages(Request::List(range), |_, page: List| {
-                free.extend(
-                    page.items.into_iter().filter(|it| !taken.contains_key(self.queue.id(it))),
-                );
-                Ok(())
-            })?;
-            if free.is_empty() {
-                break;
+            match self.step(&mut unmoved) {
+                Ok(Step::Claimed(job)) => return Ok(Some(job)),
+                Ok(Step::LookAgain) => {}
+                Ok(Step::NoneFree) => return unmoved.map_or(Ok(None), Err),
+                Err(problem) if problem.is_lease_over() => self.abandon(),
+                Err(problem) => return Err(problem),
             }
-            let tenure = Tenure::begin(self.client.another(), self.take.ttl)?;
-            let mut job =
-                Job { tenure, id: String::new(), value: Vec::new(), count: 0, revision: 0 };
-            let outcome = self.claim_any(&free, &mut job);
-            if outcome == Ok(true) {
-                return Ok(Some(job));
-            }
-            job.tenure.abandon();
-            outcome.or_else(|it| if it.is_lease_over() { Ok(false) } else { Err(it) })?;
         }
         Ok(None)
     }
 
-    /// Whether one of the items has become the job's.
-    fn claim_any(&mut self, free: &[Item], job: &mut Job) -> Result<bool, Problem> {
-        let mut outcome = Ok(false);
-        for item in free {
-            // Not in the txn, whose answer the cluster would have to remember.
-            let read: Get = self.client.ask(&Request::get(item.key.clone(), None))?;
-            let Some(item) = &read.item else { continue };
-            let id = self.queue.id(item);
-            let (taken, lease) = (self.queue.key("taken/", id), Some(job.tenure.lease));
-            let compares = vec![
-                is(item.key.clone(), Target::Mod(item.mod_revision)),
-                is(taken.clone(), Target::Create(0)),
-            ];
-            let then = vec![
-                Request::Incr(Incr::new(self.queue.key("tries/", id))),
-                Request::Put(Put { lease, ..Put::new(taken, hold::whereabouts()) }),
-            ];
-            let done: TxnDone =
-                self.client.ask(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
-            let Some(OpDone::Incr(count)) = done.results.first() else { continue };
-            (job.id, job.value) = (id.to_owned(), answer::of(item)?);
-            (job.count, job.revision) = (count.value, done.revision);
-            if job.count <= self.take.tries.into() {
-                return job.tenure.freshen().map(|()| true);
+    /// `unmoved` is why an item without tries left could not be moved. It must not block the next.
+    fn step(&mut self, unmoved: &mut Option<Problem>) -> Result<Step<'a>, Problem> {
+        let view = View::read(&mut self.client, &self.queue)?;
+        let ticket = self.tenure.as_ref().map(|it| self.queue.ticket(it.lease));
+        let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
+        if let Some((item, tenure)) =
+            rank.and_then(|it| view.free.get(it)).zip(self.tenure.as_mut())
+        {
+            let Some(job) = Job::claim(&mut self.client, self.take, item, tenure)? else {
+                return Ok(Step::LookAgain);
+            };
+            if !job.is_exhausted() {
+                return tenure.freshen().map(|()| Step::Claimed(job));
             }
-            // The worker of its last try has died. If it can't be moved, it must not block the next.
-            outcome = self.give_up(job).and(outcome);
+            if let Err(problem) = job.give_up(tenure, self.output) {
+                *unmoved = Some(problem).filter(|it| !it.is_lease_over());
+            }
+            return Ok(Step::LookAgain);
         }
-        outcome
+        match self.idle.plan(&view) {
+            Plan::Take { overtaken } => self.draw_ticket(overtaken).map(|()| Step::LookAgain),
+            Plan::WatchQueue | Plan::WatchAhead(..) if self.take.nonblock || unmoved.is_some() => {
+                Ok(Step::NoneFree)
+            }
+            Plan::WatchQueue => self.become_idle(&view, None),
+            Plan::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
+        }
     }
 
-    fn work(&mut self, mut job: Job) -> Result<Exit, Problem> {
-        let outcome = self.run(&mut job).and_then(|exit| {
-            self.conclude(&job, exit).map(|()| exit).map_err(|problem| hold::unrecorded(&problem))
-        });
-        if self.take.repeats && outcome != Ok(Exit::DONE) && self.signals.ending().is_none() {
-            waiting::until_readable_by([self.signals.as_fd()], Some(Instant::now() + PAUSE));
-        }
-        match outcome {
-            Ok(_) => hold::give_back(job.tenure, None, self.output),
-            Err(_) => job.tenure.abandon(),
-        }
-        outcome
-    }
-
-    fn run(&self, job: &mut Job) -> Result<Exit, Problem> {
-        if let Some(signal) = self.signals.ending() {
-            return Ok(Exit::of_signal(signal as i32));
-        }
-        let variables = [("DISTDB_ITEM", job.id.clone()), ("DISTDB_TRY", job.count.to_string())];
-        let (deadlines, voice) = (job.tenure.deadlines(), self.output.voice());
-        let charge =
-            Charge::begin(&self.take.command, &variables, Some(&job.value), deadlines, voice)?;
-        charge
-            .attend(Some(&mut job.tenure), &self.signals)?
-            .exit(&self.queue.key("items/", &job.id))
-    }
-
-    fn conclude(&mut self, job: &Job, exit: Exit) -> Result<(), Problem> {
-        if exit == Exit::DONE {
-            return self.if_still_ours(job, self.removal(job));
-        }
-        if self.signals.ending().is_some() {
-            // That the worker is stopped is not the item's fault.
-            let uncount = Incr { delta: -1, ..Incr::new(self.queue.key("tries/", &job.id)) };
-            return self.if_still_ours(job, vec![Request::Incr(uncount)]);
-        }
-        let (id, count, tries, code) = (&job.id, job.count, self.take.tries, exit.code());
-        self.output
-            .note(&format!("item {id} failed with exit code {code}, in try {count} of {tries}"));
-        if count >= tries.into() { self.give_up(job) } else { Ok(()) }
-    }
-
-    /// Moves the item to the queue of failed ones.
-    fn give_up(&mut self, job: &Job) -> Result<(), Problem> {
-        let name = format!("{}.failed", self.take.name);
-        let failed = Queue::named(&name);
-        let key = failed.key("items/", &failed.next_id(&mut self.client)?);
-        let put = Request::put(key, kv::checked(job.value.clone())?);
-        self.if_still_ours(job, self.removal(job).into_iter().chain([put]).collect())?;
-        self.output.note(&format!("item {} was moved to the queue {name}", job.id));
+    fn draw_ticket(&mut self, overtaken: Vec<Key>) -> Result<(), Problem> {
+        let tenure = match &mut self.tenure {
+            Some(tenure) => tenure,
+            none => none.insert(Tenure::begin(self.client.another(), self.take.ttl)?),
+        };
+        tenure.freshen()?;
+        let put = Put::new(self.queue.ticket(tenure.lease), hold::whereabouts());
+        let put = Request::Put(Put { lease: Some(tenure.lease), ..put });
+        let then = self.idle.removal(overtaken).chain([put]).collect();
+        self.client.ask::<TxnDone>(&Request::Txn(Txn { then, ..Txn::new() }))?;
+        self.idle.on_removed();
         Ok(())
     }
 
-    fn removal(&self, job: &Job) -> Vec<Request> {
-        let delete = |part| Request::delete(Selection::Key(self.queue.key(part, &job.id)));
-        ["items/", "taken/", "tries/"].map(delete).into()
+    fn become_idle(
+        &mut self,
+        view: &View,
+        ahead: Option<(Key, Instant)>,
+    ) -> Result<Step<'a>, Problem> {
+        self.release();
+        if self.idle.join(&mut self.client, view)? {
+            return Ok(Step::LookAgain);
+        }
+        match ahead {
+            Some((key, until)) => self.idle.watch_ahead(key, until)?,
+            None => self.idle.watch_queue(),
+        }
+        Ok(Step::NoneFree)
     }
 
-    /// Does that unless somebody has taken the item after us.
-    fn if_still_ours(&self, job: &Job, then: Vec<Request>) -> Result<(), Problem> {
-        let compares = vec![is(self.queue.key("tries/", &job.id), Target::Mod(job.revision))];
-        let done: TxnDone =
-            job.tenure.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
-        let lost = Failure::new(ErrorCode::LeaseLost, "the item is no longer this worker's");
-        if done.succeeded { Ok(()) } else { Err(lost.into()) }
+    fn work(&mut self, job: &Job<'_>) -> Result<Exit, Problem> {
+        let tenure = self.tenure.as_mut().expect("an item is claimed under a lease");
+        let outcome = job.work(tenure, &self.signals, self.output);
+        if outcome == Ok(Exit::DONE) {
+            return outcome;
+        }
+        let is_delayed = outcome.is_ok() && self.take.retry_after.is_some();
+        if self.take.repeats && !is_delayed {
+            self.pause();
+        }
+        if outcome.is_ok() {
+            self.release();
+        } else {
+            self.abandon();
+        }
+        outcome
     }
-}
 
-fn is(key: Key, target: Target) -> Compare {
-    Compare { key, relation: Relation::Equal, target }
+    fn pause(&self) {
+        let until = Instant::now() + PAUSE;
+        while self.signals.ending().is_none() && Instant::now() < until {
+            waiting::until_readable_by([self.signals.as_fd()], Some(until));
+        }
+    }
+
+    /// Ends the lease, which frees its ticket or item.
+    fn release(&mut self) {
+        if let Some(tenure) = self.tenure.take() {
+            hold::give_back(tenure, None, self.output);
+        }
+    }
+
+    fn abandon(&mut self) {
+        if let Some(tenure) = self.tenure.take() {
+            tenure.abandon();
+        }
+    }
 }
