@@ -51,7 +51,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade compare-etcd etcd-clients mutants bench bench-slow measure install deb deb-check static manual clean help
+    check-all compat soak upgrade compare-etcd etcd-clients mutants bench bench-slow bench-queue measure install deb deb-check static manual clean help
 
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
@@ -205,6 +205,10 @@ bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin l
 	@.ci/tools jq strace
 	@mkdir -p $(RELEASE) && rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-slow.sh $(if $(ONLY),"$(ONLY)")
+
+bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute
+	@.ci/tools jq
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-queue.sh
 
 measure: build ## measure failover, a million keys, restarts and requests in raft mode; 10 minutes
 	@.ci/tools jq

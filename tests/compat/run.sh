@@ -8,7 +8,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/history.bash"
 cd "$root"
 
-STEPS=(recorded program rolling api old-client new-client shell format2)
+STEPS=(recorded program rolling jobs api old-client new-client shell format2)
 # These need neither cargo-semver-checks nor the commit of format 2, and take seconds once built.
 QUICK=(program rolling)
 # The last commit that wrote data format 2.
@@ -37,6 +37,12 @@ step_rolling() {
     build_today
     build_commit "$latest"
     DISTDB_RELEASED_BIN=$cache/$latest/bin bats "$compat/rolling.bats"
+}
+
+step_jobs() {
+    build_today
+    build_commit "$latest"
+    DISTDB_RELEASED_BIN=$cache/$latest/bin bats "$compat/jobs.bats"
 }
 
 step_old-client() {
