@@ -108,7 +108,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::cluster::hello::Hello;
 use crate::config::Config;
-use crate::identity::NodeId;
+use crate::identity::{NodeId, NodeName};
 use crate::protocol::held::Saving;
 use crate::protocol::{Input, Protocol};
 use crate::raft::agreement::{Checkpoints, Compared};
@@ -179,8 +179,8 @@ pub struct Raft {
     /// The last removed member that the other protocols were told of.
     removed_told: Option<NodeId>,
     feeding: Feeding,
-    /// The nodes that replace a voter, and since when its seat is reserved for them.
-    successors: BTreeMap<NodeId, Time>,
+    /// The names of voters that are being replaced, and since when their seats are reserved.
+    successors: BTreeMap<NodeName, Time>,
     /// The members that were found to lack entries that they had acknowledged, and when.
     fell_back: BTreeMap<NodeId, Time>,
 }

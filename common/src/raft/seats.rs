@@ -5,8 +5,9 @@
 //! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
 //!
 //! A voter whose data was lost is removed before its successor is added. The seat is reserved
-//! meanwhile, or an observer would take it. Every member notes that when it applies the removal, so
-//! a new leader knows it, too.
+//! meanwhile, or an observer would take it. It is reserved for the name, because the successor may
+//! start over with another id. Every member notes that when it applies the removal, so a new leader
+//! knows it, too.
 //!
 //! # Not done
 //!
@@ -15,7 +16,7 @@
 use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
-use crate::raft::configuration::Change;
+use crate::raft::configuration::{Change, Member};
 use crate::raft::{Effects, Raft, Role};
 use crate::storage::FreeSpace;
 use crate::term::Index;
@@ -27,11 +28,11 @@ impl Raft {
         let (members, patience) = (self.configuration(), self.seat_patience());
         let is_away = |voter| self.last_heard(voter).is_some_and(|at| now.since(at) >= patience);
         let (voters, seats) = (members.voters().count(), members.seats());
-        let reserved = self.successors.keys().filter(|it| self.has_reservation(now, **it)).count();
+        let Some(member) = members.get(node) else { return false };
+        let reserved = self.successors.keys().filter(|it| self.has_reservation(now, it)).count();
         let is_free =
-            voters + reserved < seats || voters < seats && self.has_reservation(now, node);
-        members.get(node).is_some_and(|member| !member.is_observer)
-            && (is_free || voters == seats && members.voters().any(is_away))
+            voters + reserved < seats || voters < seats && self.has_reservation(now, &member.name);
+        !member.is_observer && (is_free || voters == seats && members.voters().any(is_away))
     }
 
     fn seat_patience(&self) -> Duration {
@@ -40,16 +41,16 @@ impl Raft {
 
     /// A successor keeps its reservation as long as a voter would keep its seat, and beyond that
     /// while it is catching up.
-    fn has_reservation(&self, now: Time, node: NodeId) -> bool {
+    fn has_reservation(&self, now: Time, name: &NodeName) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let has_room = leader.progress.get(&node).is_some_and(|it| it.room == FreeSpace::Free);
-        let is_coming = |since: &Time| {
-            now.since(*since) < self.seat_patience() || has_room && self.is_heard(now, node)
-        };
-        let members = self.configuration();
-        self.successors.get(&node).is_some_and(is_coming)
-            && !members.is_voter(node)
-            && !members.is_removed(node)
+        let (members, node) = (self.configuration(), self.configuration().named(name));
+        let has_room =
+            |node| leader.progress.get(&node).is_some_and(|it| it.room == FreeSpace::Free);
+        let is_catching_up = node.is_some_and(|node| has_room(node) && self.is_heard(now, node));
+        let is_coming = |since: &Time| now.since(*since) < self.seat_patience() || is_catching_up;
+        let needs_seat = |member: &Member| !member.votes && !member.is_observer;
+        self.successors.get(name).is_some_and(is_coming)
+            && node.and_then(|node| members.get(node)).is_none_or(needs_seat)
     }
 
     /// The configuration at `index` is being applied. If it removes a voter, reserves the seat for
@@ -63,14 +64,14 @@ impl Raft {
         let patience = self.seat_patience();
         let (before, after) =
             (self.configurations.at(index.previous()), self.configurations.at(index));
-        self.successors.retain(|node, since| match after.get(*node) {
-            Some(member) => !member.votes,
-            None => now.since(*since) < patience,
+        self.successors.retain(|name, since| match after.named(name) {
+            Some(node) => !after.is_voter(node),
+            None => before.named(name).is_none() && now.since(*since) < patience,
         });
         let removed = before.members().filter(|(id, it)| it.votes && after.get(*id).is_none());
-        let joining = removed.flat_map(|(_, member)| joining_as(&member.name));
         let is_new = |node: &NodeId| after.get(*node).is_none() && !after.is_removed(*node);
-        self.successors.extend(joining.filter(is_new).map(|node| (node, now)));
+        let replaced = removed.filter(|(_, member)| joining_as(&member.name).iter().any(is_new));
+        self.successors.extend(replaced.map(|(_, member)| (member.name.clone(), now)));
     }
 
     /// When another member last answered this leader, or its leadership began.

@@ -65,6 +65,23 @@ fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
     assert_eq!(proposed.collect::<Vec<_>>(), [(4, true), (3, false)]);
 }
 
+/// Found by `make sim LAB=causal SEED=5574`: the seat stayed empty until the reservation ended.
+#[test]
+fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
+    let mut cluster = Members::<Raft>::led(3);
+    let lost = cluster.raft(1).configuration().get(NodeId(3)).expect("a member").clone();
+    change(&mut cluster, &Change::Remove(NodeId(3)));
+    let (now, leader) = (cluster.now, cluster.nodes.get_mut(&1).expect("it runs"));
+    leader.reserve_seat(now, leader.log().last().index, |_| vec![NodeId(8)]);
+    for (node, name) in [(7, "other".parse().expect("a name")), (9, lost.name)] {
+        (0..2).for_each(|_| cluster.beat_among(1, &[1, 2]));
+        let add = Change::Add { node: NodeId(node), name, key: lost.key, is_observer: false };
+        change(&mut cluster, &add);
+    }
+    let (now, leader) = (cluster.now, cluster.raft(1));
+    assert_eq!([7, 9].map(|node| leader.has_seat_for(now, NodeId(node))), [false, true]);
+}
+
 /// With that entry it could not lead, and would not vote for those that lack it.
 #[test]
 fn a_voter_hears_of_its_demotion_only_when_that_is_committed() {
