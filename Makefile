@@ -26,7 +26,10 @@ PART ?= $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0
 
 BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 RELEASE := $(BUILT)/release
-PROGRAMS := -p distdbd -p distdbctl
+CORE := -p distdbd -p distdbctl
+PROGRAMS := $(CORE) -p distdb-etcd
+# `make cluster ETCD=1` starts a gateway for etcd's clients beside each node.
+GATEWAY := $(filter 1 yes true,$(ETCD))
 KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
 # In the background, a shell would make it ignore Ctrl-C.
 CARGO_DEV := env --default-signal=INT,QUIT "RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}" cargo
@@ -43,6 +46,7 @@ BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within
 DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
+COMMA := ,
 LGPL := /usr/share/common-licenses/LGPL-2.1
 UNITS := lib/systemd/system
 # The C file comes after rustc's libraries, so libc is named again; -lc would be the shared one.
@@ -60,9 +64,9 @@ build: ## build the fully optimized binaries in target/release (the default)
 
 build-quick: ## build them in half the time, somewhat slower, also in target/release
 	@.ci/tools cargo cc
-	cargo build --profile quick --locked $(PROGRAMS)
+	cargo build --profile quick --locked $(if $(GATEWAY),$(PROGRAMS),$(CORE))
 	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
-	ln -f "$(BUILT)"/quick/{distdbd,distdbctl} "$(RELEASE)"
+	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all plays every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man
@@ -82,9 +86,9 @@ test: ## run the Rust tests and the shell tests; PART=all plays every seed of th
 	exit $$status
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
-cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run
+cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run; ETCD=1 adds gateways
 	@$(MAKE) --no-print-directory $(if $(wildcard $(RELEASE)/distdbd.d),build,build-quick)
-	@DISTDB_BIN=$(RELEASE) tests/cluster.sh start $(N)
+	@DISTDB_BIN=$(RELEASE) ETCD=$(GATEWAY) tests/cluster.sh start $(N)
 
 cluster-stop: ## stop the nodes that `make cluster` started
 	@tests/cluster.sh stop
@@ -178,15 +182,17 @@ upgrade: ## roll three nodes to a patched next version and back, under load
 	cargo build --locked --bin distdbd --manifest-path $(BUILT)/next/tree/Cargo.toml --target-dir $(BUILT)/next
 	DISTDB_BIN=$(BUILT)/debug DISTDB_NEXT=$(BUILT)/next/debug bats tests/upgrade.bats
 
-compare-etcd: ## ask distdb and a real etcd the same OPS=20000 random things, from SEED=1 on, and show where they differ
-	@.ci/tools cargo cc etcd
-	cargo build --release --locked -p distdbd
-	cargo run --release --locked --quiet -p tests --bin compare_etcd -- $(or $(SEED),1) $(OPS)
+compare-etcd: ## ask distdb, through its gateway and its socket, and a real etcd the same OPS=20000 random things, from SEED=1 on, and show where they differ
+	@.ci/tools cargo cc
+	cargo build --release --locked $(PROGRAMS) --bins --example compare
+	@DISTDB_BIN=$(RELEASE) tests/compare-etcd.sh $(or $(SEED),1) $(OPS)
+	PATH="$$(tests/etcd-clients/install.sh etcd):$$PATH" \
+	    cargo run --release --locked --quiet -p tests --bin compare_etcd -- $(or $(SEED),1) $(OPS)
 
 etcd-clients: ## run Kubernetes, Patroni and other clients of etcd on etcd, then on distdb; ONLY=quick, AGAINST=etcd|distdb
 ifeq ($(DISTDB_BIN)$(filter etcd,$(AGAINST)),)
 	@.ci/tools cargo cc
-	cargo build --release --locked $(PROGRAMS) -p distdb-etcd
+	cargo build --release --locked $(PROGRAMS)
 endif
 	@AGAINST="$(AGAINST)" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/etcd-clients/run.sh "$(ONLY)"
 
@@ -198,7 +204,7 @@ bench: build ## measure a cluster of three on this machine, beside etcd if it is
 	@.ci/tools jq
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
-	cargo build --release --locked -p distdb-client --features tokio --example throughput
+	cargo build --release --locked $(PROGRAMS) -p distdb-client --example throughput
 	@DISTDB_BIN=$(RELEASE) tests/bench.sh
 
 bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin links, beside etcd if it is installed; 3 minutes; ONLY=link
@@ -230,7 +236,7 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
 	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
 	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
-	install -m 0755 $(RELEASE)/distdbd $(RELEASE)/distdbctl $(DESTDIR)$(PREFIX)/bin
+	install -m 0755 $(RELEASE)/{distdbd,distdbctl,distdb-etcd} $(DESTDIR)$(PREFIX)/bin
 	for unit in distdbd/systemd/*@.*; do \
 	    sed 's|/usr/local/|$(PREFIX)/|' $$unit >$(DESTDIR)$(PREFIX)/$(UNITS)/$${unit##*/}; \
 	done
@@ -258,16 +264,16 @@ deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=F
 	    DISTDB_BIN=$(BUILT) bats tests/package.bats
 
 # Only with --target do the flags spare build scripts and macros, which can't be static.
-static: ## build target/static/distdbd and distdbctl, which need no library
+static: ## build the programs in target/static, where they need no library
 	@.ci/tools cargo cc
 	host=$$(rustc --print host-tuple); \
 	RUSTFLAGS='$(STATIC)' cargo build --release --locked --target $$host $(PROGRAMS); \
-	install -Dt $(BUILT)/static $(BUILT)/$$host/release/{distdbd,distdbctl}
+	install -Dt $(BUILT)/static $(BUILT)/$$host/release/{distdbd,distdbctl,distdb-etcd}
 	install -m 0644 -t $(BUILT)/static distdbd/LICENSE-* distdbd/NOTICE
 	distdbd/licenses.sh $(BUILT)/static
 	printf '\nThese binaries contain %s.\n' "$$(ldd --version | sed -n '1s/^ldd/glibc/p')" >>$(BUILT)/static/NOTICE
 	[ ! -e $(LGPL) ] || install -m 0644 $(LGPL) $(BUILT)/static/LICENSE-glibc
-	! readelf --dynamic $(BUILT)/static/{distdbd,distdbctl} | grep NEEDED
+	! readelf --dynamic $(BUILT)/static/{distdbd,distdbctl,distdb-etcd} | grep NEEDED
 
 clean: cluster-stop ## stop the cluster, and remove what was built and what it left
 	cargo clean

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Writes two files about the crates that distdbd and distdbctl contain:
+# Writes two files about the crates that the programs contain:
 #   distdbd/licenses.sh FOLDER
 # crates.txt has their names, versions and licences. licenses.txt has their licence texts and notices,
 # from the crates' own files; a text that several share is there once.
@@ -12,7 +12,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Those of the workspace have a path in parentheses.
 crates() {
-    cargo tree --locked -p distdbd -p distdbctl --edges normal,no-proc-macro --prefix none \
+    cargo tree --locked -p distdbd -p distdbctl -p distdb-etcd --edges normal,no-proc-macro --prefix none \
         --format '{p}: {l}' | sed -E '/^$|\(\//d; s/ \(\*\)$//' | sort -u
 }
 
@@ -49,7 +49,7 @@ done <<<"$listed"
 
 rule=$(printf '=%.0s' {1..78})
 {
-    echo 'The licences and notices of the crates in distdbd and distdbctl.'
+    echo 'The licences and notices of the crates in distdbd, distdbctl and distdb-etcd.'
     for text in "${texts[@]}"; do
         printf '\n%s\n%s%s\n\n' "$rule" "${users_of[${text%% *}]}" "$rule"
         cat "${text#* }"

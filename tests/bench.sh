@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures three nodes on this machine, in turns with three of etcd if that is installed, and prints
+# Measures three nodes on this machine, interleaved with three of etcd if that is at hand, and prints
 # a table of medians. Clients are spread over the nodes; a single one asks the leader.
 #   tests/bench.sh [ROW...]   only the rows whose names contain one of these texts
 # DISTDB_BIN is where the binaries are. RUNS (3) and BENCH_SECONDS (3) say how long it takes.
@@ -23,6 +23,7 @@ unset DISTDB_SOCKET DISTDB_HOST DISTDB_SESSION
 wanted=$(printf '%s\n' "$@")
 etcds=()
 members=()
+gateways=()
 
 clean() {
     "$root/tests/cluster.sh" stop >/dev/null
@@ -33,7 +34,7 @@ clean() {
 
 start_distdb() {
     local mode
-    "$root/tests/cluster.sh" start 3 >/dev/null
+    ETCD=${1:-0} "$root/tests/cluster.sh" start 3 >/dev/null
     for mode in causal broadcast; do distdbctl --node node1 mode set $mode/ $mode >/dev/null; done
 }
 
@@ -76,6 +77,7 @@ ours() {
         true) commands "$(type -P true)" && return ;;
         command) commands distdbctl --node node1 put name alice && return ;;
         tokio | blocking) DISTDB_NODE=node1 "$DISTDB_BIN/examples/throughput" "$1" "$BENCH_SECONDS" && return ;;
+        grpc-*) etcd_load "${1#*-}" "$2" "$BENCH_SECONDS" "${gateways[@]}" && return ;;
         watch) flags=(--op watch --watchers "$2") ;;
         causal | broadcast) flags=(--key-prefix "$1/" --clients "$2") ;;
     esac
@@ -90,7 +92,7 @@ theirs() {
     case $1 in
         true | causal | broadcast) ;;
         command) ! hash etcdctl 2>/dev/null || commands etcdctl --endpoints "${members[0]}" put name alice ;;
-        *) etcd_load "$1" "$2" "$BENCH_SECONDS" "${members[@]}" ;;
+        *) etcd_load "${1#grpc-}" "$2" "$BENCH_SECONDS" "${members[@]}" ;;
     esac
 }
 
@@ -111,11 +113,16 @@ row() {
 trap clean EXIT
 trap 'exit 130' INT TERM
 ulimit -n "$(ulimit -Hn)"
-start_distdb
 if [ -n "$BASE" ]; then
+    start_distdb
     at_base start_distdb
-elif hash etcd 2>/dev/null; then
-    start_etcd
+else
+    start_distdb 1
+    mapfile -t gateways < <(sed 's/^/127.0.0.1:/' "$dir"/node?/etcd.port)
+    etcd_load fill 200 60 "${gateways[0]}"
+    # etcd 3.5, or else the one that is installed.
+    ! reference=$("$root/tests/etcd-clients/install.sh" etcd) || PATH=$reference:$PATH
+    ! hash etcd 2>/dev/null || start_etcd
 fi
 format='| %-30s | %9s | %9s | %5s |\n'
 echo "$(nproc) cores, 10,000 keys of 256 B, synced; medians of $RUNS runs of $BENCH_SECONDS s"
@@ -131,6 +138,12 @@ row 'events to 100 watchers' watch 100
 row 'events to 1000 watchers' watch 1000
 row 'causal puts, 64 clients' causal 64
 row 'broadcast puts, 64 clients' broadcast 64
+if [ -z "$BASE" ]; then
+    row 'gRPC puts, 1 client' grpc-put 1
+    row 'gRPC puts, 64 clients' grpc-put 64
+    row 'gRPC gets, 1 client' grpc-get 1
+    row 'gRPC gets, 64 clients' grpc-get 64
+fi
 row 'tokio client / 64 blocking' tokio
 row 'put as a command' command
 row 'true as a command' true

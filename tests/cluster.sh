@@ -3,11 +3,13 @@
 #   tests/cluster.sh start [N]   N nodes (3), each below RUN/NAME; running ones are left alone
 #   tests/cluster.sh stop        just those
 # DISTDB_BIN is where the binaries are; RUN is $DISTDB_RUN, or ./run.
+# With ETCD=1, each node gets a gateway for etcd's clients.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 bin=${DISTDB_BIN:-$root/target/release}
 run=${DISTDB_RUN:-$root/run}
+endpoints=
 
 # Of a socket's path. The longest one here ends in /node9999/control.sock.
 SOCKET_PATH_BYTES_MAX=107
@@ -131,13 +133,60 @@ start() {
     [ $started -gt 0 ] || echo "The cluster of $count runs already."
 }
 
+is_gateway_running() {
+    local pid words=()
+    pid=$(cat "$run/$1/etcd.pid" 2>/dev/null) || return 1
+    mapfile -t -d '' words 2>/dev/null <"/proc/$pid/cmdline" || return 1
+    [ "$(basename "${words[0]:-}") ${words[*]:1:2}" = "distdb-etcd --socket $run/$1/control.sock" ]
+}
+
+# Whether a process listens on this TCP port, by the kernel's table.
+is_listening() {
+    grep -qsE "^ *[0-9]+: [0-9A-F]+:$(printf %04X "$1") [0-9A-F:]+ 0A " /proc/net/tcp /proc/net/tcp6
+}
+
+# Its port is drawn once, below those of outgoing connections, and kept for later starts.
+launch_gateway() {
+    local dir=$run/$1 port
+    ! is_gateway_running "$1" || return 0
+    port=$(cat "$dir/etcd.port" 2>/dev/null) || port=$((20000 + RANDOM % 10000))
+    while is_listening "$port"; do port=$((port + 1)); done
+    echo "$port" >"$dir/etcd.port"
+    setsid "$bin/distdb-etcd" --socket "$dir/control.sock" --listen "127.0.0.1:$port" \
+        >>"$dir/etcd.log" 2>&1 </dev/null &
+    echo $! >"$dir/etcd.pid"
+    if ! within $START_SECONDS_MAX is_listening "$port"; then
+        tail -n 5 "$dir/etcd.log" >&2
+        die "the gateway of $1 did not start; its log is $dir/etcd.log"
+    fi
+}
+
+start_gateways() {
+    local name
+    for name in $(names "$1"); do
+        launch_gateway "$name"
+        endpoints+=,http://127.0.0.1:$(<"$run/$name/etcd.port")
+    done
+}
+
+stop_gateways() {
+    local file name
+    for file in "$run"/*/etcd.pid; do
+        name=$(basename "$(dirname "$file")")
+        # It has no data, so it need not end in order.
+        ! is_gateway_running "$name" || kill -KILL "$(<"$file")"
+        rm -f "$file"
+    done
+}
+
 describe() {
     local count=$1 last
     last=node$((count < 2 ? 1 : 2))
     cat <<TEXT
 $(names "$count" | paste -sd' ') up; use from any shell:
 export DISTDB_RUNTIME_DIR=$run
-export PATH=$bin:\$PATH
+export PATH=$bin:\$PATH${endpoints:+
+export ETCDCTL_ENDPOINTS=${endpoints#,}}
 distdbctl --node node1 put name alice
 distdbctl --node $last get name
 distdbctl status --all
@@ -178,11 +227,13 @@ main() {
         start)
             open_run
             start "$count"
+            [ "${ETCD:-0}" = 0 ] || start_gateways "$count"
             describe "$count"
             ;;
         stop)
             if [ -d "$run" ]; then
                 run=$(cd "$run" && pwd -P)
+                stop_gateways
                 stop
             fi
             ;;
