@@ -23,6 +23,8 @@ use crate::logging::LogFormat;
 use crate::tls::Files;
 
 const AFTER_LONG_HELP: &str = "\
+'distdb-etcd migrate --from URL FILE' writes a distdb backup of a running etcd.
+
 Clients act as the user who runs the gateway: 'distdbctl access' limits them.
 
 The port is open only while the daemon serves, so that clients move to another member.
@@ -37,6 +39,7 @@ is wrong.";
 /// Serves etcd's v3 API, as gRPC and as JSON, from a node of distdb
 #[derive(Debug, Clone, Parser)]
 #[command(name = "distdb-etcd", version, max_term_width = 100, after_long_help = AFTER_LONG_HELP)]
+#[command(override_usage = "distdb-etcd [OPTIONS]\n       distdb-etcd migrate --from <URL> <FILE>")]
 #[non_exhaustive]
 pub struct Args {
     /// The daemon's control socket; by default the only one in the runtime directory

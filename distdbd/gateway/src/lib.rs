@@ -8,6 +8,7 @@
 //!
 //! - [`proto`] has etcd's messages, and [`status`] its errors.
 //! - [`args`] is the command line. [`serve`] opens the port whenever the daemon serves.
+//! - [`migrate`] copies a running etcd into a backup, through the gRPC [`client`].
 //!
 //! # Invariants
 //!
@@ -18,10 +19,12 @@
 
 mod api;
 pub mod args;
+pub mod client;
 mod daemon;
 mod lifecycle;
 pub mod logging;
 mod metrics;
+pub mod migrate;
 mod node;
 pub mod proto;
 mod server;

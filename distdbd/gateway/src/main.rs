@@ -3,7 +3,9 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
+use clap::Parser;
 use distdb_etcd::args::{self, Args, Reading};
+use distdb_etcd::migrate::Migrate;
 use distdb_etcd::{Failure, logging};
 
 /// Returns memory to the system after clients have disconnected.
@@ -12,6 +14,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
+    if words.get(1).is_some_and(|word| word == "migrate") {
+        return migrate(Migrate::parse_from(&words[1..]));
+    }
     let Reading { args, doubts, variables, .. } = args::read(&words);
     doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
     let args = match args {
@@ -36,7 +41,17 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<(), Failure> {
+    runtime().map_err(Failure::Unready)?.block_on(distdb_etcd::serve(args))
+}
+
+fn migrate(migrate: Migrate) -> ExitCode {
+    runtime().map(|runtime| runtime.block_on(migrate.run())).unwrap_or_else(|error| {
+        logging::last_words(&format!("distdb-etcd: {error:#}\n"));
+        ExitCode::from(71)
+    })
+}
+
+fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("can't start the runtime").map_err(Failure::Unready)?;
-    runtime.block_on(distdb_etcd::serve(args))
+    runtime.context("can't start the runtime")
 }

@@ -130,6 +130,7 @@ macro_rules! element {
     };
 }
 
+mod auth;
 mod cluster;
 mod concurrency;
 mod field;
@@ -138,6 +139,7 @@ mod kv;
 mod lease;
 mod watch;
 
+pub use auth::*;
 pub use cluster::*;
 pub use concurrency::*;
 pub use json::Json;

@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 8] = files![
+const TOPICS: [&str; 9] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -22,6 +22,7 @@ const TOPICS: [&str; 8] = files![
     "security",
     "trouble",
     "protocol",
+    "etcd",
     "etcdctl"
 ];
 
@@ -62,7 +63,7 @@ pub(crate) fn page(word: &str) -> Option<Page> {
         "modes" => "distdb",
         "exit-codes" => "scripts",
         code if code.parse::<u8>().is_ok() => "scripts",
-        "etcd" | "consul" => habits::TOPIC,
+        "consul" => habits::TOPIC,
         name if habits::is_known(name) && root.find_subcommand(name).is_none() => habits::TOPIC,
         name => name,
     };

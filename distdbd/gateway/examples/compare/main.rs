@@ -1,0 +1,210 @@
+//! Sends the same random gRPC requests to a new etcd and to the gateway of a new node, and stops at
+//! the first difference: `compare ETCD_URL GATEWAY_URL SEED COUNT`. `make compare-etcd` runs it.
+
+#![expect(clippy::print_stdout, reason = "a program for a terminal")]
+
+mod requests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use distdb_etcd::client::{Client, Refusal, TlsFiles};
+use distdb_etcd::proto::*;
+use serde_json::{Value, json};
+
+use crate::requests::Dice;
+
+/// The requests of a round. Watches that follow it are compared at its end.
+const ROUND: usize = 2_000;
+
+/// How many watches follow a round, and how many replay its history afterwards.
+const WATCHES: usize = 8;
+
+struct Pair {
+    servers: [Client; 2],
+    dice: Dice,
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() -> Result<()> {
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    let [etcd, gateway, seed, count] = words.as_slice() else {
+        bail!("usage: compare ETCD_URL GATEWAY_URL SEED COUNT");
+    };
+    let (files, count) = (TlsFiles::default(), count.parse::<usize>()?);
+    let servers = [Client::connect(etcd, &files).await?, Client::connect(gateway, &files).await?];
+    let mut pair = Pair { servers, dice: Dice::new(seed.parse()?) };
+    for done in (0..count).step_by(ROUND) {
+        let round = pair.round(ROUND.min(count - done)).await;
+        round.with_context(|| format!("seed {seed}, after at least {done} requests"))?;
+    }
+    println!("{count} gRPC requests from seed {seed} were answered alike");
+    Ok(())
+}
+
+impl Pair {
+    async fn round(&mut self, count: usize) -> Result<()> {
+        self.dice.begin_round();
+        let live: Vec<_> = (0..WATCHES).map(|_| self.dice.watch(false)).collect();
+        let [etcd, gateway] = &self.servers;
+        let streams = tokio::try_join!(Stream::open(etcd, &live), Stream::open(gateway, &live))?;
+        for _ in 0..count {
+            self.step().await?;
+        }
+        let (revision, [etcd, gateway]) = (self.dice.revision, &self.servers);
+        let (theirs, ours) =
+            tokio::try_join!(streams.0.finish(revision), streams.1.finish(revision))?;
+        assert_alike(&live, &theirs, &ours)?;
+        let past: Vec<_> = (0..WATCHES).map(|_| self.dice.watch(true)).collect();
+        let replay = async |server| Stream::open(server, &past).await?.finish(revision).await;
+        let (theirs, ours) = tokio::try_join!(replay(etcd), replay(gateway))?;
+        assert_alike(&past, &theirs, &ours)
+    }
+
+    async fn step(&mut self) -> Result<()> {
+        let dice = &mut self.dice;
+        macro_rules! ask {
+            ($method:literal, $request:expr, $response:ty) => {{
+                let request = $request;
+                self.ask::<$response>($method, &request).await.map(drop)
+            }};
+        }
+        match dice.below(100) {
+            0..30 => ask!("KV/Range", dice.range(), RangeResponse),
+            30..55 => ask!("KV/Put", dice.put(), PutResponse),
+            55..62 => ask!("KV/DeleteRange", dice.delete(), DeleteRangeResponse),
+            62..90 => ask!("KV/Txn", dice.txn(2), TxnResponse),
+            90..93 => ask!("Lease/LeaseGrant", dice.grant(), LeaseGrantResponse),
+            93 => ask!(
+                "Lease/LeaseRevoke",
+                LeaseRevokeRequest { id: dice.lease() },
+                LeaseRevokeResponse
+            ),
+            94 => ask!(
+                "Lease/LeaseKeepAlive",
+                LeaseKeepAliveRequest { id: dice.lease() },
+                LeaseKeepAliveResponse
+            ),
+            95..98 => ask!("Lease/LeaseTimeToLive", dice.time_to_live(), LeaseTimeToLiveResponse),
+            98 => ask!("Lease/LeaseLeases", LeaseLeasesRequest {}, LeaseLeasesResponse),
+            _ => {
+                let request = dice.compaction();
+                if self.ask::<CompactionResponse>("KV/Compact", &request).await? {
+                    self.dice.floor = request.revision;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns whether both have accepted the request.
+    async fn ask<R: Message + Json + Default>(
+        &mut self,
+        method: &str,
+        request: &(impl Message + Json),
+    ) -> Result<bool> {
+        let ask = async |server: &Client| match server.unary::<R>(method, request).await {
+            Ok(response) => Ok(comparable(json_of(&response))),
+            Err(error) => error.downcast().map(|it: Refusal| json!([it.code, it.message])),
+        };
+        let (theirs, ours) = tokio::try_join!(ask(&self.servers[0]), ask(&self.servers[1]))?;
+        ensure!(theirs == ours, "{method} {}\netcd:   {theirs}\ndistdb: {ours}", json_of(request));
+        let revision = theirs["header"]["revision"].as_str().and_then(|it| it.parse().ok());
+        self.dice.revision = revision.unwrap_or(0).max(self.dice.revision);
+        Ok(theirs.is_object())
+    }
+}
+
+/// A stream of watches, and what each has delivered, by its id.
+struct Stream {
+    call: distdb_etcd::client::Call,
+    told: BTreeMap<i64, Vec<Value>>,
+}
+
+impl Stream {
+    async fn open(server: &Client, watches: &[WatchCreateRequest]) -> Result<Self> {
+        let mut stream = Self { call: server.open("Watch/Watch").await?, told: BTreeMap::new() };
+        for watch in watches {
+            let request =
+                WatchRequest { create_request: Some(watch.clone()), ..Default::default() };
+            stream.call.send(&request, false)?;
+            while !stream.next().await?.created {}
+        }
+        Ok(stream)
+    }
+
+    /// Reads until the stream is at `revision`. etcd ignores the question while a watch catches up.
+    async fn finish(mut self, revision: i64) -> Result<BTreeMap<i64, Vec<Value>>> {
+        let progress =
+            WatchRequest { progress_request: Some(WatchProgressRequest {}), ..Default::default() };
+        for _ in 0..200 {
+            self.call.send(&progress, false)?;
+            while let Ok(response) =
+                tokio::time::timeout(Duration::from_millis(50), self.next()).await
+            {
+                let WatchResponse { watch_id, header, created, .. } = response?;
+                if watch_id == -1 && !created && header.is_some_and(|it| it.revision == revision) {
+                    return Ok(self.told);
+                }
+            }
+        }
+        bail!("the watches do not reach revision {revision}")
+    }
+
+    async fn next(&mut self) -> Result<WatchResponse> {
+        let response: WatchResponse = self.call.next().await?.context("the stream has ended")?;
+        let WatchResponse { created, canceled, compact_revision, cancel_reason, .. } = &response;
+        let end = (*created || *canceled)
+            .then(|| json!([created, canceled, compact_revision, cancel_reason]));
+        for told in response.events.iter().map(json_of).chain(end) {
+            self.told.entry(response.watch_id).or_default().push(told);
+        }
+        Ok(response)
+    }
+}
+
+fn assert_alike(
+    watches: &[WatchCreateRequest],
+    theirs: &BTreeMap<i64, Vec<Value>>,
+    ours: &BTreeMap<i64, Vec<Value>>,
+) -> Result<()> {
+    let watches = Value::from_iter(watches.iter().map(json_of));
+    for id in theirs.keys().chain(ours.keys()) {
+        let [theirs, ours] = [theirs, ours].map(|told| told.get(id).map_or(&[][..], Vec::as_slice));
+        let differs = |at: &usize| theirs.get(*at) != ours.get(*at);
+        if let Some(at) = (0..theirs.len().max(ours.len())).find(differs) {
+            let (theirs, ours) = (json!(theirs.get(at)), json!(ours.get(at)));
+            bail!("watch {id} of {watches}, item {at}\netcd:   {theirs}\ndistdb: {ours}");
+        }
+    }
+    Ok(())
+}
+
+fn json_of(message: &impl Json) -> Value {
+    let mut text = Vec::new();
+    message.write_json(&mut text);
+    serde_json::from_slice(&text).expect("messages are written as JSON")
+}
+
+/// Removes what differs between any two servers: ids, terms, the seconds that have passed, and the
+/// order of what etcd keeps in hash maps.
+fn comparable(mut value: Value) -> Value {
+    if let Value::Array(all) = value {
+        return all.into_iter().map(comparable).collect();
+    }
+    let Some(members) = value.as_object_mut() else { return value };
+    for name in ["cluster_id", "member_id", "raft_term"] {
+        members.remove(name);
+    }
+    if members.contains_key("grantedTTL") {
+        members.remove("TTL");
+    }
+    for (name, member) in members {
+        *member = comparable(member.take());
+        if let (Value::Array(all), "keys" | "leases") = (member, name.as_str()) {
+            all.sort_by_key(Value::to_string);
+        }
+    }
+    value
+}

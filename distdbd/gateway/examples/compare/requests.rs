@@ -1,0 +1,194 @@
+//! Random requests with all fields, over so few keys and leases that they meet.
+
+use bytes::Bytes;
+use distdb_etcd::proto::*;
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
+
+/// etcd's sort keeps the order of equal items only for up to twelve.
+const KEYS: [&str; 11] = ["/", "a", "a/", "a/1", "a/2", "a0", "b", "b/x y", "c", "é", "\u{10ffff}"];
+
+/// Bounds that are no keys.
+const BOUNDS: [&[u8]; 7] = [b"\0", b"\0", b"a\0", b"a\xff", b"\xc3", b"\xff", b"b0"];
+
+const VALUES: [&[u8]; 5] = [b"", b"1", b"10", b"\"text\"\n", b"\xff\0"];
+
+const LEASES: [i64; 4] = [1, 0x7abc_0000_0000_0001, 7, -5];
+
+pub(crate) struct Dice {
+    rng: ChaCha8Rng,
+    pub(crate) revision: i64,
+    /// The revision up to which history was compacted.
+    pub(crate) floor: i64,
+    /// The revision at which the round's watches began.
+    round: i64,
+}
+
+impl Dice {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { rng: ChaCha8Rng::seed_from_u64(seed), revision: 1, floor: 0, round: 1 }
+    }
+
+    pub(crate) fn begin_round(&mut self) {
+        self.round = self.revision;
+    }
+
+    pub(crate) fn below(&mut self, bound: u32) -> u32 {
+        self.rng.next_u32() % bound
+    }
+
+    pub(crate) fn range(&mut self) -> RangeRequest {
+        let (key, range_end) = self.bounds();
+        RangeRequest {
+            key,
+            range_end,
+            limit: self.sometimes(2, |it| it.between(-1, 4)),
+            revision: self.sometimes(4, Self::any_revision),
+            sort_order: SortOrder(self.pick(&[0, 0, 1, 2])),
+            sort_target: SortTarget(self.pick(&[0, 0, 0, 1, 2, 3, 4])),
+            serializable: self.one_in(4),
+            keys_only: self.one_in(5),
+            count_only: self.one_in(8),
+            min_mod_revision: self.sometimes(8, Self::recent),
+            max_mod_revision: self.sometimes(8, Self::recent),
+            min_create_revision: self.sometimes(8, Self::recent),
+            max_create_revision: self.sometimes(8, Self::recent),
+        }
+    }
+
+    pub(crate) fn put(&mut self) -> PutRequest {
+        let (ignore_value, ignore_lease) = (self.one_in(12), self.one_in(12));
+        let value = if ignore_value && !self.one_in(8) { Bytes::new() } else { self.value() };
+        let lease = self.sometimes(if ignore_lease { 8 } else { 4 }, Self::lease);
+        PutRequest {
+            key: self.key(),
+            value,
+            lease,
+            prev_kv: self.one_in(2),
+            ignore_value,
+            ignore_lease,
+        }
+    }
+
+    pub(crate) fn delete(&mut self) -> DeleteRangeRequest {
+        let (key, range_end) =
+            if self.one_in(3) { self.bounds() } else { (self.key(), Bytes::new()) };
+        DeleteRangeRequest { key, range_end, prev_kv: self.one_in(2) }
+    }
+
+    pub(crate) fn txn(&mut self, depth: u32) -> TxnRequest {
+        let compare = (0..self.below(3)).map(|_| self.compare()).collect();
+        let mut branch = || (0..self.below(4)).map(|_| self.operation(depth)).collect();
+        TxnRequest { compare, success: branch(), failure: branch() }
+    }
+
+    fn operation(&mut self, depth: u32) -> RequestOp {
+        let mut op = RequestOp::default();
+        match self.below(if depth > 0 { 8 } else { 7 }) {
+            0..3 => op.request_range = Some(self.range().into()),
+            3..6 => op.request_put = Some(self.put().into()),
+            6 => op.request_delete_range = Some(self.delete().into()),
+            _ => op.request_txn = Some(self.txn(depth - 1).into()),
+        }
+        op
+    }
+
+    fn compare(&mut self) -> Compare {
+        let (key, range_end) =
+            if self.one_in(4) { self.bounds() } else { (self.key(), Bytes::new()) };
+        let (result, target) = (self.pick(&[0, 1, 2, 3]), self.pick(&[0, 1, 2, 3, 4]));
+        let (result, target) = (CompareResult(result), CompareTarget(target));
+        let mut compare = Compare { result, target, key, range_end, ..Compare::default() };
+        match target {
+            _ if self.one_in(10) => {}
+            CompareTarget::VERSION => compare.version = Some(self.between(-1, 3)),
+            CompareTarget::CREATE => {
+                compare.create_revision = Some(self.sometimes(2, Self::recent))
+            }
+            CompareTarget::MOD => compare.mod_revision = Some(self.sometimes(2, Self::recent)),
+            CompareTarget::VALUE => compare.value = Some(self.value()),
+            _ => compare.lease = Some(self.sometimes(2, Self::lease)),
+        }
+        compare
+    }
+
+    /// No lease expires during a run.
+    pub(crate) fn grant(&mut self) -> LeaseGrantRequest {
+        LeaseGrantRequest { id: self.lease(), ttl: self.pick(&[100_000, 200_000, i64::MAX]) }
+    }
+
+    pub(crate) fn time_to_live(&mut self) -> LeaseTimeToLiveRequest {
+        LeaseTimeToLiveRequest { id: self.lease(), keys: self.one_in(2) }
+    }
+
+    /// It spares the current round: etcd reads an event's previous pair only when it sends it.
+    pub(crate) fn compaction(&mut self) -> CompactionRequest {
+        let near = self.between(self.floor - 1, self.floor + 200).max(2);
+        let revision =
+            if self.one_in(8) || self.round < 2 { self.revision + 1 } else { near.min(self.round) };
+        CompactionRequest { revision, physical: self.one_in(2) }
+    }
+
+    /// None begins at the compaction revision, where etcd loses deletions.
+    pub(crate) fn watch(&mut self, is_past: bool) -> WatchCreateRequest {
+        let (key, range_end) = self.bounds();
+        let past = if self.one_in(8) {
+            self.floor - 1
+        } else {
+            self.between(self.floor + 1, self.revision)
+        };
+        let filters = [FilterType::NOPUT, FilterType::NODELETE];
+        WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: if is_past { past.max(0) } else { 0 },
+            progress_notify: false,
+            filters: filters.into_iter().filter(|_| self.one_in(5)).collect(),
+            prev_kv: self.one_in(2),
+            watch_id: self.sometimes(4, |it| it.between(1, 12)),
+            fragment: self.one_in(4),
+        }
+    }
+
+    pub(crate) fn lease(&mut self) -> i64 {
+        self.pick(&LEASES)
+    }
+
+    fn key(&mut self) -> Bytes {
+        if self.one_in(200) { Bytes::new() } else { self.pick(&KEYS).into() }
+    }
+
+    fn value(&mut self) -> Bytes {
+        self.pick(&VALUES).into()
+    }
+
+    fn bounds(&mut self) -> (Bytes, Bytes) {
+        let mut bound = || if self.one_in(3) { self.pick(&BOUNDS).into() } else { self.key() };
+        let (key, end) = (bound(), bound());
+        if self.one_in(4) { (self.key(), Bytes::new()) } else { (key, end) }
+    }
+
+    fn recent(&mut self) -> i64 {
+        self.between(self.revision - 30, self.revision + 1)
+    }
+
+    fn any_revision(&mut self) -> i64 {
+        if self.one_in(4) { self.between(self.floor - 2, self.floor + 2) } else { self.recent() }
+    }
+
+    fn sometimes(&mut self, one_in: u32, draw: impl FnOnce(&mut Self) -> i64) -> i64 {
+        if self.one_in(one_in) { draw(self) } else { 0 }
+    }
+
+    fn between(&mut self, least: i64, most: i64) -> i64 {
+        least + i64::from(self.rng.next_u32()) % (most - least + 1).max(1)
+    }
+
+    fn one_in(&mut self, count: u32) -> bool {
+        self.below(count) == 0
+    }
+
+    fn pick<T: Copy>(&mut self, all: &[T]) -> T {
+        all[self.rng.next_u32() as usize % all.len()]
+    }
+}

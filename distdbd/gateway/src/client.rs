@@ -1,0 +1,227 @@
+//! A small gRPC client of etcd, for `migrate` and for the comparison with etcd.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use h2::client::{ResponseFuture, SendRequest};
+use h2::{RecvStream, SendStream};
+use hyper::http::{HeaderMap, Request, Uri};
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use crate::proto::{AuthenticateRequest, AuthenticateResponse, Message};
+
+/// The longest wait for a connection, and for the next bytes of an answer.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// etcd's own limit for what it sends.
+const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
+
+/// So that a long round trip does not limit the rate.
+const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+
+/// A flag and a length stand before each message.
+const PREFIX_BYTES: usize = 5;
+
+/// Where Debian and Fedora keep the certificates of public authorities.
+const SYSTEM_ROOTS: [&str; 2] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+
+/// The files for TLS. With any of them, an address without a scheme means `https`.
+#[derive(Debug, Clone, Default)]
+pub struct TlsFiles {
+    pub authority: Option<PathBuf>,
+    /// The client's certificate and key.
+    pub identity: Option<(PathBuf, PathBuf)>,
+}
+
+/// A call that the server has failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Refusal {
+    pub code: u32,
+    pub message: String,
+}
+
+/// One connection.
+#[derive(Debug, Clone)]
+pub struct Client {
+    sender: SendRequest<Bytes>,
+    origin: String,
+    token: Option<String>,
+}
+
+impl Client {
+    /// Connects to `http://HOST:PORT` or `https://HOST:PORT`. The default port is 2379.
+    pub async fn connect(url: &str, files: &TlsFiles) -> Result<Self> {
+        let uri: Uri =
+            url.trim().parse().context("expected http://HOST:PORT or https://HOST:PORT")?;
+        let is_secure = match uri.scheme_str() {
+            Some("https") => true,
+            Some("http") => false,
+            None => files.authority.is_some() || files.identity.is_some(),
+            Some(other) => bail!("the scheme is {other}; expected http or https"),
+        };
+        let (host, port) =
+            (uri.host().context("there is no host")?, uri.port_u16().unwrap_or(2379));
+        let origin = format!("http{}://{host}:{port}", if is_secure { "s" } else { "" });
+        let (host, tls) =
+            (host.trim_matches(['[', ']']), is_secure.then(|| tls(files)).transpose()?);
+        let connect = async {
+            let stream = TcpStream::connect((host, port)).await?;
+            stream.set_nodelay(true)?;
+            let Some(tls) = tls else { return handshake(stream).await };
+            handshake(tls.connect(ServerName::try_from(host.to_owned())?, stream).await?).await
+        };
+        Ok(Self { sender: in_time(connect).await??, origin, token: None })
+    }
+
+    /// Logs in. A server without authentication accepts any user.
+    pub async fn authenticate(&mut self, name: String, password: String) -> Result<()> {
+        const NOT_ENABLED: u32 = 9;
+        let request = AuthenticateRequest { name, password };
+        match self.unary::<AuthenticateResponse>("Auth/Authenticate", &request).await {
+            Ok(response) => self.token = Some(response.token),
+            Err(error)
+                if error.downcast_ref().is_some_and(|it: &Refusal| it.code == NOT_ENABLED) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Calls a method of `etcdserverpb`, such as `KV/Range`. The error may be a [`Refusal`].
+    pub async fn unary<R: Message + Default>(
+        &self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<R> {
+        let mut call = self.open(method).await?;
+        call.send(request, true)?;
+        let response = call.next().await?.context("the server sent no answer")?;
+        call.next::<R>().await.map(|_| response)
+    }
+
+    /// Begins a call with streams.
+    pub async fn open(&self, method: &str) -> Result<Call> {
+        let mut request = Request::post(format!("{}/etcdserverpb.{method}", self.origin))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        if let Some(token) = &self.token {
+            request = request.header("token", token);
+        }
+        let mut sender = in_time(self.sender.clone().ready()).await??;
+        let (head, requests) = sender.send_request(request.body(())?, false)?;
+        Ok(Call { requests, head, body: None, buffer: BytesMut::new() })
+    }
+}
+
+/// A call that is under way.
+#[derive(Debug)]
+pub struct Call {
+    requests: SendStream<Bytes>,
+    head: ResponseFuture,
+    /// `None` until the head has come.
+    body: Option<RecvStream>,
+    buffer: BytesMut,
+}
+
+impl Call {
+    /// Sends a message.
+    pub fn send(&mut self, message: &impl Message, is_last: bool) -> Result<()> {
+        let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + message.encoded_len());
+        bytes.put_u8(0);
+        bytes.put_u32(message.encoded_len().try_into()?);
+        message.encode(&mut bytes)?;
+        Ok(self.requests.send_data(bytes.freeze(), is_last)?)
+    }
+
+    /// The next message; `None` once the call has succeeded.
+    pub async fn next<R: Message + Default>(&mut self) -> Result<Option<R>> {
+        let body = match &mut self.body {
+            Some(body) => body,
+            None => {
+                let (head, body) = in_time(&mut self.head).await??.into_parts();
+                ensure!(head.status.is_success(), "the server answered with HTTP {}", head.status);
+                if head.headers.contains_key("grpc-status") {
+                    return outcome(&head.headers).map(|()| None);
+                }
+                self.body.insert(body)
+            }
+        };
+        loop {
+            if let Some(mut prefix) = self.buffer.get(1..PREFIX_BYTES) {
+                let length = prefix.get_u32() as usize;
+                ensure!(length <= MESSAGE_BYTES_MAX, "the server sent a message of {length} bytes");
+                if self.buffer.len() >= PREFIX_BYTES + length {
+                    self.buffer.advance(PREFIX_BYTES);
+                    return Ok(Some(R::decode(self.buffer.split_to(length).freeze())?));
+                }
+            }
+            let Some(data) = in_time(body.data()).await?.transpose()? else {
+                return outcome(&in_time(body.trailers()).await??.unwrap_or_default())
+                    .map(|()| None);
+            };
+            body.flow_control().release_capacity(data.len())?;
+            self.buffer.put(data);
+        }
+    }
+}
+
+fn outcome(trailers: &HeaderMap) -> Result<()> {
+    let text = |name| trailers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    match text("grpc-status").parse().context("the answer is not gRPC")? {
+        0 => Ok(()),
+        code => Err(Refusal { code, message: text("grpc-message").replace("%20", " ") }.into()),
+    }
+}
+
+async fn in_time<T>(future: impl Future<Output = T>) -> Result<T> {
+    let late = |_| anyhow!("no answer within {} s", SILENCE_MAX.as_secs());
+    timeout(SILENCE_MAX, future).await.map_err(late)
+}
+
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> Result<SendRequest<Bytes>> {
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
+    let (sender, connection) = builder.handshake(stream).await?;
+    tokio::spawn(connection); // Its error reaches the calls.
+    Ok(sender)
+}
+
+fn tls(files: &TlsFiles) -> Result<TlsConnector> {
+    let system = || SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.exists());
+    let authority = files.authority.as_deref().or_else(system);
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(certificates(authority.context("https needs --cacert")?)?);
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
+    let mut config = match &files.identity {
+        Some((chain, key)) => {
+            let secret = PrivateKeyDer::from_pem_file(key);
+            let secret =
+                secret.with_context(|| format!("can't read a key from {}", key.display()))?;
+            builder.with_client_auth_cert(certificates(chain)?, secret)?
+        }
+        None => builder.with_no_client_auth(),
+    };
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(Arc::new(config).into())
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let all = all.with_context(|| format!("can't read {}", path.display()))?;
+    ensure!(!all.is_empty(), "{} has no certificate in PEM format", path.display());
+    Ok(all)
+}

@@ -1,0 +1,167 @@
+//! `distdb-etcd migrate`: reads a running etcd at one revision, and writes a distdb backup of it.
+
+#![expect(clippy::print_stderr, reason = "a command for a terminal")]
+
+mod source;
+
+use std::fs::File;
+use std::io::{self, BufWriter, IsTerminal, Write};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use common::backup::Contents;
+use tempfile::NamedTempFile;
+
+use crate::client::{Client, Refusal, TlsFiles};
+use crate::migrate::source::Copy;
+
+/// The exit codes, from the table in the manual.
+const USAGE: u8 = 2;
+const BAD_DATA: u8 = 65;
+const UNAVAILABLE: u8 = 69;
+const NO_OUTPUT: u8 = 73;
+const NOT_PERMITTED: u8 = 77;
+
+// The variables are those of etcdctl, so a shell that is set up for it needs no further flag.
+/// Write a distdb backup of a running etcd
+#[derive(Debug, clap::Parser)]
+#[command(name = "distdb-etcd migrate", bin_name = "distdb-etcd migrate")]
+pub struct Migrate {
+    /// A member of etcd; of several with commas between them, the first that answers
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "ETCDCTL_ENDPOINTS",
+        required = true,
+        value_delimiter = ','
+    )]
+    from: Vec<String>,
+    /// The authority of etcd's certificate; default: those of the system
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT", alias = "ca")]
+    cacert: Option<PathBuf>,
+    /// The client certificate
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", requires = "key")]
+    cert: Option<PathBuf>,
+    /// Its private key
+    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
+    key: Option<PathBuf>,
+    /// A user of etcd who can read all keys
+    #[arg(long, value_name = "NAME[:PASSWORD]", env = "ETCDCTL_USER", hide_env_values = true)]
+    user: Option<String>,
+    /// That user's password
+    #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
+    password: Option<String>,
+    /// The backup, for distdbd --restore; '-' is stdout
+    file: PathBuf,
+}
+
+/// Where the backup goes. A file appears complete or not at all, and only its owner can read it.
+enum Target {
+    File(NamedTempFile, PathBuf),
+    Stream(Box<dyn Write>),
+}
+
+impl Migrate {
+    /// Runs it, and reports on stderr.
+    pub async fn run(self) -> ExitCode {
+        let Err((code, error)) = self.migrate().await else { return ExitCode::SUCCESS };
+        eprintln!("distdb-etcd: {}", format!("{error:#}").replace(char::is_control, " "));
+        code.into()
+    }
+
+    async fn migrate(&self) -> Result<(), (u8, anyhow::Error)> {
+        if self.file == Path::new("-") && io::stdout().is_terminal() {
+            return Err((USAGE, anyhow::anyhow!("a backup is not written to a terminal")));
+        }
+        let unwritable = |error: io::Error| {
+            (
+                NO_OUTPUT,
+                anyhow::Error::from(error).context(format!("can't write {}", self.file.display())),
+            )
+        };
+        let target = Target::open(&self.file).map_err(unwritable)?;
+        let copy = self.read().await.map_err(|error| (code_of(&error), error))?;
+        let Copy { builder, revision, latest, keys, leases, refused } = copy;
+        refused.report().map_err(|error| (BAD_DATA, error))?;
+        let contents = builder.finish().map_err(|error| (BAD_DATA, error.into()))?;
+        target.write(&contents).map_err(unwritable)?;
+        eprintln!("distdb-etcd: wrote {keys} keys and {leases} leases as of revision {revision}");
+        if latest > revision {
+            eprintln!(
+                "distdb-etcd: warning: etcd has changed meanwhile, and the backup lacks revisions \
+                 {} to {latest}; stop etcd's clients, and run this again",
+                revision + 1
+            );
+        }
+        Ok(())
+    }
+
+    async fn read(&self) -> Result<Copy> {
+        let (url, mut client) = self.connect().await?;
+        if let Some(user) = &self.user {
+            let (name, password) = match &self.password {
+                Some(password) => (user.as_str(), password.as_str()),
+                None => user.split_once(':').context("--user needs a password")?,
+            };
+            let login = client.authenticate(name.to_owned(), password.to_owned()).await;
+            login.with_context(|| format!("can't log in at {url}"))?;
+        }
+        source::copy(&client).await.map_err(|error| {
+            let hint = match error.downcast_ref::<Refusal>() {
+                Some(it) if it.message.contains("compacted") => " (stop etcd's clients first)",
+                Some(_) => "",
+                None => " (is it etcd's client port, and does it need https or --cert?)",
+            };
+            error.context(format!("can't read {url}{hint}"))
+        })
+    }
+
+    async fn connect(&self) -> Result<(&str, Client)> {
+        let identity = self.cert.clone().zip(self.key.clone());
+        let (files, mut last) = (TlsFiles { authority: self.cacert.clone(), identity }, None);
+        for url in &self.from {
+            match Client::connect(url, &files).await {
+                Ok(client) => return Ok((url, client)),
+                Err(error) => last = Some(error.context(format!("can't connect to {url}"))),
+            }
+        }
+        Err(last.expect("--from is required"))
+    }
+}
+
+fn code_of(error: &anyhow::Error) -> u8 {
+    // gRPC's InvalidArgument is etcd's code for a missing user and a wrong password.
+    let is_denied = |refusal: &Refusal| [3, 7, 16].contains(&refusal.code);
+    if error.downcast_ref().is_some_and(is_denied) { NOT_PERMITTED } else { UNAVAILABLE }
+}
+
+impl Target {
+    fn open(path: &Path) -> io::Result<Self> {
+        if path == Path::new("-") {
+            return Ok(Self::Stream(Box::new(io::stdout())));
+        }
+        if path.metadata().is_ok_and(|it| !it.is_file()) {
+            return Ok(Self::Stream(Box::new(File::options().write(true).open(path)?)));
+        }
+        // A link stays one.
+        let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+        Ok(Self::File(NamedTempFile::new_in(path.parent().unwrap_or(&path))?, path))
+    }
+
+    fn write(self, contents: &Contents) -> io::Result<()> {
+        let write = |to: &mut dyn Write| {
+            let mut to = BufWriter::new(to);
+            contents.write(false, &mut to).and_then(|()| to.flush())
+        };
+        match self {
+            Self::Stream(mut stream) => write(&mut stream),
+            Self::File(mut file, path) => {
+                write(&mut file)?;
+                file.as_file().sync_all()?;
+                file.persist(&path)?;
+                File::open(path.parent().unwrap_or(&path))?.sync_all()
+            }
+        }
+    }
+}

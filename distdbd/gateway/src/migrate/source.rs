@@ -1,0 +1,164 @@
+//! Reads the keys and leases of etcd.
+
+use std::collections::BTreeSet;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, Result, bail, ensure};
+use bytes::Bytes;
+use common::backup::builder::{Builder, Entry, Item, Source};
+use common::identity::{ClusterId, LeaseId};
+use common::key::Key;
+use common::modes::Mode;
+use common::time::millis;
+use common::value::Value;
+use indicatif::{ProgressBar, ProgressStyle};
+use tokio::task::JoinSet;
+
+use crate::client::Client;
+use crate::proto::{KeyValue, LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest};
+use crate::proto::{LeaseTimeToLiveResponse, RangeRequest, RangeResponse};
+
+/// etcd counts the whole rest of the range for each page, so pages are as long as their size allows.
+const PAGE_BYTES: usize = 16 * 1024 * 1024;
+const PAGE_KEYS: (usize, usize) = (16, 10_000);
+
+/// How many leases are asked for at a time.
+const LEASES_AT_ONCE: usize = 64;
+
+/// The longest lease of distdb, in seconds.
+const TTL_MAX: i64 = 366 * 24 * 3_600;
+
+/// The most keys that are named if they can't be copied.
+const NAMED_MAX: usize = 1_000;
+
+/// What etcd has at one revision.
+pub(super) struct Copy {
+    pub(super) builder: Builder,
+    pub(super) revision: i64,
+    /// etcd's revision after everything was read.
+    pub(super) latest: i64,
+    pub(super) keys: usize,
+    pub(super) leases: usize,
+    pub(super) refused: Refused,
+}
+
+/// The keys that distdb can't hold.
+#[derive(Default)]
+pub(super) struct Refused {
+    lines: Vec<String>,
+    count: usize,
+}
+
+impl Refused {
+    fn add(&mut self, key: &[u8], why: &anyhow::Error) {
+        self.count += 1;
+        if self.lines.len() < NAMED_MAX {
+            self.lines.push(format!("\"{}\": {why}", key.escape_ascii()));
+        }
+    }
+
+    /// Prints them, and fails if there are any.
+    pub(super) fn report(&self) -> Result<()> {
+        self.lines.iter().for_each(|line| eprintln!("{line}"));
+        let Self { count, lines } = self;
+        let which = if *count > lines.len() { "; the first are above" } else { ", listed above" };
+        ensure!(
+            *count == 0,
+            "distdb can't hold {count} of etcd's keys{which}. Nothing was written; delete or rename \
+             them, and run this again"
+        );
+        Ok(())
+    }
+}
+
+pub(super) async fn copy(client: &Client) -> Result<Copy> {
+    let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
+    let count = RangeRequest { count_only: true, ..all.clone() };
+    let RangeResponse { header, count, .. } = client.unary("KV/Range", &count).await?;
+    let header = header.context("the answer has no header")?;
+    let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH)?);
+    let mut source =
+        Source::new(ClusterId(header.cluster_id), "etcd".parse()?, Mode::Raft, unix_ms);
+    source.revision = header.revision.try_into()?;
+    let (builder, revision, refused) = (Builder::new(source), header.revision, Refused::default());
+    let mut copy = Copy { builder, revision, latest: revision, keys: 0, leases: 0, refused };
+    let listed: LeaseLeasesResponse =
+        client.unary("Lease/LeaseLeases", &LeaseLeasesRequest {}).await?;
+    let mut leases = listed.leases.iter().map(|lease| lease.id).collect();
+    copy.add_keys(client, RangeRequest { revision, ..all }, count.try_into()?, &mut leases).await?;
+    if copy.refused.count == 0 {
+        copy.add_leases(client, leases).await?;
+    }
+    let probe = RangeRequest { key: "\0".into(), count_only: true, ..RangeRequest::default() };
+    let after: RangeResponse = client.unary("KV/Range", &probe).await?;
+    copy.latest = after.header.map_or(revision, |header| header.revision);
+    Ok(copy)
+}
+
+impl Copy {
+    async fn add_keys(
+        &mut self,
+        client: &Client,
+        mut range: RangeRequest,
+        count: usize,
+        leases: &mut BTreeSet<i64>,
+    ) -> Result<()> {
+        let style = ProgressStyle::with_template("{wide_bar} {pos}/{len} keys, {eta} left")?;
+        let (progress, mut limit) = (ProgressBar::new(count as u64).with_style(style), PAGE_KEYS.0);
+        loop {
+            range.limit = limit.try_into()?;
+            let RangeResponse { kvs, more, .. } = client.unary("KV/Range", &range).await?;
+            let longest = kvs.iter().map(|kv| kv.key.len() + kv.value.len()).max().unwrap_or(0);
+            limit = (PAGE_BYTES / longest.max(1)).min(limit * 4).clamp(PAGE_KEYS.0, PAGE_KEYS.1);
+            for kv in &kvs {
+                leases.extend(Some(kv.lease).filter(|id| *id != 0));
+                match entry(kv) {
+                    Ok(entry) => self.builder.add(Item::Value(entry)),
+                    Err(why) => self.refused.add(&kv.key, &why),
+                }
+            }
+            self.keys += kvs.len();
+            progress.set_position(self.keys as u64);
+            let Some(last) = kvs.last().filter(|_| more) else { break };
+            range.key = Bytes::from([&last.key[..], b"\0"].concat());
+        }
+        progress.finish_and_clear();
+        ensure!(self.keys == count, "etcd counted {count} keys, but sent {}", self.keys);
+        Ok(())
+    }
+
+    async fn add_leases(&mut self, client: &Client, ids: BTreeSet<i64>) -> Result<()> {
+        self.leases = ids.len();
+        for ids in Vec::from_iter(ids).chunks(LEASES_AT_ONCE) {
+            let ask = |id: &i64| lease(client.clone(), *id);
+            for item in ids.iter().map(ask).collect::<JoinSet<_>>().join_all().await {
+                self.builder.add(item?);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn entry(kv: &KeyValue) -> Result<Entry> {
+    let Ok(key) = std::str::from_utf8(&kv.key) else { bail!("key is not UTF-8") };
+    let value = Value::try_from(kv.value.clone())?;
+    let mut entry = Entry::new(Key::try_from(key)?, value, kv.mod_revision.try_into()?);
+    (entry.create_revision, entry.version) =
+        (kv.create_revision.try_into()?, kv.version.try_into()?);
+    entry.lease = LeaseId(kv.lease.cast_unsigned()).or_none();
+    Ok(entry)
+}
+
+/// A lease keeps the time that it has left, which etcd rounds down to seconds. One that has ended
+/// since the revision ends a second after the restore.
+async fn lease(client: Client, id: i64) -> Result<Item> {
+    let request = LeaseTimeToLiveRequest { id, keys: false };
+    let found: LeaseTimeToLiveResponse = client.unary("Lease/LeaseTimeToLive", &request).await?;
+    let ms = |seconds: i64| seconds.clamp(1, TTL_MAX).cast_unsigned() * 1_000;
+    let (ttl_ms, remaining_ms) = (ms(found.granted_ttl), ms(found.ttl.saturating_add(1)));
+    Ok(Item::Lease {
+        id: LeaseId(id.cast_unsigned()),
+        ttl_ms,
+        remaining_ms: remaining_ms.min(ttl_ms),
+    })
+}
