@@ -54,7 +54,8 @@ impl AnsweredOnce {
         let Input::Request { id, call } = input else {
             return false;
         };
-        let waits = matches!(call.request, Request::Watch(_) | Request::Wait(_) | Request::Sync(_));
+        let waits =
+            call.request.is_watch() || matches!(call.request, Request::Wait(_) | Request::Sync(_));
         !waits && self.open.contains(&(node, *id))
     }
 

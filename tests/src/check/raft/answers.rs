@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 
 use common::identity::NodeId;
-use common::ops::request::Request;
 use common::protocol::{Answer, Input, RequestId};
 
 type RequestKey = (NodeId, RequestId);
@@ -26,7 +25,7 @@ impl Answers {
             if let Input::Request { id, call } = input {
                 let place = (node, *id);
                 self.open.insert(place);
-                if matches!(call.request, Request::Watch { .. }) {
+                if call.request.is_watch() {
                     self.watches.insert(place);
                 }
             } else if let Input::Abandoned(id) = input
