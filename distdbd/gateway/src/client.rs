@@ -204,6 +204,7 @@ fn tls(files: &TlsFiles) -> Result<TlsConnector> {
     let authority = files.authority.as_deref().or_else(system);
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(authority.context("https needs --cacert")?)?);
+    #[expect(deprecated, reason = "for lack of post-quantum key exchange, as between peers")]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
     let mut config = match &files.identity {

@@ -35,6 +35,16 @@ dump_objects >objects.before
 expect $((2 * OBJECTS - 1)) jq '[.items[].metadata.name | select(startswith("item"))] | length' objects.before
 stop KILL apiserver
 
+if [ "$store" = distdb ]; then
+    step 'keys that distdb cannot hold stop the migration'
+    for key in $'bad/\xff' $'bad/\n'; do
+        ETCDCTL_ENDPOINTS=$source_url expect OK etcdctl put "$key" v
+    done
+    refused '"bad/\xff": key is not UTF-8' "$bin/distdb-etcd" migrate --from "$source_url" backup
+    not test -e backup
+    ETCDCTL_ENDPOINTS=$source_url expect 2 etcdctl del bad/ --prefix
+fi
+
 step 'the migration keeps every pair'
 ETCDCTL_ENDPOINTS=$source_url dump_pairs >pairs.before
 save_for_migration "$source_url" "$dir/backup"

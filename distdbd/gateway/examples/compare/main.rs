@@ -109,7 +109,8 @@ impl Pair {
             Err(error) => error.downcast().map(|it: Refusal| json!([it.code, it.message])),
         };
         let (theirs, ours) = tokio::try_join!(ask(&self.servers[0]), ask(&self.servers[1]))?;
-        ensure!(theirs == ours, "{method} {}\netcd:   {theirs}\ndistdb: {ours}", json_of(request));
+        let is_alike = theirs == ours || may_have_two_faults(method, [&theirs, &ours]);
+        ensure!(is_alike, "{method} {}\netcd:   {theirs}\ndistdb: {ours}", json_of(request));
         let revision = theirs["header"]["revision"].as_str().and_then(|it| it.parse().ok());
         self.dice.revision = revision.unwrap_or(0).max(self.dice.revision);
         Ok(theirs.is_object())
@@ -162,6 +163,16 @@ impl Stream {
         }
         Ok(response)
     }
+}
+
+/// Whether each server may have named another fault of the request, which they check in different
+/// orders.
+fn may_have_two_faults(method: &str, errors: [&Value; 2]) -> bool {
+    let faults = ["key not found", "lease not found", "has been compacted", "future revision"];
+    let is_fault = |error: &&Value| {
+        error[1].as_str().is_some_and(|text| faults.iter().any(|fault| text.ends_with(fault)))
+    };
+    ["KV/Put", "KV/Txn"].contains(&method) && errors.iter().all(is_fault)
 }
 
 fn assert_alike(

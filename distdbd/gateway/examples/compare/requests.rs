@@ -13,7 +13,7 @@ const BOUNDS: [&[u8]; 7] = [b"\0", b"\0", b"a\0", b"a\xff", b"\xc3", b"\xff", b"
 
 const VALUES: [&[u8]; 5] = [b"", b"1", b"10", b"\"text\"\n", b"\xff\0"];
 
-const LEASES: [i64; 4] = [1, 0x7abc_0000_0000_0001, 7, -5];
+const LEASES: [i64; 3] = [1, 0x7abc_0000_0000_0001, 7];
 
 pub(crate) struct Dice {
     rng: ChaCha8Rng,
@@ -22,11 +22,19 @@ pub(crate) struct Dice {
     pub(crate) floor: i64,
     /// The revision at which the round's watches began.
     round: i64,
+    /// With even seeds. Leases are then compared only for equality: distdb orders them unsigned.
+    has_negative_lease: bool,
 }
 
 impl Dice {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { rng: ChaCha8Rng::seed_from_u64(seed), revision: 1, floor: 0, round: 1 }
+        Self {
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            revision: 1,
+            floor: 0,
+            round: 1,
+            has_negative_lease: seed.is_multiple_of(2),
+        }
     }
 
     pub(crate) fn begin_round(&mut self) {
@@ -85,7 +93,13 @@ impl Dice {
     fn operation(&mut self, depth: u32) -> RequestOp {
         let mut op = RequestOp::default();
         match self.below(if depth > 0 { 8 } else { 7 }) {
-            0..3 => op.request_range = Some(self.range().into()),
+            0..3 => {
+                // Until its first compaction, etcd takes revision -1 for the latest here.
+                let range = self.range();
+                let revision =
+                    if self.floor == 0 && range.revision == -1 { 0 } else { range.revision };
+                op.request_range = Some(RangeRequest { revision, ..range }.into());
+            }
             3..6 => op.request_put = Some(self.put().into()),
             6 => op.request_delete_range = Some(self.delete().into()),
             _ => op.request_txn = Some(self.txn(depth - 1).into()),
@@ -97,6 +111,8 @@ impl Dice {
         let (key, range_end) =
             if self.one_in(4) { self.bounds() } else { (self.key(), Bytes::new()) };
         let (result, target) = (self.pick(&[0, 1, 2, 3]), self.pick(&[0, 1, 2, 3, 4]));
+        let result =
+            if target == 4 && self.has_negative_lease { self.pick(&[0, 3]) } else { result };
         let (result, target) = (CompareResult(result), CompareTarget(target));
         let mut compare = Compare { result, target, key, range_end, ..Compare::default() };
         match target {
@@ -151,7 +167,7 @@ impl Dice {
     }
 
     pub(crate) fn lease(&mut self) -> i64 {
-        self.pick(&LEASES)
+        if self.has_negative_lease && self.one_in(4) { -5 } else { self.pick(&LEASES) }
     }
 
     fn key(&mut self) -> Bytes {
@@ -165,7 +181,7 @@ impl Dice {
     fn bounds(&mut self) -> (Bytes, Bytes) {
         let mut bound = || if self.one_in(3) { self.pick(&BOUNDS).into() } else { self.key() };
         let (key, end) = (bound(), bound());
-        if self.one_in(4) { (self.key(), Bytes::new()) } else { (key, end) }
+        if self.one_in(4) || end.is_empty() { (self.key(), Bytes::new()) } else { (key, end) }
     }
 
     fn recent(&mut self) -> i64 {
