@@ -14,7 +14,7 @@ etcd=
 
 clean() {
     "$root/tests/cluster.sh" stop >/dev/null
-    [ -z "$etcd" ] || kill -KILL "$etcd"
+    [ -z "$etcd" ] || kill -KILL "$etcd" 2>/dev/null || true
     rm -rf "$dir"
 }
 

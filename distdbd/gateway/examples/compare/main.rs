@@ -74,7 +74,7 @@ impl Pair {
             0..30 => ask!("KV/Range", dice.range(), RangeResponse),
             30..55 => ask!("KV/Put", dice.put(), PutResponse),
             55..62 => ask!("KV/DeleteRange", dice.delete(), DeleteRangeResponse),
-            62..90 => ask!("KV/Txn", dice.txn(2), TxnResponse),
+            62..90 => ask!("KV/Txn", dice.txn(), TxnResponse),
             90..93 => ask!("Lease/LeaseGrant", dice.grant(), LeaseGrantResponse),
             93 => ask!(
                 "Lease/LeaseRevoke",

@@ -84,7 +84,18 @@ impl Dice {
         DeleteRangeRequest { key, range_end, prev_kv: self.one_in(2) }
     }
 
-    pub(crate) fn txn(&mut self, depth: u32) -> TxnRequest {
+    /// etcd refuses to put and delete a key in one branch, but overlooks it in a range without an
+    /// end and in nested transactions. Those are left out.
+    pub(crate) fn txn(&mut self) -> TxnRequest {
+        loop {
+            let txn = self.any_txn(2);
+            if !is_overlooked(&txn.success) && !is_overlooked(&txn.failure) {
+                return txn;
+            }
+        }
+    }
+
+    fn any_txn(&mut self, depth: u32) -> TxnRequest {
         let compare = (0..self.below(3)).map(|_| self.compare()).collect();
         let mut branch = || (0..self.below(4)).map(|_| self.operation(depth)).collect();
         TxnRequest { compare, success: branch(), failure: branch() }
@@ -102,7 +113,7 @@ impl Dice {
             }
             3..6 => op.request_put = Some(self.put().into()),
             6 => op.request_delete_range = Some(self.delete().into()),
-            _ => op.request_txn = Some(self.txn(depth - 1).into()),
+            _ => op.request_txn = Some(self.any_txn(depth - 1).into()),
         }
         op
     }
@@ -207,4 +218,21 @@ impl Dice {
     fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.rng.next_u32() as usize % all.len()]
     }
+}
+
+fn is_overlooked(branch: &[RequestOp]) -> bool {
+    let (mut all, mut at) = (Vec::from_iter(branch), 0);
+    while let Some(op) = all.get(at) {
+        all.extend(op.request_txn.iter().flat_map(|it| it.success.iter().chain(&it.failure)));
+        at += 1;
+    }
+    let is_nested = all.len() > branch.len();
+    let covers = |delete: &DeleteRangeRequest, key: &Bytes| match &delete.range_end[..] {
+        b"\0" => delete.key <= *key,
+        b"" => is_nested && delete.key == *key,
+        _ => is_nested && (&delete.key..&delete.range_end).contains(&key),
+    };
+    let deletes = || all.iter().filter_map(|op| op.request_delete_range.as_ref());
+    let mut puts = all.iter().filter_map(|op| op.request_put.as_ref());
+    puts.any(|put| deletes().any(|delete| covers(delete, &put.key)))
 }
