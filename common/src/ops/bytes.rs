@@ -73,6 +73,17 @@ pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     }
 }
 
+/// The same for a request, which may have many values: a text that is mostly escapes, and not
+/// short, is sent as base64.
+pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
+    const SHORT_BYTES_MAX: usize = 128;
+    let bytes = value.as_bytes();
+    if bytes.len() > SHORT_BYTES_MAX && escaped_bytes(bytes) > 2 * bytes.len() {
+        return (None, Some(Base64Bytes(value.into())));
+    }
+    split(value)
+}
+
 /// Text uses base64 if JSON's escapes would make it longer than that, and longer than a mebibyte in
 /// base64. The length decides whether a transaction is refused, so this rule must stay as it is.
 fn is_told_as_text(bytes: &[u8]) -> bool {

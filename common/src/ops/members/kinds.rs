@@ -165,7 +165,7 @@ impl Member for Value {
     }
 
     fn put(&self, name: &str, to: &mut Object) {
-        match bytes::split(self.clone()) {
+        match bytes::split_shortest(self.clone()) {
             (None, Some(base64)) => to.json(name, "_b64", &base64),
             (text, _) => to.json(name, "", &text),
         }
