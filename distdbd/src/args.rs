@@ -33,8 +33,8 @@ to as much as keys and history while a member is away, and during a start. Apart
 node takes at most 640 MiB, plus up to 32 KiB per client and 32 MiB per connected peer.
 
 Users: open requests and unread answers take at most 128 MiB each; one uid may have half of that, \
-and up to 4,096 connections and 4,096 open requests. A quarter of everything is kept for root and \
-the daemon's own user.
+and as many connections and open requests as --user-limit says. A quarter of everything is kept \
+for root and the daemon's own user.
 
 Descriptors: the daemon keeps 512 for itself, and needs one for each client.
 
@@ -161,6 +161,11 @@ pub(crate) struct Args {
     /// The group of the control socket, by name or number
     #[arg(long, env = "DISTDB_SOCKET_GROUP", value_name = "GROUP")]
     pub(crate) socket_group: Option<String>,
+
+    /// The most connections of one user, and the most open requests, including watches. It doesn't
+    /// limit root and the daemon's own user
+    #[arg(long, env = "DISTDB_USER_LIMIT", value_name = "N", default_value = "4096", value_parser = user_limit)]
+    pub(crate) user_limit: usize,
 
     /// The format of logs, on standard error
     #[arg(long, env = "DISTDB_LOG", value_enum, default_value_t = LogFormat::Text)]
@@ -296,6 +301,12 @@ fn segment_size(text: &str) -> Result<u64, String> {
 fn size(text: &str) -> Result<u64, String> {
     let bytes = size::read(text)?;
     if bytes > 0 { Ok(bytes) } else { Err("expected a size above 0, such as 256M".to_owned()) }
+}
+
+fn user_limit(text: &str) -> Result<usize, String> {
+    // More open requests would not fit into a user's share of the memory.
+    let limit = text.parse().ok().filter(|limit| (16..=50_000).contains(limit));
+    limit.ok_or_else(|| "expected a number from 16 to 50000".to_owned())
 }
 
 fn octal(text: &str) -> Result<u32, String> {

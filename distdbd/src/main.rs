@@ -373,7 +373,8 @@ fn serve_clients(
     clients_max: usize,
 ) -> (Clients, CancellationToken, TaskTracker) {
     let (stop, writers) = (CancellationToken::new(), TaskTracker::new());
-    let budget = Arc::new(control::budget::Budget::new(clients_max));
+    let budget = control::budget::Budget::with_user_limit(clients_max, args.user_limit);
+    let budget = Arc::new(budget);
     let control = Control {
         listener,
         node: args.node.clone(),

@@ -35,9 +35,6 @@ const ALWAYS_BYTES: usize = 8 * 1024;
 /// A connection may take one part in so many of the free budget.
 const PARTS: usize = 4;
 
-/// The connections, and the open requests, that are divided among users.
-const DIVIDED: usize = 16_384;
-
 /// With more users than this, those without a connection are forgotten.
 const USERS_KEPT: usize = 256;
 
@@ -81,14 +78,22 @@ impl Taken {
 }
 
 impl Budget {
+    /// A budget with the default of `--user-limit`.
+    #[cfg(test)]
     pub(crate) fn new(connections: usize) -> Self {
+        Self::with_user_limit(connections, 4_096)
+    }
+
+    /// One user may have `user_limit` connections, and as many open requests.
+    pub(crate) fn with_user_limit(connections: usize, user_limit: usize) -> Self {
+        let divided = 4 * user_limit;
         Self {
             asked: Arc::default(),
             unread: Arc::default(),
-            connections: Pool::new(Some(connections), DIVIDED),
+            connections: Pool::new(Some(connections), divided),
             connections_max: connections,
             refused: AtomicUsize::new(0),
-            requests: Pool::new(None, DIVIDED),
+            requests: Pool::new(None, divided),
             long_lines: Pool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
             lists: Pool::new(Some(LISTS_MAX), LISTS_MAX),
             shares: Mutex::default(),
