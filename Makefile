@@ -69,7 +69,7 @@ build-quick: ## build them in half the time, somewhat slower, also in target/rel
 	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all plays every seed of the long random ones
-	@.ci/tools cargo cc bats parallel socat jq script man
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl
 	@# A test among the targets gives the dependencies the features of the tests, too.
 	$(CARGO_DEV) build --locked --workspace --bins --test all
 	@# The Rust tests are built and run while the shell tests wait. Their output comes afterwards.

@@ -28,7 +28,7 @@ const POLL: Duration = Duration::from_millis(500);
 pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 
 /// A daemon never waits for a disk or a peer before it tells its status. After this time it hangs.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 /// Clients that require a leader are turned away after this time without one, as by etcd.
 const ELECTION_MAX: Duration = Duration::from_secs(3);

@@ -2,8 +2,8 @@
 //! one port, from the control socket of one node.
 //!
 //! ```text
-//!  client ─▶ server ─────────────▶ api ─────────────▶ node ─▶ control socket
-//!            TLS, HTTP, framing    etcd's semantics    retries, headers
+//!  client ─▶ server ────▶ wire ───────▶ api ─────────────▶ node ─▶ control socket
+//!            TLS, HTTP    gRPC, JSON    etcd's semantics   retries, headers
 //! ```
 //!
 //! - [`proto`] has etcd's messages, and [`status`] its errors.
@@ -30,5 +30,6 @@ pub mod proto;
 mod server;
 pub mod status;
 mod tls;
+mod wire;
 
 pub use lifecycle::{Failure, serve};

@@ -40,7 +40,7 @@ const ACCEPT_QUEUE: u32 = 4_096;
 /// The most watches, by default.
 const WATCHES_MAX: usize = 65_536;
 
-/// The same if the daemon limits our user to 4,096 open requests. Other calls need some of them.
+/// The same if the daemon's `--user-limit` applies: other calls need some of its 4,096 requests.
 const WATCHES_OF_USER_MAX: usize = 3_072;
 
 /// Why the gateway can't run. The exit codes are those of `distdbd`.

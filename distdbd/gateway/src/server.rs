@@ -1,14 +1,10 @@
-//! The port: connections, TLS and HTTP, and the framing of gRPC and of the JSON gateway.
+//! The port: connections, TLS and HTTP.
 //!
-//! [`methods`] routes a request. A [`call`] reads its [`requests`], runs its handler, and makes the
-//! [`response`]. [`backlog`] limits what clients leave unread. [`probes`] answers the plain GETs.
+//! [`methods`] routes a request, and a [`call`] runs its handler. [`probes`] answers the plain GETs.
 
-pub(crate) mod backlog;
 mod call;
 mod methods;
 mod probes;
-pub(crate) mod requests;
-pub(crate) mod response;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -29,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics;
 use crate::node::Node;
-use crate::server::backlog::Backlog;
 use crate::tls::Tls;
+use crate::wire::backlog::Backlog;
 
 /// The most connections, if there are enough file descriptors.
 const CONNECTIONS_MAX: usize = 16_384;

@@ -9,9 +9,9 @@ use crate::proto::{CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, 
 use crate::proto::{
     ProclaimRequest, ProclaimResponse, RangeRequest, ResignRequest, ResignResponse,
 };
-use crate::server::requests::Requests;
-use crate::server::response::Sink;
 use crate::status::{Code, Status};
+use crate::wire::requests::Requests;
+use crate::wire::response::Sink;
 
 pub(crate) async fn campaign(
     context: Context,

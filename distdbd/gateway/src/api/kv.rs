@@ -11,14 +11,16 @@ use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
 use common::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
-use crate::api::keys;
 use crate::api::range::{self, Reader};
 use crate::api::validation::{Op, check_size};
+use crate::api::{keys, lease};
 use crate::node::Context;
 use crate::proto::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };
-use crate::proto::{KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse};
+use crate::proto::{
+    KeyValue, LeaseTimeToLiveRequest, PutRequest, PutResponse, RangeRequest, RangeResponse,
+};
 use crate::status::Status;
 
 /// How often a read of the latest state begins again if a compaction overtakes its pages.
@@ -78,7 +80,10 @@ pub(crate) async fn put(context: Context, request: PutRequest) -> Result<PutResp
     Op::Put(&request).check().and(check_size(&request))?;
     // The operation `put` would also write to keys that are not in raft mode.
     let transaction = Transaction::of([put_step(&request)?]);
-    let mut done: Transacted = context.ask(Request::Transact(transaction)).await?;
+    let mut done: Transacted = match context.ask(Request::Transact(transaction)).await {
+        Ok(done) => done,
+        Err(error) => return Err(Box::pin(refusal_of_put(&context, &request, error.into())).await),
+    };
     let prev_kv = match done.results.pop() {
         Some(StepDone::Put { previous: page @ Some(_) }) => {
             let mut reader = Reader::new(&context);
@@ -87,6 +92,16 @@ pub(crate) async fn put(context: Context, request: PutRequest) -> Result<PutResp
         _ => None,
     };
     Ok(PutResponse { header: context.node.header(done.revision), prev_kv })
+}
+
+/// If both the key and the lease are missing, etcd names the lease; in a transaction, the key.
+async fn refusal_of_put(context: &Context, request: &PutRequest, status: Status) -> Status {
+    if status != Status::KEY_NOT_FOUND || request.lease == 0 {
+        return status;
+    }
+    let inquiry = LeaseTimeToLiveRequest { id: request.lease, keys: false };
+    let lease = lease::time_to_live(context.clone(), inquiry).await;
+    if lease.is_ok_and(|lease| lease.ttl < 0) { Status::LEASE_NOT_FOUND } else { status }
 }
 
 pub(super) fn put_step(request: &PutRequest) -> Result<Step, Status> {

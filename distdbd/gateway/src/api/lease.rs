@@ -16,9 +16,9 @@ use crate::proto::{
 use crate::proto::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseStatus};
 use crate::proto::{LeaseLeasesRequest, LeaseLeasesResponse};
 use crate::proto::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
-use crate::server::requests::Requests;
-use crate::server::response::Sink;
 use crate::status::{Code, Status};
+use crate::wire::requests::Requests;
+use crate::wire::response::Sink;
 
 /// A shorter lease is raised to this many seconds, as by an etcd with its default timeouts.
 const TTL_MIN: i64 = 2;

@@ -165,7 +165,8 @@ pub(super) async fn next_change(
         }
         Err(Status::STOPPED)
     };
-    waited.await.or_else(|status| if status == Status::COMPACTED { Ok(0) } else { Err(status) })
+    let waited = context.node.stopping.run_until_cancelled(waited).await.ok_or(Status::STOPPED)?;
+    waited.or_else(|status| if status == Status::COMPACTED { Ok(0) } else { Err(status) })
 }
 
 fn revision_of(header: &Option<ResponseHeader>) -> i64 {

@@ -32,9 +32,9 @@ use crate::api::watch::watcher::Watcher;
 use crate::metrics;
 use crate::node::{Context, Node};
 use crate::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
-use crate::server::requests::Requests;
-use crate::server::response::Sink;
 use crate::status::{Code, Status};
+use crate::wire::requests::Requests;
+use crate::wire::response::Sink;
 
 /// The id in an answer that concerns no single watch.
 const NO_ID: i64 = -1;
@@ -143,7 +143,7 @@ impl Stream {
                 let response = self.response(cancel.watch_id, self.node.revision());
                 self.sink.push(&WatchResponse { canceled: true, ..response });
             }
-        } else if request.progress_request.is_some() {
+        } else if request.progress_request.is_some() && !self.watchers.is_empty() {
             let earlier = self.owed.as_ref().map_or(0, |owed| owed.count);
             self.owed = Some(OwedProgress {
                 count: PROGRESS_REQUESTS_MAX.min(earlier + 1),

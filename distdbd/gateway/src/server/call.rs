@@ -10,11 +10,11 @@ use tokio::sync::mpsc;
 use crate::metrics::{self, Held};
 use crate::node::{Context, Leadership, Node, TIMEOUT};
 use crate::proto::{Json, Message};
-use crate::server::backlog::ACCOUNT_BYTES_MAX;
-use crate::server::requests::Requests;
-use crate::server::response::{self, Format, Response, Sink};
 use crate::server::{CALLS_MAX, Connection};
 use crate::status::{Code, Status};
+use crate::wire::backlog::ACCOUNT_BYTES_MAX;
+use crate::wire::requests::Requests;
+use crate::wire::response::{self, Format, Response, Sink};
 
 /// The longest time for which a request is retried, whatever its client allows.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);

@@ -10,9 +10,9 @@ use hyper::header::{CONTENT_TYPE, ORIGIN};
 use crate::api::{cluster, election, kv, lease, lock, txn, watch};
 use crate::metrics;
 use crate::server::call::Call;
-use crate::server::response::{Format, Response};
 use crate::server::{Connection, probes};
 use crate::status::{Code, Status};
+use crate::wire::response::{Format, Response};
 
 type Responding = Pin<Box<dyn Future<Output = Result<Response, Infallible>> + Send>>;
 

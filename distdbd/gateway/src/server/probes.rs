@@ -12,7 +12,7 @@ use crate::api::cluster::{self, CLUSTER_VERSION, VERSION};
 use crate::api::kv;
 use crate::metrics;
 use crate::node::{Context, Leadership, Node};
-use crate::server::response::{Response, plain};
+use crate::wire::response::{Response, plain};
 
 /// How long a probe waits for a majority. An election takes less.
 const TIMEOUT: Duration = Duration::from_secs(2);

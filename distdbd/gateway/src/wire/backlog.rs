@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use crate::metrics::Number;
 
 /// With this much unsent, a stream waits. The kernel buffers more behind it.
-pub(super) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
+pub(crate) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
 
 /// A client that reads nothing for this long is stalled.
 const STALL: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ const READ_BYTES_MIN: usize = 1024 * 1024;
 
 /// What all responses of one kind have not sent.
 #[derive(Debug)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     bytes: &'static Number,
     bytes_max: usize,
     accounts: Mutex<BTreeMap<u64, Weak<Account>>>,
@@ -39,7 +39,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     /// Starts the task that disconnects clients which read too little within `patience`.
-    pub(super) fn spawn(bytes: &'static Number, bytes_max: usize, patience: Duration) -> Arc<Self> {
+    pub(crate) fn spawn(bytes: &'static Number, bytes_max: usize, patience: Duration) -> Arc<Self> {
         let backlog = Arc::new(Self {
             bytes,
             bytes_max,
@@ -53,7 +53,7 @@ impl Backlog {
     }
 
     /// An account for a response. Cancelling `evicted` closes its connection.
-    pub(super) fn open(self: &Arc<Self>, evicted: CancellationToken) -> Arc<Account> {
+    pub(crate) fn open(self: &Arc<Self>, evicted: CancellationToken) -> Arc<Account> {
         let account = Arc::new(Account {
             backlog: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
@@ -143,7 +143,7 @@ impl Account {
     }
 
     /// A chunk that counts until it is dropped.
-    pub(super) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> Chunk {
+    pub(crate) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> Chunk {
         self.unsent.add(bytes.len());
         self.backlog.bytes.add(bytes.len());
         if self.backlog.is_full() {

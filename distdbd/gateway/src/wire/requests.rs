@@ -10,8 +10,8 @@ use tokio::time::timeout;
 
 use crate::metrics::{self, Held};
 use crate::proto::{Json, Message};
-use crate::server::response::{Format, PREFIX_BYTES};
 use crate::status::{Code, Status};
+use crate::wire::response::{Format, PREFIX_BYTES};
 
 /// The longest message, as in etcd: the longest write, with room for a clear refusal.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -40,7 +40,7 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(body: Incoming, format: Format) -> Self {
+    pub(crate) fn new(body: Incoming, format: Format) -> Self {
         let (buffer, outline, held) = Default::default();
         Self { body, format, buffer, outline, held }
     }

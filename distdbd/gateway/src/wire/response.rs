@@ -13,28 +13,28 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::proto::{Json, Message};
-use crate::server::backlog::{Account, Chunk};
 use crate::status::{Code, Status};
+use crate::wire::backlog::{Account, Chunk};
 
 /// Before each message of gRPC: whether it is compressed, and its length.
-pub(super) const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// How the messages of a call are encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
+pub(crate) enum Format {
     Grpc,
     Json,
 }
 
 /// A response of HTTP.
-pub(super) type Response = hyper::Response<Body>;
+pub(crate) type Response = hyper::Response<Body>;
 
 /// What a stream's handler has made: messages, and perhaps an error at the end.
-pub(super) type Piece = Result<Chunk, Status>;
+pub(crate) type Piece = Result<Chunk, Status>;
 
 impl Format {
     /// Appends a message.
-    pub(super) fn encode(self, message: &(impl Message + Json), to: &mut Vec<u8>) {
+    pub(crate) fn encode(self, message: &(impl Message + Json), to: &mut Vec<u8>) {
         if self == Self::Json {
             return message.write_json(to);
         }
@@ -46,13 +46,13 @@ impl Format {
     }
 
     /// The response with the only message of a call.
-    pub(super) fn answer(self, message: Chunk) -> Response {
+    pub(crate) fn answer(self, message: Chunk) -> Response {
         let rest = if self == Self::Grpc { Rest::Success } else { Rest::Nothing };
         self.response(Body { first: Some(message), rest })
     }
 
     /// The response with the messages of a stream.
-    pub(super) fn stream(
+    pub(crate) fn stream(
         self,
         first: Option<Chunk>,
         rest: mpsc::UnboundedReceiver<Piece>,
@@ -61,7 +61,7 @@ impl Format {
     }
 
     /// The response of a call that has failed without a message.
-    pub(super) fn refusal(self, status: &Status) -> Response {
+    pub(crate) fn refusal(self, status: &Status) -> Response {
         if self == Self::Json {
             let text = &status.message;
             let error = json!({ "error": text, "code": status.code as u8, "message": text });
@@ -84,7 +84,7 @@ impl Format {
 }
 
 /// A response that is no message.
-pub(super) fn plain(code: StatusCode, kind: &'static str, text: String) -> Response {
+pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> Response {
     let body = Body { first: Some(text.into_bytes().into()), rest: Rest::Nothing };
     let mut response = Response::new(body);
     *response.status_mut() = code;
@@ -93,7 +93,7 @@ pub(super) fn plain(code: StatusCode, kind: &'static str, text: String) -> Respo
 }
 
 /// The last line of a JSON stream that has failed.
-pub(super) fn stream_error(Status { code, message }: &Status) -> String {
+pub(crate) fn stream_error(Status { code, message }: &Status) -> String {
     let (grpc, http) = (*code as u8, code.http());
     let error = json!({ "error": {
         "code": grpc,
@@ -122,7 +122,7 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
 
 /// The body of any response.
 #[derive(Debug)]
-pub(super) struct Body {
+pub(crate) struct Body {
     first: Option<Chunk>,
     rest: Rest,
 }
@@ -188,7 +188,7 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    pub(super) fn new(
+    pub(crate) fn new(
         format: Format,
         pieces: mpsc::UnboundedSender<Piece>,
         account: Arc<Account>,

@@ -19,8 +19,8 @@ use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use crate::server::backlog::Account;
 use crate::status::Status;
+use crate::wire::backlog::Account;
 
 /// The most subscriptions of a connection. The daemon must still read a `cancel` for each.
 const SUBSCRIPTIONS_MAX: usize = OUTSTANDING_MAX / 2 - 2;

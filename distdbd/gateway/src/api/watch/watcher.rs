@@ -13,8 +13,8 @@ use crate::metrics::{self, Held};
 use crate::node::Node;
 use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
 use crate::proto::{WatchCreateRequest, WatchResponse};
-use crate::server::response::Sink;
 use crate::status::{Code, Status};
+use crate::wire::response::Sink;
 
 /// A quiet watch gets progress this often without asking. Its client would resume at a revision
 /// that the daemon has compacted by itself otherwise.

@@ -1,0 +1,306 @@
+#!/usr/bin/env bats
+# The gateway for etcd's clients, through its JSON API. `make etcd-clients` runs real clients.
+
+load common
+
+mode=raft
+
+prepare() {
+    export DISTDB_NODE=node1
+    gateway=("$bin/distdb-etcd")
+    tls=()
+    scheme=http
+}
+
+# Starts a gateway on a free port, and sets $port and $url.
+start_gateway() {
+    : >gateway.log
+    "${gateway[@]}" --listen 127.0.0.1:0 "$@" >>gateway.log 2>&1 </dev/null 3>&- 4>&- &
+    pids[gateway]=$!
+    eventually grep -q 'serving etcd clients' gateway.log
+    port=$(grep -oP 'listen=127.0.0.1:\K[0-9]+' gateway.log)
+    url=$scheme://127.0.0.1:$port
+}
+
+b64() {
+    printf %b "$1" | base64 -w 0
+}
+
+fetch() {
+    curl --silent --noproxy '*' --max-time "$WAIT_SECONDS_MAX" "${tls[@]}" "$url/$1" "${@:2}"
+}
+
+post() {
+    fetch "v3/$1" --data-binary "$2" "${@:3}"
+}
+
+# answers_with PATTERN COMMAND...
+answers_with() {
+    output=$("${@:2}") || true
+    # shellcheck disable=SC2053  # It is a pattern.
+    [[ $output == $1 ]] || { echo "expected $1, found ${output:0:1000}" && false; }
+}
+
+# fails PATH BODY HTTP-STATUS CODE PATTERN
+fails() {
+    answers_with "{\"code\":$4,\"error\":\"$5\",\"message\":\"$5\"} $3" post "$1" "$2" -w ' %{http_code}'
+}
+
+# Writes a stream to a file in the background: follow FILE PATH BODY
+follow() {
+    : >"$1"
+    background post "$2" "$3" --no-buffer --output "$1"
+}
+
+has_metric() {
+    fetch metrics | grep -x "distdb_etcd_$1" >/dev/null
+}
+
+is_closed() {
+    ! (: <>"/dev/tcp/127.0.0.1/$port") 2>/dev/null
+}
+
+# Writes a request for a put of so many bytes to the file `long`.
+long_put() {
+    { printf '{"key":"aw==","value":"' && head -c "$1" /dev/urandom | base64 -w 0 && echo '"}'; } >long
+}
+
+@test "keys are shared with distdbctl, and answers have etcd's form" {
+    start_single
+    start_gateway
+    ctl put a 1
+    answers_with '{"header":{"cluster_id":"*","member_id":"*","revision":"3","raft_term":"*"},"prev_kv":{"key":"YQ==","create_revision":"2","mod_revision":"2","version":"1","value":"MQ=="}}' \
+        post kv/put '{"key":"YQ==","value":"Mg==","prevKv":true}'
+    holds node1 a 2
+    answers_with '*"revision":"4"*"responses":\[{"response_range":{"header":{"revision":"3"},"count":"1"}},{"response_txn":{"header":{},"succeeded":true,"responses":\[{"response_delete_range":{"header":{"revision":"4"},"deleted":"1"}}]}}]}' \
+        post kv/txn '{"compare":[{"key":"YQ==","target":"MOD","mod_revision":2}],"failure":[
+            {"request_range":{"key":"AA==","range_end":"AA==","count_only":true}},
+            {"request_txn":{"success":[{"request_delete_range":{"key":"YQ==","range_end":"Yf8="}}]}}]}'
+    answers_with "*\"name\":\"node1\",\"peerURLs\":\[\"http://$(address node1)\"],\"clientURLs\":\[\"$url\"]*" \
+        post cluster/member/list ''
+    answers_with '{"etcdserver":"3.5.*","etcdcluster":"3.5.0"}' fetch version
+    answers_with '{"health":"true","reason":""}' fetch health
+    has_metric 'calls_total{method="Put",code="Ok"} 1'
+}
+
+@test "errors have etcd's codes and texts, and what distdb lacks names the way out" {
+    start_single
+    start_gateway
+    printf 'put k %s\n' 1 2 | ctl batch
+    fails kv/put '' 400 3 'etcdserver: key is not provided'
+    fails kv/put '{"key":"eA==","ignore_value":true}' 400 3 'etcdserver: key not found'
+    fails kv/put '{"key":"eA==","lease":7}' 404 5 'etcdserver: requested lease not found'
+    fails kv/range '{"key":"aw==","revision":4}' 400 11 'etcdserver: mvcc: required revision is a future revision'
+    post kv/compaction '{"revision":3}'
+    fails kv/compaction '{"revision":3}' 400 11 'etcdserver: mvcc: required revision has been compacted'
+    follow old watch '{"create_request":{"key":"aw==","start_revision":2}}'
+    eventually answers_with '*"created":true}}?{"result":*"canceled":true,"compact_revision":"3"}}' cat old
+    answers_with '*"ID":"-7","TTL":"2"}' post lease/grant '{"ID":-7}'
+    post lease/grant '{"ID":8,"TTL":600}'
+    fails lease/grant '{"ID":8}' 400 9 'etcdserver: lease already exists'
+    fails lease/grant '{"TTL":40000000}' 400 11 'etcdserver: too large lease TTL'
+    answers_with '*"ID":"9","TTL":"-1"}' post kv/lease/timetolive '{"ID":9}'
+    answers_with '*"ID":"8","TTL":"600"}}?{"result":*"ID":"9"}}' post lease/keepalive '{"ID":8} {"ID":9}'
+    fails auth/authenticate '{}' 400 9 'etcdserver: authentication is not enabled'
+    fails maintenance/snapshot '{}' 501 12 '*distdbctl backup'
+    fails nothing '{}' 404 5 'Not Found'
+    answers_with '*"code":7*web pages*' post kv/put '{"key":"aw=="}' --header 'Origin: http://page.invalid'
+}
+
+@test "keys and requests beyond the limits are refused, and so are keys of other modes" {
+    start_single
+    start_gateway
+    fails kv/put "{\"key\":\"$(b64 'a\xff')\"}" 400 3 'distdb: key is not UTF-8 *'
+    fails kv/put "{\"key\":\"$(b64 'a\tb')\"}" 400 3 'distdb: key contains the control character *'
+    fails kv/put "{\"key\":\"$(b64 "$(printf %01025d 0)")\"}" 400 3 'distdb: key is 1025 bytes long*'
+    long_put 1572800
+    answers_with '{"header":*' post kv/put @long
+    long_put 1572864
+    fails kv/put @long 400 3 'etcdserver: request is too large'
+    long_put 3200000
+    fails kv/put @long 429 8 'grpc: received message larger than max *'
+    # As text, these values would take six times the space, and exceed the daemon's longest line.
+    zeroes=$(head -c 12000 /dev/zero | base64 -w 0)
+    puts=$(printf "{\"request_put\":{\"key\":\"%s\",\"value\":\"$zeroes\"}}," eH{h,l}{A..Z} eHh{a..l})
+    echo "{\"success\":[${puts%,}]}" >zeroes
+    answers_with '*"succeeded":true*' post kv/txn @zeroes
+    ctl mode set c/ causal
+    ctl put c/k v
+    fails kv/put "{\"key\":\"$(b64 c/k)\"}" 400 9 'distdb: *causal*'
+    answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"bA==","count_only":true}'
+}
+
+@test "gRPC shares the port, and has its status in trailers" {
+    start_single
+    start_gateway
+    grpc() {
+        printf %b "$2" | fetch "etcdserverpb.$1" --http2-prior-knowledge --data-binary @- \
+            --header 'Content-Type: application/grpc' --dump-header - --output /dev/null
+    }
+    answers_with '*grpc-status: 0*' grpc KV/Put '\0\0\0\0\06\012\01k\022\01v'
+    holds node1 k v
+    answers_with '*grpc-status: 3*etcdserver: key is not provided*' grpc KV/Put '\0\0\0\0\0'
+    answers_with '*grpc-status: 12*' grpc KV/RangeStream '\0\0\0\0\0'
+}
+
+@test "a lock passes to the next who still waits, and an election is observed" {
+    start_single
+    start_gateway
+    for id in 10 11 12; do
+        post lease/grant "{\"ID\":$id,\"TTL\":600}"
+    done
+    answers_with "*\"key\":\"$(b64 l/a)\"}" post lock/lock '{"name":"bA==","lease":10}'
+    follow gone lock/lock '{"name":"bA==","lease":11}'
+    leaving=$helper
+    eventually ctl get l/b
+    follow next lock/lock '{"name":"bA==","lease":12}'
+    eventually has_metric 'watches 2'
+    kill -- "-$leaving"
+    eventually lacks node1 l/b
+    [ ! -s next ]
+    post lock/unlock "{\"key\":\"$(b64 l/a)\"}"
+    eventually grep -q "$(b64 l/c)" next
+
+    fails election/leader '{"name":"ZQ=="}' 500 2 'election: no leader'
+    answers_with '*"leader":{"name":"ZQ==","key":"ZS9h","rev":"7","lease":"10"}}' \
+        post election/campaign '{"name":"ZQ==","lease":10,"value":"MQ=="}'
+    follow seen election/observe '{"name":"ZQ=="}'
+    follow second election/campaign '{"name":"ZQ==","lease":11,"value":"Mw=="}'
+    eventually grep -q MQ== seen
+    eventually ctl get e/b
+    leader='"leader":{"key":"ZS9h","rev":7,"lease":10}'
+    post election/proclaim "{$leader,\"value\":\"Mg==\"}"
+    post election/resign "{$leader}"
+    fails election/proclaim "{$leader}" 500 2 'election: not leader'
+    eventually grep -q '"key":"ZS9i"' second
+    eventually answers_with '*"MQ=="*"Mg=="*"Mw=="*' cat seen
+}
+
+@test "a stream has more watches than a connection to the daemon, up to the limit" {
+    start_single
+    start_gateway --max-watches 1100 --progress-interval 100ms
+    follow quiet watch '{"create_request":{"key":"cQ==","progress_notify":true}}'
+    eventually grep -q created quiet
+    printf '{"create_request":{"key":"aw=="}}%.0s' {1..1100} >creates
+    follow many watch @creates
+    eventually grep -q '"watch_id":"-1","created":true,"canceled":true.*too many requests' many
+    ctl put k v
+    eventually answers_with 1099 grep -c '"events"' many
+    eventually grep -q '"revision":"2","raft_term":"[0-9]*"}}}' quiet
+}
+
+@test "a watcher that does not read is paused, delays nobody, and misses nothing" {
+    start_single
+    start_gateway
+    mkfifo pipe
+    exec {pipe}<>pipe
+    background post watch '{"create_request":{"key":"aw=="}}' --no-buffer --output pipe
+    read -r -u "$pipe" created
+    [[ $created == *'"created":true'* ]]
+    follow other watch '{"create_request":{"key":"bw=="}}'
+    eventually grep -q created other
+    # More than the kernel's buffers hold.
+    head -c 1000000 /dev/zero | tr '\0' x >value
+    for _ in {1..12}; do
+        ctl put k <value
+    done
+    ctl put o v
+    eventually grep -q '"events"' other
+    eventually refute has_metric 'watch_pauses_total 0'
+    [ "$(fetch metrics | sed -n 's/^distdb_etcd_unsent_stream_bytes //p')" -lt 3000000 ]
+    timeout "$WAIT_SECONDS_MAX" head -n 12 <&"$pipe" >events
+    [ "$(grep -oP '"mod_revision":"\K[0-9]+' events | xargs)" = "$(seq -s ' ' 2 13)" ]
+}
+
+@test "the port is closed while the daemon is dead, and SIGTERM ends streams with 14" {
+    start_single
+    start_gateway
+    follow stream watch '{"create_request":{"key":"aw=="}}'
+    eventually grep -q created stream
+    kill_node node1
+    eventually is_closed
+    eventually grep -q '"grpc_code":14' stream
+    start_node node1
+    eventually answers_with ok fetch readyz
+    follow stream watch '{"create_request":{"key":"aw=="}}'
+    eventually grep -q created stream
+    kill -TERM "${pids[gateway]}"
+    reap gateway
+    [ "$status" = 0 ]
+    eventually grep -q '"grpc_code":14.*server stopped' stream
+}
+
+@test "without a majority, local reads go on, and those who need a leader are turned away" {
+    start_cluster 2
+    start_gateway
+    post kv/put '{"key":"aw=="}'
+    background post watch '{"create_request":{"key":"aw=="}}' --no-buffer --output stream \
+        --header 'Grpc-Metadata-Hasleader: true'
+    eventually grep -qs created stream
+    kill_node node2
+    eventually grep -q '"grpc_code":14.*etcdserver: no leader' stream
+    answers_with '{"health":"false",*} 503' fetch health -w ' %{http_code}'
+    answers_with ok fetch livez
+    answers_with '*"count":"1"}' post kv/range '{"key":"aw==","serializable":true}'
+    answers_with '*"errors":\["etcdserver: no leader"]*' post maintenance/status ''
+}
+
+@test "it refuses to start beyond loopback without certificates, or outside raft mode" {
+    expect 78 "${gateway[@]}" --listen 0.0.0.0:0
+    [[ $stderr == *'--client-ca, or --insecure'* ]]
+    DISTDB_ETCD_LISTEN=0.0.0.0:0 expect 78 "${gateway[@]}"
+    [[ $stderr == *DISTDB_ETCD_LISTEN* ]]
+    mode=broadcast start_single
+    expect 78 timeout "$WAIT_SECONDS_MAX" "${gateway[@]}" --listen 127.0.0.1:0
+    [[ $stderr == *'default mode is broadcast'* ]]
+}
+
+# Makes an authority NAME.crt, and NAME-leaf.crt for both ends, with their keys.
+certify() {
+    local new=(openssl req -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes)
+    "${new[@]}" -x509 -subj "/CN=$1" -keyout "$1.key" -out "$1.crt"
+    "${new[@]}" -subj /CN=leaf -keyout "$1-leaf.key" |
+        openssl x509 -req -CA "$1.crt" -CAkey "$1.key" -set_serial 2 -out "$1-leaf.crt" \
+            -extfile <(echo subjectAltName=IP:127.0.0.1)
+}
+
+@test "with TLS only clients with a certificate get in, and changed files are reloaded" {
+    certify old 2>/dev/null
+    certify new 2>/dev/null
+    cp old-leaf.crt cert && cp old-leaf.key key && cp old.crt ca
+    start_single
+    scheme=https
+    start_gateway --cert cert --key key --client-ca ca
+    old=(--cert old-leaf.crt --key old-leaf.key) new=(--cert new-leaf.crt --key new-leaf.key)
+    answers_with 'ok?2' fetch livez --cacert old.crt "${old[@]}" -w '%{http_version}'
+    answers_with ok fetch livez --cacert old.crt "${old[@]}" --http1.1
+    refute fetch livez --cacert old.crt
+    refute fetch livez --cacert old.crt "${new[@]}"
+    # Half of a renewal.
+    cp new-leaf.crt cert
+    answers_with ok fetch livez --cacert old.crt "${old[@]}"
+    cp new-leaf.key key && cp new.crt ca
+    answers_with ok fetch livez --cacert new.crt "${new[@]}"
+    refute fetch livez --cacert new.crt "${old[@]}"
+}
+
+@test "clients have the rights of the gateway's user, and the daemon's limit for it can be raised" {
+    setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
+    chmod a+x "$BATS_RUN_TMPDIR"
+    # That user may not be allowed to enter the checkout.
+    ln -L "${gateway[0]}" . 2>/dev/null || cp "${gateway[0]}" .
+    gateway=(setpriv --reuid 70001 --regid 70001 --clear-groups ./distdb-etcd)
+    start_single --socket-mode 0666 --user-limit 5000
+    ctl access allow --yes 70001 read,write app/
+    ctl put secret 1
+    start_gateway --max-watches 4200
+    answers_with '{"header":*' post kv/put "{\"key\":\"$(b64 app/k)\"}"
+    fails kv/put "{\"key\":\"$(b64 secret)\"}" 403 7 'etcdserver: permission denied'
+    fails kv/compaction '{"revision":2}' 403 7 'etcdserver: permission denied'
+    answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"AA=="}'
+    follow denied watch "{\"create_request\":{\"key\":\"$(b64 secret)\"}}"
+    eventually grep -q '"canceled":true.*PermissionDenied desc = etcdserver: permission denied' denied
+    printf '{"create_request":{"key":"YXBwL2s="}}%.0s' {1..4200} >creates
+    follow many watch @creates
+    eventually grep -q '"watch_id":"4199","created":true}' many
+}
