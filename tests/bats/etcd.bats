@@ -214,12 +214,15 @@ long_put() {
 
 @test "the port is closed while the daemon is dead, and SIGTERM ends streams with 14" {
     start_single
-    start_gateway
+    start_gateway --metrics 0
+    probes=http://$(grep -oP 'metrics=\K[0-9.:]+' gateway.log)
     follow stream watch '{"create_request":{"key":"aw=="}}'
     eventually grep -q created stream
     kill_node node1
     eventually is_closed
     eventually grep -q '"grpc_code":14' stream
+    url=$probes eventually has_metric 'serving 0'
+    url=$probes answers_with '*503' fetch livez -w '%{http_code}'
     start_node node1
     eventually answers_with ok fetch readyz
     follow stream watch '{"create_request":{"key":"aw=="}}'
@@ -284,23 +287,20 @@ certify() {
     refute fetch livez --cacert new.crt "${old[@]}"
 }
 
-@test "clients have the rights of the gateway's user, and the daemon's limit for it can be raised" {
+@test "clients have the rights of the gateway's user" {
     setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
     chmod a+x "$BATS_RUN_TMPDIR"
     # That user may not be allowed to enter the checkout.
     ln -L "${gateway[0]}" . 2>/dev/null || cp "${gateway[0]}" .
     gateway=(setpriv --reuid 70001 --regid 70001 --clear-groups ./distdb-etcd)
-    start_single --socket-mode 0666 --user-limit 5000
+    start_single --socket-mode 0666
     ctl access allow --yes 70001 read,write app/
     ctl put secret 1
-    start_gateway --max-watches 4200
+    start_gateway
     answers_with '{"header":*' post kv/put "{\"key\":\"$(b64 app/k)\"}"
     fails kv/put "{\"key\":\"$(b64 secret)\"}" 403 7 'etcdserver: permission denied'
     fails kv/compaction '{"revision":2}' 403 7 'etcdserver: permission denied'
     answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"AA=="}'
     follow denied watch "{\"create_request\":{\"key\":\"$(b64 secret)\"}}"
     eventually grep -q '"canceled":true.*PermissionDenied desc = etcdserver: permission denied' denied
-    printf '{"create_request":{"key":"YXBwL2s="}}%.0s' {1..4200} >creates
-    follow many watch @creates
-    eventually grep -q '"watch_id":"4199","created":true}' many
 }

@@ -73,8 +73,9 @@ pub async fn serve(args: &Args) -> Result<(), Failure> {
     let server = Arc::new(Server::new(tls, raise_file_limit()));
     let current = watch::Sender::new(None);
     if let Some(address) = args.metrics {
-        let listener = Port::reserve(address)?.open().await;
-        tokio::spawn(server::serve_probes(listener, current.subscribe()));
+        let mut port = Port::reserve(address)?;
+        tokio::spawn(server::serve_probes(port.open().await, current.subscribe()));
+        tracing::info!(metrics = %port.address, "serving metrics");
     }
     warn_of_risks(args);
     let mut is_first = true;

@@ -72,14 +72,20 @@ numbers! {
     DAEMON_LOSSES counter "daemon_losses_total" "How often the daemon has stopped serving.",
 }
 
-/// By method: how many calls ended with each code, and how long those that are no streams took.
-static METHODS: Mutex<BTreeMap<&str, (BTreeMap<Code, u64>, Histogram)>> =
-    Mutex::new(BTreeMap::new());
+/// The calls of one method that have ended.
+#[derive(Debug, Default)]
+struct Calls {
+    codes: BTreeMap<Code, u64>,
+    /// Without streams.
+    histogram: Histogram,
+}
+
+static METHODS: Mutex<BTreeMap<&str, Calls>> = Mutex::new(BTreeMap::new());
 
 /// Counts a call that has ended.
 pub(crate) fn count_call(method: &'static str, code: Code, took: Option<Duration>) {
     let mut methods = METHODS.lock().unwrap_or_else(PoisonError::into_inner);
-    let (codes, histogram) = methods.entry(method).or_default();
+    let Calls { codes, histogram } = methods.entry(method).or_default();
     *codes.entry(code).or_default() += 1;
     took.into_iter().for_each(|took| histogram.add(took));
 }
@@ -106,7 +112,7 @@ fn heading(family: &str, kind: &str, help: &str) -> String {
 fn write_methods(to: &mut String) -> fmt::Result {
     let methods = METHODS.lock().unwrap_or_else(PoisonError::into_inner);
     *to += &heading("calls_total", "counter", "Calls and streams that have ended.");
-    for (method, (codes, _)) in methods.iter() {
+    for (method, Calls { codes, .. }) in methods.iter() {
         for (code, count) in codes {
             writeln!(
                 to,
@@ -117,7 +123,9 @@ fn write_methods(to: &mut String) -> fmt::Result {
     *to += &heading("call_seconds", "histogram", "How long calls took, except streams.");
     let family = "distdb_etcd_call_seconds";
     let seconds = |us| Duration::from_micros(us).as_secs_f64().to_string();
-    for (method, (_, histogram)) in methods.iter().filter(|(_, it)| it.1.count() > 0) {
+    for (method, Calls { histogram, .. }) in
+        methods.iter().filter(|(_, it)| it.histogram.count() > 0)
+    {
         let bounds = BUCKETS_US.into_iter().map(seconds).chain(["+Inf".to_owned()]);
         let mut within = 0;
         for (bound, count) in bounds.zip(histogram.counts) {

@@ -141,6 +141,7 @@ impl Context {
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "it asks for properties")]
 fn lane_of(request: &Request) -> usize {
     match request {
         _ if request.is_local() => 0,

@@ -255,6 +255,13 @@ pub(super) async fn unless_wanted<T>(
 mod tests {
     use super::*;
 
+    #[test]
+    fn a_user_has_as_many_open_requests_as_its_limit() {
+        let share = Budget::with_user_limit(1, 5_000).share(70_001);
+        let taken: Vec<_> = std::iter::from_fn(|| share.requests.try_take()).collect();
+        assert_eq!(taken.len(), 5_000);
+    }
+
     /// A client that takes as much as it can leaves most of the budget to others. Even after many
     /// such clients there is space for a short request.
     #[test]
