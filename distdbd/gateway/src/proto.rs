@@ -58,7 +58,10 @@ macro_rules! messages {
                 fn from_json(value: &serde_json::Value) -> Result<Self, String> {
                     let mut message = Self::default();
                     for (name, value) in value.as_object().ok_or("expected an object")? {
-                        $(json::read(&mut message.$field, json_name!($field $($json)?), name, value)?;)*
+                        $(
+                            let own = json_name!($field $($json)?);
+                            json::read(&mut message.$field, own, name, value)?;
+                        )*
                     }
                     Ok(message)
                 }

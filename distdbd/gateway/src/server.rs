@@ -1,6 +1,6 @@
 //! The port: connections, TLS and HTTP.
 //!
-//! [`methods`] routes a request, and a [`call`] runs its handler. [`probes`] answers the plain GETs.
+//! [`methods`] routes a request, and a [`call`] runs its handler. [`probes`] answers plain GETs.
 
 mod call;
 mod methods;

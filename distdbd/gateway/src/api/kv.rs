@@ -157,7 +157,7 @@ pub(crate) async fn compact(
     request: CompactionRequest,
 ) -> Result<CompactionResponse, Status> {
     let revision = u64::try_from(request.revision).map_err(|_| Status::COMPACTED)?;
-    // The daemon accepts a compaction that removes nothing. So the revision before must be readable.
+    // The daemon accepts a compaction that removes nothing, so check the revision before it.
     let mut probe = Scan::new(keys::nothing());
     probe.revision = Some(revision.saturating_sub(1).max(1));
     let (_, latest) = context.ask_at::<Page>(Request::Scan(probe)).await?;
@@ -165,7 +165,7 @@ pub(crate) async fn compact(
         return Err(Status::FUTURE_REVISION);
     }
     context.ask::<Compacted>(Request::Compact(Compact::To(revision.max(1)))).await?;
-    // It is done even if this fails; a watch here may then begin in the history for a moment longer.
+    // A follower answers before it has applied the compaction. That is done even if this fails.
     let _ = catch_up(&Context::new(&context.node, LAG_MAX)).await;
     Ok(CompactionResponse { header: context.node.latest_header() })
 }

@@ -1,4 +1,4 @@
-//! The queue behind locks and elections. It is that of Go's client, so that both exclude each other.
+//! The queue behind locks and elections. It is that of Go's client, so both exclude each other.
 //!
 //! A claim is the key `NAME/LEASE`, with the lease in hexadecimal, and ends with that lease. The
 //! claim that was created first holds the lock. Each other one waits for the end of the one before.

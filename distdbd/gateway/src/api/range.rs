@@ -82,7 +82,7 @@ impl<'a> Reader<'a> {
         Self { context, bytes: 0 }
     }
 
-    /// All that a scan finds, from its first page on. Few pages are cut, so `scan` is seldom called.
+    /// All that a scan finds, from its first page on. `scan` is called only if that was cut.
     pub(super) async fn complete(
         &mut self,
         mut page: Page,

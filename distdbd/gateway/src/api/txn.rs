@@ -79,7 +79,7 @@ fn comparison_of(compare: &Compare) -> Result<Comparison, Status> {
         }
         _ => return Err(unknown("target")),
     };
-    // The daemon's numbers have no sign. A negative one is below all, and as unsigned it equals none.
+    // The daemon's numbers have no sign. A negative one is below all; as unsigned, it equals none.
     let (relation, number) = match (relation, number.unwrap_or(0)) {
         (Relation::Greater, ..0) => (Relation::AtLeast, 0),
         (Relation::Less, ..0) => (Relation::Less, 0),

@@ -6,8 +6,8 @@
 //! # Slow clients
 //!
 //! While the client has not read the last messages, the feeds are not read either. If it stalls, or
-//! the daemon finds it too slow, each watcher that gets an event is *paused*: its subscription ends,
-//! and it keeps only its position. When there is room again, it catches up from the history.
+//! the daemon finds it too slow, each watcher that gets an event is *paused*: its subscription
+//! ends, and it keeps only its position. When there is room again, it catches up from the history.
 //!
 //! # Invariants
 //!

@@ -86,7 +86,7 @@ impl Call {
         format.answer(connection.server.answers.open(connection.evicted.clone()).charge(bytes))
     }
 
-    /// Runs the handler of a stream in a task, until it ends, the client leaves, or the port closes.
+    /// Runs a stream's handler in a task, until it ends, the client leaves, or the port closes.
     pub(super) async fn stream<F>(self, handler: fn(Context, Requests, Sink) -> F) -> Response
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,

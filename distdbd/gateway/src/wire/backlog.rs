@@ -1,7 +1,7 @@
 //! Limits the memory for what clients have not read yet.
 //!
-//! Each response has an [`Account`], which counts its chunks until HTTP has sent them. A stream makes
-//! further messages only while its account and the whole [`Backlog`] have room. If the backlog stays
+//! Each response has an [`Account`], which counts its chunks until HTTP has sent them. A stream
+//! makes further messages only while its account and the whole [`Backlog`] have room. If that stays
 //! full, the connections of those who don't read are closed, so that the others can go on.
 
 use std::collections::BTreeMap;

@@ -94,7 +94,7 @@ pub(super) struct Feeds {
 struct Feed {
     /// It holds at most two lines for each subscription, and one `progress`.
     requests: mpsc::UnboundedSender<Vec<u8>>,
-    /// Until the daemon has ended them: the watch of each subscription; `None` once it is cancelled.
+    /// The watch of each subscription that the daemon has not ended; `None` once it is cancelled.
     subscriptions: BTreeMap<u64, Option<i64>>,
     awaits_progress: bool,
     has_answered: bool,
