@@ -130,6 +130,19 @@ long_put() {
     answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"bA==","count_only":true}'
 }
 
+@test "a full quota is the alarm NOSPACE, until a write fits again" {
+    start_single --quota 1M
+    start_gateway
+    long_put 600000
+    post kv/put @long
+    sed -i s/aw==/bA==/ long
+    fails kv/put @long 429 8 'etcdserver: mvcc: database space exceeded'
+    answers_with '*"alarm":"NOSPACE"}]}' post maintenance/alarm ''
+    answers_with '{"health":"false","reason":"ALARM NOSPACE"}' fetch health
+    post kv/put '{"key":"bA=="}'
+    answers_with '{"health":"true",*' fetch health
+}
+
 @test "gRPC shares the port, and has its status in trailers" {
     start_single
     start_gateway

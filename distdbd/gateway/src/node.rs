@@ -1,12 +1,14 @@
 //! The node behind the gateway, from the time when its daemon serves until it no longer does.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use common::client::Error;
+use common::ops::failure::ErrorCode;
 use common::ops::request::{Call, Request};
-use common::ops::status::Status as NodeStatus;
+use common::ops::status::{RaftStatus, Status as NodeStatus};
+use common::sizes::RAFT_VALUE_BYTES_MAX;
 use distdb_client::Config;
 use distdb_client::tokio::Client;
 use serde::de::DeserializeOwned;
@@ -37,6 +39,8 @@ pub(crate) struct Node {
     cluster: u64,
     term: AtomicU64,
     revision: AtomicU64,
+    /// Whether the last request that would store something was refused for lack of space.
+    was_refused: AtomicBool,
     /// The daemon stops reading a connection while many long answers are due on it. So each kind of
     /// request has its own: see [`lane_of`].
     lanes: [Client; 5],
@@ -61,6 +65,7 @@ impl Node {
             cluster: status.cluster.map_or(0, |cluster| cluster.0),
             term: status.term.into(),
             revision: status.revision.into(),
+            was_refused: AtomicBool::new(false),
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
             leadership: watch::Sender::new(Leadership::Known),
             stopping: CancellationToken::new(),
@@ -95,6 +100,21 @@ impl Node {
     /// The header of an answer that has no revision of its own.
     pub(crate) fn latest_header(&self) -> Option<ResponseHeader> {
         self.header(self.revision())
+    }
+
+    /// Whether the disk or the quota is full. The daemon refuses a write that would exceed the
+    /// quota, so a full one may have almost the longest value left.
+    pub(crate) fn lacks_space(&self, status: &NodeStatus) -> bool {
+        let margin =
+            if self.was_refused.load(Ordering::Relaxed) { RAFT_VALUE_BYTES_MAX } else { 0 };
+        let is_full = |raft: &RaftStatus| {
+            raft.quota_bytes.is_some_and(|quota| raft.quota_used_bytes + margin as u64 >= quota)
+        };
+        status.disk_full || status.raft.as_ref().is_some_and(is_full)
+    }
+
+    pub(crate) fn forget_refusal(&self) {
+        self.was_refused.store(false, Ordering::Relaxed);
     }
 
     /// Counts a watch for as long as the result is kept.
@@ -132,7 +152,13 @@ impl Context {
         request: Request,
     ) -> Result<(R, u64), Error> {
         let client = self.node.lanes[lane_of(&request)].with_timeout(self.timeout);
-        let (reply, _) = client.request(Call::new(request)).await?;
+        let stores = request.stores();
+        let outcome = client.request(Call::new(request)).await;
+        if stores {
+            let is_refused = outcome.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::Quota));
+            self.node.was_refused.store(is_refused, Ordering::Relaxed);
+        }
+        let (reply, _) = outcome?;
         // Only raft mode has terms.
         let (term, revision) = reply.header.term.zip(reply.header.revision).unwrap_or_default();
         self.node.note_term(term);

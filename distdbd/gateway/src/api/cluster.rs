@@ -51,7 +51,7 @@ pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusR
     let leader = members.iter().find(|it| Some(&it.member.name) == status.leader.as_ref());
     let mut errors = Vec::from_iter(leader.is_none().then(|| Status::NO_LEADER.to_string()));
     let alarm = || format!("memberID:{} alarm:NOSPACE ", context.node.id);
-    errors.extend(lacks_space(&status).then(alarm));
+    errors.extend(context.node.lacks_space(&status).then(alarm));
     let used = status.raft.as_ref().map_or(0, |raft| raft.quota_used_bytes);
     let db_size = used.max(DB_BYTES_MIN).cast_signed();
     Ok(StatusResponse {
@@ -68,7 +68,7 @@ pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusR
     })
 }
 
-/// The only alarm is NOSPACE. It lasts as long as its cause, so disarming it does nothing.
+/// The only alarm is NOSPACE. It ends with its cause, so there is no need to disarm it.
 pub(crate) async fn alarm(
     context: Context,
     request: AlarmRequest,
@@ -76,9 +76,12 @@ pub(crate) async fn alarm(
     let is_raised = match request.action {
         AlarmAction::GET => {
             matches!(request.alarm, AlarmType::NONE | AlarmType::NOSPACE)
-                && lacks_space(&node_status(&context).await?)
+                && context.node.lacks_space(&node_status(&context).await?)
         }
-        AlarmAction::DEACTIVATE => false,
+        AlarmAction::DEACTIVATE => {
+            context.node.forget_refusal();
+            false
+        }
         _ => {
             let message = "not supported: alarms can't be raised; distdbctl health shows problems";
             return Err(Status::own(Code::Unimplemented, message));
@@ -119,12 +122,6 @@ pub(crate) async fn node_status(context: &Context) -> Result<NodeStatus, Status>
     context.node.note_term(status.term);
     context.node.note_revision(status.revision);
     Ok(status)
-}
-
-/// Whether the disk or the quota is full.
-pub(crate) fn lacks_space(status: &NodeStatus) -> bool {
-    let quota = status.raft.as_ref().and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
-    status.disk_full || quota.is_some_and(|(used, quota)| used >= quota)
 }
 
 async fn members(context: &Context) -> Result<Vec<ListedMember>, Status> {

@@ -63,7 +63,7 @@ async fn check(context: Option<Context>, needs: Needs) -> (StatusCode, String) {
     let checked = async {
         let context = context.ok_or("the daemon does not serve")?;
         let status = cluster::node_status(&context).await.map_err(|it| it.to_string())?;
-        if needs.space && cluster::lacks_space(&status) {
+        if needs.space && context.node.lacks_space(&status) {
             return Err("ALARM NOSPACE".to_owned());
         }
         if needs.majority && *context.node.leadership.borrow() == Leadership::Lost {
