@@ -14,6 +14,10 @@ EXCLUDED=(
     test_maintenance.py::test_list_alarms                  # It raises the alarms that it lists.
     test_maintenance.py::test_disarm_alarm                 # It raises the alarm that it clears.
 )
+[ "$store" = etcd ] || EXCLUDED+=(
+    test_kv.py::test_delete_range_keys         # Its keys have control characters.
+    test_kv.py::test_get_key_with_serializable # It stops processes by etcd's command line.
+)
 
 OPTIONS=(--with-cluster -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function)
 # On rare occasions, the HTTP/2 handshake with etcd stalls. A gateway gets no second try.
