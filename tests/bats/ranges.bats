@@ -93,6 +93,12 @@ result() {
     ctl put c <long
     [ "$(ctl delete --start b --previous | cut -c 1-3 | xargs)" = 'b v c v' ]
     expect 1 ctl delete --end z
+    expect 65 ctl txn 'if absent a then delete --start a --end end'
+    # With --once, an answer has 64 KiB: a value that is left out must not look like a missing key.
+    ctl put m <long
+    expect 65 ctl txn --once t 'get m; touch m'
+    expect 65 ctl put m short --keep-lease --previous --once p -o json
+    [[ $stderr == *'"applied":"yes"'* ]]
 }
 
 @test "access rules hold for ranges, for nested transactions and for client URLs" {

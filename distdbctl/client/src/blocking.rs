@@ -62,7 +62,7 @@ impl Client {
     methods!(;);
 
     /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
-    /// all are of the same revision.
+    /// all are of the same revision, unless a part of the range is in another mode.
     pub fn list(&self, range: impl Into<Range>) -> Result<List<'_>, Error> {
         let mut list = List { client: self, pages: Pages::new(range.into()) };
         list.fetch().map(|()| list)

@@ -77,7 +77,7 @@ impl Client {
     methods!(async; .await);
 
     /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
-    /// all are of the same revision.
+    /// all are of the same revision, unless a part of the range is in another mode.
     pub async fn list(&self, range: impl Into<Range>) -> Result<List, Error> {
         let mut list = List { client: self.clone(), pages: Pages::new(range.into()), asked: None };
         list.fetch().await.map(|()| list)

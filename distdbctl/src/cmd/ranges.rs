@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::Args as ClapArgs;
 use common::ops::compare::{Relation, Target};
-use common::ops::failure::{ErrorCode, Failure};
+use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::keys;
 use common::ops::reply::{Item, Written};
 use common::ops::request::Request;
@@ -98,6 +98,12 @@ fn kept(done: Transacted) -> Result<Said<Written>, Problem> {
     };
     let written = Written { duplicate: done.duplicate, ..Written::at(done.revision) };
     let Some(page) = previous else { return Ok(items::written(written)) };
+    if let Some(revision) = page.revision.filter(|_| page.cut) {
+        let message = "the value was stored, but the previous one is too long for the answer";
+        let problem = Problem::from(Failure::new(ErrorCode::TooLarge, message));
+        let hint = format!("read it with distdbctl get --rev {revision}");
+        return Err(problem.applied(Applied::Yes).with_hint(hint));
+    }
     let item = page.items.into_iter().next();
     let (previous, previous_b64) = item.map_or((None, None), |it| (it.value, it.value_b64));
     let text = Text::Previous(done.revision.to_string(), answer::value(&previous, &previous_b64)?);
@@ -124,7 +130,7 @@ pub(super) fn delete_and_list(
             all.append(page);
             Ok(())
         });
-        // The keys are gone, so this is no failure of the command.
+        // The keys are gone, so what has come is printed.
         fetched.err().iter().for_each(|problem| output.note(&problem.to_string()));
     }
     output.answer(&Deleted(done))
@@ -145,6 +151,9 @@ impl Answer for Deleted {
     }
 
     fn exit(&self) -> Exit {
+        if self.0.previous.as_ref().is_some_and(|page| page.cut) {
+            return Exit::BAD_DATA;
+        }
         if self.0.deleted > 0 { Exit::DONE } else { Exit::NO }
     }
 }
@@ -156,5 +165,5 @@ pub(super) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, Problem> {
 
 pub(super) fn note_of_cut(page: &Page) -> Option<String> {
     let revision = page.revision.filter(|_| page.cut)?;
-    Some(format!("the answer lacks some keys; read them with distdbctl list --rev {revision}"))
+    Some(format!("it was done, but the answer lacks keys of revision {revision}; try list --rev"))
 }

@@ -83,6 +83,11 @@ impl Parser<'_> {
         }
         self.words.take("=");
         let word = self.argument("a key")?;
+        // With an empty variable, the next keyword would become the bound of a deletion.
+        if ["if", "then", "else", "end"].iter().any(|it| word.typed.eq_ignore_ascii_case(it)) {
+            let what = format!("{name} needs a value; if it is {}, put it in quotes", word.typed);
+            return Err(self.words.remark(word.start, what));
+        }
         self.bound_of(&word).map(Some)
     }
 

@@ -63,6 +63,9 @@ impl Answer for Results {
     }
 
     fn exit(&self) -> Exit {
+        if self.note.is_some() {
+            return Exit::BAD_DATA;
+        }
         if self.done.succeeded { Exit::DONE } else { Exit::CONDITION_FAILED }
     }
 }
