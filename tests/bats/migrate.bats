@@ -31,8 +31,9 @@ teardown() {
     [ "$(stat -c %a etcd.backup)" = 600 ]
     start_node new --restore etcd.backup
     diff <(ctl --node node1 -o json list) <(ctl --node new -o json list)
-    [[ $(ctl --node new -o json lease show "$lease") == *'"ttl_ms":3600000'* ]]
+    [[ $(ctl --node new -o json lease show "$lease") == *'"ttl_ms":3600000'*'"owner":"distdb-etcd"'* ]]
 
+    expect 2 migrate --from "$url" --user bob etcd.backup
     expect 73 migrate --from "$url" missing/etcd.backup
     cluster stop
     cp etcd.backup before

@@ -22,6 +22,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::access::Actor;
 use crate::backup::Contents;
 use crate::causal::hybrid::Timestamp;
 use crate::causal::version::Version;
@@ -59,6 +60,8 @@ pub struct Source {
     pub floor: Option<u64>,
     /// The last applied log entry. A restored cluster makes lease ids from numbers far above it.
     pub index: u64,
+    /// The owner of all leases. With access rules, only administrators can use a lease without one.
+    pub lease_owner: Option<Actor>,
 }
 
 /// A value of a key, with its revisions.
@@ -147,7 +150,7 @@ struct Change {
 impl Source {
     /// A source at revision 1, without history.
     pub fn new(cluster: ClusterId, node: NodeName, mode: Mode, unix_ms: u64) -> Self {
-        Self { cluster, node, mode, unix_ms, revision: 1, floor: None, index: 0 }
+        Self { cluster, node, mode, unix_ms, revision: 1, floor: None, index: 0, lease_owner: None }
     }
 }
 
@@ -203,7 +206,7 @@ impl Builder {
             }
         }
         replay(&mut contents.state, changes, &self.source)?;
-        add_leases(&mut contents.state, leases)?;
+        add_leases(&mut contents.state, leases, &self.source)?;
         add_claims(&mut contents.state, claims)?;
         Ok(contents)
     }
@@ -282,10 +285,14 @@ fn replay(state: &mut State, mut changes: Vec<Change>, source: &Source) -> Resul
     Ok(())
 }
 
-fn add_leases(state: &mut State, leases: Vec<(LeaseId, u64, u64)>) -> Result<(), BuildError> {
+fn add_leases(
+    state: &mut State,
+    leases: Vec<(LeaseId, u64, u64)>,
+    source: &Source,
+) -> Result<(), BuildError> {
     for (id, ttl_ms, remaining_ms) in leases {
         let row = lease::Row::ending(id, ttl_ms, state.log_ms.saturating_add(remaining_ms));
-        if !state.leases.load(row) {
+        if !state.leases.load(row.owned_by(source.lease_owner.clone())) {
             return Err(BuildError::DuplicateLease(id));
         }
     }

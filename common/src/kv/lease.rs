@@ -86,6 +86,10 @@ impl Row {
     pub(crate) fn ending(id: LeaseId, ttl_ms: u64, ends_ms: u64) -> Self {
         Self { id, ttl_ms, ends_ms, is_own: false, owner: None }
     }
+
+    pub(crate) fn owned_by(self, owner: Option<Actor>) -> Self {
+        Self { owner, ..self }
+    }
 }
 
 impl Leases {

@@ -1,8 +1,9 @@
 //! The command line.
 
 use std::env;
+use std::error::Error;
 use std::ffi::OsString;
-use std::io::IsTerminal;
+use std::io::{self, IsTerminal};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -21,6 +22,9 @@ use hyper::Uri;
 
 use crate::logging::LogFormat;
 use crate::tls::Files;
+
+/// The value of `--advertise` that leaves the member's client URLs as they are.
+pub(crate) const NO_URL: &str = "none";
 
 const AFTER_LONG_HELP: &str = "\
 'distdb-etcd migrate --from URL FILE' writes a distdb backup of a running etcd.
@@ -57,7 +61,8 @@ pub struct Args {
     pub listen: SocketAddr,
 
     /// Where clients reach this gateway, for the list of members; by default it follows from
-    /// --listen. Several URLs have commas between them
+    /// --listen. Several URLs have commas between them. Only one gateway of a node may announce
+    /// itself: give the others 'none'
     #[arg(long, env = "DISTDB_ETCD_ADVERTISE", value_name = "URL")]
     #[arg(value_delimiter = ',', value_parser = url)]
     pub advertise: Vec<String>,
@@ -119,7 +124,14 @@ pub struct Reading {
     /// Warnings about what may be meant otherwise.
     pub doubts: Vec<String>,
     pub variables: Variables,
+    /// Whether the error is a host name that could not be looked up. That may work later.
+    pub is_unresolved: bool,
 }
+
+/// A host name that could not be looked up.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Unresolved(io::Error);
 
 /// Reads a command line, and the variables of the flags that it lacks.
 pub fn read(words: &[OsString]) -> Reading {
@@ -134,7 +146,10 @@ pub fn read(words: &[OsString]) -> Reading {
         command = command.term_width(80);
     }
     let mut doubts = variables.doubts();
-    let matches = command.try_get_matches_from_mut(words).map_err(|it| variables.blame(it));
+    let matches = command.try_get_matches_from_mut(words);
+    let cause = matches.as_ref().err().and_then(Error::source);
+    let is_unresolved = cause.is_some_and(<dyn Error>::is::<Unresolved>);
+    let matches = matches.map_err(|it| variables.blame(it));
     let args = matches.and_then(|matches| {
         doubts.extend(flags::doubts(&command, &matches, &variables, &|_, _| Vec::new()));
         let mut args = Args::from_arg_matches(&matches)?;
@@ -143,7 +158,7 @@ pub fn read(words: &[OsString]) -> Reading {
         args.socket.take_if(|_| is_typed("node") && !is_typed("socket"));
         Ok(args)
     });
-    Reading { args, doubts, variables }
+    Reading { args, doubts, variables, is_unresolved }
 }
 
 impl Args {
@@ -203,17 +218,22 @@ impl Args {
     }
 }
 
-fn address(text: &str) -> Result<SocketAddr, String> {
+fn address(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
     if let Some((_, rest)) = text.split_once("://") {
-        return Err(format!("expected HOST:PORT, not a URL: try {}", rest.trim_end_matches('/')));
+        let rest = rest.trim_end_matches('/');
+        return Err(format!("expected HOST:PORT, not a URL: try {rest}").into());
     }
-    let wrong = |error| format!("{error}; expected HOST:PORT, such as 127.0.0.1:2379");
-    // Most clients of `localhost` try IPv4.
-    let found = text.trim().to_socket_addrs().map_err(wrong)?.min_by_key(SocketAddr::is_ipv6);
-    found.ok_or_else(|| "the name has no address".to_owned())
+    match text.trim().to_socket_addrs() {
+        // Most clients of `localhost` try IPv4.
+        Ok(found) => Ok(found.min_by_key(SocketAddr::is_ipv6).ok_or("the name has no address")?),
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            Err(format!("{error}; expected HOST:PORT, such as 127.0.0.1:2379").into())
+        }
+        Err(error) => Err(Unresolved(error).into()),
+    }
 }
 
-fn local(text: &str) -> Result<SocketAddr, String> {
+fn local(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
     let port = text.trim().trim_start_matches(':').parse::<u16>();
     port.map_or_else(|_| address(text), |port| Ok(([127, 0, 0, 1], port).into()))
 }
@@ -225,7 +245,7 @@ fn url(text: &str) -> Result<String, String> {
             && uri.port().is_some()
             && uri.path_and_query().is_none_or(|rest| rest.as_str() == "/")
     };
-    if text.len() <= URL_BYTES_MAX && text.parse().is_ok_and(is_plain) {
+    if text == NO_URL || text.len() <= URL_BYTES_MAX && text.parse().is_ok_and(is_plain) {
         return Ok(text.to_owned());
     }
     Err("expected a URL with a port, such as https://10.0.0.1:2379".to_owned())

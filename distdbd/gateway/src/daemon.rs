@@ -123,12 +123,25 @@ fn if_ready(status: Status) -> Result<Status, Error> {
     Err(Error::new(ErrorKind::Node(ErrorCode::NotReady), message))
 }
 
+/// Transactions, and so all writes, need cluster version 2.
+pub(crate) fn check_version(status: &Status) -> Result<(), &'static str> {
+    let advice = "the cluster is not at version 2; upgrade it, and run distdbctl upgrade finalize";
+    if status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 2) {
+        Ok(())
+    } else {
+        Err(advice)
+    }
+}
+
 fn closed() -> Error {
     Error::new(ErrorKind::Disconnected, "the daemon has closed the connection")
 }
 
 /// Tells the cluster where clients reach this gateway. It tries until that is done.
 pub(crate) async fn publish_urls(node: &Arc<Node>) -> Infallible {
+    if node.settings.client_urls.is_empty() {
+        return std::future::pending().await;
+    }
     let (context, mut reported) = (Context::new(node, TIMEOUT), None);
     let request = Request::MemberUrls(MemberUrls::new(node.settings.client_urls.clone()));
     while let Err(error) = context.ask::<UrlsSet>(request.clone()).await {

@@ -21,8 +21,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::args::Args;
-use crate::daemon::{self, Daemon, POLL_EAGER};
+use crate::args::{Args, NO_URL};
+use crate::daemon::{self, Daemon, POLL_EAGER, check_version};
 use crate::metrics;
 use crate::node::{Node, Settings};
 use crate::server::{self, Server};
@@ -87,6 +87,9 @@ pub async fn serve(args: &Args) -> Result<(), Failure> {
         };
         let Some(opened) = stop.run_until_cancelled(opened).await else { return Ok(()) };
         let (daemon, status, listener) = opened?;
+        if let Err(reason) = check_version(&status) {
+            tracing::warn!("writes will be refused: {reason}");
+        }
         let settings = settings(args, config.clone(), port.address, &daemon, &status);
         let urls = settings.client_urls.join(",");
         tracing::info!(node = %status.node, listen = %port.address, %urls, "serving etcd clients");
@@ -183,6 +186,7 @@ fn settings(
             None => format!("{scheme}://{address}"),
         });
     }
+    client_urls.retain(|url| url != NO_URL);
     let default = if daemon.is_trusting() { WATCHES_MAX } else { WATCHES_OF_USER_MAX };
     let watches_max = args.max_watches.map_or(default, usize::from);
     Settings { config, client_urls, watches_max, progress_interval: args.progress_interval }

@@ -17,13 +17,13 @@ fn main() -> ExitCode {
     if words.get(1).is_some_and(|word| word == "migrate") {
         return migrate(Migrate::parse_from(&words[1..]));
     }
-    let Reading { args, doubts, variables, .. } = args::read(&words);
+    let Reading { args, doubts, variables, is_unresolved, .. } = args::read(&words);
     doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
     let args = match args {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {
             logging::last_words(&error.to_string());
-            return ExitCode::from(78);
+            return ExitCode::from(if is_unresolved { 71 } else { 78 });
         }
         Err(error) => {
             // If this fails, nobody reads the output of --help.

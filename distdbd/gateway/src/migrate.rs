@@ -28,7 +28,7 @@ const NOT_PERMITTED: u8 = 77;
 #[derive(Debug, clap::Parser)]
 #[command(name = "distdb-etcd migrate", bin_name = "distdb-etcd migrate")]
 pub struct Migrate {
-    /// A member of etcd; of several with commas between them, the first that answers
+    /// A member of etcd; of several with commas between them, the first that accepts a connection
     #[arg(
         long,
         value_name = "URL",
@@ -52,6 +52,9 @@ pub struct Migrate {
     /// That user's password
     #[arg(long, env = "ETCDCTL_PASSWORD", hide_env_values = true)]
     password: Option<String>,
+    /// The Unix user who will run the gateways. With access rules, only that user can use the leases
+    #[arg(long, value_name = "USER", default_value = "distdb-etcd", value_parser = user_name)]
+    lease_owner: String,
     /// The backup, for distdbd --restore; '-' is stdout
     file: PathBuf,
 }
@@ -73,6 +76,9 @@ impl Migrate {
     async fn migrate(&self) -> Result<(), (u8, anyhow::Error)> {
         if self.file == Path::new("-") && io::stdout().is_terminal() {
             return Err((USAGE, anyhow::anyhow!("a backup is not written to a terminal")));
+        }
+        if self.user.is_some() && self.credentials().is_none() {
+            return Err((USAGE, anyhow::anyhow!("--user needs NAME:PASSWORD, or --password")));
         }
         let unwritable = |error: io::Error| {
             (
@@ -99,15 +105,11 @@ impl Migrate {
 
     async fn read(&self) -> Result<Copy> {
         let (url, mut client) = self.connect().await?;
-        if let Some(user) = &self.user {
-            let (name, password) = match &self.password {
-                Some(password) => (user.as_str(), password.as_str()),
-                None => user.split_once(':').context("--user needs a password")?,
-            };
+        if let Some((name, password)) = self.credentials() {
             let login = client.authenticate(name.to_owned(), password.to_owned()).await;
             login.with_context(|| format!("can't log in at {url}"))?;
         }
-        source::copy(&client).await.map_err(|error| {
+        source::copy(&client, &self.lease_owner).await.map_err(|error| {
             let hint = match error.downcast_ref::<Refusal>() {
                 Some(it) if it.message.contains("compacted") => " (stop etcd's clients first)",
                 Some(_) => "",
@@ -115,6 +117,11 @@ impl Migrate {
             };
             error.context(format!("can't read {url}{hint}"))
         })
+    }
+
+    fn credentials(&self) -> Option<(&str, &str)> {
+        let user = self.user.as_deref()?;
+        self.password.as_deref().map(|password| (user, password)).or_else(|| user.split_once(':'))
     }
 
     async fn connect(&self) -> Result<(&str, Client)> {
@@ -128,6 +135,12 @@ impl Migrate {
         }
         Err(last.expect("--from is required"))
     }
+}
+
+fn user_name(text: &str) -> Result<String, String> {
+    let is_name =
+        (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_name { Ok(text.to_owned()) } else { Err("expected the name of a user".to_owned()) }
 }
 
 fn code_of(error: &anyhow::Error) -> u8 {

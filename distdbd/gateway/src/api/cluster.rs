@@ -33,7 +33,7 @@ pub(crate) async fn member_list(
         name: member.name.to_string(),
         peer_urls: vec![format!("http://{}", member.address)],
         // Ours may not be published yet.
-        client_urls: match member.id.0 == node.id {
+        client_urls: match member.id.0 == node.id && !node.settings.client_urls.is_empty() {
             true => node.settings.client_urls.clone(),
             false => client_urls,
         },

@@ -92,7 +92,7 @@ async fn leader_at(
 fn claim_of(leader: Option<LeaderKey>) -> Result<Claim, Status> {
     let missing = || Status::new(Code::Unknown, r#""leader" field must be provided"#);
     let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(missing)?;
-    Ok(Claim { key, revision: rev, lease })
+    Ok(Claim { key, revision: rev, lease, is_new: false })
 }
 
 fn not_leader() -> Status {

@@ -23,6 +23,8 @@ pub(super) struct Claim {
     /// The revision that created the key.
     pub(super) revision: i64,
     pub(super) lease: i64,
+    /// Whether this call has created it. If not, it may hold the lock already.
+    pub(super) is_new: bool,
 }
 
 impl Claim {
@@ -39,12 +41,18 @@ impl Claim {
             lease = lease::grant(context.clone(), grant).await?.id;
         }
         let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
-        let mut claim = Self { key: [name, suffix.as_bytes()].concat().into(), revision: 0, lease };
+        let mut claim = Self {
+            key: [name, suffix.as_bytes()].concat().into(),
+            revision: 0,
+            lease,
+            is_new: true,
+        };
         let get = RangeRequest { key: claim.key.clone(), ..RangeRequest::default() };
         let get = RequestOp { request_range: Some(get.into()), ..RequestOp::default() };
         let done = claim.guarded(context, claim.put(value.clone()), Some(get)).await?;
         let found = done.responses.first().and_then(|it| it.response_range.as_ref()?.kvs.first());
         claim.revision = found.map_or(revision_of(&done.header), |pair| pair.create_revision);
+        claim.is_new = found.is_none();
         if found.is_some_and(|pair| pair.value != value) {
             claim.publish(context, value).await?;
         }
@@ -58,7 +66,8 @@ impl Claim {
         context: &Context,
         name: &[u8],
     ) -> Result<Option<ResponseHeader>, Status> {
-        let mut waiting = Waiting(Some((Context::new(&context.node, TIMEOUT), self.clone())));
+        let arm = || (Context::new(&context.node, TIMEOUT), self.clone());
+        let mut waiting = Waiting(self.is_new.then(arm));
         loop {
             let last = RangeRequest {
                 sort_order: SortOrder::DESCEND,
@@ -74,6 +83,7 @@ impl Claim {
                 waiting.0 = None;
                 return Ok(header.filter(|_| kvs.iter().any(is_own)));
             };
+            waiting.0.get_or_insert_with(arm);
             next_change(context, Watch::key(&String::from_utf8_lossy(&before.key)), &header)
                 .await?;
         }

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use common::access::Actor;
 use common::backup::builder::{Builder, Entry, Item, Source};
 use common::identity::{ClusterId, LeaseId};
 use common::key::Key;
@@ -12,11 +13,14 @@ use common::modes::Mode;
 use common::time::millis;
 use common::value::Value;
 use indicatif::{ProgressBar, ProgressStyle};
+use nix::unistd::User;
 use tokio::task::JoinSet;
 
 use crate::client::Client;
-use crate::proto::{KeyValue, LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest};
-use crate::proto::{LeaseTimeToLiveResponse, RangeRequest, RangeResponse};
+use crate::proto::{
+    KeyValue, LeaseLeasesRequest, LeaseLeasesResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
+};
 
 /// etcd counts the whole rest of the range for each page, so pages are as long as their size allows.
 const PAGE_BYTES: usize = 16 * 1024 * 1024;
@@ -71,7 +75,7 @@ impl Refused {
     }
 }
 
-pub(super) async fn copy(client: &Client) -> Result<Copy> {
+pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<Copy> {
     let all = RangeRequest { key: "\0".into(), range_end: "\0".into(), ..RangeRequest::default() };
     let count = RangeRequest { count_only: true, ..all.clone() };
     let RangeResponse { header, count, .. } = client.unary("KV/Range", &count).await?;
@@ -79,6 +83,8 @@ pub(super) async fn copy(client: &Client) -> Result<Copy> {
     let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH)?);
     let mut source =
         Source::new(ClusterId(header.cluster_id), "etcd".parse()?, Mode::Raft, unix_ms);
+    let uid = User::from_name(lease_owner).ok().flatten().map_or(u32::MAX, |it| it.uid.as_raw());
+    source.lease_owner = Some(Actor::new(uid, lease_owner, &source.node));
     source.revision = header.revision.try_into()?;
     let (builder, revision, refused) = (Builder::new(source), header.revision, Refused::default());
     let mut copy = Copy { builder, revision, latest: revision, keys: 0, leases: 0, refused };

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::api::cluster::{self, CLUSTER_VERSION, VERSION};
 use crate::api::kv;
+use crate::daemon::check_version;
 use crate::metrics;
 use crate::node::{Context, Leadership, Node};
 use crate::wire::response::{Response, plain};
@@ -63,6 +64,9 @@ async fn check(context: Option<Context>, needs: Needs) -> (StatusCode, String) {
     let checked = async {
         let context = context.ok_or("the daemon does not serve")?;
         let status = cluster::node_status(&context).await.map_err(|it| it.to_string())?;
+        if needs.majority {
+            check_version(&status)?;
+        }
         if needs.space && context.node.lacks_space(&status) {
             return Err("ALARM NOSPACE".to_owned());
         }
