@@ -130,7 +130,7 @@ impl Dice {
             _ if self.one_in(10) => {}
             CompareTarget::VERSION => compare.version = Some(self.between(-1, 3)),
             CompareTarget::CREATE => {
-                compare.create_revision = Some(self.sometimes(2, Self::recent))
+                compare.create_revision = Some(self.sometimes(2, Self::recent));
             }
             CompareTarget::MOD => compare.mod_revision = Some(self.sometimes(2, Self::recent)),
             CompareTarget::VALUE => compare.value = Some(self.value()),
