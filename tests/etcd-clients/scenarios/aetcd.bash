@@ -13,10 +13,10 @@ EXCLUDED=(
     test_maintenance.py::test_create_alarm_specific_member # It raises an alarm.
     test_maintenance.py::test_list_alarms                  # It raises the alarms that it lists.
     test_maintenance.py::test_disarm_alarm                 # It raises the alarm that it clears.
+    test_kv.py::test_get_key_with_serializable             # It signals processes by their names.
 )
 [ "$store" = etcd ] || EXCLUDED+=(
-    test_kv.py::test_delete_range_keys         # Its keys have control characters.
-    test_kv.py::test_get_key_with_serializable # It stops processes by etcd's command line.
+    test_kv.py::test_delete_range_keys # Its keys have control characters.
 )
 
 OPTIONS=(--with-cluster -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function)
