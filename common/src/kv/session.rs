@@ -78,6 +78,10 @@ pub struct Done {
 
 impl Session {
     fn find(&self, seq: u64) -> Result<&Done, usize> {
+        // Most writes are new, and a search would miss the cache ten times.
+        if self.done.back().is_none_or(|last| last.seq < seq) {
+            return Err(self.done.len());
+        }
         let place = self.done.binary_search_by_key(&seq, |done| done.seq)?;
         Ok(&self.done[place])
     }

@@ -12,7 +12,6 @@ use common::access::{Actor, User};
 use common::cluster::hello::{Hello, PROTOCOL, Purpose};
 use common::cluster::joining::{Reception, Welcome};
 use common::cluster::members::Member;
-use common::raft_mode;
 use common::identity::{ClusterId, Incarnation, InvitationId, NodeId};
 use common::invitation::Ticket;
 use common::modes::Mode;
@@ -21,6 +20,7 @@ use common::ops::reply::ReplyLine;
 use common::ops::request::Call;
 use common::peer::frame;
 use common::protocol::{Answer, Input, Outbox, Protocol, RequestId};
+use common::raft_mode;
 use common::storage::snapshot::Content;
 use common::time::Time;
 

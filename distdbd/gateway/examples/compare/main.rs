@@ -156,6 +156,13 @@ impl Stream {
     async fn next(&mut self) -> Result<WatchResponse> {
         let response: WatchResponse = self.call.next().await?.context("the stream has ended")?;
         let WatchResponse { created, canceled, compact_revision, cancel_reason, .. } = &response;
+        if *compact_revision > 0 {
+            // etcd reports no progress until the client has cancelled such a watch.
+            let cancel_request = Some(WatchCancelRequest { watch_id: response.watch_id });
+            self.call.send(&WatchRequest { cancel_request, ..Default::default() }, false)?;
+        } else if *canceled && !*created {
+            return Ok(response);
+        }
         let end = (*created || *canceled)
             .then(|| json!([created, canceled, compact_revision, cancel_reason]));
         for told in response.events.iter().map(json_of).chain(end) {
