@@ -194,3 +194,11 @@ follow() {
     holds node1 name bob
     holds node1 tags/k $'blue\nlines\nred\ntwo'
 }
+
+@test "a backup is not appended to an older one that is open" {
+    start_single
+    ctl backup saved
+    cp saved before
+    expect 73 ctl backup /dev/fd/7 7<>saved
+    cmp before saved
+}

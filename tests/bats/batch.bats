@@ -42,7 +42,7 @@ prepare() {
 
 @test "the longest value fits however it is quoted, and a longer one does not run" {
     { printf "put k \$'" && yes '\001' | head -n 1048576 | tr -d '\n' && echo "'"; } >commands
-    { printf "put k '" && head -c 1048576 /dev/zero && printf "\ndelete keep'\n"; } >>commands
+    { printf "put k '" && head -c 1572864 /dev/zero && printf "\ndelete keep'\n"; } >>commands
     expect 65 ctl batch -f commands
     [[ ${#lines[@]} = 2 && ${lines[1]} == *too_large* ]]
     [ "$(ctl get k -o raw | wc -c)" = 1048576 ]

@@ -68,6 +68,7 @@ needs_root() {
     fails 65 '{{ key("binary") }}' 'binary is not UTF-8'
     fails 65 '{{ "{" | from_json }}' 'not JSON'
     fails 65 '{{ {"x": keys("web/").z} | to_json }}' undefined
+    fails 65 '{{ ["x", keys("web/").z] | join(":") }}' undefined
     fails 65 '{{ env("NOT_SET") }}' 'NOT_SET is not set'
     fails 65 '{% for i in range(9999) %}{% set x = "x" * 1000000 %}{% endfor %}' steps
     fails 65 '{% for i in range(1001) %}{{ key("k" ~ i, "") }}{% endfor %}' 'more than 1000'

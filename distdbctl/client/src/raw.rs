@@ -10,6 +10,7 @@ mod socket;
 pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, Lost};
 pub use link::{Link, Transport};
+#[cfg(feature = "tokio")]
 pub(crate) use link::{open_any, pauses};
 pub use socket::{OpenError, open};
 

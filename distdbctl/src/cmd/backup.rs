@@ -7,8 +7,9 @@ mod format2;
 mod look;
 mod spans;
 
-use std::fs::File;
+use std::fs::{self, File, Permissions};
 use std::io::{self, IsTerminal, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use common::backup::format::MAGIC;
@@ -27,6 +28,7 @@ use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
+use crate::term::replacement::place::Place;
 use crate::term::replacement::{Replacement, unwritable};
 
 pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, Problem> {
@@ -117,6 +119,14 @@ fn replacement(path: &Path) -> Result<Replacement, Problem> {
         read.map_err(|error| unwritable(path, &error))?;
         if !MAGIC.starts_with(&begin) {
             return Err(unwritable(path, &"it exists, and is not a backup"));
+        }
+        // An open descriptor is written where it stands.
+        if !matches!(Place::of(path), Ok(Place::File(_))) {
+            if !begin.is_empty() {
+                return Err(unwritable(path, &"it is open, and not empty; give the file's name"));
+            }
+            // The file may belong to whoever has opened it for us.
+            let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
         }
     }
     Replacement::begin(path)

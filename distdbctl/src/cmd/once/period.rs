@@ -31,7 +31,9 @@ impl Record {
         if self.done.as_ref().is_some_and(covers) {
             return None;
         }
-        let start = self.tried.filter(covers).unwrap_or(called);
+        // A success must leave time in its period, or the next machine would repeat it at once.
+        let is_retry = |start: &SystemTime| covers(start) && called < *start + per.mul_f64(0.7);
+        let start = self.tried.filter(is_retry).unwrap_or(called);
         // Periods that have passed during the wait are not made up for, one run after the other.
         let waited = now.duration_since(start).unwrap_or_default();
         let into_period = u64::try_from(waited.as_nanos() % per.as_nanos());
@@ -63,6 +65,14 @@ mod tests {
         assert!(call(&mut record, 600, 600, true));
         assert!(!call(&mut record, 700, 700, true));
         assert!(call(&mut record, DAY, DAY, true));
+    }
+
+    #[test]
+    fn a_failure_of_the_morning_does_not_split_the_next_night() {
+        let mut record = Record::default();
+        assert!(call(&mut record, 345, 345, false));
+        assert!(call(&mut record, DAY + 190, DAY + 190, true));
+        assert!(!call(&mut record, DAY + 210, DAY + 210, true));
     }
 
     #[test]

@@ -38,7 +38,8 @@ pub(super) fn in_prefix(prefix: &str) -> Option<String> {
     } else if prefix.ends_with('*') {
         "write the prefix without a star: {{#each PREFIX}}"
     } else if prefix == "this"
-        || prefix.starts_with(['(', '.', '@', '$'])
+        || prefix.starts_with(['.', '@', '$']) && !prefix.ends_with('/')
+        || ["(", "./", "../"].iter().any(|start| prefix.starts_with(start))
         || prefix.starts_with("this.")
         || prefix.ends_with('~')
         || prefix.ends_with(" -")

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 
 use crate::cmd::render::flags::Render;
@@ -11,7 +12,7 @@ use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;
 use crate::term::replacement::place::Place;
-use crate::term::replacement::rights::Rights;
+use crate::term::replacement::rights::{Owner, Rights};
 use crate::term::replacement::{Replacement, sync_name, unwritable};
 
 /// FILE.
@@ -21,6 +22,8 @@ pub(super) struct Target<'a> {
     kind: Kind,
     /// The last text that the check has accepted and that was written.
     written: Option<Vec<u8>>,
+    /// The owner and the mode that the file had when it was last seen.
+    seen: Rights,
     /// For a stream. That of a file is noted on the disk: see [`mark_of`].
     is_reload_due: bool,
     /// Whether the last attempt to write a deleted file again has failed.
@@ -61,7 +64,14 @@ impl<'a> Target<'a> {
         if kind != Kind::Stream {
             child::close_inherited();
         }
-        Ok(Self { asked, kind, written: None, is_reload_due: false, is_lost: false })
+        Ok(Self {
+            asked,
+            kind,
+            written: None,
+            seen: asked.rights(),
+            is_reload_due: false,
+            is_lost: false,
+        })
     }
 
     /// For messages.
@@ -86,6 +96,7 @@ impl<'a> Target<'a> {
         };
         if verdict == Exit::DONE {
             self.written = Some(text);
+            self.is_missing();
         } else if runner.signals.ending().is_some() {
             return Ok(Outcome::Rejected(verdict));
         }
@@ -99,10 +110,7 @@ impl<'a> Target<'a> {
 
     /// Writes a deleted file again as it was, which needs no node. Returns whether it has.
     pub(super) fn restore(&mut self, mode: u32, output: &Output) -> bool {
-        let (Kind::File, Some(text)) = (self.kind, &self.written) else { return false };
-        if !self.asked.file.metadata().is_err_and(|it| it.kind() == ErrorKind::NotFound) {
-            return false;
-        }
+        let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let outcome = self.prepare(text, mode).and_then(|file| self.install(file));
         match &outcome {
             Ok(()) => output.note(&format!("{} was deleted, and is written again", self.name())),
@@ -111,6 +119,19 @@ impl<'a> Target<'a> {
         }
         self.is_lost = outcome.is_err();
         outcome.is_ok()
+    }
+
+    /// Whether FILE was deleted. If it is there, notes its owner and mode.
+    fn is_missing(&mut self) -> bool {
+        match (self.kind, self.asked.file.metadata()) {
+            (Kind::File, Ok(it)) => {
+                let owner = Owner { uid: Some(it.uid()), gid: Some(it.gid()) };
+                self.seen = Rights { mode: Some(it.mode() & 0o7777), owner };
+                false
+            }
+            (Kind::File, Err(error)) => error.kind() == ErrorKind::NotFound,
+            (Kind::Stdout | Kind::Stream, _) => false,
+        }
     }
 
     /// Returns the exit code of the reload, if there was one.
@@ -175,7 +196,8 @@ impl<'a> Target<'a> {
         let mut file = Replacement::begin_as(".", &self.asked.file)?;
         // First, since a write may clear the setuid bit.
         file.write(text)?;
-        file.keep_rights(self.asked.rights(), mode)?;
+        let is_there = self.asked.file.exists();
+        file.keep_rights(if is_there { self.asked.rights() } else { self.seen }, mode)?;
         Ok(file)
     }
 

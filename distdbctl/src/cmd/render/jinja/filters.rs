@@ -13,6 +13,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
         to.add_filter(writer, to_json);
     }
     to.add_filter("quote", |it: StringInput<'_>| shell_words::quote(it.as_str()).into_owned());
+    to.add_filter("join", join);
     to.set_unknown_method_callback(method);
 }
 
@@ -47,10 +48,22 @@ fn to_json(
     minijinja::filters::tojson(value, indent, named)
 }
 
+/// The library's filter would write a misspelt field as nothing.
+fn join(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    joiner: Option<StringInput<'_>>,
+    attribute: Option<&str>,
+    named: Kwargs,
+) -> Result<Value, Error> {
+    check_defined(state, value, 0)?;
+    minijinja::filters::join(state, value, joiner, attribute, named)
+}
+
 fn check_defined(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
     state.consume_fuel(1 + value.as_str().map_or(0, |it| it.len() as u64 / 64))?;
     if value.is_undefined() {
-        return Err(Error::new(ErrorKind::UndefinedError, "it can't be written as JSON"));
+        return Err(Error::new(ErrorKind::UndefinedError, "it can't be written"));
     }
     if depth > DEPTH_MAX {
         return Err(Error::new(ErrorKind::InvalidOperation, "the value is nested too deeply"));
