@@ -5,6 +5,9 @@
 
 load common
 
+# lintian needs half a minute of a core, and shares the machine with all other tests.
+export BATS_TEST_TIMEOUT=400
+
 built=$BATS_FILE_TMPDIR
 tree=$built/tree
 

@@ -72,14 +72,17 @@ mode_of() {
     done
     heal node3
     healed=$(now_ms)
+    # The last writes of both sides, so that the time is not that of the checks below.
+    ctl --node node3 wait key causal/node1-50
+    ctl --node node1 wait key causal/node3-50
+    echo "it took $(($(now_ms) - healed)) ms"
+    [ $(($(now_ms) - healed)) -lt 2000 ]
     sort writes | sed 's/put \([^ ]*\) /\1\t/' >wanted
     for node in node1 node2 node3; do
         eventually has_all_of $node wanted
         eventually has_values $node count/n 30
         eventually has_values $node tags/t node1,node2,node3
     done
-    echo "it took $(($(now_ms) - healed)) ms"
-    [ $(($(now_ms) - healed)) -lt 2000 ]
     # node2 wrote after it had node1's, or beside it; node3 surely beside both.
     winner=$(told .result.value node1 get '{"key":"causal/both"}')
     for node in node1 node2 node3; do

@@ -69,6 +69,8 @@ fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
 #[test]
 fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
     let mut cluster = Members::<Raft>::led(3);
+    change(&mut cluster, &Change::Seats(3));
+    (0..2).for_each(|_| cluster.beat(1));
     let lost = cluster.raft(1).configuration().get(NodeId(3)).expect("a member").clone();
     change(&mut cluster, &Change::Remove(NodeId(3)));
     let (now, leader) = (cluster.now, cluster.nodes.get_mut(&1).expect("it runs"));

@@ -172,7 +172,8 @@ impl Dice {
             progress_notify: false,
             filters: filters.into_iter().filter(|_| self.one_in(5)).collect(),
             prev_kv: self.one_in(2),
-            watch_id: self.sometimes(4, |it| it.between(1, 12)),
+            // etcd keeps the id of a compacted watch until its client cancels it.
+            watch_id: if is_past { 0 } else { self.sometimes(4, |it| it.between(1, 12)) },
             fragment: self.one_in(4),
         }
     }
