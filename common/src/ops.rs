@@ -46,6 +46,7 @@ pub mod number;
 pub mod range_watch;
 #[cfg(test)]
 mod recorded;
+mod released;
 pub mod reply;
 pub mod request;
 pub(crate) mod rules;

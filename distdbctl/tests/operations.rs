@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::Path;
 
-use common::ops::request::OPERATIONS;
+use common::ops::request::OPERATION_NAMES;
 
 #[test]
 fn generated_operations_are_up_to_date() {
@@ -19,7 +19,7 @@ fn generated_operations_are_up_to_date() {
     let mut page = "<!-- `make manual` writes this from common/src/ops. -->\n".to_owned();
     page += "\n## Operations\n";
     let rows = items(reader.body("\noperations! {", "\n}").expect("the table"));
-    assert_eq!(rows.len(), OPERATIONS.len());
+    assert_eq!(rows.len(), OPERATION_NAMES.len());
     page.extend(rows.iter().map(|row| reader.operation(row)));
     page += "\n## Objects\n";
     let mut next = 0;

@@ -20,7 +20,7 @@ use common::ops::access::{Allow, Disallow, Inquiry};
 use common::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch};
 use common::ops::condition::Condition;
 use common::ops::keys::{Read, Selection};
-use common::ops::request::{Call, OPERATIONS, OnceId, Request, RequestTag};
+use common::ops::request::{Call, OPERATION_NAMES, OnceId, Request, RequestTag};
 use common::ops::trust::{Invite, RotateKey, Withdraw};
 use common::sizes::{KEY_BYTES_MAX, RAFT_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
 use common::value::Value;
@@ -53,7 +53,7 @@ impl Bounds<'_> {
         let op = match self.dice.below(4) {
             0 => "put",
             1 => self.dice.pick(&["txn", "transact"]),
-            _ => self.dice.pick(&OPERATIONS),
+            _ => self.dice.pick(OPERATION_NAMES),
         };
         let request = self.request(op);
         let is_write = request.is_write();
@@ -193,7 +193,7 @@ mod tests {
         let mut bounds =
             Bounds { dice: &mut dice, folders: &["z/"], nodes: &[NodeId(1)], value_bytes: 9 };
         let mut said = BTreeSet::new();
-        for op in OPERATIONS {
+        for &op in OPERATION_NAMES {
             for _ in 0..10 {
                 let line = Call::new(bounds.request(op)).to_line();
                 said.insert(op);
@@ -201,6 +201,6 @@ mod tests {
                 assert!(!close, "{op} is no line");
             }
         }
-        assert_eq!(said.len(), OPERATIONS.len());
+        assert_eq!(said.len(), OPERATION_NAMES.len());
     }
 }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::members::{Member as _, Members, Object};
-use crate::ops::request::{Call, Kind, OPERATIONS, OnceId, Request, RequestTag};
+use crate::ops::request::{Call, Kind, OPERATION_NAMES, OnceId, Request, RequestTag};
 use crate::ops::rules::unknown;
 
 /// The deepest nesting of a line's JSON.
@@ -61,7 +61,7 @@ impl Call {
 
     fn read(members: &mut Members<'_>) -> Result<Self, Failure> {
         let op: Cow<'_, str> = members.read_long("op", "")?.ok_or_else(|| members.missing("op"))?;
-        if !OPERATIONS.contains(&&*op) {
+        if !OPERATION_NAMES.contains(&&*op) {
             return Err(unknown(&op)); // Its members may mean something else.
         }
         let timeout = members.take("timeout_ms")?;

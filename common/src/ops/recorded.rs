@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::ops::failure::{Applied, ErrorCode};
 use crate::ops::metrics::Activity;
 use crate::ops::reply::ReplyLine;
-use crate::ops::request::{Call, OPERATIONS, reread};
+use crate::ops::request::{Call, OPERATION_NAMES, reread};
 use crate::ops::watching::WatchLine;
 
 const RECORDINGS: [&str; 3] = [
@@ -61,7 +61,7 @@ fn each_operation_has_a_recorded_result() {
     // It succeeds only while a learner catches up, and has the result of `member_remove`.
     seen.insert(r#""member_promote""#.to_owned());
     let missing: Vec<_> =
-        OPERATIONS.iter().filter(|op| !seen.contains(&format!("{op:?}"))).collect();
+        OPERATION_NAMES.iter().filter(|op| !seen.contains(&format!("{op:?}"))).collect();
     assert!(missing.is_empty(), "record an answer to {missing:?}");
 }
 

@@ -24,6 +24,8 @@ use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLea
 use crate::ops::members::{Group, Member as _, Members, Object};
 use crate::ops::needs::Need;
 use crate::ops::range_watch::{Progress, WatchRange};
+#[doc(hidden)]
+pub use crate::ops::released::OPERATIONS;
 use crate::ops::rules::unknown;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::transaction::Transaction;
@@ -100,7 +102,7 @@ macro_rules! operations {
         };
 
         /// The operations of this version, by their names in lines.
-        pub const OPERATIONS: [&str; [$($name),*].len()] = [$($name),*];
+        pub const OPERATION_NAMES: &[&str] = &[$($name),*];
 
         impl Request {
             /// Its name in lines.

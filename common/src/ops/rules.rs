@@ -19,7 +19,7 @@ use crate::ops::keys::{
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, Lock, Sharing, Unlock, check_ttl};
 use crate::ops::members::key_failure;
 use crate::ops::range_watch::WatchRange;
-use crate::ops::request::{Kind, OPERATIONS, Request};
+use crate::ops::request::{Kind, OPERATION_NAMES, Request};
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::span::Span;
 use crate::ops::transaction::Step;
@@ -415,5 +415,5 @@ fn check_acks(acks: Acks) -> Result<(), Failure> {
 pub(crate) fn unknown(op: &str) -> Failure {
     let op: String = op.chars().take(40).collect();
     Failure::new(ErrorCode::UnknownOp, format!("unknown operation {op:?}"))
-        .with_hint(format!("this node supports: {}", OPERATIONS.join(", ")))
+        .with_hint(format!("this node supports: {}", OPERATION_NAMES.join(", ")))
 }

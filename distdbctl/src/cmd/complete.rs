@@ -7,7 +7,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use clap_complete::Shell;
 use common::ops::keys::{Range, Read};
 use common::ops::reply::List;
-use common::ops::request::{Call, OPERATIONS, Request};
+use common::ops::request::{Call, OPERATION_NAMES, Request};
 use common::ops::status::Members;
 use serde::de::DeserializeOwned;
 
@@ -42,7 +42,7 @@ pub(super) fn script(shell: Shell, output: &mut Output) -> Result<Exit, Problem>
     let mut command = Args::command();
     command.build();
     let mut command = command
-        .mut_subcommand("call", offer("op", OPERATIONS.to_vec()))
+        .mut_subcommand("call", offer("op", OPERATION_NAMES.to_vec()))
         .mut_subcommand("help", offer("topic", topics));
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "distdbctl", &mut script);

@@ -22,7 +22,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Direction;
 use crate::ops::keys::Read;
 use crate::ops::members::{Group, Member, Members, Object};
-use crate::ops::request::{OPERATIONS, OnceId, Request, RequestTag};
+use crate::ops::request::{OPERATION_NAMES, OnceId, Request, RequestTag};
 use crate::ops::scan::Sort;
 use crate::value::Value;
 
@@ -204,7 +204,7 @@ impl Member for OnceId {
 impl Group for Request {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;
-        if !OPERATIONS.contains(&&*op) {
+        if !OPERATION_NAMES.contains(&&*op) {
             return Err(from.wrong("op", &format!("unknown operation {op:?}")));
         }
         Self::read_members(&op, from)
