@@ -1,9 +1,14 @@
 ---------------------------- MODULE Invitation ----------------------------
-(* What an invitation adds to the membership of Raft.tla: a node is added  *)
-(* only with the secret, and no more nodes than the invitation allows.     *)
-(* Of Raft there is only its promise: one log, whose uncommitted end a new *)
-(* leader may cut anywhere, and deposed leaders that see a prefix of it.   *)
-(* The code is common/src/raft_mode/leadership/joining.rs.                      *)
+(***************************************************************************)
+(* What an invitation adds to the membership changes of Raft.tla: a node   *)
+(* is added only if it has the secret, and no more nodes are added than    *)
+(* the invitation allows.                                                  *)
+(*                                                                         *)
+(* Raft is reduced to its guarantee: there is one log, a new leader may    *)
+(* truncate its uncommitted tail anywhere, and deposed leaders see a       *)
+(* prefix of it. The implementation is in                                  *)
+(* common/src/raft_mode/leadership/joining.rs.                             *)
+(***************************************************************************)
 EXTENDS Naturals, Sequences, FiniteSets
 
 CONSTANTS Holders,   \* keys of nodes that have the token
