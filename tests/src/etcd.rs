@@ -1,8 +1,8 @@
 //! etcd as a judge of raft mode: both are asked the same, and must answer the same.
 //!
 //! `requests` draws what is asked, in distdb's protocol; `translation` says it to etcd, and etcd's
-//! answers back. `spec/PROPERTIES.md` tells where the two differ on purpose ("Where etcd answers
-//! otherwise").
+//! answers back. `spec/PROPERTIES.md` lists the intended differences ("Differences from
+//! etcd").
 
 mod requests;
 mod server;
