@@ -1,7 +1,7 @@
-//! Who may do what at the control socket.
+//! Access control for the control socket.
 //!
-//! Rules only allow. They name users and groups as each machine knows them, so only the node whose
-//! socket was used can judge. As long as there is no rule, everybody may do everything.
+//! Rules can only grant permissions. They name a machine's local users and groups, so only the node
+//! that owns the socket can evaluate them. Without any rule, every user may do everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

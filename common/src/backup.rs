@@ -1,23 +1,23 @@
-//! Backups: the contents of a node as a file, and the way back.
+//! Backups: writes the contents of a node to a file, and restores them.
 //!
-//! A backup is a *section* ([`mod@format`]). A full one has everything. A section of changes has
-//! what has happened since the one before: the changes of raft mode one by one, from history and
-//! from the node's [`journal`], and of the keys in other modes only the difference. A continuous
+//! A backup is a *section* ([`mod@format`]). A full section has all data. An incremental section
+//! has the changes since the previous one: the changes of raft mode one by one, from history and
+//! from the node's [`journal`], and only the net difference for keys in other modes. A continuous
 //! backup is a [`directory`] of full sections, each with a file of changes; [`follow`] writes it,
 //! and its [`timeline`] says what it can restore. The [`builder`] makes a backup from data that
 //! comes from elsewhere.
 //!
-//! No key of a node, no member and no invitation is in a backup.
+//! A backup contains no private keys, members or invitations.
 //!
 //! # Invariants
 //!
 //! - A restore gives the state at the moment that was asked for, or an error, or a [`Doubt`].
-//! - A chain has one history: each section begins with the keys with which the one before ends.
+//! - A chain has one history: each section begins with the state in which the previous one ends.
 //!
 //! # Not done
 //!
-//! - Keys in causal and broadcast mode have no history. Within a section they are as at the end of
-//!   the one before.
+//! - Keys in causal and broadcast mode have no history. Within a section, they keep their values
+//!   from the end of the previous one.
 
 pub mod builder;
 mod changes;

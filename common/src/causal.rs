@@ -1,31 +1,31 @@
 //! Lab 2: causal replication.
 //!
-//! Every node accepts reads and writes at any time, whichever others can be reached. A write is
-//! durable on this node before it is acknowledged. It is sent to each member until that
+//! Every node accepts reads and writes at any time, even if it can reach no other node. A write is
+//! durable on this node before it is acknowledged, and is resent to each member until that member
 //! acknowledges it. Every member applies it exactly once, after all writes that its writer had
 //! seen. So nothing is lost or applied twice, and no client sees an effect before its cause.
-//! Concurrent writes are kept side by side, and every node gets the same result from them.
+//! Concurrent writes are kept as siblings, and every node computes the same result from them.
 //!
 //! # The rules
 //!
 //! 1. **Dots and clocks** (`clock`). A write is named by its dot: its writer, and a counter. A
-//!    node's vector clock tells how many writes of each node it has applied (Fidge 1988; Mattern
+//!    node's vector clock counts how many writes of each node it has applied (Fidge 1988; Mattern
 //!    1989). A node id is fresh with each data directory, and a counter is durable before it is
 //!    sent, so a dot is never used twice.
 //! 2. **Write** (`request`). A write replaces the versions of its key that its client has seen, and
-//!    adds one; a deletion adds none. It names its past: what its writer has seen since its
-//!    previous write.
+//!    adds one; a deletion adds none. It carries its causal past: what its writer has seen since
+//!    its previous write.
 //! 3. **Deliver** (`delivery`). A write is applied if it is the next of its writer, and its past
 //!    was applied (waiting causal broadcast: Cachin, Guerraoui, Rodrigues 2011, §3.9.4). Until then
-//!    it waits in a limited buffer.
+//!    it waits in a bounded buffer.
 //! 4. **Links** (`outgoing`). Unacknowledged writes are sent again, with exponential back-off. A
 //!    node that sees that a member lacks another node's writes relays them. Writes that some member
-//!    lacks are kept in a limited, durable log.
-//! 5. **Join** (`patch`, `antientropy`). A node that lacks more than the log has gets a member's
-//!    state. A version that both states have stays; one that only one state has stays if the other
-//!    has not seen its dot. The result takes effect in a single step. A node without a state is
-//!    ready once it has got one. If all members are connected and none has a state, the one with
-//!    the lowest id becomes ready.
+//!    lacks are kept in a bounded, durable log.
+//! 5. **Join** (`patch`, `antientropy`). A node that lacks more than the log holds fetches a
+//!    member's state. A version that both states have stays; one that only one state has stays if
+//!    the other has not seen its dot. The result takes effect in a single step. A node without a
+//!    state is ready once it has received one. If all members are connected and none has a state,
+//!    the one with the lowest id becomes ready.
 //! 6. **Acknowledgements** (`acks`). A write is acknowledged to its client once the requested
 //!    number of members have it on their disks.
 //! 7. **Sessions** (`parked`). A request may carry what its client has seen. It waits until this
@@ -33,8 +33,8 @@
 //!    writes-follow-reads (Terry et al. 1994), across all nodes.
 //! 8. **Resolvers** (`resolver`) decide what readers see of concurrent versions. They do not change
 //!    the stored state.
-//! 9. **Failure detector** (`detector`). Suspicion decides whose writes are relayed. It never
-//!    changes data.
+//! 9. **Failure detector** ([`crate::cluster::detector`]). Suspicion decides whose writes are
+//!    relayed. It never changes data.
 //!
 //! ```text
 //!  client      writer                      member
@@ -48,18 +48,18 @@
 //!
 //! # Invariants
 //!
-//! - Of each writer, a node has applied the writes up to its clock, each once, and everything they
-//!   depend on. Asserted in `delivery`.
+//! - A node has applied each writer's writes up to its clock, each once, and everything they depend
+//!   on. Asserted in `delivery`.
 //! - Nodes with equal clocks hold equal versions.
-//! - A message or an answer leaves after the sync of everything it tells (`durable`): if a member
-//!   is known to have a write, it has it on its disk.
-//! - There are no tombstones. The clock tells that a version is gone, so there is nothing to
+//! - A message or an answer is sent only after everything that it reports is synced (`durable`): if
+//!   a member is known to have a write, it has it on its disk.
+//! - There are no tombstones. The clock shows that a version is gone, so there is nothing to
 //!   collect, and a node may be away for any time (Bieniusa et al. 2012).
 //!
 //! # Not done
 //!
-//! - Clocks keep an entry for each data directory that ever took a write, even if its node is no
-//!   longer a member: a key may still have one of its versions. That is 16 bytes each.
+//! - Clocks keep an entry for each data directory that ever accepted a write, even if its node is
+//!   no longer a member: a key may still have one of its versions. That is 16 bytes each.
 //! - A put or a deletion that is concurrent with an `incr` of the same key does not undo what the
 //!   incrementing node has counted before.
 

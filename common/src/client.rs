@@ -4,15 +4,16 @@
 //! - [`retry`] repeats a request where that is safe, and knows whether a failed write was applied.
 //! - [`session`] remembers what a client has seen, so that no node shows it an older state.
 //! - [`pages`] continues a list at the revision of its first page.
-//! - [`watch`], [`lease`] and [`lock`] outlast connections. Each is a [`Machine`]: it is given
-//!   lines and the time, and says what to send and what has happened.
+//! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
+//!   which takes protocol lines and the time, and returns requests and events.
 //!
 //! # Invariants
 //!
 //! - A write whose outcome is unknown is only ever repeated under the same request id.
 //! - [`Error::applied`] is `No` only if no attempt can have taken effect.
 //! - In raft mode a watch delivers each change once, in order, or fails.
-//! - A lease counts from the time when a confirmed keep-alive was sent, not from its answer.
+//! - A lease's remaining time is counted from the time when a confirmed keep-alive was sent, not
+//!   from its answer.
 
 pub mod decode;
 mod error;

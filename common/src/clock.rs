@@ -1,4 +1,4 @@
-//! Dots and vector clocks: which writes there are, and which of them a node has.
+//! Dots, which identify writes, and vector clocks, which say which writes a node has applied.
 
 pub mod context;
 pub mod version;

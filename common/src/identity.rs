@@ -1,4 +1,5 @@
-//! Names, ids and keys of nodes, clusters and leases, and how often a node has started.
+//! Names, ids and public keys of nodes, clusters and leases, and the incarnation of a node: the
+//! number of its starts.
 
 use std::fmt;
 use std::str::FromStr;

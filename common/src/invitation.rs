@@ -1,8 +1,8 @@
 //! Invitations: what a node needs to join a cluster.
 //!
 //! The operator gets a [`token::Token`] with a secret. The members keep only its hash, the
-//! [`Verifier`], so their disks and snapshots let nobody join. The daemon does the cryptography, and
-//! tells the core the result as a [`Ticket`]. Spec: `Invitation.tla`.
+//! [`Verifier`], so a stolen disk or snapshot does not allow a join. The daemon does the
+//! cryptography, and passes the result to the core as a [`Ticket`]. Spec: `Invitation.tla`.
 
 pub mod token;
 

@@ -1,4 +1,4 @@
-//! Keys: one line of text each, so that a key is one cell of a table and one line of a list.
+//! Keys. A key is one line of text, so it fits into one cell of a table or one line of a list.
 
 pub(crate) mod map;
 

@@ -1,4 +1,4 @@
-//! Keys, values and watches, which all three labs use; and the state that Lab 3 replicates:
+//! Keys, values and watches, which all three modes use, and the state that raft mode replicates:
 //! [`command`]s, the [`store`] they change, and the [`session`]s of clients.
 
 pub(crate) mod bytes_shared;

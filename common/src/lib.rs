@@ -12,42 +12,42 @@
 //! ```text
 //! client: the logic of a client: retries, sessions, paging, watches, leases, locks
 //! node: one node: routes each key to its mode, serves watches, keeps its files
-//! backup: the contents of a node as a file, and the way back
-//! broadcast, causal, raft_mode: the three labs; none of them imports another
-//! raft: consensus on a log whose commands it does not read
+//! backup: writes the contents of a node to a file, and restores them
+//! broadcast, causal, raft_mode: the three modes (labs 1 to 3); none of them imports another
+//! raft: consensus on a log whose commands it does not interpret
 //! kv: the state that raft mode replicates: keys and their history, leases, locks, watches
-//! protocol: the common interface of the labs: inputs, effects, what may leave before a commit
+//! protocol: the common interface of the modes: inputs, effects, and which effects wait for a sync
 //! cluster: the members, their addresses and keys, the handshake, failures, recovery
 //! storage, peer, observe, check: log and snapshots; frames; events; checkers of histories
 //! ops: the control protocol: every request and its answer
 //! config: the settings of a node's core
 //! clock, modes, history: which writes were seen; the mode of each key; what clients did
-//! access, invitation: who may do what; who may join
+//! access, invitation: access control; invitations to join
 //! key, value, term, time: basic types
-//! identity, sizes, text: names and ids; all limits in bytes; the encodings of text files
+//! identity, sizes, text: names and ids; size limits; the encodings of text files
 //! ```
 //!
 //! # Where to begin
 //!
-//! - **A new operation**: its members in [`ops::keys`], [`ops::locks`] or [`ops::admin`], its line
+//! - **A new operation**: its fields in [`ops::keys`], [`ops::locks`] or [`ops::admin`], its line
 //!   in the table of [`ops::request`], and its effect in [`kv::state`] (raft) or [`causal`].
-//!   Parser, log, retries, rights and help follow from these. It compiles once `ops/served.rs` names
-//!   the part that serves it, that part handles it, and `node/routing.rs` has its route.
-//! - **A new member of a request or an answer**: its struct in [`ops`], and the code that uses it.
-//! - **What a lab does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
-//!   [`raft_mode`] for clients. The first page of that module names its three parts.
+//!   Parser, log, retries, permissions and help follow from these. It compiles once `ops/served.rs`
+//!   names the part that serves it, that part handles it, and `node/routing.rs` has its route.
+//! - **A new field of a request or an answer**: its struct in [`ops`], and the code that uses it.
+//! - **What a mode does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
+//!   [`raft_mode`] for clients. The documentation of [`raft_mode`] names its three parts.
 //! - **A fact for `status` or `explain` that only the daemon has**: [`node::HostFacts`].
 //! - **What a restart finds**: [`node::files`] over [`storage`].
-//! - **A limit in bytes**: [`sizes`]; they are derived from one another.
+//! - **A size limit**: [`sizes`], where the limits are derived from one another.
 //!
-//! # What always holds
+//! # Invariants
 //!
 //! - State changes only in [`protocol::Protocol::step`] and `flush`.
 //! - Nothing that promises durability leaves a node before it is durable: effects are held back
 //!   until [`protocol::Input::Durable`], or by [`protocol::Effects::commit`].
-//! - The core owns its stores and applies to them; its driver never does.
+//! - The core owns its stores and changes them; its driver never does.
 //! - JSON is used in [`ops`], in [`cluster::hello`] and in traces; frames and disk use postcard.
-//! - Everything has a limit. Those in bytes are in one table, [`sizes`].
+//! - Everything has a limit. The size limits that depend on one another are in [`sizes`].
 
 pub mod access;
 pub mod backup;

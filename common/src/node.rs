@@ -1,10 +1,11 @@
-//! The node: routes keys to their protocols, and does what all share: watches, waits, reports.
+//! The node: it routes keys to their modes, and implements what all modes share: watches, waits and
+//! reports.
 //!
-//! A cluster founded in raft or causal mode runs both over the same links. The mode table tells
-//! which keys belong to which; it is part of the state that Raft replicates. A cluster founded in
-//! broadcast mode has no log and only this mode, and never needs a majority.
+//! A cluster that was bootstrapped in raft or causal mode runs both over the same links. The mode
+//! table assigns keys to modes, and is part of the state that Raft replicates. A cluster that was
+//! bootstrapped in broadcast mode has only that mode and no log, and never needs a majority.
 //!
-//! Nodes tell each other the members' addresses as soon as they are connected
+//! Nodes exchange the members' addresses as soon as they are connected
 //! ([`crate::cluster::members`]), so addresses may change without a majority. Where Raft runs, it
 //! alone decides who is a member; nodes that it removed are forgotten here as well.
 

@@ -1,5 +1,6 @@
-//! What the core did, for logs, traces and checkers. One variant for each action of the
-//! specification (`spec/DistributedDb.tla`), under the same name; the rest tell operators more.
+//! The events of the core, for logs, traces and checkers. Each action of the specification
+//! (`spec/DistributedDb.tla`) has a variant with the same name. The other variants are for
+//! operators, or wrap the events of a mode.
 
 mod broadcast;
 mod causal;

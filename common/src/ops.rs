@@ -11,17 +11,17 @@
 //! - A line has at most [`LINE_BYTES_MAX`](crate::sizes::LINE_BYTES_MAX) bytes and nests at most
 //!   [`line::NESTING_MAX`] deep. A longer, deeper or malformed one is answered with `bad_request`;
 //!   the connection is closed a second later, so that the client can read the answer. After an
-//!   unknown operation, or an unknown or mistyped member, the connection goes on.
+//!   unknown operation, or an unknown or mistyped field, the connection stays open.
 //! - `id` (a string or an integer) is echoed. Requests with an id may be pipelined, up to
 //!   [`OUTSTANDING_MAX`]; writes take effect in the order sent; replies may come out of order. A
 //!   request without an id is answered before the next line of its connection is read.
-//! - Answers grow: a client ignores fields that it does not know, and accepts answers without the
-//!   fields that were added later. So a new field of an answer is an `Option`, or has a default
-//!   that says nothing false. A test reads the recorded answers of earlier versions.
-//! - Half-close means: finish the outstanding requests, answer, close.
+//! - Answers may gain fields: a client ignores fields that it does not know, and accepts answers
+//!   without the fields that were added later. So a new field of an answer is an `Option`, or has a
+//!   default that says nothing false. A test reads the recorded answers of earlier versions.
+//! - After a half-close, the node answers the outstanding requests and then closes the connection.
 //!
 //! [`request`] has what clients send. [`reply`], [`status`], [`conflict`] and [`watching`] have
-//! what nodes answer, and [`failure`] what goes wrong. [`mod@line`] has the rules of parsing.
+//! what nodes answer, and [`failure`] what goes wrong. [`mod@line`] has the parsing rules.
 //! `distdbd` and `distdbctl` both use these types; neither builds JSON by hand.
 
 pub mod access;

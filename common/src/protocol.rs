@@ -4,7 +4,7 @@
 //! script) calls it with inputs and the time, and carries out the [`Effects`]. These can't be read
 //! until [`Effects::commit`] has made durable what they promise; then they become an [`Outbox`]
 //! that can be delivered. A driver that must not wait for its disk calls
-//! [`crate::node::Node::submit`] instead: then the node keeps them until [`Input::Durable`].
+//! [`crate::node::Node::submit`] instead: then the node holds the effects until [`Input::Durable`].
 
 pub mod allowance;
 pub(crate) mod held;

@@ -4,12 +4,12 @@
 //! The members agree on one log. A majority is enough: the others may be slow, cut off or dead.
 //! Nothing committed is lost while a majority of the disks is intact.
 //!
-//! Consensus does not read the commands in its entries, and knows neither clients nor keys. These
-//! are the business of [`crate::raft_mode`], which drives it:
+//! Consensus does not interpret the commands in its entries, and knows neither clients nor keys.
+//! Those belong to [`crate::raft_mode`], which drives it:
 //!
 //! - [`Raft::propose`] appends a command at the leader.
-//! - [`Raft::next_committed`] has the entries to apply, in the order of the log.
-//! - [`Raft::begin_read`] and [`Raft::confirmed_round`] tell when a read may be answered.
+//! - [`Raft::next_committed`] returns the entries to apply, in the order of the log.
+//! - [`Raft::begin_read`] and [`Raft::confirmed_round`] determine when a read may be answered.
 //! - [`Raft::leader`] is the leader, if one is known.
 //!
 //! # The rules
@@ -27,12 +27,12 @@
 //! 3. **Replication** (`replication`, `append`). A leader begins its term with an entry of its own
 //!    (§8). It appends proposals, and sends them while it syncs its own disk (thesis §10.2.1),
 //!    several messages ahead. A follower accepts entries only after one that both have (§5.3), and
-//!    removes only entries that contradict. A busy leader serves its fastest majority first
+//!    removes only entries that conflict. A busy leader serves its fastest majority first
 //!    (`thrift`).
 //! 4. **Commit.** An entry of the leader's own term is committed once a majority has it on disk,
 //!    and all earlier ones with it (§5.4.2). The leader need not be part of that majority
 //!    (`delay`). Committed entries are applied in order, even before they are durable here.
-//! 5. **Reads** (`read`). A leader notes its commit index. What is read from a state with that
+//! 5. **Reads** (`read`). A leader records its commit index. What is read from a state with that
 //!    index is up to date once a majority has acknowledged a round that began later (thesis §6.4).
 //! 6. **Membership** (`membership`). Voters are added or removed one at a time (thesis §4.1), and
 //!    only after the leader has committed an entry of its term (erratum of 2015). New nodes are
@@ -41,8 +41,8 @@
 //!    A member that needs dropped entries gets a snapshot, on a separate connection.
 //! 8. **Transfer** (`transfer`). A leader brings another member up to date, and asks it to begin an
 //!    election at once (thesis §3.10).
-//! 9. **Observers** (`seats`, `feeding`). Only so many members vote. The others get committed
-//!    entries from a follower, and take the seat of a voter that stays away.
+//! 9. **Observers** (`seats`, `feeding`). The number of voters is limited. The other members get
+//!    committed entries from a follower, and can replace a voter that stays absent.
 //!
 //! ```text
 //!          leader                       follower
@@ -60,8 +60,8 @@
 //! - A committed entry is never removed. Asserted in `append`.
 //! - [`Effects::send_early`] releases only what promises nothing about this node's disk: entries of
 //!   a durable term, pre-votes, what a majority has, the durable position.
-//! - `durable` is the last entry in a synced frame (`saving`): a follower acknowledges, and a leader
-//!   counts itself, only up to there.
+//! - `durable` is the last entry in a synced frame (`saving`): a follower acknowledges, and a
+//!   leader counts itself, only up to there.
 //!
 //! # Not done
 //!

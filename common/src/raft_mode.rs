@@ -1,9 +1,9 @@
 //! Lab 3, raft mode: the part that serves clients, above the consensus of [`crate::raft`].
 //!
 //! Every node accepts requests, and answers its clients itself. Writes go to the leader, which
-//! proposes them. A client's writes keep their order, even if the leader changes, and a write with a
-//! request id is executed once, however often it is sent (Raft §8). Reads are linearizable on every
-//! node. Locks are waited for at the node that was asked.
+//! proposes them. A client's writes keep their order, even if the leader changes, and a write with
+//! a request id is executed once, however often it is sent (Raft §8). Reads are linearizable on
+//! every node. A lock request waits at the node that received it.
 //!
 //! ```text
 //!  client      leader                       follower
@@ -15,7 +15,7 @@
 //! [`RaftMode`] coordinates three parts. Each owns its state, and calls only those below it:
 //!
 //! - `leadership` is what a leader does for the clients of all nodes: admission of writes,
-//!   proposals, rounds of reads, handover, joining, changes of members, and maintenance.
+//!   proposals, read rounds, leadership transfer, joining, membership changes, and maintenance.
 //! - `clients` has the requests of this node's clients: their order, their forwarding, and the
 //!   reads and claims that wait for the state.
 //! - `replica` has consensus and the state. Only it applies entries.

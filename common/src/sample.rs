@@ -1,5 +1,5 @@
-//! How much of a long random test is played: a fifth if `TEST_PART` is a number, as under
-//! `make test`, and otherwise all. `TEST_SEEDS=N` plays seeds 1 to N.
+//! Selects how much of a long random test runs: a fifth if `TEST_PART` is a number, as under
+//! `make test`, and otherwise all of it. `TEST_SEEDS=N` runs seeds 1 to N.
 
 use proptest::test_runner::Config;
 

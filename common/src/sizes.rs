@@ -1,4 +1,4 @@
-//! All limits in bytes, in one table. Each one is derived from those before it.
+//! The size limits that depend on one another, in one table. Each is derived from those before it.
 //!
 //! ```text
 //!  a client's line ─▶ an entry of the log ─▶ a frame between peers

@@ -1,8 +1,9 @@
-//! Text as editors and shells save it. Every file or stream that people write is read through here.
+//! Decodes text as editors and shells save it. Every file or stream that people write is read
+//! through this module.
 //!
-//! A byte order mark is dropped, and UTF-16 and UTF-32 become UTF-8. All other bytes pass unchanged,
-//! so each format decides about line ends and about bytes that are not UTF-8. Values are data, not
-//! text, and don't come here.
+//! A byte order mark is dropped, and UTF-16 and UTF-32 become UTF-8. All other bytes pass
+//! unchanged, so each format decides about line ends and about bytes that are not UTF-8. Values are
+//! data, not text, and do not pass through it.
 
 mod encoding;
 

@@ -1,5 +1,5 @@
-//! Imports point down: the table of the crate's first page is what the code does, and the
-//! programs have no circles either.
+//! Checks the layering: the imports match the table in the crate documentation, and the programs
+//! have no import cycles either.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

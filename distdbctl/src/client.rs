@@ -1,8 +1,9 @@
-//! Asks nodes, through the blocking driver of `distdb-client`.
+//! Sends requests to nodes, through the blocking driver of `distdb-client`.
 //!
 //! A command has one client. It talks to the named node; with several, it moves to the next when
 //! one fails. Simple requests use [`Client::ask`], which retries if that is safe. Long-running
-//! commands [`Client::turn`] a machine of `common::client`, or send and receive themselves.
+//! commands drive a state machine of `common::client` with [`Client::turn`], or send and receive
+//! themselves.
 
 pub(crate) mod bulk;
 pub(crate) mod connection;

@@ -4,8 +4,8 @@
 //!
 //! - [`cmd`] reads the command line, and has a file for each group of commands, with its flags.
 //! - [`tools`] are the commands that test, measure and observe: `check`, `bench`, `trace`, `top`.
-//! - [`client`] finds the nodes that a command names, and asks them.
-//! - [`process`] runs and guards users' commands.
+//! - [`client`] finds the nodes that a command names, and sends them requests.
+//! - [`process`] runs and supervises users' commands.
 //! - [`term`] prints results, errors and the manual, and has the exit codes.
 
 mod client;

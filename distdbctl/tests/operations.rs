@@ -1,6 +1,6 @@
 //! Writes the manual's list of operations from their definitions in `common::ops`: the rows of the
 //! table, the types that these name, and their comments. It reads the sources as rustfmt lays them
-//! out, so the programs carry no code for it. `manual.bats` holds the list against a real daemon.
+//! out, so the programs carry no code for it. `manual.bats` checks the list against a real daemon.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Divides the file descriptors of the process.
+//! Divides the file descriptors of the process among their uses.
 
 use common::cluster::members::MEMBERS_MAX;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};

@@ -1,7 +1,7 @@
 //! The data directory: files that are complete or missing, and a log that is synced.
 //!
-//! A failed sync is never repeated: the kernel may have dropped the data, and would report success
-//! the next time. The process ends, and its next start reads what is really there.
+//! A failed sync is never retried: the kernel may have dropped the data, and would report success
+//! the next time. The process exits, and its next start reads what is really there.
 
 mod copied;
 pub(crate) mod former;

@@ -1,7 +1,7 @@
-//! The loop around the core, in a single task. It collects all waiting inputs, and lets the core
-//! process them. Then it sends what does not wait for the disk, and gives the records to the log
-//! writer. The end of their sync is an input, and the records of all inputs until then share the
-//! next one.
+//! The event loop around the core, in a single task. It collects all waiting inputs, and lets the
+//! core process them. Then it sends what does not wait for the disk, and gives the records to the
+//! log writer. The end of their sync is an input, and the records of all inputs until then share
+//! the next one.
 
 mod audit;
 pub(crate) mod backups;

@@ -1,4 +1,4 @@
-//! The log, on standard error. Under systemd each line begins with its priority: sd-daemon(3).
+//! Logging to standard error. Under systemd each line begins with its priority: sd-daemon(3).
 
 use std::io::{self, Write};
 use std::sync::LazyLock;

@@ -1,21 +1,22 @@
 //! The daemon of distdb: it connects the core in `common` to sockets, a clock, a disk and
 //! signals.
 //!
-//! - [`driver`] is the loop around the core. Everything else sends it inputs through limited
+//! - [`driver`] is the event loop around the core. Everything else sends it inputs through bounded
 //!   channels, and carries out the results.
 //! - [`control`] is the Unix socket for clients, [`peers`] the TCP port and the links.
-//! - [`tls`] encrypts the links and shows who is at their ends; [`proof`] shows who is invited.
-//! - [`start`] decides between resuming, founding and joining; [`restore`] founds from a backup,
-//!   and [`recover`] continues without the majority; [`preflight`] only checks whether a start
-//!   would work.
+//! - [`tls`] encrypts the links and authenticates their ends; [`proof`] verifies invitations.
+//! - [`start`] decides between resuming, bootstrapping and joining; [`restore`] bootstraps from a
+//!   backup, and [`recover`] continues without the majority; [`preflight`] only checks whether a
+//!   start would work.
 //! - [`disk`] has the files of a node, [`snapshotter`] writes snapshots in the background, and
 //!   [`directories`] finds the directories.
 //! - [`process`] and [`watchdog`] deal with systemd and shells, [`event_sink`] and [`logging`] with
 //!   logs and traces, [`meter`] with metrics, and [`fault`] with failures for tests.
 //!
-//! Everything runs in one thread, except the work on snapshots. Switching to another thread would
-//! cost as much as a request itself, and a panic in the core ends the whole process, rather than
-//! leave it half alive.
+//! The core and all request handling run on one thread. Switching threads would cost as much as a
+//! request itself, and a panic in the core ends the whole process rather than leaving it half
+//! alive. Only work that may block runs on other threads, such as syncs, snapshots, backups and
+//! name look-ups.
 
 mod args;
 mod control;

@@ -1,8 +1,8 @@
 //! Counts and times the requests of clients, and logs the slow ones.
 //!
-//! The time of a request is divided like that of the whole loop meanwhile: it waits or works. If
-//! the end of a sync lets the answer leave, the request has waited for the disk: for that sync, and
-//! the one before it. Any other waiting was for peers.
+//! A request's time is split into waiting and working, in the same way as the event loop's time
+//! during that request. If the end of a sync releases the answer, the request has waited for the
+//! disk: for that sync and the one before it. All other waiting is attributed to peers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
-//! `--check-config`: finds what a start would refuse, and changes nothing.
+//! `--check-config`: reports what would prevent a start, and changes nothing.
 //!
-//! The node may be running, so a directory or a port that is in use is no fault. Logs and snapshots
-//! are not read.
+//! The node may be running, so a directory or a port that is in use is not an error. Logs and
+//! snapshots are not read.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;

@@ -2,7 +2,8 @@
 //!
 //! As in SCRAM (RFC 5802 §3), the newcomer masks the secret with an HMAC under the secret's hash. A
 //! member has only that hash: enough to check the proof and to answer it, but not to make one. Both
-//! proofs cover the [`binding`](crate::tls::Tls::binding), so they are useless on another connection.
+//! proofs cover the [`binding`](crate::tls::Tls::binding), so they are useless on another
+//! connection.
 
 use common::invitation::Verifier;
 use ring::{digest, hmac};

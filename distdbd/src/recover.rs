@@ -1,6 +1,6 @@
 //! `distdbd recover`: continues from one node when the majority is gone for good.
 //!
-//! It asks the members that run, and [`common::cluster::recovery`] decides. The survivor gets a
+//! It queries the running members, and [`common::cluster::recovery`] decides. The survivor gets a
 //! snapshot in which it is the only member. That is one file, so a crash leaves all or nothing.
 
 use std::fmt;

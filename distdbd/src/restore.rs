@@ -1,4 +1,4 @@
-//! `--restore`: founds a cluster out of a backup.
+//! `--restore`: bootstraps a cluster from a backup.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader};

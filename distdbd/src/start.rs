@@ -1,4 +1,4 @@
-//! What a node starts with: its files and its key, or the way into a cluster.
+//! What a node starts with: its files and its key, or the settings to bootstrap or join a cluster.
 
 use std::fs::File;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! TLS 1.3 with raw public keys (RFC 7250), without any IO.
 //!
-//! The handshake proves which key the other side has. It accepts any key: what that key may do is
-//! decided by the membership, before anything else is said.
+//! The handshake proves which key the other side has. It accepts any key: the membership decides
+//! what that key may do, before any other data is sent.
 
 use std::io::{self, BufRead, Write};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,7 +1,7 @@
-//! Feeds systemd's watchdog as long as the loop goes round, or waits for its disk.
+//! Feeds systemd's watchdog as long as the event loop makes progress, or waits for its disk.
 //!
-//! A loop that hangs is restarted (O2). A restart would not help with a slow disk: it would only add
-//! the reading of the whole log to its work.
+//! A loop that hangs is restarted (O2). A restart would not help with a slow disk: it would only
+//! add the reading of the whole log to its work.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

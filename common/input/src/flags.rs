@@ -1,4 +1,4 @@
-//! What all flags of a command line have in common.
+//! Behaviour that all command-line flags share: case-insensitive values, and warnings.
 
 use std::any::TypeId;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! Reads what people type into flags and variables. All programs of distdb use these parsers.
+//! Parsers for the values of flags and environment variables. All programs of distdb use them.
 //!
-//! Ordinary input gives the same result as clean input. Ambiguous input is refused, unless a
-//! release has given it a meaning: then it keeps that meaning, and has a *doubt*, a warning that
-//! says how it was read and what to type instead. Errors and doubts are sentences for people.
+//! Common variations of a value give the same result as its canonical form. Ambiguous input is
+//! rejected, unless a release has given it a meaning. In that case it keeps that meaning and
+//! produces a *doubt*: a warning that says how it was read and what to type instead. Errors and
+//! doubts are full sentences for users.
 //!
 //! - [`time`], [`duration`] and [`size`] read one kind of value each.
 //! - [`variables`] cleans the `DISTDB_*` variables, names them in messages, and finds typos.

@@ -1,7 +1,7 @@
 //! Points in time, as people type them and as distdb, date(1), journalctl and logs print them.
 //!
 //! A time without a zone is in UTC, because released scripts rely on that. Where the local zone
-//! differs, it has a doubt. A local time that occurs twice or never is refused.
+//! differs, it produces a warning. A local time that occurs twice or never is refused.
 
 mod fields;
 mod zone;

@@ -1,4 +1,4 @@
-//! The `DISTDB_*` variables that stand in for flags.
+//! The `DISTDB_*` environment variables, which are alternatives to flags.
 
 mod typos;
 

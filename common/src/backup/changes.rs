@@ -1,4 +1,4 @@
-//! Writes a section of changes.
+//! Writes an incremental section.
 //!
 //! ```text
 //! the tables before the first step │ changes of keys and steps of tables, as they happened │ rest

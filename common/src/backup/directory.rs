@@ -1,4 +1,4 @@
-//! The directory of a continuous backup: chains of a full section and the changes after it.
+//! The directory of a continuous backup. It holds chains: a full section and the changes after it.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};

@@ -1,10 +1,10 @@
-//! The logic of `backup --follow`: it keeps a directory up to date, whatever crashes meanwhile.
+//! The logic of `backup --follow`, which keeps a directory up to date and is safe against crashes.
 //!
-//! A full backup appears by a rename. Changes are appended and synced; a torn tail is removed
-//! before the next are. So the directory can be copied or restored at any time.
+//! A full backup is renamed into place. Changes are appended and synced, and a torn tail is removed
+//! before the next append. So the directory can be copied or restored at any time.
 //!
 //! Changes are appended only if they begin with the state at which the chain ends. The revision
-//! alone does not prove that: a node that was put back to an older copy uses revisions again.
+//! alone does not prove that: a node that was rolled back to an older copy reuses revisions.
 
 use std::io::{self, Read};
 

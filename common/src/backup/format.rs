@@ -1,13 +1,14 @@
-//! The bytes of a section.
+//! The binary format of a section.
 //!
 //! ```text
 //! section: "distdb-backup\n", u16 format, frame with the head, frames with items, empty frame
 //! frame:   u32 length, the same inverted, u32 CRC, LZ4 block with its size in front
 //! ```
 //!
-//! Numbers are little-endian; head and items are postcard. Each CRC continues that of the frame
-//! before, so no frame can be missing or out of place, and the empty frame says that all are there.
-//! The length is checked by itself: a damaged one must not look like a file that is still growing.
+//! Numbers are little-endian; head and items are postcard. Each CRC continues from that of the
+//! previous frame, so a missing or misplaced frame is detected, and the empty frame marks the end.
+//! The length has its own check, because a damaged length must not look like a file that is still
+//! growing.
 //!
 //! In its frame, the head is followed by details. Version 0.2.0 wrote none, and ignores them.
 

@@ -1,4 +1,4 @@
-//! The contents of a backup while its sections are added.
+//! Assembles the contents of a backup from its sections.
 
 use std::collections::BTreeMap;
 use std::io::Read;

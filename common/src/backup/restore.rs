@@ -1,4 +1,4 @@
-//! From sections back to the contents of a node, and on to a new cluster.
+//! Restores the contents of a node from sections, and turns them into a new cluster.
 
 use std::io::{self, Read};
 

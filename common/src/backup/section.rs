@@ -1,4 +1,4 @@
-//! Reads a section of changes, as the steps after which a restore can stop.
+//! Reads an incremental section as a sequence of steps. A restore can stop after any step.
 
 use std::io::Read;
 

@@ -1,5 +1,5 @@
-//! Finds a revision or a time among the stops of a backup, and says how far the result can be
-//! trusted.
+//! Finds a revision or a time among the restore points (stops) of a backup, and reports how
+//! reliable the result is.
 //!
 //! A revision means the last moment before the next revision. A time means the state after the last
 //! entry that is not later, as it does for `get --at`.

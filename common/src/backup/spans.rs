@@ -1,4 +1,4 @@
-//! Joins the stops of a backup into spans of time.
+//! Merges the restore points (stops) of a backup into time spans.
 
 use crate::backup::timeline::{Cover, Point, Span, Stop};
 

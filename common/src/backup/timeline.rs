@@ -1,4 +1,4 @@
-//! What the directory of a continuous backup can restore.
+//! Determines which points in time the directory of a continuous backup can restore.
 //!
 //! A directory is read as one sequence of *stops*: the states to which it can be restored. `show`
 //! joins them into [`Span`]s, and a restore looks for one of them, so the two always agree.

@@ -1,4 +1,4 @@
-//! Clients that wait until enough members have their writes.
+//! Clients that wait until enough members have acknowledged their writes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! State transfer: a node gets from another only what it lacks (anti-entropy with hash trees:
+//! State transfer: a node fetches only the data that it lacks (anti-entropy with hash trees:
 //! DeCandia et al. 2007, §4.7).
 //!
 //! ```text

@@ -1,5 +1,5 @@
-//! How much of the state is on the disk. Nobody may see a write before it is: after a crash, its
-//! dot would name another one.
+//! Tracks how much of the state is on disk. A write must stay invisible until it is durable,
+//! because after a crash its dot would be reused for another write.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The hybrid logical clock (Kulkarni et al. 2014): close to the wall clock, and normally never
-//! goes back.
+//! The hybrid logical clock (Kulkarni et al. 2014). It stays close to the wall clock, and normally
+//! never goes back.
 //!
 //! It gives each write a time that people can read, and that orders concurrent writes. Dependencies
 //! between writes are decided by [`crate::clock::VectorClock`], never by this clock. So a wrong
@@ -7,7 +7,7 @@
 //!
 //! Wall clocks are sometimes wrong, so two limits of [`SKEW_MS_MAX`] apply. A connected node
 //! ignores its own wall clock if that is further ahead of most other nodes' ([`limit_ms`]). And a
-//! peer's timestamp that is further ahead of the own wall clock does not change the own hybrid
+//! peer's timestamp that is further ahead of the local wall clock does not change the local hybrid
 //! clock ([`HybridClock::see`]). So a single clock that is far in the future does not affect other
 //! nodes.
 //!

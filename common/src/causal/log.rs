@@ -1,7 +1,7 @@
-//! The writes that some members may still lack: they are sent again, or relayed.
+//! The writes that some members may still lack, kept for retries and relays.
 //!
 //! The log is part of the persistent state, so that a restart does not forget writes that others
-//! need. It is limited: a member that lacks more gets the whole state.
+//! need. It is bounded: a member that lacks more gets the whole state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -2,14 +2,16 @@
 //! break: writes are sent, acknowledged, sent again, and relayed.
 //!
 //! A link carries the writes of each writer in the order of their counters. The receiver's clock
-//! acknowledges all writes up to a counter, and `beyond` single ones after it. Heartbeats are
-//! numbered and acknowledged, too. If a member has got a heartbeat, but not the writes sent before
-//! it on the same connection, these were lost. They are sent again, with exponential back-off.
+//! acknowledges all writes up to a counter, and `beyond` acknowledges individual later ones.
+//! Heartbeats are numbered and acknowledged, too. If a member has received a heartbeat, but not the
+//! writes sent before it on the same connection, these were lost. They are sent again, with
+//! exponential back-off.
 //!
 //! A writer sends its own writes. Another node relays them if it sees in heartbeats that a member
 //! lacks them: at once if that member, or this node, does not hear the writer, otherwise after a
-//! few heartbeats (lazy reliable broadcast, §3.3.2). If it lacks much, only those count in which it
-//! reports a newer heartbeat of the writer: until then, the writes may be under way on a thin link.
+//! few heartbeats (lazy reliable broadcast, §3.3.2). If the member lacks many writes, a heartbeat
+//! counts only if it reports a newer heartbeat of the writer: until then, the writes may still be
+//! in transit on a slow link.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Merges two states. The result is a change of one of them: it is small if the states have much in
-//! common, and can be split after any version.
+//! Merges two states. The result is a patch for one of them, which is small if the states have much
+//! in common, and can be split after any version.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Reads of this node's own copy.
+//! Reads from the local replica.
 
 use std::ops::Bound;
 

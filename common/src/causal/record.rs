@@ -1,4 +1,4 @@
-//! The records of causal mode in the log on the disk, one for each commit.
+//! The records that causal mode adds to the write-ahead log, one for each commit.
 
 use std::sync::Arc;
 

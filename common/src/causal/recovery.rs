@@ -1,4 +1,4 @@
-//! How a node restarts from its disk.
+//! Recovers the state of causal mode from disk at a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What a node tells operators about causal mode.
+//! The status that causal mode reports to operators.
 
 use crate::causal::Causal;
 use crate::causal::peer::Peer;

@@ -1,5 +1,5 @@
-//! Snapshots: they replace the beginning of the log by the state, and the writes that members may
-//! still need.
+//! Snapshots, which replace the beginning of the write-ahead log. They hold the state, and the
+//! writes that members may still need.
 
 use std::io::Read;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The staged state: the merge of two states, until it replaces the live one.
+//! The staged state, which holds the merge of two states until it replaces the live one.
 
 use std::sync::Arc;
 

@@ -1,10 +1,9 @@
 //! The hash tree with which two nodes find the keys in which they differ (Merkle 1987; Dynamo
 //! §4.7).
 //!
-//! The hash of a key decides to which of 65,536 buckets it belongs. Each bucket is a leaf; 256
-//! leaves make a branch, and 256 branches the tree. Nodes first compare the hashes of the branches,
-//! then the leaves of the branches that differ, and then exchange the entries of the leaves that
-//! differ.
+//! The hash of a key assigns it to one of 65,536 buckets. Each bucket is a leaf; 256 leaves make a
+//! branch, and 256 branches the tree. Nodes first compare the hashes of the branches, then the
+//! leaves of the branches that differ, and then exchange the entries of the leaves that differ.
 //!
 //! A leaf is the wrapping sum of its entries' hashes, so each write updates it in one step, in any
 //! order. A branch is the same kind of sum over its leaves, each hashed with its position. This

@@ -3,8 +3,8 @@
 //! before it began.
 //!
 //! Source: Herlihy and Wing 1990, "Linearizability: A Correctness Condition for Concurrent
-//! Objects". It is checked on a [`History`], so it works for simulated and real clusters. It has
-//! been seen to find two copies in broadcast mode that are not connected.
+//! Objects". It is checked on a [`History`], so it works for simulated and real clusters. For
+//! example, it detects two disconnected replicas in broadcast mode.
 //!
 //! 1. A history is linearizable if the history of each key is (Herlihy and Wing §3.1; Horn and
 //!    Kroening 2015, "Faster Linearizability Checking via P-Compositionality"). So each key is

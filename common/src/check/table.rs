@@ -1,4 +1,4 @@
-//! Operations in a table, for people.
+//! Formats operations as a readable table.
 
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Reads the line with which a node answers.
+//! Decodes a node's answer line.
 
 use serde::de::DeserializeOwned;
 

@@ -1,13 +1,13 @@
-//! A lease that is kept alive, and what is known of how long it lasts.
+//! Keeps a lease alive, and tracks how long it is known to be valid.
 //!
-//! A lease ends on the leader a TTL after it took the last keep-alive; it took that no sooner than
-//! we sent it. So whatever the network does with the answers, what we hold by the lease is ours
-//! until a TTL after the time at which we sent a keep-alive that was confirmed. Of that time we use
-//! nine tenths: for clocks that differ in pace, and for the time that stopping the work takes.
+//! The leader expires a lease one TTL after it received the last keep-alive, which was no earlier
+//! than the client sent it. So however late the answers are, the lease is valid for one TTL after a
+//! confirmed keep-alive was sent. The client uses nine tenths of that time, to allow for clock
+//! drift and for the time that it takes to stop working.
 //!
 //! The driver's clock must keep running while the machine is suspended.
 //!
-//! *Not done*: a leader whose clock is more than a tenth faster than ours. No computer's is.
+//! *Not done*: a leader whose clock runs more than 10% faster than the client's is not tolerated.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Waits for a lock, through one node after the other.
+//! Waits for a lock, and moves to another node if one fails.
 //!
-//! A claim belongs to its lease, not to a connection. To claim again under the same lease asks for
-//! the state of the first claim, and keeps its position in the queue.
+//! A claim belongs to its lease, not to a connection. Repeating it under the same lease returns the
+//! state of the first claim, and keeps its position in the queue.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Lists that take several answers.
+//! Pagination of lists.
 
 use serde::Deserialize;
 

@@ -1,4 +1,4 @@
-//! Which errors are worth another attempt, and how long to pause before it.
+//! The retry policy: which errors are worth another attempt, and the back-off before it.
 
 use std::time::Duration;
 

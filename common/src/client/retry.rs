@@ -1,9 +1,9 @@
-//! Asks again where that is safe and may help, as long as there is time.
+//! Retries a request until its deadline, if that is safe and may help.
 //!
 //! A request that was certainly not applied is simply sent again. A write of unknown outcome is
 //! sent again with the same request id, so that the node executes it once (Raft §8). Raft mode
-//! promises that on every node, causal mode only on the node that got the write. In broadcast mode
-//! a repeated write could undo a later one. Without the promise, the outcome stays unknown.
+//! guarantees that on every node, causal mode only on the node that got the write. In broadcast
+//! mode a repeated write could undo a later one. Without that guarantee, the outcome stays unknown.
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
-//! A session: what a client has seen, whichever nodes it asks.
+//! A session: what a client has seen, across all nodes.
 //!
 //! A request carries the session's context (causal mode) and revision (raft mode), so that a node
-//! which is behind waits until it has them. What the answer has seen is merged into the session.
-//! That gives read-your-writes, monotonic reads and writes-follow-reads (Terry et al. 1994).
+//! which is behind waits until it has them. The answer's context and revision are merged into the
+//! session. That gives read-your-writes, monotonic reads and writes-follow-reads (Terry et al.
+//! 1994).
 
 use serde::Deserialize;
 

@@ -1,4 +1,5 @@
-//! Each machine with a script of lines and times. The simulator drives them against real nodes.
+//! Tests each state machine with a script of lines and times. The simulator also runs them against
+//! real nodes.
 
 use std::time::Duration;
 

@@ -1,9 +1,9 @@
-//! Watches that outlast their connection, and their node.
+//! Watches that survive the loss of their connection or their node.
 //!
 //! All watches of a [`Watches`] share one connection, and begin one after the other. When it fails,
-//! each is asked for again from the first revision that it has not completely delivered. In modes
-//! without history the node sends all current keys instead, and only those that differ from what
-//! was delivered are passed on.
+//! each is resumed from the first revision that it has not completely delivered. In modes without
+//! history the node sends all current keys instead, and only those that differ from what was
+//! delivered are passed on.
 //!
 //! Spec: NoGap, Unique, Ordered and Atomic of `spec/Watch.tla`.
 

@@ -1,4 +1,4 @@
-//! Versions: which of two writes of a key is the later one.
+//! Versions, which decide which of two writes to a key is the later one.
 
 use serde::{Deserialize, Serialize};
 

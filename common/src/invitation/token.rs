@@ -1,4 +1,4 @@
-//! Tokens: an invitation as one word that an operator can paste.
+//! Tokens: an invitation encoded as a single string that an operator can paste.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,8 @@
 //! The ordered map of the stores: a B+tree whose clones share all nodes that neither has changed.
 //!
 //! A node takes only the memory that its rows need. The nodes of `imbl` have a fixed size, and stay
-//! half empty if keys come in order, as they do from every snapshot: 50 bytes more for each key.
+//! half empty if keys come in order, as they do from every snapshot: that costs 50 more bytes per
+//! key.
 //!
 //! Nodes are not merged, but removed when they are empty (Johnson and Shasha 1993: free-at-empty).
 

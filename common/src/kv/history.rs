@@ -12,10 +12,10 @@
 //! previous change. To find a value at a revision, we start from the current one and follow the
 //! changes back. So a write only appends to a list, and reads of old values do the work.
 //!
-//! The floor is part of the state, and is moved by an entry of the log; reads below it are refused
-//! at once. Each node then removes the older changes from memory in small steps. It keeps the last
-//! change of each key that existed at the floor, which tells since when the key had that value.
-//! Answers do not depend on how far a node has got.
+//! The floor is the compaction revision. It is part of the state, and is raised by a log entry;
+//! reads below it are refused at once. Each node then removes the older changes from memory in
+//! small steps. It keeps the last change of each key that existed at the floor, which records since
+//! when the key had that value. Answers do not depend on how much a node has already removed.
 
 mod saved;
 

@@ -1,10 +1,10 @@
-//! What a continuous backup needs, and history does not keep.
+//! The journal: data that a continuous backup needs, and that history does not keep.
 //!
 //! History has the changes of keys until they are compacted, and nothing about the other tables:
 //! leases, locks, `once` ids, modes and access rules. The journal has the rows that each recent
 //! entry has changed in these tables. While a backup is connected, it also has the changes of keys
-//! that the backup has yet to fetch. It is neither replicated nor saved: a node that restarts builds
-//! it again from the log after its last snapshot.
+//! that the backup has yet to fetch. It is neither replicated nor saved: a node that restarts
+//! builds it again from the log after its last snapshot.
 
 use std::sync::Arc;
 

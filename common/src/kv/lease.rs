@@ -1,7 +1,7 @@
-//! Leases: keys and claims to locks that end together unless a client renews their lease.
+//! Leases: keys and lock claims that expire together unless a client renews their lease.
 //!
-//! They use the log's clock, which the leader writes into its entries. So all nodes end a lease at
-//! the same entry, and wall clocks do not matter.
+//! They use the log's clock, which the leader writes into its entries. So all nodes expire a lease
+//! at the same entry, and wall clocks do not matter.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

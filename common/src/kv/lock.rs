@@ -1,9 +1,10 @@
 //! Locks: queues of claims, in the order in which they were made.
 //!
-//! A claim is granted if it is the first; or if it and all before it share the lock; or if it and
-//! all before it take slots, and there is a free one. Its token is the revision of the claim, so
-//! each holder has a higher token than the last. A write may be fenced by a token. It is refused if
-//! somebody got the lock later who could not have held it together with the token's holder.
+//! A claim is granted if it is the first in the queue, if it and all earlier claims are shared, or
+//! if it and all earlier claims take semaphore slots and one is free. Its fencing token is the
+//! revision of the claim, so each holder has a higher token than the last. A write that is fenced
+//! by a token is refused if the lock was later granted to a claim that could not have held it
+//! together with the token's holder.
 
 use std::ops::Bound;
 

@@ -1,4 +1,5 @@
-//! Commands with a `once` id, which must not be repeated for a day, whoever sends them.
+//! Idempotency keys: a command with a `once` id is not applied again within a day, whichever client
+//! sends it.
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@
 //! The leader writes two clocks into its entries. Leases and `once` use `log_ms`. A new leader
 //! continues it from its last value, so it is never faster than real time, stands still while
 //! nothing is written, and never goes back. `unix_ms` is the wall clock of the leader, and may go
-//! back. It is for people who look things up by time, and it also ends invitations.
+//! back. It is used for look-ups by time, and for the expiry of invitations.
 
 mod leases;
 mod locks;

@@ -1,8 +1,8 @@
-//! How keys outside of the log change their mode.
+//! Changes the mode of keys that are not in the Raft log.
 //!
-//! Each member holds such keys by itself, and one that was cut off may have writes that no other
-//! node knows. So the log first announces the change. From then on members refuse writes to these
-//! keys, and each one reports through the log whether it holds any.
+//! Each member stores such keys independently, and one that was cut off may have writes that no
+//! other node knows. So the log first announces the change. From then on members refuse writes to
+//! these keys, and each one reports through the log whether it holds any.
 //!
 //! ```text
 //!  mode_set ──▶ Open ──┬── all members say "none", as the leader sees ──▶ Done: the row is set

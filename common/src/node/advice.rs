@@ -1,4 +1,4 @@
-//! What `explain` advises while members are missing. It goes by what the running members know,
+//! The advice of `explain` while members are missing. It is based on what the running members know,
 //! because this node may have missed joins and changes of the voters.
 
 use std::collections::{BTreeMap, BTreeSet};

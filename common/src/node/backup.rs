@@ -1,4 +1,5 @@
-//! What a node gives to a backup, and what is left of a cluster whose majority is lost.
+//! Provides a node's contents for a backup, and builds the surviving state after a majority is
+//! lost.
 
 use std::time::Duration;
 

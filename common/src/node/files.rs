@@ -1,9 +1,9 @@
 //! The files from which a node restarts.
 //!
 //! - `node`: the node's identity and its peers. One small record, stored twice.
-//! - `wal-*`: the log of Labs 2 and 3, a frame for each commit.
-//! - `snapshot-*`, for Lab 3: the state up to an entry of the log; the newest counts.
-//! - `causal-*`, for Lab 2: the state up to a position of its steps; the newest counts.
+//! - `wal-*`: the write-ahead log of causal and raft mode, with a frame for each commit.
+//! - `snapshot-*`, for raft mode: the state up to a log entry. The newest one is used.
+//! - `causal-*`, for causal mode: the state up to one of its steps. The newest one is used.
 //! - `*.new`: a file that is still being written; it is removed at the next start.
 //!
 //! # Why two snapshots
@@ -13,21 +13,21 @@
 //! six causal snapshots of 0.4 MB and one of Raft with 34 MB, 36 MB in all. Six of both would be
 //! 206 MB; fewer would need a longer log.
 //!
-//! Nor do the two states become durable at the same place of the log. Raft's snapshot may come from
-//! the leader, and causal mode takes none during a state transfer. Raft's state also lacks the
-//! entries that are logged but not applied, so a place in the log could not replace its mark.
+//! Nor do the two states become durable at the same position in the log. Raft's snapshot may come
+//! from the leader, and causal mode takes none during a state transfer. Raft's state also lacks the
+//! entries that are logged but not applied, so a position in the log could not replace its mark.
 //!
 //! # Full disks
 //!
-//! The room that a node can't do without is reserved in advance: the record is written in place,
-//! and the rest of the log file is kept for votes. Everything else is announced before the core
-//! accepts it ([`Storage::reserve`]): then either there is room, or the core is told that there is
-//! none. What the core adds on its own never exceeds the room ([`Storage::room`]); see
-//! [`crate::protocol::allowance`].
+//! The space that a node cannot do without is reserved in advance: the record is written in place,
+//! and the rest of the log file is kept for votes. Space for everything else is requested before
+//! the core accepts it ([`Storage::reserve`]): either it is available, or the core learns that the
+//! disk is full. What the core adds on its own never exceeds the reserved space
+//! ([`Storage::room`]); see [`crate::protocol::allowance`].
 //!
 //! # The first start
 //!
-//! The record tells whether there is a log. First it is written without one, then the log is
+//! The record says whether there is a log. First it is written without one, then the log is
 //! created, then the record is written again. So if the record expects a log that is missing, the
 //! log was lost with its votes, and the node does not start.
 

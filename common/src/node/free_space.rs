@@ -1,4 +1,4 @@
-//! Free space on the disk: for the inputs of a node, and for what it adds on its own.
+//! Checks the free disk space for a node's inputs, and for the records that it adds on its own.
 
 use std::io;
 use std::time::Duration;

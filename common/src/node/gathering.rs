@@ -2,9 +2,9 @@
 //!
 //! The end of a sync answers clients, and many of them write again at once. If the next sync has
 //! just begun, each of these writes waits for two. So the next one waits until it covers as many
-//! entries as were under way during the last, but only for a fraction of a sync. Where that does not
-//! fill the group, because the clients are far away or do not wait for answers, the pause is left
-//! out for a while.
+//! entries as were in flight during the last one, but only for a fraction of a sync. Where that
+//! does not fill the group, because the clients are far away or do not wait for answers, the pause
+//! is skipped for a while.
 
 use std::time::Duration;
 

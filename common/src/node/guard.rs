@@ -1,7 +1,7 @@
-//! Holds the node's clients to the access rules that it has applied.
+//! Enforces the access rules that this node has applied.
 //!
-//! Every request is judged when it arrives. A read may wait or last for long, so it is judged again
-//! each time it is answered; a watch also whenever the rules change.
+//! Every request is checked when it arrives. A read may wait or run for a long time, so it is
+//! checked again each time it is answered. A watch is also checked whenever the rules change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

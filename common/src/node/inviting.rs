@@ -1,5 +1,5 @@
-//! Invitations in a cluster without a log. Gossip spreads them, and each member judges by its own
-//! clock. Uses can't be counted.
+//! Invitations in a cluster without a log. They spread by gossip, and each member checks their
+//! expiry by its own clock. Their uses cannot be counted.
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;

@@ -1,7 +1,7 @@
 //! Who belongs to the cluster, and how nodes join it ([`crate::cluster::joining`]).
 //!
 //! A node that is not a member may only ask to join. Links to it do not count, its messages are
-//! ignored, and it is told nothing.
+//! ignored, and it is sent no data.
 
 use std::collections::BTreeMap;
 

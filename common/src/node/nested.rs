@@ -1,4 +1,4 @@
-//! Steps of the protocols inside a node, and what they have to tell each other.
+//! Steps the protocols inside a node, and passes information between them.
 
 use std::convert::Infallible;
 

@@ -1,8 +1,8 @@
-//! A restart in the memory that the running node needs.
+//! Restarts a node with no more memory than the running node needs.
 //!
-//! The log may be as large as the state, so it is never held as a whole. [`Storage::scan`] checks
-//! and repairs it, and tells whose it is. Then it is read again, and each record is applied and
-//! dropped.
+//! The log may be as large as the state, so it is never held in memory at once. [`Storage::scan`]
+//! checks and repairs it, and identifies its owner. Then it is read again, and each record is
+//! applied and dropped.
 
 use crate::config::Config;
 use crate::node::files::{Scanned, Storage};

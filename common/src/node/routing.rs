@@ -1,4 +1,4 @@
-//! Decides which protocol gets a request, and answers what the node knows itself.
+//! Routes each request to its mode, and answers the requests that need no mode.
 
 use crate::causal::Causal;
 use crate::modes::{Mode, Rule};

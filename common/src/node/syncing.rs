@@ -9,8 +9,8 @@
 //!    │◀─ what waited for 1 ────│
 //! ```
 //!
-//! An effect waits only for the mode that it speaks of. So a slow sync of Raft's log does not delay
-//! broadcast mode, and neither delays a read of what a majority has.
+//! An effect waits only for the records of its own mode. So a slow sync of Raft's log does not
+//! delay broadcast mode, and neither delays a read of committed data.
 
 #[cfg(test)]
 mod tests;

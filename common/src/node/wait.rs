@@ -1,7 +1,8 @@
 //! Clients that wait for a condition.
 //!
 //! Waiting costs nothing until the condition holds. Clients with the same condition are checked
-//! together, keys only when they change, and of numbers only the lowest, which is reached first.
+//! together. A key is checked only when it changes, and of several numeric thresholds only the
+//! lowest is checked, because it is reached first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;

@@ -1,5 +1,5 @@
-//! Details of Lab 1 that a checker of traces needs, but that are too many or too small for a log.
-//! Observed only if the node is traced.
+//! Events of broadcast mode that trace validation needs, but that are too frequent or too minor for
+//! a log. They are emitted only if the node is traced.
 
 use serde::Serialize;
 

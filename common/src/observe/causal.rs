@@ -1,5 +1,5 @@
-//! What Lab 2 did. There is one variant for each action of `spec/Causal.tla`, except those that
-//! only move a message; the rest tell operators more.
+//! The events of causal mode. Each action of `spec/Causal.tla` has a variant, except those that
+//! only move a message. The other variants are for operators.
 
 mod detail;
 

@@ -1,4 +1,4 @@
-//! Which lab an event belongs to, and whether it matters outside of the core.
+//! Classifies events: which mode they belong to, and whether they matter outside of the core.
 
 use crate::observe::Event;
 

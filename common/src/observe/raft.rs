@@ -1,5 +1,5 @@
-//! Details of Lab 3 that only a trace needs: too frequent or too long for logs. Observed only if
-//! [`crate::config::Config::is_traced`].
+//! Events of raft mode that only a trace needs, because they are too frequent or too long for a
+//! log. They are emitted only if [`crate::config::Config::is_traced`].
 
 use serde::Serialize;
 

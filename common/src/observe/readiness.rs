@@ -1,4 +1,4 @@
-//! Why a node of Lab 1 may serve.
+//! The reasons for which a node in broadcast mode becomes ready to serve.
 
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! Bytes in JSON: `"value":"text"` where they are UTF-8, else `"value_b64":"..."`.
 //!
-//! A struct of the wire has both members side by side; [`split`] fills one of them, and [`join`]
-//! reads the one that is there.
+//! A wire struct has both fields; [`split`] fills one of them, and [`join`] reads the one that is
+//! present.
 
 use std::fmt;
 

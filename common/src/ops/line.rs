@@ -1,4 +1,4 @@
-//! Reads and writes the line of a [`Call`], and tells what is wrong with an invalid line.
+//! Parses and writes the line of a [`Call`], and explains what is wrong with an invalid line.
 
 use std::borrow::Cow;
 

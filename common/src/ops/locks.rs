@@ -1,4 +1,4 @@
-//! Leases, and locks that end with them.
+//! Operations on leases, and on the locks that expire with them.
 
 use serde::{Deserialize, Serialize};
 

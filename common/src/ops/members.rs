@@ -1,8 +1,8 @@
-//! Members of a line: how each type is read from JSON and written to it.
+//! The fields (JSON members) of a line: how each type is read from JSON and written to it.
 //!
-//! [`members!`](crate::ops::members::members) defines a struct, its JSON and its place in the log
-//! in one go. JSON uses the names of the members, the log their order. Members in parentheses are
-//! required; those in braces have a default.
+//! [`members!`](crate::ops::members::members) defines a struct, its JSON form and its log encoding
+//! at once. JSON uses the names of the fields, and the log uses their order. Fields in parentheses
+//! are required; those in braces have a default.
 
 mod json;
 mod kinds;

@@ -1,4 +1,5 @@
-//! The rights that operations need. Each row of the table in [`super::request`] names one [`Need`].
+//! The permissions that operations need. Each row of the table in [`super::request`] names one
+//! [`Need`].
 
 use crate::access::{Right, Rules, User, Visible};
 use crate::key::Key;

@@ -1,4 +1,4 @@
-//! Watches of ranges, whose events have complete keys; and requests for their progress.
+//! Range watches, whose events carry the full metadata of keys, and requests for their progress.
 
 use std::time::Duration;
 

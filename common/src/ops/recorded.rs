@@ -1,4 +1,4 @@
-//! Today's types read what released daemons answered, and what later ones may answer.
+//! Tests that the current types can read the answers of released daemons, and of future ones.
 //!
 //! Each line of a recording is a `request` with one of its `answer` lines, from a real cluster.
 //! The recordings never change. A new operation gets its answers in a new file.

@@ -1,4 +1,4 @@
-//! Items that programs written against 0.2.0 use, and whose types can't grow.
+//! Items that programs written against 0.2.0 use, and whose types must not change.
 
 /// The operations of 0.2.0. The length is part of the type, so later operations are only in
 /// [`OPERATION_NAMES`](crate::ops::request::OPERATION_NAMES).

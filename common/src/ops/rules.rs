@@ -1,4 +1,4 @@
-//! Properties of operations: what anyone who handles or forwards them must know.
+//! Properties of operations, for the code that handles or forwards them.
 
 use std::time::Duration;
 

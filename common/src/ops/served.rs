@@ -1,8 +1,8 @@
 //! Which part of a node serves which operations.
 //!
 //! Each part matches on an enum of only its own operations, and needs no wildcard. So the compiler
-//! asks three things of a new operation: a line here, a handler in each part that lists it, and a
-//! route in `node/routing.rs`.
+//! requires three things for a new operation: a line here, a handler in each part that lists it,
+//! and a route in `node/routing.rs`.
 
 use crate::ops::access::{Allow, Disallow, Inquiry};
 use crate::ops::admin::{

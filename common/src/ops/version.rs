@@ -1,4 +1,4 @@
-//! Which requests need which version of the cluster. Nothing else knows that.
+//! The only table of which requests need which cluster version.
 
 use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::failure::{ErrorCode, Failure};

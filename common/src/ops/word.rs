@@ -1,4 +1,4 @@
-//! Words in answers that a later version may add to.
+//! Enumerated values in answers, to which a later version may add new ones.
 
 use serde::{Deserialize, Deserializer};
 

@@ -1,10 +1,11 @@
-//! Limits what a node adds to its log on its own, so that no commit needs more room than there is.
+//! Limits what a node adds to its log on its own, so that no commit needs more disk space than
+//! there is.
 //!
-//! An input is announced before the node takes it, so that there is room for it, or the node learns
-//! that the disk is full. But a short input may have a long effect, at once or later: a prefix is
-//! deleted, a write arrives that others have waited for, a leader is elected. Such work is done in
-//! pieces, and asks here for the room of each. A piece without room waits for the next commit, and
-//! is announced before it.
+//! Space for an input is reserved before the node accepts it; otherwise the node learns that the
+//! disk is full. But a small input may cause large writes, at once or later: a prefix is deleted, a
+//! write arrives that others have waited for, or a leader is elected. Such work is done in pieces,
+//! and each piece asks here for space. A piece that does not fit waits for the next commit, and its
+//! space is reserved before that commit.
 
 use crate::protocol::{Effects, Protocol};
 

@@ -1,4 +1,4 @@
-//! Effects that wait for the disk while the node goes on.
+//! Effects that wait for a sync while the node continues to work.
 //!
 //! Records are saved in groups, and one group is being synced at a time. So an effect waits for
 //! nothing, for that group, or for the next one. Effects with the same [`Needs`] keep their order,

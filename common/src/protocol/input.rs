@@ -1,4 +1,4 @@
-//! What protocols are told.
+//! The inputs of a protocol.
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Reception;

@@ -1,4 +1,4 @@
-//! Protocols inside a protocol: their effects become its own.
+//! Nested protocols: the effects of an inner protocol become effects of the outer one.
 
 use std::mem::swap;
 

@@ -1,5 +1,5 @@
-//! Applied entries, and the comparison of the members' states: a member whose state differs from
-//! that of the others must serve nothing.
+//! Tracks applied entries, and compares the members' states. A member whose state differs from that
+//! of the others must stop serving.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
-//! Bytes of a long message count as contact, in both directions. Otherwise a message that needs more
-//! than an election timeout on a thin link would end the leader's term, again and again.
+//! Bytes of a long message count as contact, in both directions. Otherwise a message that needs
+//! more than an election timeout on a slow link would end the leader's term, again and again.
 
 use crate::identity::NodeId;
 use crate::raft::message::{Appended, Message, NUMBER_MAX};

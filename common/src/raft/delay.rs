@@ -1,9 +1,9 @@
 //! Slow disks and links: how long members take to store entries.
 //!
 //! A leader commits without its own disk if enough followers have an entry (thesis §10.2.1), so a
-//! slow disk does not slow it at once. But then it needs one follower more, and its backlog grows.
-//! So it hands over if a majority of other voters stays much faster. If all disks are slow, no such
-//! majority exists, and the leader stays.
+//! slow disk does not slow it at once. But then it needs one more follower, and its backlog grows.
+//! So it transfers leadership if a majority of other voters stays much faster. If all disks are
+//! slow, no such majority exists, and the leader stays.
 
 use std::time::Duration;
 

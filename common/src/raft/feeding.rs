@@ -1,4 +1,4 @@
-//! Followers feed the observers, so that a leader's work does not grow with their number.
+//! Followers replicate to the observers, so that the leader's work does not grow with their number.
 //!
 //! ```text
 //!  leader                     observer                  voter
@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Only committed entries are passed on. These are in the log of every later leader (§5.4.3), so it
-//! does not matter whom they come from. The leader feeds an observer itself until it has caught up,
-//! and again if it makes no progress.
+//! does not matter which node sends them. The leader feeds an observer itself until it has caught
+//! up, and again if it makes no progress.
 //!
 //! # Not done
 //!

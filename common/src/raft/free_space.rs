@@ -7,10 +7,11 @@
 //! - A follower with a full disk says so in each answer, and gets only heartbeats.
 //! - A leader refuses writes if its own disk is full, or if no majority has space. It still accepts
 //!   requests that store nothing, as long as the reserve lasts: a client that has deleted enough
-//!   can go on. The last part of the reserve is for what expires on its own: leases, and remembered
+//!   can continue. The last part of the reserve is for entries that expire leases and remembered
 //!   writes.
-//! - After a second, in which a snapshot may have made space, the leader hands over to a member with
-//!   space that has all its entries. A member with a full disk lets the others try first to lead.
+//! - After a second, in which a snapshot may have made space, the leader transfers leadership to a
+//!   member with space that has all its entries. A member with a full disk lets the others campaign
+//!   first.
 
 use std::time::Duration;
 

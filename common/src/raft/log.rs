@@ -1,4 +1,4 @@
-//! The log in memory. Old entries are dropped; who needs them gets a snapshot.
+//! The log in memory. Old entries are dropped, and a member that needs them gets a snapshot.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,7 @@
-//! Changes of the members (thesis §4: one server at a time).
+//! Membership changes (thesis §4: one server at a time).
 //!
-//! A new node is first a learner ([`crate::cluster::joining`]), and becomes a voter once it has caught up.
+//! A new node is first a learner ([`crate::cluster::joining`]), and becomes a voter once it has
+//! caught up.
 
 use crate::identity::NodeId;
 use crate::observe::Event;

@@ -1,10 +1,10 @@
 //! Linearizable reads without a write (thesis §6.4: ReadIndex).
 //!
 //! 1. A leader that has committed an entry of its term knows all committed entries (§6.4 step 1).
-//! 2. For the reads that have arrived it notes its commit index, and begins a round: each message
+//! 2. For the reads that have arrived it records its commit index, and begins a round: each message
 //!    to a member carries the round's number, which is never used again in the term (R10).
 //! 3. If a majority acknowledges the round, it was still in this term after the reads had arrived.
-//!    So no other leader had committed anything after the noted index by then.
+//!    So no other leader had committed anything after the recorded index by then.
 //! 4. The reads are answered from a state that includes that index.
 
 use crate::raft::{Raft, Role};

@@ -1,4 +1,4 @@
-//! The records in the log on the disk, one for each commit.
+//! The records that Raft adds to the write-ahead log, one for each commit.
 
 use serde::{Deserialize, Serialize};
 

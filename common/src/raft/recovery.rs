@@ -1,4 +1,4 @@
-//! How a member restarts from its disk.
+//! Recovers a member's Raft state from disk at a restart.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What consensus tells of itself.
+//! Accessors for the state of consensus.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,13 +1,13 @@
-//! Who has a vote. The leader keeps as many voters as there are seats.
+//! Chooses the voters. The leader keeps their number at the configured count (the *seats*).
 //!
-//! If a voter stays away, an observer is promoted first, and then there is one voter too many: the
-//! absent one is demoted by a second entry. One entry for both would change two voters, and the
+//! If a voter stays absent, an observer is promoted first, and then there is one voter too many:
+//! the absent one is demoted by a second entry. One entry for both would change two voters, and the
 //! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
 //!
 //! A voter whose data was lost is removed before its successor is added. The seat is reserved
 //! meanwhile, or an observer would take it. It is reserved for the name, because the successor may
-//! start over with another id. Every member notes that when it applies the removal, so a new leader
-//! knows it, too.
+//! start over with another id. Every member records the reservation when it applies the removal, so
+//! a new leader knows it, too.
 //!
 //! # Not done
 //!

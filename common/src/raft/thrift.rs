@@ -1,8 +1,8 @@
 //! A busy leader sends at once only to its fastest majority ("thrifty": Moraru, Andersen, Kaminsky
-//! 2013). The others get the same entries a little later, in fewer messages and with fewer syncs:
-//! one of these costs as much as dozens of entries.
+//! 2013). The others get the same entries a little later, in fewer messages and with fewer syncs: a
+//! message or a sync costs as much as dozens of entries.
 //!
-//! Safety is not at stake: the network may delay any message, too.
+//! This does not affect safety, because the network may delay any message anyway.
 
 use std::cmp::Reverse;
 use std::time::Duration;

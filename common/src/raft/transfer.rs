@@ -1,5 +1,5 @@
 //! Transfer of leadership (thesis §3.10): the target is brought up to date, and then told to begin
-//! an election at once. Raft mode lets proposals wait meanwhile.
+//! an election at once. Raft mode holds proposals back meanwhile.
 
 use crate::identity::NodeId;
 use crate::observe::Event;

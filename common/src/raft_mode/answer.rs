@@ -1,4 +1,4 @@
-//! The failures that several parts of raft mode give.
+//! The failures that several parts of raft mode return.
 
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 

@@ -1,7 +1,7 @@
 //! What a node does as the leader, for its own clients and for those of other nodes.
 //!
-//! Each part below has its own state and one rule, and sends nothing. [`Leading`] connects them with
-//! consensus, and sends each outcome to its requester.
+//! Each part below has its own state and one rule, and sends nothing. [`Leading`] connects them
+//! with consensus, and sends each outcome to its requester.
 
 mod admission;
 mod handover;

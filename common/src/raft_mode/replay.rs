@@ -1,4 +1,5 @@
-//! A restart that applies the log while it is read, and holds no more than a running node.
+//! Applies the log while it is read at a restart, so that this needs no more memory than a running
+//! node.
 
 use crate::config::Config;
 use crate::raft::record::Record;

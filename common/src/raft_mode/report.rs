@@ -1,4 +1,4 @@
-//! What the node and its operators can ask about raft mode. Nothing here changes it.
+//! Read-only status of raft mode, for the node and its operators.
 
 use std::sync::Arc;
 

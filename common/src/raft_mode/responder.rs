@@ -1,4 +1,4 @@
-//! Where the outcomes of requests go.
+//! Delivers the outcome of a request to its requester.
 
 use crate::identity::NodeId;
 use crate::ops::failure::Failure;

@@ -1,4 +1,5 @@
-//! Snapshots: they replace the beginning of the log by the state after it, and its members.
+//! Snapshots, which replace the beginning of the log. They hold the resulting state and the
+//! members.
 
 use std::io::Read;
 

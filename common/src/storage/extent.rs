@@ -1,4 +1,4 @@
-//! Which parts of the two logs are in frames and snapshots.
+//! Tracks which parts of the Raft log and the causal log are in frames and in snapshots.
 
 use crate::storage::snapshot::Kind;
 

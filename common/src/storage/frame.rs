@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Frames begin at multiples of eight bytes; the payload is padded with zeros. The crc of the head
-//! also covers the frame's place: owner, segment and offset. So a copy of a frame inside a value is
-//! not taken for one. Rule 2 says why the ones are not zeros.
+//! also covers the frame's position: owner, segment and offset. So a copy of a frame inside a value
+//! is not mistaken for a frame. Rule 2 explains why the field `ones` is needed.
 //!
 //! # Torn or damaged
 //!

@@ -1,4 +1,4 @@
-//! Prints the puts a second of one tokio client, or of 64 blocking connections. `make bench`
+//! Prints the puts per second of one tokio client, or of 64 blocking connections. `make bench`
 //! compares the two.
 //!
 //! ```sh

@@ -1,4 +1,4 @@
-//! Keys and values: what is asked about them, and what is answered.
+//! Requests and results for keys and values.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The methods that are one request, written once for both clients.
+//! The methods that send a single request, defined once for both clients.
 
 use common::client::Error;
 use common::client::session::{self, Seen};

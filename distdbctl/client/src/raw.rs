@@ -1,4 +1,4 @@
-//! The layers below the clients, for distdb's own programs: sockets, lines and clocks. They are no
+//! The layers below the clients, for distdb's own programs: sockets, lines and clocks. They are not
 //! part of the stable interface.
 
 mod clock;

@@ -1,4 +1,4 @@
-//! Asks one node many questions at a time.
+//! A dedicated connection that sends many reads to one node at once.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads the line with which a node answers, for commands that send and receive themselves.
+//! Decodes a node's answer line, for commands that send and receive lines themselves.
 
 use common::client::{decode, pages};
 use common::ops::reply::ReplyLine;

@@ -1,4 +1,5 @@
-//! Small files that outlast a command: a line of JSON, replaced as a whole under the file's own lock.
+//! Small files that outlive a command. Each is one line of JSON, and is replaced atomically under
+//! its own file lock.
 //!
 //! A lock belongs to the opened file, which may have been replaced by the time we get the lock;
 //! then we start over. A replacement is locked before it is renamed into place, so no other process

@@ -1,4 +1,4 @@
-//! Tells the user of a long-running command that no node works.
+//! Warns the user of a long-running command that no node is available.
 
 use std::time::Instant;
 

@@ -1,7 +1,8 @@
 //! Which sockets a command talks to.
 //!
-//! `--socket`, else `$DISTDB_SOCKET`, else `--node`, else `$DISTDB_NODE`, else the only socket in
-//! the runtime directory. A flag and its variable are one to `clap`, which prefers the flag.
+//! The order of precedence is `--socket`, `$DISTDB_SOCKET`, `--node`, `$DISTDB_NODE`, and then the
+//! only socket in the runtime directory. `clap` treats a flag and its variable as one setting, and
+//! prefers the flag.
 
 use std::ffi::OsString;
 use std::fs;

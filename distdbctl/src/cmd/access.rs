@@ -1,4 +1,4 @@
-//! `access`: who may do what.
+//! `access`: manages the access rules.
 
 use clap::Subcommand;
 use common::access::Right;

@@ -1,5 +1,5 @@
-//! Commands that are one request and one answer: each is defined once, and does the same by itself and
-//! in a batch.
+//! Commands that consist of one request and one answer. Each is defined once, and behaves the same
+//! on its own and in a batch.
 
 use std::sync::Arc;
 

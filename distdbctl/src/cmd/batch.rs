@@ -1,4 +1,4 @@
-//! `batch`: a command or a request a line, over one connection.
+//! `batch`: runs one command or request per line, over one connection.
 
 mod line;
 mod script;

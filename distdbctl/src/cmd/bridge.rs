@@ -1,4 +1,4 @@
-//! `bridge`: the far end of `--host`. It connects stdin and stdout to the socket.
+//! `bridge`: the remote end of `--host`. It connects stdin and stdout to the socket.
 
 use std::io::{self, Read};
 use std::net::Shutdown;

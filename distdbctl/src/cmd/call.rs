@@ -1,4 +1,4 @@
-//! `call`: the protocol itself, for operations that this client has no command for.
+//! `call`: sends a raw protocol request, for operations that have no command.
 
 use clap::Args as ClapArgs;
 use common::client::retry::Awaits;

@@ -1,5 +1,5 @@
-//! What is asked of the cluster or of its node: `member`, `mode`, `explain`, `sync`, `wait`, `live`,
-//! `ready` and `health`.
+//! Commands for the cluster or a node: `member`, `mode`, `explain`, `sync`, `wait`, `live`, `ready`
+//! and `health`.
 
 pub(crate) mod flags;
 

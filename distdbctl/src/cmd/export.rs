@@ -1,4 +1,5 @@
-//! `export`: keys and values as JSON, an object a line, and a last line that says that it is whole.
+//! `export`: prints keys and values as JSON, one object per line. A last line marks the export as
+//! complete.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

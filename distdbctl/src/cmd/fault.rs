@@ -1,4 +1,4 @@
-//! `fault`: lets links, disk and clock of the node addressed fail, as far as it allows that.
+//! `fault`: injects link, disk and clock faults into a node that has faults enabled.
 
 use std::time::Duration;
 

@@ -1,10 +1,11 @@
 //! Warnings about an argument that is valid, but was probably meant as something else: a pattern
 //! or a file in place of a prefix, a prefix in place of a key, a file in place of a value.
 //!
-//! The command does what it was told, and its output and exit code stay. A [`Guess`] begins with a
-//! sign in the argument itself, so ordinary commands send no further request. Then the node's own
-//! copy must confirm it: keys may have a `*` or end with a slash. If the node can't be asked,
-//! nothing is said. The signs that ordinary commands have, too, count only on a terminal.
+//! The command still does what it was asked, with the same output and exit code. A [`Guess`] starts
+//! from a hint in the argument itself, so ordinary commands send no extra request. The node's local
+//! data must then confirm it, because keys may contain a `*` or end with a slash. If the node is
+//! unreachable, there is no warning. Hints that also occur in ordinary commands count only on a
+//! terminal.
 
 mod signs;
 

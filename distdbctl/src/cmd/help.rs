@@ -1,4 +1,4 @@
-//! What is known without a daemon: `help`, the man pages and `version`.
+//! The commands that need no daemon: `help`, the man pages and `version`.
 
 pub(super) mod pages;
 

@@ -1,4 +1,4 @@
-//! `history`, `diff`, `revert` and `compact`: what keys held.
+//! `history`, `diff`, `revert` and `compact`: the past values of keys.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};

@@ -4,8 +4,8 @@
 //!  input ─▶ documents ─▶ reader (json, env) ─▶ entries ─▶ target ─▶ requests
 //! ```
 //!
-//! A document is a JSON object or array, or all of a .env file. It is checked as a whole before any
-//! of its keys is stored. What is lost on the way is counted in [`remarks`].
+//! A document is a JSON object or array, or all of a .env file. It is validated completely before
+//! any of its keys is stored. Information that cannot be imported is counted in [`remarks`].
 
 mod documents;
 mod entries;

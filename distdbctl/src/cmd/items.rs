@@ -1,4 +1,4 @@
-//! How commands show keys and writes.
+//! Formats keys and the results of writes.
 
 use common::ops::reply;
 

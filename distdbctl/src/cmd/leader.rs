@@ -1,4 +1,4 @@
-//! `leader` and `elect --observe`: who leads, or holds a lock.
+//! `leader` and `elect --observe`: show the current leader of an election, or the holder of a lock.
 
 use std::ffi::OsString;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Where a JSON object or array ends, in a text that arrives in pieces.
+//! Finds the end of a JSON object or array in text that arrives in pieces.
 
 /// The brackets and the string that are open. Whether the text is valid is for its parser to say.
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
-//! `once`: a job that all machines start, and one runs.
+//! `once`: all machines start a job, and only one runs it.
 //!
 //! `once/NAME` is a lock. Two keys are read and written under it, and each begins with the start of
 //! a [`period`]: `once/NAME` has the last one with a successful run, and `once/NAME/tried` the last
-//! one with any run. Version 0.2.0 knows only the first, and judges it by the same rule.
+//! one with any run. Version 0.2.0 knows only the first, and interprets it in the same way.
 
 mod period;
 

@@ -1,5 +1,5 @@
-//! Many requests over one connection. A run of writes, or of reads, is sent without waiting for the
-//! answers before.
+//! Pipelines many requests over one connection. Consecutive writes, or consecutive reads, are sent
+//! without waiting for the earlier answers.
 //!
 //! ```text
 //!  input ─▶ Sender (thread) ── requests ──────────▶ node
@@ -7,8 +7,8 @@
 //!             └───────── answered ────────────────┘
 //! ```
 //!
-//! The queue of what is pending is the window: a full one stops the sender, never the receiver, so
-//! answers are read however full the socket is, and neither end waits for the other for ever.
+//! The queue of pending requests is the window. A full queue blocks the sender but never the
+//! receiver, so answers are always read, and the two ends cannot deadlock.
 
 mod sender;
 mod written;

@@ -1,15 +1,15 @@
-//! `queue`: items that workers take one by one. A queue is these keys below `queue/NAME/`:
+//! `queue`: items that workers take one by one. A queue consists of these keys below `queue/NAME/`:
 //!
 //! | key | value |
 //! |---|---|
 //! | `last` | the last id that was given out |
 //! | `items/ID` | an item, until it is done |
-//! | `taken/ID` | who works on it; this ends with the worker's lease, or with that of a delay |
-//! | `tries/ID` | how often it was taken, counted before the work, so that a death counts, too |
+//! | `taken/ID` | its worker; expires with the worker's lease, or with that of a delay |
+//! | `tries/ID` | how often it was taken, counted before the work, so that a crash counts too |
 //! | `ready/LEASE` | the ticket of a worker that is about to claim an item: see [`view`] |
 //! | `sleep/RANDOM` | an idle worker: see [`place`] |
 //!
-//! Workers of 0.2.0 know neither of the last two. They take items out of turn, which is safe.
+//! Workers of 0.2.0 know neither of the last two. They take items without a ticket, which is safe.
 
 pub(crate) mod flags;
 mod idle;

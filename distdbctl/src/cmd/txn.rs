@@ -1,4 +1,4 @@
-//! `txn`: several things at once, or not at all.
+//! `txn`: executes several operations atomically.
 
 mod escapes;
 mod grammar;

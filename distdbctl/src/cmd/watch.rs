@@ -1,4 +1,4 @@
-//! `watch`: changes as they come, printed or handed to a command.
+//! `watch`: prints changes as they happen, or passes them to a command.
 //!
 //! A watch outlives the node it started on. It tracks the last revision delivered, so the next node
 //! resumes without a gap. A cursor file keeps that position across restarts. Delivery is at least

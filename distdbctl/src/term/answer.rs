@@ -1,4 +1,4 @@
-//! What a command has to say, whichever way it is to be said.
+//! The result of a command, independent of the output format.
 
 use common::ops::bytes::{self, Base64Bytes, TextBytes};
 use common::ops::reply::Item;

@@ -1,7 +1,8 @@
-//! A cell of a line: bytes with those escaped that would end the cell or the line.
+//! Escapes the bytes that would end a cell or a line of text output.
 //!
-//! `\t`, `\n`, `\r` and `\\` stand for themselves escaped, `\xNN` for a byte that is not part of
-//! UTF-8. Everything else is as it is. Each text has one meaning, so no two values look alike.
+//! Tab, newline, carriage return and backslash become `\t`, `\n`, `\r` and `\\`, and a byte that is
+//! not valid UTF-8 becomes `\xNN`. All other bytes are unchanged. The encoding is unambiguous, so
+//! different values never look alike.
 //!
 //! On its way to a terminal, all output is also made [`visible`].
 

@@ -1,4 +1,4 @@
-//! The exit codes: one table, and what leads to which row of it.
+//! The table of exit codes, and the mapping from errors to them.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};

@@ -1,4 +1,4 @@
-//! What the connections of one `--host` know together.
+//! The `ssh` processes of one command, shared by all its connections to `--host`.
 
 use std::process::Child;
 use std::sync::{Mutex, MutexGuard};

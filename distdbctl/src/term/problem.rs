@@ -1,4 +1,4 @@
-//! Why a command failed: what is said on stderr, and which exit code that is.
+//! The failure of a command: its message on stderr, and its exit code.
 
 use std::fmt;
 use std::num::NonZeroU64;

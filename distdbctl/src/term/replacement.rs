@@ -1,4 +1,4 @@
-//! A file that appears whole or not at all, and that by default only its owner can read.
+//! Writes a file atomically. By default, only its owner can read it.
 
 pub(crate) mod place;
 pub(crate) mod rights;

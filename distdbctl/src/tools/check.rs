@@ -1,13 +1,16 @@
-//! `check`: a live cluster under load, and whether what its clients saw is what its modes promise.
+//! `check`: puts a live cluster under load, and verifies that its clients saw what its modes
+//! guarantee.
 //!
-//! A [`run`] has clients that write down what they ask and are answered, while [`faults`] happen;
-//! then the cluster is left to settle, all is judged, and a [`report`] is printed. The judges of
-//! [`linearizable`] histories are those of `common`, which know nothing of where a history is from.
+//! In a [`run`], clients record their requests and answers while [`faults`] are injected. After the
+//! cluster has settled, the history is checked, and a [`report`] is printed. The checkers for
+//! [`linearizable`] histories come from `common`, and do not depend on where a history was
+//! recorded.
 //!
 //! # Not done
 //!
 //! - Operations on several keys: lists, prefix deletes, transactions. Leases and locks.
-//! - A swap whose condition was false counts as no effect; that it saw another value is not judged.
+//! - A swap whose condition was false counts as no effect; that it saw another value is not
+//!   checked.
 
 mod causal;
 mod converge;

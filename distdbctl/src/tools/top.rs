@@ -1,5 +1,5 @@
-//! `top`: the cluster, live. Our node fetches the report of each member; rates are the difference
-//! between two of them.
+//! `top`: a live view of the cluster. The local node fetches each member's report, and rates are
+//! computed from two successive reports.
 
 mod page;
 

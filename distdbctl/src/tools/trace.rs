@@ -1,5 +1,4 @@
-//! `trace`: what nodes have observed of late, in an order in which nothing comes before what caused
-//! it.
+//! `trace`: prints the recent events of nodes in causal order.
 
 mod diagram;
 pub(crate) mod event;

@@ -1,4 +1,4 @@
-//! The log, on standard error, in the form of `distdbd`'s.
+//! Logging to standard error, in the same format as `distdbd`.
 
 use std::io::{self, Write};
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! What the gateway counts: for Prometheus, and to keep its limits.
+//! The gateway's counters, for Prometheus and for enforcing its limits.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};

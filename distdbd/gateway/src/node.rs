@@ -1,4 +1,4 @@
-//! The node behind the gateway, from the time when its daemon serves until it no longer does.
+//! The node behind the gateway, for as long as its daemon is serving.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! How a call fails. Clients match etcd's texts exactly, so those must not change.
+//! The errors of a call. Clients match etcd's messages exactly, so those must not change.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! TLS 1.2 and 1.3 for the port. The files are read for each connection, so a change takes effect at once.
+//! TLS 1.2 and 1.3 for the port. The files are read for each connection, so a change takes effect
+//! at once.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! The addresses in flags. What no name server could ever resolve is refused here: the start would
-//! take it for a network that is not ready yet, and systemd would try for ever.
+//! Parses the addresses in flags. A name that can never resolve is rejected here. Otherwise startup
+//! would treat it as a network that is not ready yet, and systemd would retry forever.
 
 use std::net::{Ipv6Addr, SocketAddr};
 

@@ -5,8 +5,9 @@
 //! greedy client leaves space for others, and a client that needs little always finds space. One
 //! user may take half of it, and all together three quarters; see [`super::share`].
 //!
-//! An answer counts until its client has read it. If there are too many, clients are disconnected:
-//! first those of the user with the most, and of these the ones that have read nothing for longest.
+//! An answer counts until its client has read it. If there are too many unread answers, clients are
+//! disconnected, starting with the user that has the most, and with that user's clients that have
+//! read nothing for the longest time.
 //!
 //! A line counts when it is complete. Until then, a short one only takes the buffer that every
 //! connection has. For long ones there are a few permits, which soon become free: a client must

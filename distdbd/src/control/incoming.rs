@@ -1,4 +1,4 @@
-//! The received bytes of a client, until their lines are complete.
+//! Buffers a client's bytes until their lines are complete.
 
 use common::sizes::LINE_BYTES_MAX;
 

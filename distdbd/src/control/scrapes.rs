@@ -1,5 +1,5 @@
-//! Serves `GET /metrics`, one request on each connection. An HTTP library would bring more code than
-//! the rest of the daemon's dependencies.
+//! Serves `GET /metrics`, one request on each connection. An HTTP library would bring more code
+//! than the rest of the daemon's dependencies.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,7 +1,8 @@
 //! Keeps one user from starving another.
 //!
-//! **Permits.** Of connections, open requests, long lines and lists, one uid gets at most a
-//! quarter, and all together three quarters. The rest is kept for root and the daemon's own user.
+//! **Permits.** One uid gets at most a quarter of the connections, open requests, long lines and
+//! lists, and all unprivileged uids together get three quarters. The rest is kept for root and the
+//! daemon's own user.
 //!
 //! **Time slices.** Only a few requests of each uid are worked on at a time, however many
 //! connections it has. A costly request takes the whole time slice. One that has to wait soon stops

@@ -1,6 +1,6 @@
-//! Who a client is: the ids that the kernel reports, and their names on this machine.
+//! Identifies a client: the uid and gids that the kernel reports, and their names on this machine.
 //!
-//! A look-up may ask a directory over the network, so it runs on another thread.
+//! A look-up may query a directory service over the network, so it runs on another thread.
 
 use std::ffi::CString;
 use std::io;

@@ -1,6 +1,6 @@
-//! The data directory as the loop sees it. Changes are queued for the log writer, which makes them
-//! in their order, so a crash leaves what it would leave without a queue. Questions are answered
-//! from the writer's last listing.
+//! The data directory as the event loop sees it. Changes are queued for the log writer, which
+//! applies them in order, so a crash leaves what it would leave without a queue. Queries are
+//! answered from the writer's last listing.
 //!
 //! The loop calls the file system only if writes outrun the allocation of the next segment. Then it
 //! reserves the space itself, which needs no sync.

@@ -1,4 +1,4 @@
-//! Snapshot files, written and received while the node goes on.
+//! Snapshot files, which are written and received while the node keeps running.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek};

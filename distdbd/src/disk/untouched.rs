@@ -1,4 +1,4 @@
-//! A data directory that is only read.
+//! A read-only data directory.
 
 use std::io::{self, Read};
 

@@ -1,4 +1,5 @@
-//! Logs who asks for changes: what administers always, other writes at level debug. Never values.
+//! The audit log: it records who requests changes. Administrative requests are always logged, and
+//! other writes at debug level. Values are never logged.
 
 use common::node::Node;
 use common::ops::keys::Selection;

@@ -1,5 +1,5 @@
-//! Gives backups to clients. Each connection has a thread for that, which encodes the next piece
-//! when it is asked for: the loop neither waits for it, nor keeps more than a piece in memory.
+//! Streams backups to clients. Each connection has a thread that encodes the next piece on request,
+//! so the event loop neither waits for it nor keeps more than one piece in memory.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

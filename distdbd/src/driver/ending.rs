@@ -1,8 +1,8 @@
-//! The end of the process.
+//! Graceful shutdown.
 //!
 //! 1. New clients are refused: the socket is removed, and connections are no longer read.
-//! 2. The node hands over its leadership, and answers its requests. The loop goes on for a while
-//!    for that.
+//! 2. The node transfers its leadership, and answers its open requests. The event loop keeps
+//!    running for a limited time to do so.
 //! 3. The remaining clients are told that the node is stopping, and everything is sent.
 
 use std::io;

@@ -1,4 +1,5 @@
-//! `explain` while members are missing: the others are asked first, beside the loop.
+//! `explain` while members are missing: the other members are queried first, outside of the event
+//! loop.
 
 use std::time::Duration;
 

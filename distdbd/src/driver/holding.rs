@@ -1,8 +1,9 @@
 //! Writes that wait for a slow link, before the core sees them.
 //!
 //! Entries and causal writes are sent only as fast as a member acknowledges them. Writes in
-//! broadcast mode and forwarded writes have no such limit, so they wait here while too many of their
-//! kind wait for a link. So do the later requests of their connections. Other clients are served.
+//! broadcast mode and forwarded writes have no such limit, so they wait here while too many of
+//! their kind wait for a link. So do the later requests of their connections. Other clients are
+//! served.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The secret of an invitation. It goes from here to the client that asked, and nowhere else.
+//! The secret of an invitation. It is sent only to the client that requested it.
 
 use common::invitation::token::Token;
 use common::node::Node;

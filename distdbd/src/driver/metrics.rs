@@ -1,5 +1,5 @@
-//! The node's metrics, in Prometheus' text format. They are read at the time of a scrape, so there is
-//! no registry. No label holds a key (O7). `alerts.yml` has the rules that go with them.
+//! The node's metrics, in Prometheus' text format. They are read at the time of a scrape, so there
+//! is no registry. No label holds a key (O7). `alerts.yml` has the rules that go with them.
 
 use std::fmt::{Display, Write};
 use std::fs;

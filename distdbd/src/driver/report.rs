@@ -1,4 +1,4 @@
-//! What a node tells for a bug report, to a client or to another member.
+//! The data that a node provides for a bug report, to a client or to another member.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,4 +1,4 @@
-//! How the loop waits for its next input.
+//! How the event loop waits for its next input.
 
 use std::pin::Pin;
 use std::time::Duration;

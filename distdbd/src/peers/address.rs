@@ -1,4 +1,4 @@
-//! From `HOST:PORT` to a connection.
+//! Resolves `HOST:PORT`, and connects to it or binds it.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,7 +1,8 @@
 //! The messages that wait for a link that is slower than its sender.
 //!
-//! They wait in lanes, which take turns. So a message waits for those of its own lane, and for one
-//! turn of each other lane. Frames can't be interrupted: a turn has at least one, however long.
+//! They wait in lanes, which are served round-robin. So a message waits for those in its own lane,
+//! and for one time slice of each other lane. Frames can't be interrupted: a time slice has at
+//! least one frame, however long it is.
 //!
 //! No protocol relies on the order of messages in different lanes. Within a lane, it does:
 //!

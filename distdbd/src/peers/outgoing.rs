@@ -1,9 +1,9 @@
 //! The sending half of a link.
 //!
 //! The driver itself writes what the socket accepts: a separate task would wake up later. The rest
-//! waits in a [`Backlog`], for a task that waits for the socket. Records must leave in the order in
-//! which they were sealed, so frames are sealed only when the socket has taken all before them.
-//! The socket itself holds little that is unsent: see `Channel::open`.
+//! waits in a [`Backlog`], for a task that waits for the socket. TLS records must leave in the
+//! order in which they were encrypted, so frames are encrypted only when the socket has taken all
+//! before them. The socket itself holds little that is unsent: see `Channel::open`.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,6 +1,6 @@
 //! Nodes that dial this one as members of its cluster, although it does not know them. They may
-//! have been removed since, so they are never dialled or believed; `explain` and `recover` only
-//! name them.
+//! have been removed since, so they are never dialled or trusted; `explain` and `recover` only name
+//! them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};

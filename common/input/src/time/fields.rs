@@ -1,4 +1,4 @@
-//! Splits a written time into its fields. Tools print these in many orders, so any order is read,
+//! Splits a timestamp into its fields. Tools print these in many orders, so any order is accepted,
 //! but each field only once, and no word is skipped.
 
 use jiff::civil::{Time, Weekday};

@@ -1,4 +1,4 @@
-//! From the name of a zone and the time on its clocks to an instant.
+//! Converts a local time in a named time zone to an instant.
 
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};

@@ -1,4 +1,4 @@
-//! Finds the variable that an unknown one was meant to be.
+//! Suggests the known variable for a misspelled one.
 
 const PREFIX: &str = "DISTDB_";
 

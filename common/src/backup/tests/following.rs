@@ -1,4 +1,4 @@
-//! A continuous backup in situations that once made it lose or invent data.
+//! Regression tests for situations in which a continuous backup could lose or invent data.
 
 use super::world::World;
 use crate::backup::follow::Folder;

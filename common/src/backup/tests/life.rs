@@ -1,5 +1,5 @@
-//! The life of a continuous backup, drawn from a seed, against a model: the list of all states that
-//! the cluster had. `TEST_SEEDS=1000 cargo test -p common backup::tests::life` plays more.
+//! Compares random histories of a continuous backup with a model: the list of all states that the
+//! cluster had. `TEST_SEEDS=1000 cargo test -p common backup::tests::life` runs more seeds.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};

@@ -1,5 +1,5 @@
-//! Whatever clients do, records on the disk and messages to other nodes stay within their limits.
-//! Every test of causal mode checks all of them.
+//! Checks that records on disk and messages to peers stay within their size limits, whatever
+//! clients do. Every test of causal mode applies these checks.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Every write arrives exactly once, whatever is lost; and acknowledgements are true.
+//! Every write arrives exactly once despite message loss, and acknowledgements are accurate.
 
 use super::asking::*;
 use super::*;

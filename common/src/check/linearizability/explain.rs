@@ -1,12 +1,12 @@
 //! Explains why there is no order, in a form that a person can follow.
 //!
-//! The fewer answers must fit, the easier it is to find an order. So answers are ignored for as
-//! long as there is still no order. The rest contradict each other:
+//! The fewer answers must fit, the easier it is to find an order. So answers are dropped as long as
+//! there is still no order, and the remaining ones contradict each other. It drops:
 //!
-//! 1. the latest answers, as if the clients had gone before these arrived. The shortest prefix is
-//!    left;
+//! 1. the latest answers, as if the clients had gone before these arrived. This leaves the shortest
+//!    prefix;
 //! 2. everything that had ended at a time without active operations, as if the history began there
-//!    with any value in the key. Of the prefix, the shortest suffix is left;
+//!    with any value in the key. This leaves the shortest suffix of that prefix;
 //! 3. every other answer that the contradiction does not need.
 
 use std::collections::BTreeSet;

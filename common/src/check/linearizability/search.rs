@@ -1,6 +1,6 @@
-//! The search for an order. Wing and Gong's algorithm places one operation after another, and goes
-//! back when it is stuck. Lowe's improvement remembers what was tried (Wing and Gong 1993, "Testing
-//! and Verifying Concurrent Objects"; Lowe 2017, "Testing for Linearizability").
+//! The search for an order. Wing and Gong's algorithm places one operation after another, and
+//! backtracks when it is stuck. Lowe's improvement remembers what was tried (Wing and Gong 1993,
+//! "Testing and Verifying Concurrent Objects"; Lowe 2017, "Testing for Linearizability").
 //!
 //! The next block can be any that no other block must precede. Only a few of these are tried:
 //!

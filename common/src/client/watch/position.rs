@@ -1,4 +1,4 @@
-//! How far one watch has come, and so where it resumes.
+//! The progress of one watch, which decides where it resumes.
 
 use crate::client::error::Error;
 use crate::client::watch::known::Known;

@@ -1,5 +1,5 @@
-//! The state as items of a snapshot. None is longer than the longest write, however large the state
-//! is.
+//! Splits the state into the items of a snapshot. No item is larger than the largest write, however
+//! large the state is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

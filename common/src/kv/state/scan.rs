@@ -1,4 +1,4 @@
-//! Reads of ranges, now or in the past.
+//! Range reads, at the current or a past revision.
 
 use std::cmp::Ordering;
 

@@ -1,11 +1,11 @@
 //! General transactions.
 //!
-//! The conditions choose a *path*: the steps to do, at all levels. Then the path is checked, and
-//! done. If a step is refused, the old state is restored.
+//! The conditions choose a *path*: the steps to execute, at all levels of nesting. The path is
+//! validated, and then executed. If a step is refused, the old state is restored.
 //!
 //! # Long results
 //!
-//! All results together have room for one answer, which is also what nodes remember and forward. A
+//! All results together must fit into one answer, which is also what nodes remember and forward. A
 //! page that does not fit is *cut*, and names a revision at which a scan finds the rest: the one
 //! before the transaction if no earlier step writes to its keys, or else that of the transaction if
 //! no later step does. If there is no such revision, the transaction is refused.

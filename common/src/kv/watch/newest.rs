@@ -1,9 +1,10 @@
 //! Watches of modes without history: causal and broadcast mode.
 //!
 //! Such a watch gets each change while its client reads. After some lines it asks whether the
-//! client has read them. If many more changes come first, only their keys are noted. When the
-//! client has read, it gets the current values of these keys. A watch that is resumed on another
-//! node first gets all existing keys, because that node does not know what it has missed.
+//! client has read them. If many more changes arrive before that, only their keys are recorded.
+//! Once the client has caught up, it gets the current values of these keys. A watch that is resumed
+//! on another node first gets all existing keys, because that node does not know what it has
+//! missed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

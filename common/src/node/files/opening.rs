@@ -1,4 +1,4 @@
-//! Opening: finds a node's files, checks whose they are, and repairs what a crash has left.
+//! Finds a node's files, checks that they belong to it, and repairs the effects of a crash.
 
 use std::io::{self, BufReader, Read};
 

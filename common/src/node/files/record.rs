@@ -1,8 +1,8 @@
 //! The record: one small file with the node's identity.
 //!
 //! It has two copies of the same record, which are overwritten one after the other. So an update
-//! needs no room, and a crash damages at most one of them. Nothing that depends on an update is
-//! promised before both are durable, so the first intact copy counts.
+//! needs no free space, and a crash damages at most one of them. Nothing that depends on an update
+//! is promised before both are durable, so the first intact copy is used.
 //!
 //! Format 4 is format 3 with the cluster's version before the record. Only clusters without a log
 //! write it, from version 2 on; so the release that knows only version 1 refuses their files.

@@ -1,4 +1,4 @@
-//! Saving: updates the record, and adds a frame to the log for each commit.
+//! Updates the record, and appends a frame to the log for each commit.
 
 use std::io;
 

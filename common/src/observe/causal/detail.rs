@@ -1,5 +1,5 @@
-//! What a trace tells of causal mode beyond the log: the events that only `spec/TraceCausal.tla`
-//! needs. Observed only if the node is traced.
+//! Events of causal mode that only `spec/TraceCausal.tla` needs. They are emitted only if the node
+//! is traced.
 
 use serde::Serialize;
 

@@ -1,4 +1,4 @@
-//! JSON inside a line. Texts are copied only if they are kept.
+//! The JSON values inside a line. Strings are copied only if they are kept.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "JSON gets no more kinds of values")]
 

@@ -1,4 +1,4 @@
-//! The form of each type in a line.
+//! The JSON representation of each type of field.
 
 use std::borrow::Cow;
 use std::num::NonZeroU32;

@@ -1,5 +1,5 @@
-//! Writes replies. Keys and values go straight into the line: serde would look at each of their
-//! bytes, which takes longer than all the rest of a read.
+//! Writes replies. Keys and values are copied directly into the line, because serde would inspect
+//! each of their bytes, which takes longer than the rest of a read.
 
 use crate::ops::members::{Member, Object};
 use crate::ops::reply::{Get, Item, List, Reply, ReplyLine};

@@ -1,5 +1,5 @@
-//! A branch of a transaction in the log. It is a flat list, so that reading it takes no recursion,
-//! whatever bytes come.
+//! The log encoding of a transaction's branch. It is a flat list, so decoding needs no recursion,
+//! even for malformed input.
 
 use std::borrow::Cow;
 use std::fmt;

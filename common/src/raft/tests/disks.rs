@@ -1,4 +1,4 @@
-//! Members whose syncs end only when a test says so.
+//! Tests with members whose syncs finish only when the test says so.
 
 use super::*;
 use crate::protocol::Group;

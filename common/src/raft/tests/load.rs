@@ -1,4 +1,4 @@
-//! What a leader saves under load: messages, and memory.
+//! How a leader saves messages and memory under load.
 
 use super::*;
 use crate::raft::thrift::{BUSY_MESSAGES, HOLD_TIME_MAX};

@@ -1,4 +1,4 @@
-//! Seats, observers, and the cluster's version.
+//! The number of voters, observers, and the cluster's version.
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! The claims that wait for a lock.
 //!
 //! A claim goes through the log like any write. If the lock is not free, the request waits at the
-//! node that was asked. This node sees in its own state when the claim is granted, so a release
+//! node that received it. This node sees in its own state when the claim is granted, so a release
 //! wakes only the next holders. At the claim's deadline, it is first withdrawn through the log, and
 //! then the client is told that the lock is busy: no client holds a lock without knowing it. If the
 //! claim got the lock meanwhile, the client keeps it, and is told so.

@@ -3,8 +3,8 @@
 //! A linearizable read waits for the entry that the leader has named.
 //!
 //! A session's read needs less: the state must have reached the revision that the session has seen.
-//! It waits for that until its deadline (X6). If the client says that it was told the revision, the
-//! leader is asked as well, as for a linearizable read. If the cluster has not committed that
+//! It waits for that until its deadline (X6). If the client says that a node gave it the revision,
+//! the leader is asked as well, as for a linearizable read. If the cluster has not committed that
 //! revision, the client has seen it in another cluster, or in this one before an older copy was
 //! restored.
 

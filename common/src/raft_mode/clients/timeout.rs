@@ -1,4 +1,4 @@
-//! Why a request was not answered in time.
+//! Explains why a request was not answered in time.
 
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::raft_mode::clients::pending::Pending;

@@ -1,4 +1,5 @@
-//! Whether a leader accepts a write: it must fit into the log, onto the disks and into the quota.
+//! Decides whether a leader accepts a write: it must fit into the log, the free disk space and the
+//! quota.
 //!
 //! The answers of writes with `once` are remembered for a day, even if space is needed. So they
 //! have a limit, which includes the answers of writes that are not applied yet.

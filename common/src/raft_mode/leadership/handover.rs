@@ -1,5 +1,5 @@
-//! What waits while leadership is handed over ([`crate::raft`]): the requests that asked for it, and
-//! writes.
+//! The requests that wait during a leadership transfer ([`crate::raft`]): those that asked for it,
+//! and writes.
 
 use bytes::Bytes;
 

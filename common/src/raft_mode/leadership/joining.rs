@@ -2,8 +2,9 @@
 //!
 //! It asks any member, which forwards the request to the leader. The leader checks its invitation,
 //! and then that it answers at its address. If an absent member has the same name, its data
-//! directory was lost, and it is removed; if it was a voter, its seat is reserved. The node is told
-//! that it is a member only after that was committed and can't be undone.
+//! directory was lost, and it is removed; if it was a voter, its place among the voters is
+//! reserved. The node is told that it is a member only after that was committed and can't be
+//! undone.
 //!
 //! The entry that counts the use of an invitation comes right before the new configuration. The
 //! members change only when all earlier changes are committed, so the leader has counted every node

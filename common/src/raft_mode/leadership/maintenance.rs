@@ -1,5 +1,5 @@
-//! The leader's own proposals: it writes the time while there are leases, and removes old history.
-//! All this goes through the log, so that the members stay equal.
+//! The leader's own proposals: it writes the time while there are leases, and compacts history.
+//! Both go through the log, so that all members have the same state.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Judges the requests that only the leader does: changes of the members, of the leader, and of the
-//! cluster's settings. Nothing is changed here.
+//! Validates the requests that only the leader executes: changes of the membership, the leader and
+//! the cluster's settings. Nothing is changed here.
 //!
 //! Nodes of two neighbouring versions run side by side. The newer ones do nothing that the older
 //! ones don't know, until an operator raises the cluster's version, which needs all members.

@@ -1,4 +1,4 @@
-//! Who is let in.
+//! Which nodes may join.
 
 use super::*;
 use crate::identity::{InvitationId, PublicKey};

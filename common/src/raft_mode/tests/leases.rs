@@ -1,4 +1,4 @@
-//! Leases, which end by the log's clock.
+//! Leases, which expire by the log's clock.
 
 use super::*;
 use crate::identity::LeaseId;

@@ -1,4 +1,4 @@
-//! Reads of sessions: no older than what the session has seen, on whichever node.
+//! Session reads: on any node, they are not older than what the session has seen.
 
 use super::*;
 use crate::ops::compare::Conditions;

@@ -1,4 +1,4 @@
-//! Reads a log at the start, and repairs it.
+//! Reads and repairs the log at startup.
 
 use std::io::{self, BufRead, BufReader, Read};
 

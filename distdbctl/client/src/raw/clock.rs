@@ -1,4 +1,4 @@
-//! The time, as the logic in `common::client` wants it.
+//! The clock and deadlines that `common::client` needs.
 
 use std::time::{Duration, Instant};
 

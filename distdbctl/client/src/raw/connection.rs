@@ -1,5 +1,5 @@
-//! One connection to a node's control socket: lines go out, lines come in, and nothing waits
-//! longer than it is told.
+//! One connection to a node's control socket. It sends and receives lines, and never waits beyond
+//! the given deadline.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

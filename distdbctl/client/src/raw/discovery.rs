@@ -1,4 +1,4 @@
-//! Where the sockets of a machine's nodes are.
+//! Finds the sockets of the nodes on this machine.
 
 use std::ffi::OsString;
 use std::fs;

@@ -1,4 +1,4 @@
-//! Connects to a control socket, if the process behind it may be given values.
+//! Connects to a control socket, and checks that the process behind it can be trusted with values.
 
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,4 @@
-//! A connection that one conversation has to itself.
+//! A connection that is dedicated to one task, such as a watch or a lease.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Many requests on one connection, told apart by their ids.
+//! Multiplexes many requests on one connection, and matches the answers by id.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,5 @@
-//! The tokio driver of retries: the connection that clones of a client share, and their request ids.
+//! The tokio driver for retries. It has the connection and the request ids that clones of a client
+//! share.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,9 +1,9 @@
-//! Notices that the far end of `--host` is gone without a word, as after a power cut: `ssh` itself
-//! needs two hours for that.
+//! Detects that the remote end of `--host` has silently disappeared, as after a power cut. `ssh`
+//! itself needs two hours for that.
 //!
-//! While a long request is open, a thread says `hello` on the connection whenever that has been
-//! silent for a while. Every daemon answers it, with or without a leader. If the silence goes on,
-//! the thread shuts the connection down, and the command handles that like any other loss.
+//! While a long request is open, a thread sends `hello` whenever the connection has been silent for
+//! a while. Every daemon answers it, with or without a leader. If the silence continues, the thread
+//! shuts the connection down, and the command handles that like any other loss.
 
 use std::io::{self, Write};
 use std::net::Shutdown;

@@ -1,4 +1,4 @@
-//! The file of a session: read as it is, and replaced as a whole under its lock.
+//! The file of a session. It is read without a lock, and replaced atomically under its lock.
 
 use std::fs;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! Warnings about values that are read, but may be meant otherwise.
+//! Warnings about values that are valid, but may have been meant differently.
 
 use clap::{Arg, ArgMatches, Command};
 use distdb_input::time::Clock;

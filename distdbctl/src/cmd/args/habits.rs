@@ -1,12 +1,12 @@
 //! Command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and `consul lock`.
 //!
-//! Only a line that our own definition refuses comes here, so no valid line changes its meaning.
-//! A [`Line`] is translated by the row of its command in [`HABITS`]. The translation is
+//! Only a line that distdbctl's own parser rejects comes here, so no valid line changes its
+//! meaning. A [`Line`] is translated by the row of its command in [`HABITS`]. The translation is
 //!
-//! - run, if it has one reading and does the same;
+//! - run, if it is unambiguous and has the same effect;
 //! - shown in the error message, if it differs, or if the line may mean something else.
 //!
-//! Either way, our own definition reads it first, so no message suggests an invalid command.
+//! Either way, distdbctl's parser checks it first, so no message suggests an invalid command.
 
 mod cluster;
 mod common_flags;

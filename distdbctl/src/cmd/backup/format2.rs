@@ -2,8 +2,8 @@
 //! from ordinary reads. Nothing is written to the cluster.
 //!
 //! 1. A watch from the start of history notes which keys in raft mode change at which revisions.
-//! 2. All keys are listed, page by page. The pages are of different revisions, because such a
-//!    daemon lists at a past revision only prefixes that have a single mode.
+//! 2. All keys are listed, page by page. The pages have different revisions, because such a daemon
+//!    lists at a past revision only prefixes that have a single mode.
 //! 3. The leases are listed in one answer. Its revision is that of the backup.
 //! 4. Keys that have changed between their page and that revision are read again, at that revision.
 //! 5. The history of each changed key is read. If the daemon compacts it meanwhile, the backup's

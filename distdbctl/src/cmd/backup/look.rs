@@ -1,4 +1,4 @@
-//! `backup show` and `backup verify`. They ask no node.
+//! `backup show` and `backup verify`. They contact no node.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read};

@@ -1,6 +1,6 @@
 //! The input of a batch: which lines form a command.
 //!
-//! A command is parsed only when its end is known. Where that is in doubt, the batch ends, because
+//! A command is parsed only when its end is known. If that is ambiguous, the batch ends, because
 //! the next line may be a part of a value.
 
 use std::io::{BufRead, Read};

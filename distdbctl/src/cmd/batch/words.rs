@@ -1,7 +1,7 @@
 //! The words of one command, as a POSIX shell reads them (Shell Command Language §2.2, §2.3).
 //!
 //! Nothing is expanded, and there are no operators. The crates `shell-words` and `shlex` have no
-//! `$'...'`, and can't go on with the next line.
+//! `$'...'`, and can't continue on the next line.
 
 use crate::cmd::dollar_quote;
 

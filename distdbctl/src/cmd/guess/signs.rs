@@ -1,4 +1,4 @@
-//! What looks like a mistake in each command.
+//! The signs of a likely mistake, for each command.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, stdin};

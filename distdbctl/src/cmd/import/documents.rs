@@ -1,5 +1,5 @@
-//! Cuts the input into documents: JSON objects and arrays, however they are spread over lines.
-//! An input that does not begin with one is a single document.
+//! Splits the input into documents: JSON objects and arrays, however they are spread over lines. An
+//! input that does not begin with one is a single document.
 
 use std::io::BufRead;
 

@@ -1,7 +1,8 @@
 //! Files of `NAME=VALUE`, as Docker Compose, the dotenv libraries, systemd and shells read them.
 //!
-//! They have no standard. What most of them agree on is read, and where they would give different
-//! values for a likely line, it is refused. Nothing is expanded. (`dotenvy` always expands.)
+//! The format has no standard. This parser accepts what most of them agree on, and rejects a common
+//! line for which they would give different values. Nothing is expanded. (`dotenvy` always
+//! expands.)
 
 use common::backup::format::MAGIC;
 use common::text::{self, CONVERT_HINT};

@@ -1,6 +1,7 @@
 //! One object with a key and a value: a line of `export` or `list`, or an entry of etcd or Consul.
 //!
-//! The two stores write base64, and nothing in an entry says so. Its other fields tell:
+//! The two stores write base64, and nothing in an entry says so. The other fields identify the
+//! format:
 //!
 //! ```text
 //! Consul   {"key":"a","flags":0,"value":BASE64}

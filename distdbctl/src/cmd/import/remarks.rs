@@ -1,4 +1,4 @@
-//! What an import loses or may have misunderstood: counted, and told once for each kind.
+//! Counts what an import drops or may have misread, and warns once for each kind.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 //!
 //! A period begins with the first call that finds the job due, whether or not its run succeeds.
 //! Takeovers and retries belong to that period, so however late they succeed, the next period
-//! begins on time. All times are the callers' wall clocks, which their timers go by, too: the clock
-//! of leases stands still while the cluster is down.
+//! begins on time. All times are the callers' wall clocks, which their timers also use. The lease
+//! clock is unsuitable, because it stands still while the cluster is down.
 
 use std::time::{Duration, SystemTime};
 

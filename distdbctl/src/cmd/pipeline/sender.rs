@@ -1,4 +1,4 @@
-//! Reads the input, and sends what is in it.
+//! Reads the input, and sends its requests.
 
 use std::io::{self, Write};
 use std::os::fd::AsFd;

@@ -1,4 +1,4 @@
-//! Which keys are being written.
+//! Tracks the keys that have writes in flight.
 
 use std::collections::BTreeSet;
 

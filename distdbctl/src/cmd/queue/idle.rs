@@ -1,4 +1,5 @@
-//! A worker without an item: it joins the line of idle workers, and watches what its place says.
+//! A worker without an item. It joins the line of idle workers, and watches the keys that its
+//! position in the line calls for.
 
 use std::time::{Duration, Instant};
 

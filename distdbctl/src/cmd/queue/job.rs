@@ -1,4 +1,4 @@
-//! An item that a worker has claimed: it is worked on as under a lock, and its outcome is stored.
+//! An item that a worker has claimed. Its command runs as under a lock, and its outcome is stored.
 
 use std::time::Duration;
 

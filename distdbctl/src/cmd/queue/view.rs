@@ -1,4 +1,4 @@
-//! The front of a queue at one revision, and which item is whose.
+//! The front of a queue at one revision, and the assignment of its items to workers.
 //!
 //! Workers don't race for the oldest item. Each draws a ticket, and the holder of the nth ticket
 //! claims the nth free item. A claim removes a ticket and a free item together, so the other

@@ -1,4 +1,4 @@
-//! The command line of `render`.
+//! The flags of `render`.
 
 use std::path::PathBuf;
 use std::time::Duration;

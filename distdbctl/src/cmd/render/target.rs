@@ -1,4 +1,4 @@
-//! Where the text goes, and the commands that check it and that make its reader notice.
+//! The output file, and the commands that validate it and reload its reader.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

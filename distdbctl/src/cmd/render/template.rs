@@ -1,5 +1,6 @@
-//! The plain language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a small part of
-//! Handlebars, whose libraries can't take slashes in names, nor tell which keys a template needs.
+//! The plain language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a small part
+//! of Handlebars, whose libraries can't take slashes in names, nor tell which keys a template
+//! needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 

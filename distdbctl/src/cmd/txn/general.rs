@@ -3,7 +3,8 @@
 //! ```text
 //! bounds     = "--start" KEY [ "--end" KEY ] | "--end" KEY
 //! operand    = ... | NAME "(" ( bounds | "--prefix" PREFIX ) ")"
-//! op         = ... | "list" bounds | "delete" ( bounds | "--prefix" PREFIX | "--all" ) [ "--previous" ]
+//! op         = ... | "list" bounds | "delete" ( bounds | "--prefix" PREFIX | "--all" )
+//!              [ "--previous" ]
 //!            | "put" KEY VALUE "--keep-lease" | "touch" KEY [ "--lease" ID | "--keep-lease" ]
 //!            | "if" condition { "&&" condition } "then" ops [ "else" ops ] "end"
 //! ```

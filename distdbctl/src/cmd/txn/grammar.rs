@@ -7,11 +7,13 @@
 //! operand    = KEY | ( "number" | "bytes" | "rev" | "version" | "create" | "lease" ) "(" KEY ")"
 //! ops        = [ op { ( ";" | NEWLINE ) op } ]
 //! op         = "put" KEY VALUE [ "--lease" ID ] [ "--previous" ] | "get" KEY | "list" [ PREFIX ]
-//!            | "delete" ( KEY [ "--previous" ] | "--prefix" PREFIX | "--all" ) | "incr" KEY [ DELTA ]
+//!            | "delete" ( KEY [ "--previous" ] | "--prefix" PREFIX | "--all" )
+//!            | "incr" KEY [ DELTA ]
 //! ```
 //!
-//! [`general`] adds ranges and nesting. A word in quotes is never a keyword. An operation may go on in the next line, unless that begins
-//! with a keyword. etcdctl's names for operands and flags are accepted, too.
+//! [`general`] adds ranges and nesting. A word in quotes is never a keyword. An operation may
+//! continue on the next line, unless that line begins with a keyword. etcdctl's names for operands
+//! and flags are accepted, too.
 
 #[path = "general.rs"] // The fuzzer includes this file by its path.
 mod general;

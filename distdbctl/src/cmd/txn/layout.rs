@@ -1,7 +1,7 @@
-//! Tells distdb's text form from the input of `etcdctl txn`, and reads the latter.
+//! Distinguishes distdb's text form from the input of `etcdctl txn`, and parses the latter.
 //!
-//! That has three sections with an item on each line, and an empty line after each: the conditions,
-//! the operations if they hold, and the operations if not.
+//! That input has three sections with one item per line, and an empty line after each: the
+//! conditions, the operations if they hold, and the operations if not.
 
 use common::ops::request::Request;
 

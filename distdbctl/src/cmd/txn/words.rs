@@ -1,5 +1,5 @@
-//! The words of a transaction's text. The grammar asks for them one at a time, since it depends on
-//! the place whether `#` begins a comment.
+//! Splits a transaction's text into words. The grammar requests them one at a time, because the
+//! position decides whether `#` begins a comment.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
-//! A file that records up to where a watch has handled changes.
+//! A file that records the position up to which a watch has handled changes.
 //!
-//! The file is locked as long as the watch lasts, and on the disk before the watch goes on.
+//! The file is locked while the watch runs, and is synced before the watch continues.
 
 use std::fs::File;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! Hands changes out: prints them, or runs a command for them.
+//! Delivers changes: prints them, or runs a command for them.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! What is there before the changes begin: all keys of raft mode as of one revision, page by page,
-//! however much is written meanwhile.
+//! The initial state of a watch: all its keys in raft mode at one revision, read page by page,
+//! regardless of concurrent writes.
 
 use common::modes::Mode;
 use common::ops::keys::{Moment, Range, Selection};

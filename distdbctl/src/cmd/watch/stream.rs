@@ -1,4 +1,4 @@
-//! A watch of the library, with what the command tells its user about it.
+//! Wraps the library's watch, and reports its state to the user.
 
 use std::os::fd::BorrowedFd;
 use std::time::Instant;

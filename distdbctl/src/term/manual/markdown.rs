@@ -1,5 +1,5 @@
-//! The part of Markdown that the manual is written in. A paragraph, an item of a list and a row of
-//! a table are one line each; so reading it takes less code than driving a full parser would.
+//! Parses the subset of Markdown that the manual uses. A paragraph, a list item and a table row are
+//! one line each, so this takes less code than driving a full parser.
 
 /// A part of a page. Texts have marks within the line: see [`spans`].
 #[derive(Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! What the definition of the command line says: synopses, summaries and flags.
+//! Derives synopses, summaries and flags from the definition of the command line.
 
 use clap::{Arg, Command};
 

@@ -1,4 +1,4 @@
-//! What a path names, for somebody who wants to write to it.
+//! Determines what kind of file an output path names.
 
 use std::fs;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,4 @@
-//! Who may use a file: its owner, its mode, its ACL and its other extended attributes.
+//! The permissions of a file: its owner, mode, ACL and other extended attributes.
 
 use std::fs::{File, Metadata, Permissions};
 use std::io;

@@ -1,6 +1,5 @@
 //! Drives all clients of a benchmark from one thread, with as few instructions as it can. A client
-//! whose node is gone goes to the next one, so that a benchmark outlives a failover and measures
-//! it.
+//! whose node fails moves to the next one, so that a benchmark survives a failover and measures it.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

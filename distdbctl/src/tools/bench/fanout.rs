@@ -1,6 +1,6 @@
-//! `bench --op watch`: one key is put as fast as it goes, and many watchers follow it, several over
-//! each connection. What counts is how many changes a second reach them. One thread does it all,
-//! and looks for the ends of lines alone: a reader that is busy parsing would be what is measured.
+//! `bench --op watch`: writes one key as fast as possible while many watchers follow it, several
+//! per connection, and measures the events per second that reach them. A single thread does all the
+//! work, and only looks for line ends; otherwise the benchmark would measure its own parser.
 
 use std::fmt;
 use std::io::{self, Read, Write};

@@ -1,5 +1,5 @@
-//! What the clients of a benchmark ask, as cheaply as it can be made: one line is serialized, and
-//! of each request only the digits of its key are written anew.
+//! Generates the requests of a benchmark cheaply: one line is serialized once, and only the digits
+//! of the key are rewritten for each request.
 
 use common::key::Key;
 use common::ops::compare::Conditions;

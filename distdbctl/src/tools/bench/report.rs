@@ -1,4 +1,4 @@
-//! What a benchmark found.
+//! The results of a benchmark.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Sessions in causal mode: no cause is missing where its effect is seen, on whichever node.
+//! Checks sessions in causal mode: no node shows an effect without its cause.
 //!
 //! Each client is a session that moves from node to node. It reads a key, then overwrites or
 //! deletes exactly the values it saw. So the history alone shows what happened before what, without

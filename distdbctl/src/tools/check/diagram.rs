@@ -1,4 +1,4 @@
-//! Operations in space and time: a column for each client, a line for each moment.
+//! Draws operations as a space-time diagram: a column for each client, and a line for each moment.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

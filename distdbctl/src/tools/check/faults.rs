@@ -1,4 +1,4 @@
-//! Links and processes that fail during a run, and are healed whatever happens.
+//! Injects link and process faults during a run, and always heals them afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,5 @@
-//! One order for all operations that explains every answer, in real time and in revisions.
+//! Checks that a single order of all operations explains every answer, and agrees with real time
+//! and with the revisions.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

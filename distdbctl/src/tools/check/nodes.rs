@@ -1,4 +1,4 @@
-//! The nodes of the cluster that is checked, and how its clients ask them.
+//! The nodes of the cluster under test, and the clients' connections to them.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
-//! Watches on every node, compared with what was written: each change once, in the order of
-//! revisions, none that nobody made, none left out, and progress never ahead of what was told.
+//! Compares watches on every node with the writes. Each change must arrive once and in revision
+//! order, with none invented or missing, and progress must never be ahead of the events.
 //!
-//! A watch goes on at the next node when its own fails. The last change of a run is a mark that
+//! A watch resumes at the next node when its own fails. The last change of a run is a marker that
 //! every watch must reach.
 
 mod judge;

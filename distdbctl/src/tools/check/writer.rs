@@ -1,4 +1,4 @@
-//! Clients that put and delete values that nobody else has stored, and write down what they did.
+//! Clients that put unique values and delete them, and record what they did.
 
 use common::key::Key;
 use common::ops::keys::Selection;

@@ -1,4 +1,4 @@
-//! An event, and how it is put into words.
+//! An event, and its description.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! What each event means, in an operator's words.
+//! A sentence for operators that describes each event.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Random requests with all fields, over so few keys and leases that they meet.
+//! Random requests that use all fields, with so few keys and leases that they collide.
 
 use bytes::Bytes;
 use distdb_etcd::proto::*;

@@ -1,4 +1,4 @@
-//! The services Cluster and Maintenance.
+//! etcd's Cluster and Maintenance services.
 
 use common::ops::admin::TransferLeader;
 use common::ops::cluster::Transferred;

@@ -1,4 +1,4 @@
-//! The service Election.
+//! etcd's Election service.
 
 use distdb_client::Watch;
 

@@ -1,4 +1,4 @@
-//! etcd's keys and bounds are bytes; those of distdb are text.
+//! Converts keys and range bounds, which are bytes in etcd and text in distdb.
 
 use bytes::Bytes;
 use common::identity::LeaseId;

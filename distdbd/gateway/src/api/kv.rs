@@ -1,4 +1,4 @@
-//! The service KV, except transactions.
+//! etcd's KV service, except transactions.
 
 use std::time::Duration;
 

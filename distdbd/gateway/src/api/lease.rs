@@ -1,4 +1,4 @@
-//! The service Lease.
+//! etcd's Lease service.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! The service Lock.
+//! etcd's Lock service.
 
 use bytes::Bytes;
 

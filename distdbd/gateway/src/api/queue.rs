@@ -1,7 +1,9 @@
-//! The queue behind locks and elections. It is that of Go's client, so both exclude each other.
+//! The queue behind locks and elections. It uses the same keys as etcd's Go client, so the two
+//! exclude each other.
 //!
-//! A claim is the key `NAME/LEASE`, with the lease in hexadecimal, and ends with that lease. The
-//! claim that was created first holds the lock. Each other one waits for the end of the one before.
+//! A claim is the key `NAME/LEASE`, with the lease in hexadecimal, and expires with that lease. The
+//! claim that was created first holds the lock. Every other claim waits until its predecessor is
+//! deleted.
 
 use bytes::Bytes;
 use distdb_client::Watch;

@@ -1,4 +1,4 @@
-//! A range of etcd as a scan, and the scan's pages as one answer.
+//! Converts an etcd range to a scan, and joins the scan's pages into one answer.
 
 use common::ops::request::Request;
 use common::ops::scan::{Page, Scan, Sort};

@@ -1,4 +1,4 @@
-//! The requests that etcd refuses without looking at its keys.
+//! Rejects the requests that etcd rejects without looking at its keys.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The service Watch: many watches on one stream.
+//! etcd's Watch service: many watches on one stream.
 //!
 //! Each watch of the client is a [`watcher`]. It is served by a *subscription*: a `watch_range` on
 //! one of the stream's own connections to the daemon, the [`feeds`].
@@ -7,13 +7,15 @@
 //!
 //! While the client has not read the last messages, the feeds are not read either. If it stalls, or
 //! the daemon finds it too slow, each watcher that gets an event is *paused*: its subscription
-//! ends, and it keeps only its position. When there is room again, it catches up from the history.
+//! ends, and it keeps only its position. When there is buffer space again, it catches up from the
+//! history.
 //!
 //! # Invariants
 //!
 //! - A watcher was sent all its changes below its position, each once, and none from there on.
 //! - Creates are answered in their order, and before any event of their watch.
-//! - Progress names a revision up to which all was sent, and after which nothing was.
+//! - A progress notification names a revision up to which all events were sent, and after which
+//!   none was.
 
 mod feeds;
 mod watcher;

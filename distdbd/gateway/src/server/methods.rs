@@ -1,4 +1,4 @@
-//! The table of methods, and the way of a request to its handler.
+//! The table of methods, and the routing of a request to its handler.
 
 use std::convert::Infallible;
 use std::pin::Pin;

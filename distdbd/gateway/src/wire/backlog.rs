@@ -1,8 +1,9 @@
 //! Limits the memory for what clients have not read yet.
 //!
 //! Each response has an [`Account`], which counts its chunks until HTTP has sent them. A stream
-//! makes further messages only while its account and the whole [`Backlog`] have room. If that stays
-//! full, the connections of those who don't read are closed, so that the others can go on.
+//! makes further messages only while its account and the whole [`Backlog`] are within their
+//! budgets. If the backlog stays full, the connections of clients that do not read are closed, so
+//! that the others can continue.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! The smallest scripts that show bugs found by random commands, and bugs of other systems.
+//! Minimal regression tests for bugs that random commands found, and for bugs of other systems.
 
 use super::*;
 use crate::kv::lock::CLAIMS_MAX;

@@ -1,4 +1,4 @@
-//! How other tools operate a cluster: leases, members, backups and users.
+//! Translates other tools' commands for leases, members, backups and users.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;

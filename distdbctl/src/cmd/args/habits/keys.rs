@@ -1,4 +1,4 @@
-//! How other tools read, write and delete keys.
+//! Translates other tools' commands that read, write and delete keys.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;

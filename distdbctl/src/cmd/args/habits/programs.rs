@@ -1,4 +1,4 @@
-//! How other tools watch and lock, and where the program that they run begins.
+//! Translates other tools' watch and lock commands, and finds where the wrapped program begins.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;

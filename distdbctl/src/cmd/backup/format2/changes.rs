@@ -1,4 +1,4 @@
-//! Notes which keys in raft mode change at which revisions, on a daemon of data format 2.
+//! Records which keys in raft mode change at which revisions, on a daemon of data format 2.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

@@ -1,15 +1,16 @@
-//! What sessions saw, judged by what had happened before.
+//! Checks the reads of sessions against the happens-before order.
 //!
-//! A session's past is all that it wrote and read, and the pasts of those who wrote what it read:
-//! Lamport's happens-before, of clients. In each read
+//! A session's past is everything that it wrote and read, and the pasts of the sessions that wrote
+//! what it read: Lamport's happens-before relation, applied to clients. In each read,
 //!
-//! 1. a value is shown that somebody wrote before the read was over;
-//! 2. each acknowledged write of that key in the past is shown, or something has taken its place:
-//!    a write that had seen it, and so on. That is to read one's writes, to read monotonically,
-//!    writes that follow reads, and causes of other keys, all in one;
-//! 3. nothing is shown whose place a write of the past has taken.
+//! 1. every value was written before the read ended;
+//! 2. each acknowledged write of that key in the session's past is either shown, or was replaced by
+//!    a write that had seen it, directly or transitively. This covers read-your-writes, monotonic
+//!    reads, writes-follow-reads, and causality across keys;
+//! 3. no value is shown that a write in the session's past has replaced.
 //!
-//! In the end all nodes show the same, and of every acknowledged write 2 holds.
+//! At the end, all nodes must show the same values, and rule 2 must hold for every acknowledged
+//! write.
 
 use std::collections::{BTreeMap, BTreeSet};
 

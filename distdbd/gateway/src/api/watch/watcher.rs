@@ -1,4 +1,4 @@
-//! One watch of a client: what it wants, and how far it has come.
+//! One watch of a client: its parameters and its position.
 
 use std::time::{Duration, Instant};
 
