@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Writes two files about the crates that the programs contain:
 #   distdbd/licenses.sh FOLDER
-# crates.txt has their names, versions and licences. licenses.txt has their licence texts and notices,
-# from the crates' own files; a text that several share is there once.
+# crates.txt has their names, versions and licences. licenses.txt has their licence texts and
+# notices, from the crates' own files; a text that several crates share appears once.
 set -euo pipefail
 export LC_ALL=C
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures clusters with slow disks and thin links, beside etcd if that is installed, and prints a
+# Measures clusters with slow disks and slow links, beside etcd if that is installed, and prints a
 # table. strace delays the syncs of both. The links are between network namespaces, and need root.
 #   tests/bench-slow.sh [ROW...]   only the rows whose names contain one of these texts
 # DISTDB_BIN is where the binaries are. BENCH_SECONDS (8) is the length of a run with slow disks.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Starts and stops a cluster on this machine, for people to play with:
+# Starts and stops a cluster on this machine, for experiments:
 #   tests/cluster.sh start [N]   N nodes (3), each below RUN/NAME; running ones are left alone
-#   tests/cluster.sh stop        just those
+#   tests/cluster.sh stop        stops only those nodes
 # DISTDB_BIN is where the binaries are; RUN is $DISTDB_RUN, or ./run.
 # With ETCD=1, each node gets a gateway for etcd's clients.
 set -euo pipefail

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Fuzzes with libFuzzer, on stable Rust and without cargo-fuzz:
-#   tests/fuzz.sh SECONDS [TARGET...]       each target for so long, as many at a time as there are cores
+#   tests/fuzz.sh SECONDS [TARGET...]       fuzzes each target for SECONDS, one per core
 #   tests/fuzz.sh build                     only builds them
-#   tests/fuzz.sh reproduce TARGET FILE     one input that was found
-#   tests/fuzz.sh minimise TARGET FILE      the smallest input that does the same
+#   tests/fuzz.sh reproduce TARGET FILE     runs one failing input
+#   tests/fuzz.sh minimise TARGET FILE      finds the smallest input with the same failure
 # With SEED set, libFuzzer draws from that seed.
-# The inputs that reached something new are kept in target/fuzz/corpus, and a longer run goes on from
-# them; what fails is kept in target/fuzz/found. The targets are those of tests/fuzz/src/lib.rs.
+# Inputs with new coverage are kept in target/fuzz/corpus, and later runs start from them. Failing
+# inputs are kept in target/fuzz/found. The targets are those of tests/fuzz/src/lib.rs.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

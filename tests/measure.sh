@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Measures clusters in raft mode on this machine, and prints a table: how long a leader's death
-# is felt, what a million keys take, how fast nodes come back, how fast requests are.
+# Measures clusters in raft mode on this machine, and prints a table: failover time, the cost of a
+# million keys, restart times, and request speed.
 #   tests/measure.sh
 # DISTDB_BIN is where the binaries are. KEYS, MISSED, TRIALS and BENCH_SECONDS make it shorter.
 # It has a directory of its own below TMPDIR, which takes about 3 GB, and leaves nothing behind.

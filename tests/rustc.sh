@@ -1,6 +1,6 @@
 #!/bin/sh
-# The compiler, as `make test` runs it. Cargo would optimize a crate's unit tests as it does the crate,
-# which takes minutes and saves seconds; it has no setting for them alone.
+# The compiler wrapper of `make test`. Cargo would optimize a crate's unit tests like the crate
+# itself, which takes minutes and saves seconds, and it has no separate setting for them.
 for argument; do
     [ "$argument" != --test ] || exec "$@" -C opt-level=0
 done

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# What no compiler checks: sizes of files and functions, leftovers, missing
-# comments, sleeping tests, and what may lie at the top. Prints each offence and exits 1 if any.
+# Checks what no compiler does: the lengths of files and functions, leftover markers, missing
+# comments, tests that sleep, and unexpected top-level entries. It prints each offence, and exits
+# with 1 if there is any.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Who may do what at the socket, as real Unix users.
+# Access control at the socket, tested with real Unix users.
 
 load common
 

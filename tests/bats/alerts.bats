@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
-# Each fault makes just its alert fire. node1 is scraped before and after the fault, and promtool runs
-# the rules as if that went on for half an hour.
+# Each fault fires exactly its own alert. node1 is scraped before and after the fault, and promtool
+# runs the rules as if the fault lasted for half an hour.
 
 load common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Daemons that start and restart while commands are asked for them.
+# Commands that are issued while their daemons start or restart.
 
 load common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Backups: once and continuously, and new clusters out of them.
+# One-time and continuous backups, and restoring new clusters from them.
 
 load common
 

@@ -1,6 +1,5 @@
-# What tests of causal mode share: questions in JSON, links that are cut, and what must
-# become true on all nodes.
-# Pids are of common.bash, which is loaded before.
+# Helpers for the tests of causal mode: JSON requests, partitions, and conditions that must become
+# true on all nodes. It uses the pids of common.bash, which must be loaded first.
 # shellcheck shell=bash disable=SC2154
 
 # The reply of a node to an operation, whatever it is: `ask node1 get '{"key":"k"}'`.

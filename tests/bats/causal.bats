@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Keys in causal mode: who has acknowledged, what stands side by side, and what becomes of it.
+# Keys in causal mode: acknowledgements, siblings, and their resolution.
 
 load common
 load causal

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# What distdbctl has for causal mode: the commands, what they print, and how they end.
+# The distdbctl commands for causal mode: their output and their exit codes.
 
 load common
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
-# Nodes in causal mode that are killed, stopped, cut off one way, whose clocks are wrong, and
-# that join: what they say of themselves and each other, and what becomes of keys.
+# Nodes in causal mode that are killed, paused, partitioned in one direction, have wrong clocks, or
+# join: their status, and the effect on keys.
 
 load common
 load causal

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# What each resolver makes of writes on both sides of a partition.
+# How each resolver merges writes from both sides of a partition.
 
 load common
 load causal

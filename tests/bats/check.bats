@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
-# `distdbctl check` against real clusters: it passes good ones, and says what is wrong where
-# something is.
+# `distdbctl check` against real clusters: it passes correct ones, and explains violations.
 
 load common
 

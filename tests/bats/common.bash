@@ -1,6 +1,5 @@
-# What all shell tests share: nodes of their own below a directory of their own,
-# and words to say what is expected. Nothing in here or in a test waits for a
-# fixed time; what must become true is asked again and again, with a bound.
+# Helpers for all shell tests: private nodes in a private directory, and assertions. Neither this
+# file nor any test waits for a fixed time; conditions are polled, with a time limit.
 # shellcheck shell=bash
 
 bats_require_minimum_version 1.5.0

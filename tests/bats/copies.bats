@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Copies of data directories, and those who remember a cluster that is no more.
+# Copies of data directories, and clients or nodes that remember a former cluster.
 
 load common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Links that fail on request, processes that stall, and strangers at the peer port.
+# Injected link faults, stalled processes, and non-members at the peer port.
 
 load common
 

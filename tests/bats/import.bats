@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
-# Moving in from other stores, and what export and import say of their losses.
-# etcd/README.md tells how the files there were recorded.
+# Importing from other stores, and the warnings of export and import about lost information.
+# etcd/README.md describes how the files there were recorded.
 
 load common
 

@@ -1,6 +1,6 @@
-# What the tests of once, queue, register and render share. Loaded after common and locks.
+# Helpers for the tests of once, queue, register and render. Load it after common and locks.
 # shellcheck shell=bash
-# What common.bash and the tests know of.
+# The variables are shared with common.bash and the tests.
 # shellcheck disable=SC2034,SC2154
 
 start_nodes() {

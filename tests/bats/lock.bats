@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
-# Locks and elections while all goes well: whose turn it is, what the command gets,
-# and how it ends.
+# Locks and elections without faults: the order of grants, the command's environment, and its exit.
 
 load common
 load locks

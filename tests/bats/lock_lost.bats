@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
-# Locks when something goes wrong. The command ends before another can have the
-# lock, whatever it is.
+# Locks under faults. The command always ends before another client can acquire the lock.
 
 load common
 load locks

@@ -1,7 +1,7 @@
-# What the tests of locks share: a command that holds on until it is let go, and
-# tells if it ever met another. Loaded after common.
+# Helpers for the tests of locks: a command that runs until it is released, and reports whether it
+# ever overlapped with another. Load it after common.
 # shellcheck shell=bash
-# What common.bash and the tests know of.
+# The variables are shared with common.bash and the tests.
 # shellcheck disable=SC2034,SC2154
 
 mode=raft

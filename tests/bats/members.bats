@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Who belongs to a cluster in raft mode: joining, leaving, and who leads.
+# Membership in raft mode: joining, leaving, and leadership.
 
 load common
 

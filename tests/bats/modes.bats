@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Which keys are replicated how, and what a client sees of it.
+# How keys are assigned to modes, and how clients see that.
 
 load common
 

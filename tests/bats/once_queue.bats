@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# once and queue: never twice at a time, and never lost.
+# once and queue: a job never runs twice at the same time, and is never lost.
 
 load common
 load locks

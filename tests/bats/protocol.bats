@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# The control socket as anything but distdbctl sees it: here, socat.
+# The control socket as a client other than distdbctl sees it, tested with socat.
 
 load common
 

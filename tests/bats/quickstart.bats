@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# What a newcomer types, and the script behind `make cluster`.
+# The first commands of a new user, and the script behind `make cluster`.
 
 load common
 

@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
-# Raft for those who run it: what a crash, a cut link, a restart and a full disk look like
-# from the shell.
+# Raft for operators: what a crash, a partition, a restart and a full disk look like from the shell.
 
 load common
 

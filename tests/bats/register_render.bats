@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# register and render: they follow the truth, and outlast failures of distdb.
+# register and render: they track the current state, and survive outages of distdb.
 
 load common
 load locks

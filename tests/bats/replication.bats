@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Several nodes: writes reach all, and a node that comes or comes back has all.
+# Several nodes: writes reach all of them, and a node that joins or restarts gets all keys.
 
 load common
 

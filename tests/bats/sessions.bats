@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Sessions: what a script has seen it sees again, whichever node it asks.
+# Sessions: a script never reads older data than it has seen, at any node.
 
 load common
 

@@ -1,5 +1,6 @@
 #!/usr/bin/env bats
-# C11: a flag beats its variable, which beats the default; and which daemon is meant.
+# C11: a flag overrides its variable, which overrides the default. Also tests how a daemon is
+# selected.
 
 load common
 

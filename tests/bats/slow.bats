@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Disks that are slow or hang, and how the nodes name them.
+# Disks that are slow or hang, and how the nodes report them.
 
 load common
 

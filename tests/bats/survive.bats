@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Seats and observers, the way back without a majority, and bug reports.
+# Voters and observers, recovery without a majority, and bug reports.
 
 load common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# One cluster, three prefixes, and what each mode makes of the same partition.
+# One cluster with three prefixes: how each mode behaves in the same partition.
 
 load common
 load causal

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# The flight recorder: what nodes have observed of late.
+# The flight recorder: the recent events of nodes.
 
 load common
 

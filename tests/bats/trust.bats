@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Who gets into a cluster: invitations and keys.
+# Admission to a cluster: invitations and keys.
 
 load common
 

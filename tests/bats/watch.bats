@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# Watches and waits: what they print, what they run, how they end.
+# Watches and waits: their output, the commands that they run, and their exit codes.
 
 load common
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Plays one scenario against one store, in a directory of its own. run.sh calls it.
+# Runs one scenario against one store, in a directory of its own. run.sh calls it.
 #   scenario.sh SCENARIO etcd|distdb CLIENT_BIN DISTDB_BIN
 # shellcheck disable=SC2034  # The scenarios use the variables.
 set -Eeuo pipefail

@@ -1,8 +1,8 @@
-//! Requests of all kinds whose sizes and numbers are at bounds: nothing, one, the most, and of what
-//! types allow one more.
+//! Generates requests of all kinds with boundary sizes and numbers: zero, one, the maximum, and one
+//! more where the type allows it.
 //!
-//! The simulator and the storm of real clusters both draw from here. Operations come from the
-//! protocol's own list, so that none can be forgotten: one that is not known here is a panic.
+//! The simulator and the storm tests of real clusters both use them. Operations come from the
+//! protocol's own list, so none can be forgotten: an unknown one causes a panic.
 
 mod keys;
 mod raft;

@@ -1,13 +1,12 @@
-//! What must be true of every run, whoever drives it.
+//! The checkers: properties that must hold in every simulation and every script.
 //!
-//! A checker sees a node from outside: what went in, what came out, and what the store holds
-//! afterwards. It knows neither the network nor the faults, and takes no word of the node for what
-//! can be seen otherwise. One file holds one property, and says where it is from, under which name
-//! the specification (`spec/DistributedDb.tla`) has it, and which broken core it was seen to catch;
-//! `spec/PROPERTIES.md` is the table of all that is promised, and of who looks.
+//! A checker sees a node from outside: its inputs, its outputs, and its store afterwards. It knows
+//! neither the network nor the faults, and does not trust the node about anything that it can
+//! observe directly. Each file checks one property, and names its source and its counterpart in the
+//! specification. `spec/PROPERTIES.md` lists all guarantees and their checkers.
 //!
-//! [`Checks`] feeds them all; [`convergence`] judges a cluster that has come to rest. Two look from
-//! further away, at what clients were answered: [`common::check`].
+//! [`Checks`] feeds the checkers of broadcast mode, and [`convergence`] checks a cluster that has
+//! become quiet. The two checkers in [`common::check`] see only the answers that clients got.
 
 mod answers;
 pub mod causal;

@@ -1,8 +1,8 @@
 //! Real daemons on this machine: started, killed, paused and partitioned by tests.
 //!
-//! Each cluster has a directory of its own, free ports, and sockets with short paths; so tests run
-//! side by side. Whatever a test does, its daemons end with it; and if it fails, it prints what
-//! they logged last.
+//! Each cluster has its own directory, free ports, and sockets with short paths, so tests can run
+//! in parallel. The daemons are always stopped when a test ends, and a failed test prints their
+//! last log lines.
 
 pub mod accounts;
 pub mod causal;

@@ -1,4 +1,4 @@
-//! What happened, in words: for the last lines before a violation, and for the scripts.
+//! Describes events and messages as text, for the lines before a violation and for the scripts.
 
 mod causal;
 mod raft;

@@ -1,11 +1,11 @@
-//! A disk that can lose, fail, fill up and rot.
+//! A simulated disk that can lose unsynced data, fail, fill up and corrupt data.
 //!
-//! What was written is there at once, and durable with the next sync of its file. A crash loses
-//! any of the sectors that were written since: so a write can be torn anywhere. To replace and to
-//! create a file is durable at return, as [`Disk`] has it, and with it all that was removed before:
-//! else a crash may bring the last of these back.
+//! Written data is readable at once, and durable after the next sync of its file. A crash may lose
+//! any of the sectors that were written since then, so a write can be torn anywhere. Replacing or
+//! creating a file is durable on return, as [`Disk`] requires, and also makes all earlier removals
+//! durable. Until then, a crash may bring back the most recently removed files.
 //!
-//! Like the daemon's log writer, it can queue writes and syncs, and make them later.
+//! Like the daemon's log writer, it can queue writes and syncs, and perform them later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};

@@ -1,8 +1,9 @@
-//! etcd as a judge of raft mode: both are asked the same, and must answer the same.
+//! Uses etcd as an oracle for raft mode: both get the same requests, and must give the same
+//! answers.
 //!
-//! `requests` draws what is asked, in distdb's protocol; `translation` says it to etcd, and etcd's
-//! answers back. `spec/PROPERTIES.md` lists the intended differences ("Differences from
-//! etcd").
+//! `requests` generates requests in distdb's protocol. `translation` converts them for etcd, and
+//! converts etcd's answers back. `spec/PROPERTIES.md` lists the intended differences ("Differences
+//! from etcd").
 
 mod requests;
 mod server;

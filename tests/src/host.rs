@@ -1,4 +1,4 @@
-//! A node with its disk and its process: what simulations and scripts both drive.
+//! A node with its disk and its process. Simulations and scripts both drive it.
 
 mod snapshots;
 #[cfg(test)]

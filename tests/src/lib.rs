@@ -1,19 +1,19 @@
 //! The test kit of distdb.
 //!
-//! Four ways to try the same core, from the widest net to the finest needle, and the real thing last:
+//! It tests the same core in four ways:
 //!
-//! - [`sim`] runs whole clusters in virtual time, thousands of them, with faults drawn from a
-//!   seed. What it finds can be run again from the seed.
-//! - [`script`] steps nodes by hand: one scenario a file, in `tests/scripts`, that reads as a story
-//!   and pins what the nodes say.
-//! - `tests/wire.rs` pins the bytes of peers.
-//! - [`cluster`] starts real daemons on this machine, and kills, pauses and partitions them; [`soak`]
-//!   does so with all of it, for as long as one likes; [`etcd`] asks a real etcd the same as distdb.
+//! - [`sim`] runs thousands of whole clusters in virtual time, with faults drawn from a seed. Any
+//!   failure can be replayed from its seed.
+//! - [`script`] drives nodes step by step. Each file in `tests/scripts` is one scenario, and
+//!   records the nodes' expected output.
+//! - `tests/tests/wire*.rs` pin the encoding of peer messages.
+//! - [`cluster`] starts real daemons on this machine, and kills, pauses and partitions them;
+//!   [`soak`] combines all faults in a long run; [`etcd`] compares distdb with a real etcd.
 //!
-//! What is right is not known to those who drive: [`check`] judges, from what went into a node and
-//! what came out, and judges simulations and scripts alike; and from a [`common::history`] of what
-//! clients were answered, [`common::check`] judges real clusters as well. [`host`] is what both drive, a node with its [`disk`];
-//! [`describe`] puts into words what happened.
+//! The drivers do not decide what is correct. [`check`] verifies the inputs and outputs of nodes,
+//! in both simulations and scripts. [`common::check`] verifies a [`common::history`] of client
+//! answers, so it also works for real clusters. Simulations and scripts drive a [`host`]: a node
+//! with its [`disk`]. [`describe`] formats what happened as text.
 
 pub mod bounds;
 pub mod check;

@@ -1,5 +1,6 @@
-//! The state as plain as can be: maps, and a full copy of the keys for each revision. What changed
-//! is what differs between two copies; what a lease has, and who holds a lock, is looked for.
+//! A naive reference model of the state: plain maps, and a full copy of the keys for each revision.
+//! Changes are computed by comparing two copies. The keys of a lease and the holders of a lock are
+//! found by searching.
 
 mod commands;
 mod leases;

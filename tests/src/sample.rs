@@ -1,7 +1,7 @@
-//! How much of a random test is played.
+//! Selects how much of a random test runs.
 //!
-//! `make test` sets `TEST_PART` to a number that it draws from the commit, which selects a fifth of
-//! each test's seeds. Without that variable, all are played. `TEST_SEEDS=N` plays seeds 1 to N.
+//! `make test` sets `TEST_PART` to a number that it derives from the commit, which selects a fifth
+//! of each test's seeds. Without that variable, all seeds run. `TEST_SEEDS=N` runs seeds 1 to N.
 
 use std::ops::Range;
 

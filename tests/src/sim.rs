@@ -1,21 +1,22 @@
-//! The deterministic simulator: whole clusters in virtual time, out of one seed.
+//! The deterministic simulator: it runs whole clusters in virtual time, from one seed.
 //!
-//! Real nodes, the very code that `distdbd` runs, on machines that are not there. A run is one
-//! loop over an agenda: something happens at a time, and puts more onto the agenda. Nothing else
-//! moves time, and one stream of randomness decides all that is left open; so a seed is a run, to
-//! the byte, on every machine. A run has three parts.
+//! The nodes run the same code as `distdbd`, on simulated machines. A run is one loop over an
+//! agenda of timed events, each of which may schedule more. Nothing else advances time, and one
+//! random stream makes all choices, so a seed gives the same run on every machine. A run has three
+//! phases.
 //!
 //! 1. **Chaos.** Machines start, one after another or at once; the first has bootstrapped the
 //!    cluster, the others join. Clients put, delete, read, watch, wait and sync at any of them.
-//!    Faults happen as the seed's [`profile::Profile`] has them: messages get lost, come twice or
-//!    late or out of order; connections break; machines are cut off from each other, one way or
-//!    both ways, crash with or without a word, come back with or without their disk, stand still.
-//! 2. **Healing.** Faults and clients stop. Every node must become ready, and see all others so,
-//!    within a bound.
-//! 3. **Judgement.** Where nothing was lost, all stores are equal. Where something was, they are
-//!    once every node has synced, and nobody lacks anything then.
+//!    Faults happen according to the seed's [`profile::Profile`]. Messages are lost, duplicated,
+//!    delayed or reordered, and connections break. Machines are partitioned in one or both
+//!    directions, pause, crash with or without closing their connections, and restart with or
+//!    without their disk.
+//! 2. **Healing.** Faults and clients stop. Every node must become ready, and see all others as
+//!    ready, within a time limit.
+//! 3. **Final check.** If nothing was lost, all stores must be equal. Otherwise they must be equal
+//!    and complete once every node has synced.
 //!
-//! All the while [`crate::check`] looks at every commit of every node.
+//! Throughout the run, [`crate::check`] verifies every commit of every node.
 //!
 //! ```text
 //!  clients.rs ──┐                             ┌── mischief.rs   crash, partition, ...
@@ -25,13 +26,13 @@
 //!               └── connect.rs ◀── network.rs: delay, loss ◀─┘
 //! ```
 //!
-//! A machine's daemon is modelled as the real one works: what has come while the node was at work
-//! goes into one commit; only what was committed leaves; one connection between two nodes, dialled
-//! by the smaller id; a `PeerDown` for each connection that ends, whoever ended it.
+//! A machine models the real daemon: inputs that arrive while the node is busy go into one commit,
+//! and only committed effects leave. Two nodes have one connection, which the smaller id dials.
+//! Every closed connection causes a `PeerDown`, whichever side closed it.
 //!
 //! # Not done
 //!
-//! - Bytes: nodes exchange messages, not frames. `tests/wire.rs` has those.
+//! - Bytes: nodes exchange messages, not frames. `tests/tests/wire.rs` tests the encoding.
 //! - Damaged or hostile messages: peers are trusted, once they have passed the handshake.
 
 mod agenda;

@@ -1,32 +1,33 @@
-//! A soak: real daemons, all kinds of clients, and faults of all kinds, for as long as one likes.
+//! The soak test: it runs real daemons with all kinds of clients and faults, for any length of
+//! time.
 //!
-//! A soak goes on in rounds of half a minute; every third one is of five nodes. In a round clients
-//! of all modes are at work while [`faults`] does harm, drawn from the seed; what they saw is
-//! judged when the round is over and the cluster has come to rest, and forgotten then:
+//! It runs in rounds of half a minute, and every third round has five nodes. In a round, clients of
+//! all modes work while [`faults`] injects faults that are drawn from the seed. When the round is
+//! over and the cluster is quiet, their history is checked and then discarded:
 //!
-//! | what | must be so | by |
+//! | subject | requirement | checked by |
 //! |---|---|---|
 //! | keys in raft mode | linearizable, revisions in order | `distdbctl check linearizable` |
 //! | watches | each write once and in order, from node to node | `distdbctl check watch` |
-//! | repeated writes | all there, each applied once | [`Writer`] |
-//! | transfers | compare and swap loses nothing, the sum stays | [`Transfers`] |
-//! | causal keys | what was acknowledged is there, or what took its place | [`causal`] |
+//! | retried writes | all present, each applied once | [`Writer`] |
+//! | transfers | compare and swap loses nothing, the sum is constant | [`Transfers`] |
+//! | causal keys | an acknowledged write is present, or was replaced | [`causal`] |
 //! | keys in broadcast mode | equal everywhere after a sync | [`spread`] |
-//! | a lock | no fenced write of who has lost it | [`locks`] |
+//! | a lock | no fenced write by a former holder | [`locks`] |
 //! | the state | the same hash on every node | at rest |
-//! | service | no long gap while a majority is there | [`pulse`] |
-//! | recovery | all is well soon after a fault has ended | [`faults`] |
+//! | service | no long gap while a majority is up | [`pulse`] |
+//! | recovery | service resumes soon after a fault has ended | [`faults`] |
 //! | terms | few for each fault | [`judge`] |
 //! | memory, descriptors, threads, logs | bounded | [`vitals`] |
 //!
-//! Whatever is not as it should be is a panic, of whichever thread sees it; so the checks are those
-//! of the tests. The program keeps the directory of the run then.
+//! Any violation is a panic in the thread that detects it, so the soak test can share its checks
+//! with the other tests. After a failure, the directory of the run is kept.
 //!
 //! # Not done
 //!
 //! - The times of faults depend on the machine: a seed repeats their kinds, their order and their
-//!   victims as far as the same node leads, not the interleaving with the clients.
-//! - Damaged bytes on a connection of two members: what comes to their ports from strangers is.
+//!   targets as long as the same node leads, but not the interleaving with the clients.
+//! - Corrupt bytes on a connection between two members. Only non-members send malformed input.
 
 pub mod checks;
 pub mod faults;

@@ -1,5 +1,5 @@
-//! Traces of nodes, held against the specifications: what the program did must be a behaviour that
-//! `spec/` allows, step by step.
+//! Trace validation: every step of the implementation must be allowed by the specifications in
+//! `spec/`.
 //!
 //! ```text
 //!  simulator ──▶ lines ┐ merged in     ┌─ broadcast ┐                    TraceX.tla
@@ -8,9 +8,10 @@
 //!                                       a record a step                     the step that is not
 //! ```
 //!
-//! A lab's converter turns events into steps of its specification: ids into small names, keys into
-//! numbers, and what only the future tells (which message is ever received, who crashed) into what
-//! the specification needs to know at once. Whether a step is allowed, TLC alone decides.
+//! Each mode has a converter that turns events into steps of its specification. It maps ids to
+//! short names and keys to numbers, and looks ahead for facts that the specification needs at once,
+//! such as which messages are ever received and which nodes crashed. Only TLC decides whether a
+//! step is allowed.
 
 mod broadcast;
 mod causal;

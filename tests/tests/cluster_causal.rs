@@ -1,5 +1,5 @@
-//! Real daemons in causal mode while links fail, in every shape: all that was acknowledged is
-//! everywhere in the end, and nothing counts twice.
+//! Real daemons in causal mode under all kinds of link faults: every acknowledged write eventually
+//! reaches all nodes, and none is applied twice.
 
 use std::time::{Duration, Instant};
 

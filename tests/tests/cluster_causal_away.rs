@@ -1,4 +1,4 @@
-//! L3: a real daemon that is away while others write more than they keep for it.
+//! L3: a real daemon is absent while the others write more than their logs keep for it.
 
 use std::fs;
 

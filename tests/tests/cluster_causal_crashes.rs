@@ -1,5 +1,5 @@
-//! Real daemons in causal mode that are killed, restarted and wiped: what was acknowledged lasts, and
-//! nothing counts twice.
+//! Real daemons in causal mode that are killed, restarted and wiped: acknowledged writes survive,
+//! and none is applied twice.
 
 use std::collections::BTreeSet;
 

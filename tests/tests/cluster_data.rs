@@ -1,4 +1,4 @@
-//! Real daemons, and what the data model promises while they are killed, paused and cut off.
+//! The guarantees of the data model, on real daemons that are killed, paused and partitioned.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

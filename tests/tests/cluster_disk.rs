@@ -1,7 +1,7 @@
-//! Real daemons in raft mode whose disks fill up, rot, and lose their power.
+//! Real daemons in raft mode whose disks fill up, are corrupted, and lose power.
 //!
-//! File systems of their own take root: without it, and where the kernel lacks what they need,
-//! these tests say that they were skipped.
+//! Private file systems need root. Without it, or without kernel support, these tests report that
+//! they were skipped.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

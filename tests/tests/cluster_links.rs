@@ -1,4 +1,4 @@
-//! Real daemons on links so thin that one message takes several election timeouts.
+//! Real daemons on links so slow that one message takes several election timeouts.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -1,5 +1,5 @@
-//! Real daemons in raft mode that come and go: clusters of one to five nodes, nodes that come back
-//! late or as somebody else, and nodes that never come.
+//! Membership of real daemons in raft mode: clusters of one to five nodes, nodes that return late
+//! or with a new id, and nodes that never arrive.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The worst clients: what they do takes no more of a daemon's memory than `distdbd --help` says,
-//! and no time of others. And a restart takes little more memory than the running node.
+//! Worst-case clients use no more of a daemon's memory than `distdbd --help` states, and do not
+//! delay other clients. A restart needs little more memory than the running node.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};

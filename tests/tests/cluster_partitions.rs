@@ -1,5 +1,5 @@
-//! Real daemons in raft mode whose links fail, in every shape: the side with a majority serves, the
-//! other one says why it does not, and nobody has to be told when the links are back.
+//! Real daemons in raft mode under all kinds of link faults: the majority side serves, the minority
+//! side explains why it does not, and both recover on their own when the links return.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Real daemons in raft mode that crash, stall and restart under load: what clients see is one
-//! history, and what was acknowledged stays.
+//! Real daemons in raft mode that crash, stall and restart under load: clients see a linearizable
+//! history, and acknowledged writes survive.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Real daemons: what a write, a crash and a partition do to the copies of others.
+//! Real daemons in broadcast mode: how writes, crashes and partitions affect the replicas.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

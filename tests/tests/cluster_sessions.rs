@@ -1,5 +1,5 @@
-//! Sessions over real daemons: what a client has written or read anywhere, it is not shown an
-//! older state of elsewhere.
+//! Sessions on real daemons: no node shows a client a state older than what it has already written
+//! or read.
 
 use std::thread;
 use std::time::{Duration, Instant};

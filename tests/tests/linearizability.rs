@@ -1,4 +1,4 @@
-//! Real clusters under load, judged by what their clients were answered.
+//! Checks the client histories of real clusters under load for linearizability.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! The planted bugs of `make mutants` fit the code as it is: it takes too long to be run each time, and
-//! one that fits no more would only be seen then.
+//! Checks that the planted bugs of `make mutants` still apply to the code. That target is too slow
+//! to run for each commit, so a stale mutant would otherwise go unnoticed.
 
 use std::error::Error;
 use std::fs;

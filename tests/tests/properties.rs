@@ -1,5 +1,5 @@
-//! `spec/PROPERTIES.md` is true: each name in it is there, and each property that TLC checks and each
-//! pitfall that is cited is in it.
+//! Checks `spec/PROPERTIES.md`: every name in it exists, and it lists every property that TLC
+//! checks and every pitfall that is cited.
 
 use std::collections::BTreeSet;
 use std::error::Error;

@@ -1,5 +1,5 @@
-//! `distdbd recover` and `explain` after random histories of joins, changes of the voters and failures, on
-//! nodes in memory. `tests/bats/recover.bats` has real daemons.
+//! `distdbd recover` and `explain` after random histories of joins, changes of the voters and
+//! failures, on nodes in memory. `tests/bats/recover.bats` tests real daemons.
 
 #![expect(clippy::print_stdout, reason = "a test that fails shows its seed and the advice")]
 

@@ -1,4 +1,5 @@
-//! A soak that is short: that the program works, and the checks that it has of all modes at once.
+//! A short soak test. It checks that the soak program works, and runs its checks of all modes
+//! together.
 
 use std::path::PathBuf;
 use std::time::Duration;

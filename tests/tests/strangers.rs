@@ -1,5 +1,4 @@
-//! What somebody can do who reaches the port for peers, and is no member: ask to join, and nothing
-//! else.
+//! A non-member that reaches the peer port can ask to join, and can do nothing else.
 
 mod kinds;
 #[path = "../../distdbd/src/tls.rs"]

@@ -1,6 +1,6 @@
-//! The bytes of peers. Postcard is positional: a field that moves, or a variant that is not added
-//! at the end, changes what an older node reads. These bytes may change only together with
-//! `hello::PROTOCOL`.
+//! Pins the encoding of peer messages. Postcard is positional: moving a field, or adding a variant
+//! anywhere but at the end, changes what an older node reads. These bytes may change only together
+//! with `hello::PROTOCOL`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

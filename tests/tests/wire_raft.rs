@@ -1,5 +1,5 @@
-//! The bytes of raft: between peers, and in the log on the disk. Postcard is
-//! positional: they may change only together with `hello::PROTOCOL` and the formats of files.
+//! Pins the encoding of raft mode, between peers and in the log. Postcard is positional, so these
+//! bytes may change only together with `hello::PROTOCOL` and the file formats.
 
 use bytes::Bytes;
 

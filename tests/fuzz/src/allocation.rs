@@ -1,4 +1,4 @@
-//! How much memory something takes.
+//! Measures how much memory an operation allocates.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};

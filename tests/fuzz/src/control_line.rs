@@ -1,4 +1,4 @@
-//! Lines of clients.
+//! Fuzzes the parser of control protocol lines.
 
 use common::ops::line::NESTING_MAX;
 use common::ops::reply::{Header, Reply, ReplyLine};

@@ -1,17 +1,20 @@
-//! What fuzzers hand to distdb, and what must be true whatever it is.
+//! The fuzz targets, and the properties that must hold for any input.
 //!
-//! Each module is one target: a function of any bytes, that panics where distdb does, or where what
-//! it promises does not hold. The programs in `fuzz_targets` join them to libFuzzer; `make fuzz` runs
-//! them, and `tests/fuzz/corpus` has some inputs of each to begin with.
+//! Each target is a module with a function that takes arbitrary bytes. It panics if distdb panics
+//! or a property is violated. The programs in `fuzz_targets` connect these functions to libFuzzer.
+//! `make fuzz` runs them, starting from the inputs in `tests/fuzz/corpus`.
 //!
-//! | target | bytes are | beside that nothing panics |
-//! |---|---|---|
-//! | [`control_line`] | a line of a client | a call that was read is written and read again, the same |
-//! | [`peer_frame`] | what comes from a peer | so is a message; what is read takes no more memory than a multiple of its bytes |
-//! | [`node_step`] | what befalls a node: messages of peers, lines of clients, crashes | what a node sends is plausible and has room in a frame; it starts again from what it wrote |
-//! | [`wal`] | what is written to a log, and how its files are damaged | what is before the damage is found, or nothing is touched; a second start finds the same |
-//! | [`snapshot`] | the frames of a snapshot | one that was read is written and read again, the same; a node takes it |
-//! | [`txn`] | the text of a transaction | one that was read can be said again, in text and in JSON, and is the same |
+//! - [`control_line`] takes a line from a client. A parsed call survives a round trip.
+//! - [`peer_frame`] takes bytes from a peer. A parsed message survives a round trip, and its memory
+//!   is at most a multiple of the input.
+//! - [`node_step`] takes peer messages, client lines and crashes. Everything that the node sends is
+//!   plausible and fits into a frame, and the node can restart from what it wrote.
+//! - [`wal`] takes writes to a log, and damage to its files. Either the data before the damage is
+//!   recovered, or nothing is changed. A second start finds the same.
+//! - [`snapshot`] takes the frames of a snapshot. A parsed snapshot survives a round trip, and a
+//!   node accepts it.
+//! - [`txn`] takes the text of a transaction. A parsed transaction survives a round trip, as text
+//!   and as JSON.
 
 mod allocation;
 pub mod control_line;

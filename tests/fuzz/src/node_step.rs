@@ -1,8 +1,8 @@
-//! What befalls a node: messages of peers that are members and hostile, lines of clients, time,
-//! crashes. Peers pass the handshake, as those of a real node do; what they say then is theirs.
+//! Fuzzes a node with messages from hostile members, client lines, time and crashes. Peers pass the
+//! handshake as real ones do, and may send anything afterwards.
 //!
-//! It is the whole node, with its log and its snapshots on a simulated disk. What is not found here
-//! is how long a hostile member can keep the others from being served.
+//! It runs the whole node, with its log and snapshots on a simulated disk. It does not check how
+//! long a hostile member can deny service to others.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What comes from a peer: frames, and what is in them.
+//! Fuzzes the decoding of peer frames and their contents.
 
 use common::cluster::hello::{HELLO_BYTES_MAX, Hello, Received, Refused, Relation};
 use common::cluster::joining::{Application, Decision};

@@ -1,4 +1,4 @@
-//! Checksums that are right, whatever they are of.
+//! Wraps arbitrary bytes in frames with valid checksums.
 
 /// A frame of peers of that kind.
 pub(crate) fn peer_frame(kind: u8, payload: &[u8]) -> Vec<u8> {

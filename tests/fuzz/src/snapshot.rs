@@ -1,4 +1,4 @@
-//! The frames of a snapshot. Those of Raft come from other nodes.
+//! Fuzzes the frames of a snapshot. Raft's snapshots may come from other nodes.
 
 use std::time::Duration;
 

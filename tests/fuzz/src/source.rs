@@ -1,4 +1,4 @@
-//! Bytes of a fuzzer, taken piece by piece.
+//! Reads the fuzzer's input piece by piece.
 
 /// What is left of an input. At its end there are zeros, and no message.
 pub(crate) struct Source<'a>(&'a [u8]);

@@ -1,4 +1,4 @@
-//! Texts of transactions, read by the grammar of `distdbctl`.
+//! Fuzzes the transaction grammar of `distdbctl`.
 
 #[path = "../../../distdbctl/src/cmd/dollar_quote.rs"]
 mod dollar_quote;

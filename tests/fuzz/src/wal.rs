@@ -1,7 +1,7 @@
-//! What a node writes to its log, and how the log's files are damaged then.
+//! Fuzzes log recovery: writes a log, and then damages its files.
 //!
-//! The records are those that a sound node writes. What stands in a frame with a right checksum is
-//! its own and believed; what is fuzzed is the bytes around.
+//! The records are those that a correct node writes. The contents of a frame with a valid checksum
+//! are trusted, so only the bytes around them are fuzzed.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

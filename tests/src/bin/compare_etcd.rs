@@ -1,4 +1,5 @@
-//! Asks distdb and etcd the same: `compare_etcd SEED COUNT` asks so many things, from that seed on.
+//! Compares distdb with etcd: `compare_etcd SEED COUNT` sends COUNT random requests to both,
+//! starting from SEED.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 

@@ -1,9 +1,10 @@
-//! The loads of `distdbctl bench` for etcd: `etcd_load OP COUNT SECONDS HOST:PORT...` prints the
-//! answers, or the events, per second. COUNT is of clients, or for `watch` of watchers. After
-//! `--times`, it prints the failures and latencies instead, as `distdbctl bench -o json` does.
+//! The workloads of `distdbctl bench` for etcd: `etcd_load OP COUNT SECONDS HOST:PORT...` prints
+//! the answers, or the events, per second. COUNT is the number of clients, or of watchers for
+//! `watch`. With `--times`, it prints the failures and latencies instead, as
+//! `distdbctl bench -o json` does.
 //!
-//! It speaks just enough gRPC for that, on one connection to each member. A full client would take
-//! much of the processors that it shares with etcd, and make etcd look slower than it is.
+//! It speaks just enough gRPC for that, on one connection to each member. A full client would use
+//! much of the CPU time that it shares with etcd, and make etcd look slower than it is.
 
 #![expect(clippy::print_stdout, reason = "a program for scripts")]
 

@@ -1,4 +1,4 @@
-//! Plants bugs, one at a time, and sees whether the check that is named for it catches it.
+//! Plants bugs one at a time, and verifies that the check named for each one catches it.
 //!
 //! Each file in `tests/mutants` is one bug:
 //!
@@ -8,20 +8,21 @@
 //! caught by: sim 400 one leader a term
 //! trace: raft 40
 //! ---
-//! what stands there
+//! the original code
 //! ===
-//! what stands there in its place
+//! its replacement
 //! ```
 //!
-//! `sim N PROPERTY` plays up to N seeds of raft in the simulator, `causal` and `broadcast` of the other
-//! modes; one of them must violate the property. `test NAME` runs the unit test with that name in
-//! `common`, or in this crate's `model::`, and `real FILE::NAME` one with real daemons. `live FLAGS`
-//! starts three real daemons, which `distdbctl check FLAGS` must refuse in one of a few runs. `trace LAB
-//! N` has TLC judge the traces of N seeds; it may stand on a line of its own besides.
+//! `sim N PROPERTY` runs up to N seeds of raft mode in the simulator, and `causal` and `broadcast`
+//! do so for the other modes; one seed must violate the property. `test NAME` runs the unit test
+//! with that name in `common`, or in this crate's `model::`, and `real FILE::NAME` runs a test with
+//! real daemons. `live FLAGS` starts three real daemons, and `distdbctl check FLAGS` must fail in
+//! one of a few runs. `trace LAB N` validates the traces of N seeds with TLC; it may also be given
+//! as an additional line.
 //!
-//! First all checks must pass without a bug. `--sample N [SEED]` takes N of the bugs, chosen by the
-//! seed or else by the day, and leaves that to whoever has just tested the tree. It is copied to
-//! `target/mutants`, so that nothing here is touched.
+//! First, all checks must pass without a bug. `--sample N [SEED]` skips that step, because the tree
+//! has just been tested, and takes N of the bugs, chosen by the seed or else by the date. The tree
+//! is copied to `target/mutants`, so the working copy is not changed.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 

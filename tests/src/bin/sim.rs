@@ -1,5 +1,5 @@
-//! Runs the simulator: `sim --seed N` tells one run, `sim --seeds COUNT` tries many; of the labs
-//! that `--lab broadcast|causal|raft|all` names.
+//! Runs the simulator: `sim --seed N` prints one run, and `sim --seeds COUNT` tries many.
+//! `--lab broadcast|causal|raft|all` selects the modes.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 

@@ -1,7 +1,7 @@
-//! Runs real daemons under faults for `--minutes`, with harm drawn from `--seed`, and judges them.
+//! Runs real daemons for `--minutes` under faults that are drawn from `--seed`, and checks them.
 //!
-//! The soak itself is a process of its own, with its daemons in its process group: however it ends,
-//! also by ctrl-C, this one kills what is left and undoes its mounts.
+//! The soak test runs in a child process, with its daemons in its process group. However it ends,
+//! even by Ctrl-C, this process kills what is left and removes its mounts.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 

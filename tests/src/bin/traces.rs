@@ -1,13 +1,13 @@
-//! Holds traces against the specifications, with TLC:
+//! Validates traces against the specifications, with TLC:
 //!
 //! ```text
-//! traces --lab raft --seeds 100             of simulated clusters, seeds 1 to 100
-//! traces --lab raft --seed 7 --seeds 100    of seeds 7 to 106
-//! traces --lab raft --seed 7                of one, whose steps are left in target/traces
-//! traces --lab raft FOLDER...               of real ones: a folder for each, with a file a node
-//! traces --lab raft --real FOLDER           of all in FOLDER/raft
-//! traces --lab raft --seed 7 --corrupted    with one line wrong, in all ways: none must be allowed
-//! traces --lab raft --recorded FOLDER       of files raft-*.ndjson: just raft-good.ndjson is allowed
+//! traces --lab raft --seeds 100             simulated clusters, seeds 1 to 100
+//! traces --lab raft --seed 7 --seeds 100    seeds 7 to 106
+//! traces --lab raft --seed 7                one seed; its steps are left in target/traces
+//! traces --lab raft FOLDER...               real clusters: a folder each, with a file per node
+//! traces --lab raft --real FOLDER           all clusters in FOLDER/raft
+//! traces --lab raft --seed 7 --corrupted    falsify single lines; all must be rejected
+//! traces --lab raft --recorded FOLDER       the files raft-*.ndjson; only raft-good may pass
 //! ```
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]

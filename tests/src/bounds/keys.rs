@@ -1,4 +1,4 @@
-//! What all modes can be asked of keys.
+//! Key operations that all modes support.
 
 use common::clock::COUNTER_MAX;
 use common::clock::context::Context;

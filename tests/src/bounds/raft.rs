@@ -1,4 +1,4 @@
-//! What raft mode alone can be asked.
+//! Operations that only raft mode supports.
 
 use common::identity::LeaseId;
 use common::key::Key;

@@ -1,5 +1,5 @@
-//! Answered once: each request gets one last answer, and nothing under an id that is not open. All
-//! but those that wait for something are answered in the commit that took them.
+//! Answered once: each request gets exactly one final answer, and nothing is sent for an id that is
+//! not open. A request that does not wait for something is answered in the commit that received it.
 //!
 //! Source: pitfalls P12, P13. Not in the specification, which has no clients that wait.
 

@@ -1,8 +1,8 @@
-//! What must be true of every run of causal mode, whoever drives it.
+//! The checkers of causal mode.
 //!
-//! As elsewhere, one file holds one property, and says where it is from. They follow what each
-//! node's disk has, step by step, and keep a `ledger`: every write that was ever durable, with all
-//! that its writer had seen. So they know what any clock makes of any key, by nobody's messages.
+//! Each file checks one property, and names its source. The checkers follow each node's disk step
+//! by step, and keep a `ledger` of every write that was ever durable, with its causal past. So they
+//! can compute any key's versions for any clock, without relying on messages.
 
 mod answers;
 mod buffers;

@@ -1,7 +1,7 @@
 //! Convergence: nodes that have received the same writes hold the same state, entry by entry.
 //!
 //! Source: Lab 1; pitfalls S1, S7. TLA+: `QuiescentConverged`, `Convergence`. Unlike the other
-//! properties it is one of a cluster at rest: whoever drives decides when that is.
+//! properties it applies to a quiet cluster, and the driver decides when to check it.
 
 use common::node::Node;
 

@@ -1,5 +1,5 @@
-//! Delivered once, in order: whatever a network repeats or reorders, a node takes each write of a
-//! peer at most once and in the order of their numbers; and what it takes is in its store.
+//! Delivered once, in order: even if the network repeats or reorders messages, a node accepts each
+//! write of a peer at most once and in sequence, and merges it into its store.
 //!
 //! Source: pitfall S9. TLA+: `Deliver`, with `NoEcho` for the order.
 

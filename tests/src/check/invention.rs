@@ -1,8 +1,8 @@
-//! Nothing invented: what a store holds was put by a client, under that key; what it holds as
-//! deleted, a client asked to delete.
+//! Nothing invented: every value in a store was put by a client under that key, and every tombstone
+//! comes from a client's delete.
 //!
-//! Source: the store's contract. TLA+: `NoInvention`. Clients write unique values, so a value that
-//! wandered to another key shows as well.
+//! Source: the store's contract. TLA+: `NoInvention`. Clients write unique values, so a value under
+//! the wrong key is detected too.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Lag accounted: a write of a peer is delivered or counted as missed, never both; and where
-//! nothing gets lost, nothing is missed.
+//! Lag accounted: a peer's write is either delivered or counted as missed, never both. If no
+//! message is lost, no write is missed.
 //!
-//! Source: Lab 1, "it may lose and diverge; what is lost is counted". Not in the specification,
-//! where a write is in a store or not.
+//! Source: `common::broadcast`, which counts lost writes. Not in the specification, where a write
+//! is either in a store or not.
 
 use std::collections::BTreeMap;
 

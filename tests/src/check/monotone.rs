@@ -1,6 +1,6 @@
-//! Store monotone: the version of a key never goes back at a node, a key is never forgotten, and
-//! the revision in its answers never sinks. But a node that is not ready may forget all it holds
-//! and begin anew.
+//! Store monotone: at a node, a key's version never decreases, a key is never forgotten, and the
+//! revision in answers never decreases. Only a node that is not ready may discard its store and
+//! start again.
 //!
 //! Source: pitfall S4, an old snapshot overwrites newer writes. TLA+: `StoreMonotone`,
 //! `SyncNeverRegresses`, `ClockMonotone`.

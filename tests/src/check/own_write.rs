@@ -1,7 +1,6 @@
-//! Own write visible: what a node has confirmed to a client, the node shows from then on, or
-//! something later.
+//! Own write visible: after a node has confirmed a write, it shows that write or a later one.
 //!
-//! Source: Lab 1, "a write is stored here, then sent". TLA+: `OwnWriteVisible`.
+//! Source: the rule "Write" of `common::broadcast`. TLA+: `OwnWriteVisible`.
 
 use std::collections::BTreeMap;
 

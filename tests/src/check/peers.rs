@@ -1,4 +1,4 @@
-//! Who is connected, as the driver knows it; no property, but what two of them need.
+//! Tracks which peers are connected, according to the driver. This is a helper for other checkers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,8 @@
-//! What must be true of every run of Raft, whoever drives it.
+//! The checkers of raft mode.
 //!
-//! As with broadcast mode, one file holds one property, and says where it is from. They see what
-//! each node holds after each round, and what clients said and heard. One more thing they keep:
-//! the `ledger`, all that was ever committed, with a copy of the state that is made of it by
-//! nobody's messages.
+//! Each file checks one property, and names its source. The checkers see each node's state after
+//! each round, and the clients' requests and answers. They also keep the `ledger`: every entry that
+//! was ever committed, with an independent copy of the resulting state.
 
 mod answers;
 pub mod clients;

@@ -1,8 +1,8 @@
-//! Served only when ready: a node answers questions about keys, takes writes and gives its state
-//! only after it has become ready, and it never ceases to be.
+//! Served only when ready: a node answers reads, accepts writes and acts as a donor only after it
+//! has become ready, and it stays ready while it runs.
 //!
-//! Source: pitfalls S2, S8. TLA+: `ServesOnlyWhenSynced`. Within the commit in which a node
-//! becomes ready both answers are right: the order of answers and events is not known.
+//! Source: pitfalls S2, S8. TLA+: `ServesOnlyWhenSynced`. Within the commit in which a node becomes
+//! ready, either behaviour is accepted, because the order of answers and events is unknown.
 
 use common::broadcast::message;
 use common::node::Message;

@@ -1,5 +1,5 @@
-//! Sent once to each peer: a write goes to exactly the peers that are connected, N-1 where all
-//! are, in one message of its writer; nobody sends on what somebody else wrote.
+//! Sent once to each peer: the writer sends a write in one message to exactly the connected peers
+//! (N-1 if all are connected). No node forwards another node's write.
 //!
 //! Source: pitfalls S6 (broadcast storm) and S10 (the reply says to how many). TLA+: `NoEcho`.
 

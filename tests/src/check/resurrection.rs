@@ -1,7 +1,7 @@
-//! No resurrection: a key that a node knows as deleted does not come back there by an older write.
+//! No resurrection: an older write never brings back a key that a node knows to be deleted.
 //!
-//! Source: pitfall S5. TLA+: `NoResurrection`. Apart from [`super::monotone`], because it must
-//! hold even of a store that forgets: it remembers the deletions itself.
+//! Source: pitfall S5. TLA+: `NoResurrection`. It is separate from [`super::monotone`], because it
+//! must hold even for a store that drops tombstones: this checker remembers the deletions itself.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,7 @@
 //! Sync complete: a node that has merged a donor's last chunk holds at least what the donor held
-//! when it gave the first; and only such a node becomes ready as synced.
+//! when it sent the first one. Only such a node becomes ready through a sync.
 //!
-//! Source: pitfalls S1, S3, S5. TLA+: `SyncedHasDonors`. Deletions count as what they are, entries
-//! with a version.
+//! Source: pitfalls S1, S3, S5. TLA+: `SyncedHasDonors`. Deletions count as entries with a version.
 
 use std::collections::{BTreeMap, BTreeSet};
 

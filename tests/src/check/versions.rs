@@ -1,7 +1,7 @@
-//! Versions unique: one version is one write of one key, on every node and for all time.
+//! Versions unique: a version identifies one write to one key, on every node and at all times.
 //!
-//! Source: the invariant of `common::broadcast`, "a version is given out once"; without it two
-//! stores could hold different values for good and look alike. TLA+: `VersionsUnique`.
+//! Source: the invariant of `common::broadcast`, "No version is used twice". Without it, two stores
+//! could permanently hold different values and look equal. TLA+: `VersionsUnique`.
 
 use std::collections::BTreeMap;
 

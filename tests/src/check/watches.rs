@@ -1,9 +1,8 @@
-//! Watch without gap: who applies a watch's events to what the keys held when it began, holds what
-//! the node holds, after every commit. A gap or a repetition would show; so would events out of
-//! the order in which they were applied. Whoever was told too much at once is told later what the
-//! keys hold then, and not what they held before.
+//! Watch without gaps: a client that applies a watch's events to the initial state has the node's
+//! state after every commit. That detects missing, repeated and reordered events. A client that has
+//! fallen behind later gets the current values of the keys, not the intermediate ones.
 //!
-//! Source: pitfall W3. Not in the specification, which has no watches.
+//! Source: pitfall W3. Not in the specification: `Watch.tla` covers only raft mode.
 
 use std::collections::BTreeMap;
 

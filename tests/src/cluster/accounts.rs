@@ -1,4 +1,4 @@
-//! Whether a cluster in causal mode holds what its clients were told that it does.
+//! Checks that a cluster in causal mode holds the writes that it confirmed to its clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 

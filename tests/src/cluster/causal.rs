@@ -1,12 +1,12 @@
-//! Clients that keep a cluster in causal mode busy while harm is done to it, and the judgement
-//! afterwards.
+//! Clients that keep a cluster in causal mode busy during faults, and the final check of their
+//! writes.
 //!
-//! What a client knows of a write that was not answered with success is what it may know: one that
-//! was refused (`applied: no`) is not there, one that is `applied: yes` is, and of the rest
-//! nobody knows. A write with a tag is repeated at its node until that says which.
+//! A failed write is classified by its answer: with `applied: no` it must be absent, with
+//! `applied: yes` it must be present, and otherwise its outcome is unknown. A write with a request
+//! id is retried at its node until the outcome is known.
 //!
-//! Values are unique. So at the end each can be accounted for: it is there, or a write whose
-//! client had seen it has taken its place.
+//! Values are unique, so each can be accounted for at the end: it is present, or was replaced by a
+//! write whose client had seen it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,5 +1,5 @@
-//! A client of one daemon: one connection of the library to its control socket. It repeats
-//! nothing, so that a test sees each answer as the daemon gave it.
+//! A client of one daemon: one connection of the library to its control socket. It never retries,
+//! so that a test sees each answer as the daemon gave it.
 
 use std::io;
 use std::net::Shutdown;

@@ -1,4 +1,4 @@
-//! One node of a cluster: a process while it runs, its flags and its files while it does not.
+//! One node of a cluster: its flags, its files and, while it runs, its process.
 
 use std::fs::{self, File};
 use std::path::PathBuf;

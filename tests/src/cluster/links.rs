@@ -1,4 +1,4 @@
-//! Links of a cluster that fail on request, in every shape that a network knows.
+//! Injects link faults into a cluster: partitions of any shape, including one-way links.
 
 use common::ops::fault::{Direction, Fault, FaultKind, Faults};
 use common::ops::request::Request;

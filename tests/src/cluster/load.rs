@@ -1,5 +1,4 @@
-//! All that keeps a cluster in raft mode busy while harm is done to it, and the judgement
-//! afterwards.
+//! The combined load on a cluster in raft mode during faults, and the final check.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,4 +1,4 @@
-//! Nodes of several clusters side by side, each at an address of its own choice.
+//! Runs nodes of several clusters side by side, at addresses that the test chooses.
 
 use std::path::PathBuf;
 

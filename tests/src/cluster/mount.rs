@@ -1,7 +1,6 @@
-//! File systems of a test's own: small ones that fill up, and ones that lose their power.
+//! Private file systems for a test: small ones that fill up, and ones with simulated power cuts.
 //!
-//! They take root. Where that is missing, or the kernel lacks what they need, there is none, and
-//! the test says that it was skipped.
+//! They need root. Without it, or without kernel support, the test reports that it was skipped.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Takes down what the clients of a real cluster do, on threads of their own.
+//! Records the history of a real cluster's clients, which run on their own threads.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;

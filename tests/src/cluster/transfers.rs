@@ -1,9 +1,9 @@
-//! Transfers between accounts: money is neither made nor lost, whatever happens to the nodes.
+//! Transfers between accounts: the total never changes, whatever happens to the nodes.
 //!
 //! A client reads two accounts, and moves some of the money by a transaction that takes effect only
 //! if neither has been written since. Others read all accounts at once. Every answer carries a
-//! revision, so the order of all that was acknowledged is known: it must be that of real time
-//! (strict serializability), and the history of the accounts must have it.
+//! revision, so the order of all that was acknowledged is known: it must agree with real time
+//! (strict serializability), and with the history of the accounts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

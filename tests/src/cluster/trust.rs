@@ -1,4 +1,4 @@
-//! Invitations, and daemons that try to get in without a good one.
+//! Invitations, and daemons that try to join without a valid one.
 
 use std::process::Command;
 use std::time::Duration;

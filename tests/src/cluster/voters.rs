@@ -1,4 +1,4 @@
-//! What a cluster in raft mode agrees on: who votes, who leads, and what the state is.
+//! Queries what a cluster in raft mode agrees on: its voters, its leader and its state.
 
 use std::collections::BTreeMap;
 

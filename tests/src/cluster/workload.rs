@@ -1,7 +1,7 @@
-//! Clients that keep a real cluster busy while others do it harm, and write down what they see.
+//! Clients that keep a real cluster busy during faults, and record what they see.
 //!
-//! Each client asks one thing after the other, of a random node and for a random key. What it
-//! knows of a request that failed is what it may know:
+//! Each client sends one request at a time, to a random node and for a random key. A failed request
+//! is classified like this:
 //!
 //! | what happens | outcome |
 //! |---|---|

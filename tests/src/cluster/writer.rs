@@ -1,9 +1,8 @@
-//! A client that must not lose a write: it repeats each under the `request` tag of its first try,
-//! at one node after the other, as `distdbctl` does.
+//! A client that must not lose a write. It retries each write with the same request id at one node
+//! after another, as `distdbctl` does.
 //!
-//! Each write has a key of its own. So whatever happens to the cluster, in the end each key that
-//! was acknowledged is there, with the revision that was acknowledged, in version 1: a write that
-//! was applied twice would show as version 2.
+//! Each write has its own key. So at the end, every acknowledged key must exist with the
+//! acknowledged revision and with version 1. A write that was applied twice would have version 2.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

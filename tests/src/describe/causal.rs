@@ -1,4 +1,4 @@
-//! What happened in causal mode, in words.
+//! Describes the events and messages of causal mode as text.
 
 use common::causal::message::{Ack, Beat, Message, SyncChunk};
 use common::causal::write::Write;

@@ -1,4 +1,4 @@
-//! What members of a cluster in raft mode say and do, in words. An entry is `term.index`.
+//! Describes the events and messages of raft mode as text. An entry is written `term.index`.
 
 use common::observe::Event;
 use common::raft::log::{Entry, Payload};

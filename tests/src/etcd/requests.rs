@@ -1,7 +1,7 @@
 //! Random requests, in distdb's protocol.
 //!
-//! Revisions are counted from the latest one there is: `{"now":-3}` is three before it. So a request
-//! means much the same where some of those before it are left out.
+//! Revisions are relative to the latest one: `{"now":-3}` is three before it. So a request keeps
+//! roughly its meaning when earlier ones are removed to shrink a failure.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! distdb's requests as etcd takes them, and etcd's answers as distdb would give them.
+//! Translates distdb's requests for etcd, and etcd's answers into distdb's form.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

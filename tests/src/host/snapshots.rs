@@ -1,4 +1,4 @@
-//! Snapshots on a host's disk: what the daemon does beside its loop.
+//! Snapshots on a host's disk: the work that the daemon does outside of its event loop.
 
 use std::io::{self, Read};
 

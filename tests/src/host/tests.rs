@@ -1,5 +1,5 @@
-//! Full disks (D4): what a node takes finds room, however little of it was asked for; see
-//! [`Host::commit`].
+//! Full disks (D4): the records of an accepted input always fit, however little space was reserved
+//! for it; see [`Host::commit`].
 
 use std::collections::BTreeMap;
 

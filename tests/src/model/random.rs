@@ -1,4 +1,4 @@
-//! Random commands, done by the state and by the [`Model`], are held against each other.
+//! Applies random commands to both the real state and the [`Model`], and compares the results.
 
 mod ranges;
 

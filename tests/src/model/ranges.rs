@@ -1,4 +1,4 @@
-//! What general transactions do in the [`Model`]. It knows no limits of size.
+//! What general transactions do in the [`Model`]. The model has no size limits.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! What is going to happen, in the order of virtual time.
+//! The scheduled events, ordered by virtual time.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! The clients of raft: each asks one thing at a time, at any node, and remembers what it saw.
+//! The clients of raft mode. Each sends one request at a time, to any node, and records the answer.
 //!
 //! Some writes go through the retries of the client library, `common::client::retry`, with the
 //! simulator as its driver. The other requests are sent once, and have no request id.
-//! What was asked and answered is for [`crate::check::raft::clients`].
+//! [`crate::check::raft::clients`] checks the requests and answers.
 
 use std::time::Duration;
 

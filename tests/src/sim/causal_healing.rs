@@ -1,5 +1,4 @@
-//! The end of every run in causal mode: faults stop, and what the protocol promises for then is
-//! called in.
+//! The final phase of a run in causal mode: faults stop, and the liveness guarantees are checked.
 
 use common::causal::Causal;
 use common::clock::VectorClock;

@@ -1,4 +1,4 @@
-//! What happened in causal mode, counted: a simulation in which it does not happen shows nothing.
+//! Counts the events of causal mode, to show that the simulations exercise them.
 
 use common::causal::message::Message as Causal;
 use common::identity::NodeId;

@@ -1,4 +1,4 @@
-//! What clients ask.
+//! The requests of clients in broadcast mode.
 
 use std::time::Duration;
 

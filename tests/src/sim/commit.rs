@@ -1,5 +1,6 @@
-//! One round of a daemon's loop, and its log writer. The node goes on while a group of records is
-//! synced, which may take any time. A crash loses that group or a part of it, and all later changes.
+//! One round of a daemon's event loop, and its log writer. The node keeps running while a group of
+//! records is synced, which may take any time. A crash loses that group or a part of it, and all
+//! later changes.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! How nodes find and leave each other: the part of the daemon that dials, greets and hangs up.
+//! Simulates the part of the daemon that dials peers, performs the handshake and closes
+//! connections.
 //!
-//! The node with the smaller id dials, and keeps the connection. The other one knocks: it dials,
-//! says hello, and is dialled back. See `common::peer`.
+//! The node with the smaller id dials, and keeps the connection. The other node dials only to send
+//! a hello, and is then dialled back. See `common::peer`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

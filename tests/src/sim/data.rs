@@ -1,8 +1,8 @@
-//! What the clients of raft ask of the data model.
+//! The requests of raft clients for transactions, leases, locks and `once` ids.
 //!
-//! Below `t/` amounts go from key to key, below `o/` keys are counted once, and below `e/` they end
-//! with leases. The locks are `k/0` and `k/1`. What has no judge of its own is judged by the states
-//! that come of it.
+//! Amounts are transferred between the keys below `t/`, the keys below `o/` are incremented once,
+//! and those below `e/` expire with leases. The locks are `k/0` and `k/1`. Operations without their
+//! own checker are verified through the resulting states.
 
 use std::time::Duration;
 

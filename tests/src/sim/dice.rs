@@ -1,4 +1,4 @@
-//! Randomness that a seed decides, on every machine and in every version.
+//! A seeded random generator that gives the same numbers on every machine and in every version.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Clients that follow keys with the watch of the client library, `common::client::watch`. The
-//! simulator is its driver, and takes its connection away now and then. What they were told is for
-//! [`crate::check::raft::watches`].
+//! simulator is its driver, and sometimes closes its connection. [`crate::check::raft::watches`]
+//! checks the events that they receive.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The end of every run: faults stop, and what the protocol promises for then is called in.
+//! The final phase of a run: faults stop, and the liveness guarantees are checked.
 
 use common::ops::admin::Sync;
 use common::ops::reply::Reply;

@@ -1,4 +1,4 @@
-//! Which checkers look on.
+//! Selects the checkers for a run.
 
 use common::identity::NodeId;
 use common::node::{Node, Record};

@@ -1,4 +1,4 @@
-//! Which of the labs a run is about.
+//! The mode (lab) that a run tests.
 
 use std::fmt;
 use std::str::FromStr;

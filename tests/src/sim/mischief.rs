@@ -1,4 +1,4 @@
-//! Faults, as the profile has them.
+//! Injects the faults of the profile.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Connections between machines, and what the network does to what is sent on them.
+//! Connections between machines, and the network faults that affect their messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! Which faults a seed brings, and how often.
+//! Which faults a seed enables, and how often they occur.
 //!
-//! Not every seed brings all of them: each kind is switched on or off by itself, because faults
-//! hide each other. A cluster that crashes all the time never gets to the bug that needs ten
-//! seconds of partition (Groce et al., "Swarm Testing", ISSTA 2012).
+//! Each kind of fault is switched on or off independently, because faults hide each other. A
+//! cluster that crashes all the time never reaches the bug that needs ten seconds of partition
+//! (Groce et al., "Swarm Testing", ISSTA 2012).
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! What the clients of raft ask.
+//! The requests of clients in raft mode.
 //!
-//! Keys below `r/` are judged operation by operation. Those below `x/` are written and removed all
-//! together, those below `b/` change their mode: they are judged by the states that come of it.
+//! Keys below `r/` are checked operation by operation. Keys below `x/` are written and deleted
+//! together, and those below `b/` change their mode; both are verified through the resulting
+//! states.
 
 use bytes::Bytes;
 

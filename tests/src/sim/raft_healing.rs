@@ -1,5 +1,4 @@
-//! The end of every run in raft mode: faults stop, and what the protocol promises for then is
-//! called in.
+//! The final phase of a run in raft mode: faults stop, and the liveness guarantees are checked.
 
 use std::cell::Cell;
 

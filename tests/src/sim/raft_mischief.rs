@@ -1,5 +1,5 @@
-//! What happens to clusters in raft mode besides: members go and come, leaders and daemons are
-//! asked to hand over, disks fill up.
+//! Additional faults in raft mode: members leave and join, leadership is transferred, daemons shut
+//! down, and disks fill up.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What is kept of a run besides its verdict.
+//! Records the log or the trace of a run.
 
 use std::fmt;
 

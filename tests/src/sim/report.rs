@@ -1,5 +1,5 @@
-//! Runs a seed as tests want it: determinism checked, and a violation told so that one can go and
-//! look.
+//! Runs a seed for a test: checks determinism, and reports a violation with the command that
+//! replays it.
 
 use std::fmt::Write as _;
 

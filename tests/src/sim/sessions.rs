@@ -1,8 +1,8 @@
-//! The clients of causal mode: each asks one thing at a time, at any node, and most carry along
-//! what they have seen.
+//! The clients of causal mode. Each sends one request at a time, to any node, and most use a
+//! session.
 //!
-//! A tagged write whose outcome is not known is tried again at the same node, maybe in a later life
-//! of it. What is asked and answered is judged by [`crate::check::causal`].
+//! A write with a request id and an unknown outcome is retried at the same node, possibly after a
+//! restart. [`crate::check::causal`] checks the requests and answers.
 
 use std::time::Duration;
 

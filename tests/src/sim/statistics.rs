@@ -1,4 +1,4 @@
-//! What happened in simulations, counted.
+//! Counts the events of simulations.
 
 use std::fmt;
 use std::ops::AddAssign;

@@ -1,5 +1,5 @@
-//! A storm: some seeds bring requests at the bounds of [`common::sizes`], and what nodes make of
-//! them is held against that table.
+//! A storm: some seeds send requests at the limits of [`common::sizes`], and check that the nodes'
+//! messages, answers and records stay within those limits.
 
 use common::identity::NodeId;
 use common::modes::Mode;

@@ -1,5 +1,5 @@
-//! What daemons do beside their loop: they write, send and receive snapshots, see whether a node
-//! answers, and end when they are no longer needed.
+//! The work that daemons do outside of their event loop: they write, send and receive snapshots,
+//! probe other nodes, and exit when they are no longer needed.
 
 use std::time::Duration;
 

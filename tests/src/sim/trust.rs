@@ -1,7 +1,7 @@
 //! An operator who invites nodes and rotates keys, and intruders who try to get in.
 //!
-//! There is no cryptography here: who has a ticket has its secret, and a hello has the key that its
-//! sender can prove. No intruder may ever become a member, be welcomed or be linked.
+//! There is no cryptography here: a node with a ticket has its secret, and a hello has the key that
+//! its sender can prove. No intruder may ever become a member, be welcomed or be linked.
 
 use std::collections::{BTreeMap, BTreeSet};
 

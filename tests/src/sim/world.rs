@@ -1,4 +1,4 @@
-//! The machines, the network between them, and the one loop that moves virtual time.
+//! The machines, the network between them, and the loop that advances virtual time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

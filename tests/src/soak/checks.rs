@@ -1,5 +1,5 @@
-//! `distdbctl check` during a round: its clients work while harm is done, and it judges what they
-//! saw once all is well again.
+//! Runs `distdbctl check` during a round. Its clients work during the faults, and it checks their
+//! history once the cluster has recovered.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

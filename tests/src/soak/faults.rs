@@ -1,5 +1,5 @@
-//! Harm, one kind after another, in the order that the seed draws: each is done, lasts a while, is
-//! undone, and then all members must serve again within a bound.
+//! Injects one fault after another, in an order drawn from the seed. Each fault lasts a while and
+//! is then undone, after which all members must serve again within a time limit.
 
 use std::collections::BTreeMap;
 use std::thread;

@@ -1,4 +1,4 @@
-//! Bytes at the port for peers that no peer would send.
+//! Sends malformed input to the peer port.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

@@ -1,4 +1,4 @@
-//! What must be so after a round, when the cluster has come to rest.
+//! The checks after a round, when the cluster is quiet.
 
 use crate::soak::machines::Machines;
 use crate::soak::report::Report;

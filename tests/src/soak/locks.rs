@@ -1,7 +1,7 @@
-//! A lock that clients contend for, and what they write under its token.
+//! A lock that clients contend for, and their writes under its fencing token.
 //!
-//! A token is the revision at which the lock was got, for claims that do not wait. So a write that
-//! was taken at revision R with the fence T means that nobody got the lock between T and R.
+//! For claims that do not wait, the token is the revision at which the lock was acquired. So if a
+//! write with token T is accepted at revision R, no client acquired the lock between T and R.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

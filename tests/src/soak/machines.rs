@@ -1,5 +1,5 @@
-//! The nodes of a soak: three that stay, and two that come and go; one of them with a small disk,
-//! one with a disk whose power can be cut, where the machine lets us mount such.
+//! The nodes of a soak test: three permanent ones, and two that join and leave. If mounting is
+//! possible, one has a small disk, and one has a disk with simulated power cuts.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Whether the keys in raft mode are served: a client for each node writes all the time, and the
-//! longest time without an acknowledgement of any counts, while a majority is there.
+//! Measures the availability of raft keys. One client per node writes continuously. The result is
+//! the longest time without any acknowledgement while a majority is up.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! What a soak tells: each fault as it comes, a line for each round, and a table in the end.
+//! The output of a soak test: each fault as it happens, a line for each round, and a final table.
 
 #![expect(clippy::print_stdout, reason = "a program for a terminal")]
 

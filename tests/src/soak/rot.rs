@@ -1,4 +1,4 @@
-//! Log files that are not what was written.
+//! Corrupts and tears log files.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! Keys in broadcast mode: written everywhere, promised nothing, and equal after a sync.
+//! Keys in broadcast mode: they are written at all nodes, and must be equal after a sync.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

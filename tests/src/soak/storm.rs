@@ -1,7 +1,8 @@
-//! A storm: what clients, peers and disks may do that is at or beyond a bound, on clusters of its
-//! own, a scene each.
+//! The storm test: clients, peers and disks at or beyond their limits. Each scene has its own
+//! cluster.
 //!
-//! A scene only does something. What must be so is the same for nearly all, and `Stage` judges it.
+//! A scene only generates load or faults. The requirements are the same for nearly all scenes, and
+//! `Stage` checks them.
 
 #![expect(clippy::print_stdout, reason = "a program for a terminal")]
 

@@ -1,4 +1,4 @@
-//! What daemons take of the machine, as the kernel tells it.
+//! The resource usage of daemons, as the kernel reports it.
 
 use std::collections::BTreeMap;
 use std::fs;

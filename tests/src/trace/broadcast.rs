@@ -1,9 +1,9 @@
-//! Steps of `spec/TraceDistributedDb.tla`.
+//! Converts traces of broadcast mode into steps of `spec/TraceDistributedDb.tla`.
 //!
-//! Versions compare node ids and sync walks the keys in their order, so both become numbers in the
-//! order that they have. What no line tells is inferred: a crash from the next start of the name,
-//! the links that a hash in a heartbeat stands for from all links that a node has had, and whom a
-//! node took for members when it began to serve from what its step has left.
+//! Versions compare node ids, and a sync reads keys in order, so both are mapped to numbers that
+//! keep their order. Three facts are inferred: a crash, from the next start of the same name; the
+//! links behind the hash in a heartbeat, from all links that the node has had; and the members that
+//! a node knew when it became ready, from its state after that step.
 
 mod corrupt;
 

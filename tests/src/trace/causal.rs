@@ -1,18 +1,19 @@
-//! Steps of `spec/TraceCausal.tla`, out of what nodes in causal mode have observed.
+//! Converts traces of causal mode into steps of `spec/TraceCausal.tla`.
 //!
-//! A line is mostly a step. What is not in the lines, because only several of them tell it:
+//! Most lines become one step. These facts are inferred from several lines:
 //!
-//! - **Order.** The Lamport clocks tell it. A message that has left before its sync ended is received
-//!   before that sync, unless the receiver was slow.
-//! - **Answers** leave when the disk has their write: they are steps after that Sync, and none if a
-//!   crash comes first.
-//! - **Crashes.** A `Recover` that is not the first of its node. It tells whether the record that was
-//!   being synced got to the disk.
+//! - **Order.** The Lamport clocks determine it. A message that has left before its sync ended is
+//!   received before that sync, unless the receiver was slow.
+//! - **Answers** leave when the disk has their write: they are steps after that Sync, or are
+//!   dropped if a crash comes first.
+//! - **Crashes.** A `Recover` that is not the first of its node. It reports whether the record that
+//!   was being synced got to the disk.
 //! - **Drivers that wait for the disk** report no `SaveRecord`: their syncs begin where they end.
-//! - **Machines that were wiped** come back under another id: a `Wipe`. Others that come are a `Join`.
+//! - **Machines that were wiped** come back under another id: a `Wipe`. Any other new node is a
+//!   `Join`.
 //!
-//! Nodes are `n1` (the founder), `n2` and so on, keys `k1` and so on; a write is named by its place
-//! among all, from 1 on, and 0 is one that nobody has made.
+//! Nodes are named `n1` (the one that bootstrapped), `n2` and so on, and keys `k1` and so on.
+//! Writes are numbered from 1, and 0 stands for a write that was never made.
 
 mod corrupt;
 mod disk;

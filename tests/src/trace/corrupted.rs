@@ -1,4 +1,4 @@
-//! Lines as no sound node observes them: each must be rejected, or the check checks nothing.
+//! Falsified traces. Each must be rejected, which shows that the check is not vacuous.
 
 use super::Line;
 

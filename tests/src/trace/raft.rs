@@ -1,15 +1,17 @@
-//! Steps of `spec/TraceRaft.tla`, out of what nodes in raft mode observed.
+//! Converts traces of raft mode into steps of `spec/TraceRaft.tla`.
 //!
-//! A line is a step, but for these:
+//! Each line becomes one step, with these exceptions:
 //!
-//! - What the specification does in one step is told in several lines: whoever receives the entries
-//!   or the ballot of a later term is in that term, follows, and knows more to be committed.
-//! - A second `Restart` of a node is a crash before it. A node reports a step before its disk gets
-//!   it, so the trace has all that the next process finds, except a snapshot that was received.
+//! - One step of the specification may span several lines: a node that receives entries or a vote
+//!   request of a later term adopts that term, becomes a follower, and may advance its commit
+//!   index.
+//! - A second `Restart` of a node implies a crash before it. A node reports a step before its disk
+//!   gets it, so the trace has all that the next process finds, except a snapshot that was
+//!   received.
 //! - A driver that waits for its disk reports no `BeginSync`: its syncs begin where they end.
 //! - A snapshot that never got to the disk was not taken.
 //! - A message that nobody receives was not sent; see `messages`.
-//! - Pre-votes, transfers and the like are nothing that the specification has.
+//! - Pre-votes and leadership transfers have no counterpart in the specification.
 
 mod corruptions;
 mod fields;

@@ -1,4 +1,4 @@
-//! Values as TLA+ has them.
+//! Writes values in TLA+ syntax.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,5 +1,5 @@
 //! An operator who does what `explain` and `distdbd recover` say, and nothing else. Each recovery
-//! that is allowed on the way is judged by what the machines really hold.
+//! that is allowed on the way is checked against what the machines really hold.
 
 use std::collections::BTreeSet;
 

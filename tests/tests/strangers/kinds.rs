@@ -1,7 +1,7 @@
 //! A message of each kind, as harmful as it can be made.
 //!
-//! Each kind names the one that comes after it, and no `match` has an arm for the rest: whoever adds
-//! a kind can't forget it here.
+//! Each kind names the next one, and no `match` has a wildcard arm, so a new kind of message does
+//! not compile until it is added here.
 
 use std::iter::successors;
 use std::sync::Arc;

@@ -1,13 +1,14 @@
-//! What clients are told is so.
+//! The answers to clients are true.
 //!
-//! 1. A write that is answered is in the ledger, as asked; who is said to have it is a member that
-//!    has it on its disk, named once, and they are as many as were asked for (pitfalls L1, L16).
-//! 2. A deadline is told only if there were not enough.
-//! 3. A read shows what the writes in the clock that it tells make, as the key's resolver has it:
-//!    the winner is the same on all nodes (pitfalls L9, L10).
-//! 4. Sessions (Terry et al. 1994): what is answered tells of all that the client had seen, and a
-//!    write's answer of the write. As clients carry that along, they read what they wrote, never go
-//!    back, and write after what they read (pitfalls L18, X5).
+//! 1. An answered write is in the ledger as it was requested. The nodes that the answer names are
+//!    distinct members that have it on disk, and there are as many as were requested (pitfalls L1,
+//!    L16).
+//! 2. A timeout is reported only if there were too few acknowledgements.
+//! 3. A read shows what the key's resolver computes from the writes in the reported clock, so the
+//!    winner is the same on all nodes (pitfalls L9, L10).
+//! 4. Sessions (Terry et al. 1994): an answer's context covers everything that the client had seen,
+//!    and the write itself. Because clients pass that context on, they get read-your-writes,
+//!    monotonic reads and writes-follow-reads (pitfalls L18, X5).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! Bounded buffers: what a node keeps for others, and what waits, has a bound that no absence and
-//! no disorder passes.
+//! Bounded buffers: the writes that a node keeps for others, and those that wait for delivery, stay
+//! within their limits despite absent nodes and reordering.
 //!
 //! Source: pitfall L3.
 

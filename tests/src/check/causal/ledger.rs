@@ -1,4 +1,4 @@
-//! All writes that there ever were, with the past of each, and what any state is made of them.
+//! All writes that were ever made, each with its causal past, and the states that result from them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Nothing invented, once for each request, and in the place of what its client had seen.
+//! No write is invented or repeated, and each replaces what its client had seen.
 //!
-//! Every write is what some client asked of its writer, a tagged request makes one write at a
-//! writer, an increment adds just its delta to its writer's share, and a put takes the place of
-//! the versions that its client had seen, no others.
+//! Every write was requested by a client at its writer. A request with an id makes one write per
+//! writer. An increment adds exactly its delta to its writer's share. A put replaces exactly the
+//! versions that its client had seen.
 //!
 //! Source: pitfalls L2, L8; dotted version vectors (Preguiça et al. 2010).
 

@@ -1,10 +1,11 @@
-//! Delivered once, behind its past; persistent over restarts; equal clocks, equal versions.
+//! Each write is delivered once, after its causal past, and survives restarts. Nodes with equal
+//! clocks have equal versions.
 //!
-//! A node's disk has a row of steps. They are followed with a clock and a state of the checker's
-//! own: a write is the next of its writer, and all that its writer had seen is there (causal
-//! delivery: Cachin, Guerraoui, Rodrigues 2011, §3.9); a state that is taken over is closed under
-//! causality. After each commit, and after each start, the node has just that clock, and just the
-//! versions that the writes in it make (strong eventual consistency: Shapiro et al. 2011).
+//! The checker replays the steps on a node's disk with its own clock and state. A write must be the
+//! next one of its writer, and everything that its writer had seen must be present (causal
+//! delivery: Cachin, Guerraoui, Rodrigues 2011, §3.9). A transferred state must be closed under
+//! causality. After each commit and each start, the node must have exactly that clock, and exactly
+//! the versions that its writes produce (strong eventual consistency: Shapiro et al. 2011).
 //!
 //! Source: pitfalls L1, L2, L4, L5, L6, L11, L18.
 

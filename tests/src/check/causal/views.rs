@@ -1,4 +1,4 @@
-//! What a read has to show of the versions that stand side by side.
+//! The expected result of a read, given a key's concurrent versions.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Answered once: each request gets one last answer, and nothing under an id that is not open.
+//! Answered once: each request gets exactly one final answer, and nothing is sent for an id that is
+//! not open.
 //!
 //! Source: pitfalls P12, P13. Not in the specification, which has no clients that wait.
 

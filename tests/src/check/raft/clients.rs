@@ -1,14 +1,14 @@
-//! Clients: what they were told is so, and in an order that real time allows.
+//! The answers to clients are true, and their order agrees with real time.
 //!
-//! 1. A write that was acknowledged is in the ledger, at the revision it was told; one that failed
-//!    surely is not (pitfalls R12, D1).
+//! 1. An acknowledged write is in the ledger at the reported revision. A write that definitely
+//!    failed is not (pitfalls R12, D1).
 //! 2. Linearizable (Herlihy and Wing 1990; Raft §8; pitfalls R3, R9, R10, R11): a read shows what
-//!    the ledger has at the revision it tells, and no operation that begins after another one has
-//!    returned is of an earlier revision. As each answer carries its place in the one order of all
-//!    writes, that is all there is to be linearizable; nothing needs to be searched for.
+//!    the ledger has at the reported revision, and an operation that begins after another one has
+//!    returned never has an earlier revision. Each answer carries its position in the total order
+//!    of writes, so no search is needed.
 //! 3. A stale read shows what was committed at its revision, and a process never goes back.
 //!
-//! Seen from the ledger; from the answers alone [`common::check::linearizability`] judges.
+//! This checker uses the ledger. [`common::check::linearizability`] uses only the answers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! One leader a term, and one vote: "at most one leader can be elected in a given term", and
-//! "each server will vote for at most one candidate in a given term", restarts or not.
+//! One leader and one vote per term: "at most one leader can be elected in a given term", and "each
+//! server will vote for at most one candidate in a given term", even across restarts.
 //!
 //! Source: Raft §5.2, Election Safety of Figure 3. TLA+: `ElectionSafety`. Pitfall R1.
 

@@ -1,15 +1,15 @@
-//! Committed entries stay: an entry that any node knows to be committed is the entry of its index
-//! for ever, on every node. And all who have applied the same entries hold the same state: the one
-//! that a copy of the state machine makes of the ledger.
+//! Committed entries are permanent: once any node knows that an entry is committed, it stays at its
+//! index on every node. All nodes that have applied the same entries have the same state, which
+//! equals that of a separate state machine that applies the ledger.
 //!
 //! Source: State Machine Safety, Raft §5.4.3 and Figure 3. TLA+: `StateMachineSafety`,
-//! `CommittedStays`. Pitfalls R2, R6, R7, R18, R20, R21.
+//! `CommittedAppendOnly`. Pitfalls R2, R6, R7, R18, R20, R21.
 //!
-//! A command takes effect once: an untagged one is in one entry, a tagged one may be in many, and
-//! changes the state in one. Source: Raft §8; pitfalls R26, X1.
+//! A command takes effect once: one without a request id is in one entry; one with an id may be in
+//! several, but only one of them changes the state. Source: Raft §8; pitfalls R26, X1.
 //!
-//! Clients move amounts between the keys below `t/`, whose sum is 0; and they count a key below `o/`
-//! under a `once` of its name, which gets it to 1.
+//! Clients transfer amounts between the keys below `t/`, whose sum must be 0. They increment each
+//! key below `o/` with its name as the `once` id, so its value must be 1.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
 //! Log matching: "if two logs contain an entry with the same index and term, then the logs are
 //! identical in all entries up through the given index".
 //!
-//! Source: Raft §5.3, Figure 3. TLA+: `LogMatching`. It is kept by induction: an entry's index and
-//! term tell what it carries and the term of the entry before it, in whosever log it stands.
+//! Source: Raft §5.3, Figure 3. TLA+: `LogMatching`. It is checked by induction: in every log, an
+//! entry's index and term determine its contents and the term of the previous entry.
 
 use std::collections::BTreeMap;
 

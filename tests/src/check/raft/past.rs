@@ -1,5 +1,5 @@
-//! What was: what a key held at a revision, all that it held, and what differs between two revisions
-//! is told as the ledger has it, as far as history is kept.
+//! Historical reads: a key's value at a revision, its history, and the difference between two
+//! revisions all match the ledger, as far back as history is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 

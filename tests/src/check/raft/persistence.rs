@@ -1,10 +1,10 @@
-//! Saved before it is said: a term, a vote or an acknowledgement leaves a node only when its disk
-//! has it, and a leader commits only what the disks of a majority have. Persistent: a restart finds
-//! all that was synced. Monotone: term, commit index and applied index never fall while a process
-//! runs.
+//! Saved before it is sent: a term, a vote or an acknowledgement leaves a node only after it is on
+//! disk, and a leader commits only what a majority has on disk. Persistent: a restart finds
+//! everything that was synced. Monotone: term, commit index and applied index never decrease while
+//! a process runs.
 //!
 //! Source: Raft Figure 2, "updated on stable storage before responding to RPCs". TLA+:
-//! `MonotonicTerm`, `MonotonicCommit`, `AckedDurable`. Pitfalls R1, R20, D1.
+//! `TermMonotone`, `CommitMonotone`, `AckedDurable`. Pitfalls R1, R20, D1.
 
 use std::collections::BTreeMap;
 

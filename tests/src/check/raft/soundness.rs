@@ -1,5 +1,5 @@
-//! No alarm: where disks and messages are sound, no node finds that it has diverged, nor that a
-//! leader contradicts what is committed, nor that a member has lost what it had acknowledged.
+//! No false alarms: if disks and messages are intact, no node reports that it has diverged, that a
+//! leader contradicts a committed entry, or that a member has lost acknowledged entries.
 //!
 //! Source: State Machine Safety, Raft Figure 3; pitfalls R20, R21.
 

@@ -1,6 +1,6 @@
-//! Watches: who goes on from node to node, over crashes and snapshots, is told each change of the
-//! keys it follows once, in order, all of a revision at once, and nothing else: what the ledger
-//! has from where it began to where it is. A mark stands for all up to it.
+//! Watches: a client that moves between nodes, across crashes and snapshots, gets exactly the
+//! ledger's changes to its keys between its start and its position. It gets each change once, in
+//! order, and in whole revisions. A progress notification follows all earlier events.
 //!
 //! Source: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of `spec/Watch.tla`; pitfalls W1, W3,
 //! W5, W7, W9.

@@ -1,4 +1,4 @@
-//! What a seed brings to a cluster in causal mode.
+//! The profile of a run in causal mode.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a seed brings to a cluster in raft mode.
+//! The profile of a run in raft mode.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! What is left of a seed where its trace is held against the specification: a checker keeps all
-//! that ever was, so the run is a short one.
+//! Shortens a run whose trace is validated, because the specification keeps the whole history in
+//! its state.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Causal writes that come before what their clients have seen.
+//! Causal writes that wait for a context that the node has not seen.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Clients that ask for much at once.
+//! Clients that send many or large requests at once.
 
 #![expect(clippy::print_stdout, reason = "a program for a terminal")]
 

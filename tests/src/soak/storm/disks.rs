@@ -1,4 +1,4 @@
-//! Disks without room: of one, of who comes back, of all.
+//! Full disks: on one node, on a returning node, and on all nodes.
 
 use common::ops::admin;
 use common::ops::cluster::Explain;

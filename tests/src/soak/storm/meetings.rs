@@ -1,5 +1,5 @@
-//! Nodes that are told of two clusters, and of places where nobody is; then all of them move, many
-//! to where one of the other cluster was before.
+//! Nodes that are given the addresses of two clusters, and addresses where no node listens. Then
+//! all nodes move, many to a former address of a node of the other cluster.
 
 #![expect(clippy::print_stdout, reason = "a program for a terminal")]
 

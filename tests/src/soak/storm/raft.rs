@@ -1,4 +1,4 @@
-//! Much at once for the log, and for what the state remembers.
+//! Extreme loads on the Raft log, and on the tables of the replicated state.
 
 use std::thread;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The cluster of a scene, and what must be so on it: throughout, and when it has come to rest.
+//! The cluster of a scene, and its checks: during the scene, and once the cluster is quiet.
 
 use std::fs;
 use std::path::{Path, PathBuf};

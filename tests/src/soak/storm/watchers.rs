@@ -1,4 +1,4 @@
-//! Many clients that take much and want little.
+//! Many clients that hold resources: unfinished lines, unread answers, watches and waiting writes.
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;

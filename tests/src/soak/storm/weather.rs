@@ -1,4 +1,5 @@
-//! Requests of all kinds at all bounds, while leaders change, clocks jump and nodes go and come.
+//! Requests of all kinds at all limits, while leaders change, clocks jump, and nodes stop and
+//! start.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;

@@ -1,4 +1,5 @@
-//! Lines as no sound node observes them: each must be rejected, or the check checks nothing.
+//! Falsifies lines of causal traces. Each result must be rejected, which shows that the check is
+//! not vacuous.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Small names for what has long ones.
+//! Short names for nodes, keys and request ids.
 
 use serde_json::{Value, json};
 

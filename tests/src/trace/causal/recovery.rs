@@ -1,4 +1,4 @@
-//! Starts of processes: the first of a node, and those behind a crash.
+//! Converts process starts: the first start of a node, and restarts after a crash.
 
 use serde_json::json;
 

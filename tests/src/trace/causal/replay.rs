@@ -1,4 +1,4 @@
-//! The nodes as far as their lines tell, and the steps that come of these.
+//! Reconstructs the nodes' states from their lines, and produces the resulting steps.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What lines say.
+//! The parsed contents of trace lines.
 
 use serde::Deserialize;
 use serde_json::Value;

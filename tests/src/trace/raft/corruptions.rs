@@ -1,5 +1,4 @@
-//! Traces with one line that no sound node observes: what is written of each kind of line, and the
-//! order of some.
+//! Falsifies raft traces: it changes the fields of each kind of line, and reorders some lines.
 
 use serde_json::{Value, json};
 

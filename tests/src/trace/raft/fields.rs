@@ -1,4 +1,4 @@
-//! What the lines of Raft have.
+//! Reads the fields of raft trace lines.
 
 use serde_json::Value;
 

@@ -1,5 +1,5 @@
-//! Which message was received from which sender's line. A number is given to those alone that are
-//! received at all: losses are no steps of the specification.
+//! Matches each received message with its sender's line. Only messages that are received get a
+//! number, because a loss is not a step of the specification.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Small names for nodes.
+//! Short names for nodes.
 
 use std::collections::BTreeMap;
 

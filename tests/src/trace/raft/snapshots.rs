@@ -1,4 +1,4 @@
-//! Which snapshots got to the disk.
+//! Determines which snapshots reached the disk.
 
 use super::super::Line;
 
