@@ -1,6 +1,7 @@
 //! The cluster, independent of the replication modes: its members and their addresses, how they
 //! greet each other, which of them seem to have failed, and what is left if the majority has.
 
+pub mod capacity;
 pub mod detector;
 pub mod generation;
 pub mod greeting;

@@ -36,7 +36,8 @@ Users: open requests and unread answers take at most 128 MiB each; one uid may h
 and as many connections and open requests as --user-limit says. A quarter of everything is kept \
 for root and the daemon's own user.
 
-Descriptors: the daemon keeps 512 for itself, and needs one for each client.
+Descriptors: the daemon keeps 512 for itself, or up to 1,024 of a high limit, and needs one \
+for each client.
 
 Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 the system is not ready \
 yet, try again; 78 the configuration or the data directory is wrong.

@@ -1,6 +1,6 @@
 //! Divides the file descriptors of the process among their uses.
 
-use common::cluster::members::MEMBERS_MAX;
+use common::cluster::capacity::MEMBERS_MAX;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// The most connections before their handshake is complete.
@@ -13,9 +13,13 @@ const PROBES_MAX: u64 = 32;
 /// The most connections to the port for metrics.
 const SCRAPES_MAX: u64 = 8;
 
-/// The descriptors that clients can't use: for a link and a dial to each member, for handshakes and checks of
-/// addresses, for snapshots to members, files, listeners, and scrapes.
-pub(crate) const RESERVED: u64 = 2 * MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
+/// The descriptors that clients can't use: for a link or a dial to each member, for handshakes and
+/// checks of addresses, for snapshots to members, files, listeners, and scrapes.
+pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
+
+/// The same where descriptors are plentiful: `explain` and `top` open a second connection to each
+/// member, which would otherwise take from the clients' share.
+const RESERVED_MAX: u64 = RESERVED + 2 * MEMBERS_MAX as u64;
 
 /// With fewer descriptors, busy clients or strangers could keep a node from opening its log.
 const MIN: u64 = 64;
@@ -52,9 +56,10 @@ impl Descriptors {
 
     /// A system with few descriptors has few members, too.
     fn of(limit: u64) -> Self {
+        let reserved = (limit / 8).clamp(RESERVED, RESERVED_MAX);
         let count = |share: u64| usize::try_from(share).unwrap_or(usize::MAX);
         Self {
-            clients: count(limit.saturating_sub(RESERVED).max(limit / 4)),
+            clients: count(limit.saturating_sub(reserved).max(limit / 4)),
             handshakes: count(HANDSHAKES_MAX.min(limit / 8)),
             probes: count(PROBES_MAX.min(limit / 8)),
             scrapes: count(SCRAPES_MAX.min(limit / 32)),
@@ -75,5 +80,6 @@ mod tests {
         assert_eq!(shares(64), (16, 8, 8, 2));
         assert_eq!(shares(256), (64, 32, 32, 8));
         assert_eq!(shares(1_024), (512, 64, 32, 8));
+        assert_eq!((shares(4_096).0, shares(65_536).0), (3_584, 64_512));
     }
 }

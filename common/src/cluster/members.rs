@@ -9,8 +9,9 @@ use crate::cluster::hello::{ADDRESS_BYTES_MAX, is_address};
 use crate::identity::{Keys, NAME_BYTES_MAX, NodeId, NodeName};
 use crate::invitation::Invitations;
 
-/// More members than anybody needs. It keeps a faulty peer from filling our memory.
-pub const MEMBERS_MAX: usize = 128;
+/// The most records. A full cluster needs some spare ones: a node may hear of a new member before it
+/// hears of a removal. The limit keeps a faulty peer from filling our memory.
+pub const MEMBERS_MAX: usize = super::capacity::MEMBERS_MAX + 64;
 
 /// The most ids of removed members that are remembered; then the oldest are forgotten. They are
 /// only needed to tell these nodes that they were removed.

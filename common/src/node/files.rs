@@ -68,8 +68,8 @@ pub struct Storage<D: Disk> {
     disk: D,
     segment_bytes: u64,
     owner: Option<Owner>,
-    /// Whether the record's file exists: then updates need no more room.
-    has_record: bool,
+    /// The room for a copy in the record's file, if that exists: updates that fit need no more.
+    record_room: Option<usize>,
     log: Option<Wal>,
     /// Term and vote; `None` before there are any.
     vote: Option<raft::record::Record>,
@@ -117,7 +117,7 @@ impl<D: Disk> Storage<D> {
     /// The files that a restart would need: somebody may have deleted them.
     pub fn needed(&self) -> Needed {
         let mut needed = self.log.as_ref().map(Wal::needed).unwrap_or_default();
-        needed.files.splice(..0, self.has_record.then(|| RECORD.to_owned()));
+        needed.files.splice(..0, self.record_room.map(|_| RECORD.to_owned()));
         needed
     }
 
@@ -156,9 +156,9 @@ impl<D: Disk> Storage<D> {
         self,
         convert: impl FnOnce(D) -> io::Result<(E, T)>,
     ) -> io::Result<(Storage<E>, T)> {
-        let Self { disk, segment_bytes, owner, has_record, log, vote } = self;
+        let Self { disk, segment_bytes, owner, record_room, log, vote } = self;
         let (disk, rest) = convert(disk)?;
-        Ok((Storage { disk, segment_bytes, owner, has_record, log, vote }, rest))
+        Ok((Storage { disk, segment_bytes, owner, record_room, log, vote }, rest))
     }
 
     /// Where the files are.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::broadcast::Broadcast;
 use crate::causal::Causal;
+use crate::cluster::capacity;
 use crate::cluster::hello::{Hello, HelloError, Relation};
 use crate::cluster::joining::{Reception, Refusal, Welcome};
 use crate::identity::{Keys, NodeId, NodeName};
@@ -128,6 +129,8 @@ impl Node {
             return outcome.unwrap_or(Ok(())).map(|()| Reception::Wait);
         } else if !self.is_invited(now, &hello, ticket.ok_or(Denial::Unknown)?)? {
             return Ok(Reception::Wait);
+        } else if self.other_members().all(|member| member.name != name) {
+            capacity::check(self.other_members().count() + 1, version, false)?;
         }
         self.welcome(hello, effects)
     }

@@ -4,13 +4,26 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::capacity;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
+use crate::sizes::ITEM_BYTES_MAX;
 use crate::term::Index;
 
-/// The most members of a cluster, voters and learners: more than anybody needs.
-pub const MEMBERS_MAX: usize = 64;
+/// The most members of a cluster: voters, learners and observers. Version 1 allows fewer; see
+/// [`capacity`].
+pub const MEMBERS_MAX: usize = capacity::MEMBERS_MAX;
+
+/// The most voters. The leader exchanges messages with each for every write.
+pub const SEATS_MAX: usize = 64;
+
+/// The most bytes of an id, and of a member, in postcard's encoding.
+const ID_BYTES: usize = 10;
+const MEMBER_BYTES: usize = ID_BYTES + NAME_BYTES_MAX + 3 + size_of::<PublicKey>();
+
+// A configuration is an entry of the log, and a part of the first item of a snapshot.
+const _: () = assert!(MEMBERS_MAX * MEMBER_BYTES + REMOVED_MAX * ID_BYTES < ITEM_BYTES_MAX / 2);
 
 /// A member, as recorded in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +43,7 @@ pub struct Member {
 /// The members of the cluster. Two consecutive configurations differ by at most one voter, so that
 /// their majorities overlap (thesis §4.1).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Stored")]
 pub struct Configuration {
     members: BTreeMap<NodeId, Member>,
     /// Former members, the latest last. They can never come back: an id belongs to one data
@@ -39,6 +53,24 @@ pub struct Configuration {
     seats: usize,
     /// The version that all members know: nothing of a later one is written or sent.
     version: u32,
+    /// The members that vote. Each step asks for them, and must not look through all observers.
+    #[serde(skip)]
+    voters: Vec<NodeId>,
+}
+
+/// The fields of a [`Configuration`] that are encoded.
+#[derive(Deserialize)]
+struct Stored {
+    members: BTreeMap<NodeId, Member>,
+    removed: Vec<NodeId>,
+    seats: usize,
+    version: u32,
+}
+
+impl From<Stored> for Configuration {
+    fn from(Stored { members, removed, seats, version }: Stored) -> Self {
+        Self { members, removed, seats, version, voters: Vec::new() }.recounted()
+    }
 }
 
 /// A step from one configuration to the next.
@@ -59,11 +91,17 @@ pub enum Change {
 }
 
 impl Configuration {
-    /// The first configuration of a new cluster, with a seat for every member.
+    /// The first configuration of a new cluster, with the most seats.
     pub fn alone(node: NodeId, name: NodeName, key: PublicKey) -> Self {
         let members =
             BTreeMap::from([(node, Member { name, votes: true, is_observer: false, key })]);
-        Self { members, removed: Vec::new(), seats: MEMBERS_MAX, version: PROTOCOL }
+        Stored { members, removed: Vec::new(), seats: SEATS_MAX, version: PROTOCOL }.into()
+    }
+
+    /// The same with `voters` taken from the members.
+    fn recounted(self) -> Self {
+        let voters = self.members().filter(|(_, member)| member.votes).map(|(node, _)| node);
+        Self { voters: voters.collect(), ..self }
     }
 
     /// The same with so many seats.
@@ -90,7 +128,7 @@ impl Configuration {
 
     /// Whether `node` is a member for which there is no seat.
     pub fn is_observer(&self, node: NodeId) -> bool {
-        let is_left_out = |it: &Member| it.is_observer || self.voters().count() >= self.seats;
+        let is_left_out = |it: &Member| it.is_observer || self.voters.len() >= self.seats;
         self.get(node).is_some_and(|member| !member.votes && is_left_out(member))
     }
 
@@ -107,7 +145,7 @@ impl Configuration {
             others.fold(self.clone(), |it, other| it.after(&Change::Remove(other)).unwrap_or(it));
         let member = next.members.get_mut(&node)?;
         (member.votes, member.is_observer) = (true, false);
-        Some(next)
+        Some(next.recounted())
     }
 
     /// The number of members.
@@ -117,9 +155,7 @@ impl Configuration {
 
     /// The most bytes that it takes in a message.
     pub fn bytes(&self) -> usize {
-        const ID_BYTES: usize = 10;
-        (ID_BYTES + NAME_BYTES_MAX + 3 + size_of::<PublicKey>()) * self.len()
-            + ID_BYTES * (self.removed.len() + 1)
+        MEMBER_BYTES * self.len() + ID_BYTES * (self.removed.len() + 1)
     }
 
     /// Whether there are no members, as on a node that has not joined yet.
@@ -144,7 +180,7 @@ impl Configuration {
 
     /// The voters.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
-        self.members().filter(|(_, member)| member.votes).map(|(node, _)| node)
+        self.voters.iter().copied()
     }
 
     /// Whether `node` votes.
@@ -164,7 +200,7 @@ impl Configuration {
 
     /// The number of voters that make a majority.
     pub fn majority(&self) -> usize {
-        self.voters().count() / 2 + 1
+        self.voters.len() / 2 + 1
     }
 
     /// Whether `is_so` holds for a majority of the voters.
@@ -214,7 +250,7 @@ impl Configuration {
                 }
             }
         }
-        Some(next)
+        Some(next.recounted())
     }
 }
 
@@ -251,7 +287,8 @@ impl Configurations {
 
     /// Those after `from` and up to `to`.
     pub fn between(&self, from: Index, to: Index) -> Vec<(Index, Configuration)> {
-        self.all.iter().filter(|(at, _)| from < *at && *at <= to).cloned().collect()
+        let later = &self.all[self.all.partition_point(|(at, _)| *at <= from)..];
+        later.iter().take_while(|(at, _)| *at <= to).cloned().collect()
     }
 
     /// A configuration was appended to the log.
@@ -307,6 +344,24 @@ mod tests {
         assert_eq!(reached([9, 7, 0, 0, 3]), 3);
         assert_eq!(reached([9, 7, 8, 0, 3]), 7);
         assert_eq!(reached([1, 9, 9, 9, 1]), 9);
+    }
+
+    #[test]
+    fn the_largest_configuration_is_read_back_with_its_voters() {
+        let mut all = of(3);
+        let add = |n: u64| Change::Add {
+            node: NodeId(u64::MAX - n),
+            name: format!("{n:0>NAME_BYTES_MAX$}").parse().expect("a name"),
+            key: PublicKey([7; 32]),
+            is_observer: false,
+        };
+        for n in 4..=256 {
+            all = all.after(&add(n)).expect("there is a place");
+        }
+        assert_eq!(all.after(&add(257)), None);
+        let bytes = postcard::to_stdvec(&all).expect("it has no unsized part");
+        let read: Configuration = postcard::from_bytes(&bytes).expect("its own bytes");
+        assert!(bytes.len() <= all.bytes() && read == all && read.majority() == 2);
     }
 
     /// A learner does not count, and an id is never used again (M4).

@@ -99,8 +99,8 @@ impl<D: Disk> Storage<D> {
         segment_bytes: u64,
         keep: impl FnMut(Records),
     ) -> Result<(Self, Scanned, Vec<String>), StorageError> {
-        let (owner, has_record, log, vote) = (None, false, None, None);
-        let mut storage = Self { disk, segment_bytes, owner, has_record, log, vote };
+        let (owner, record_room, log, vote) = (None, None, None, None);
+        let mut storage = Self { disk, segment_bytes, owner, record_room, log, vote };
         let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
         let Some(held) = storage.read_record(&files)? else {
             storage
@@ -108,7 +108,6 @@ impl<D: Disk> Storage<D> {
                 .map_err(StorageError::of("a temporary file"))?;
             return Ok((storage, Scanned::default(), Vec::new()));
         };
-        storage.has_record = true;
         if held.identity.broadcast.name != *name {
             return Err(StorageError::OtherName(held.identity.broadcast.name));
         }
@@ -136,12 +135,13 @@ impl<D: Disk> Storage<D> {
         Ok((storage, found, warnings))
     }
 
-    fn read_record(&self, files: &[String]) -> Result<Option<Held>, StorageError> {
+    fn read_record(&mut self, files: &[String]) -> Result<Option<Held>, StorageError> {
         if files.iter().any(|file| file == RECORD) {
             let bytes = read(&self.disk, RECORD).map_err(StorageError::of(RECORD))?;
             let read = record::read::<Held>(&bytes);
             let (version, mut held) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
             held.identity.broadcast.members.raise_version(version);
+            self.record_room = Some(record::room_in(bytes.len()));
             return Ok(Some(held));
         }
         if files.iter().any(|file| wal::number_of(file).is_some()) {

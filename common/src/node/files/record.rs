@@ -4,6 +4,9 @@
 //! needs no free space, and a crash damages at most one of them. Nothing that depends on an update
 //! is promised before both are durable, so the first intact copy is used.
 //!
+//! Each copy has one half of the file. Hundreds of members with very long names and addresses can
+//! outgrow that. Then the file is replaced by a larger one, which needs free space once.
+//!
 //! Format 4 is format 3 with the cluster's version before the record. Only clusters without a log
 //! write it, from version 2 on; so the release that knows only version 1 refuses their files.
 
@@ -20,20 +23,28 @@ const FORMAT: u8 = 3;
 const FORMAT_WITH_VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
-/// The room for a copy: the most members possible, with the longest names and addresses, and the
-/// most removed members and invitations.
+/// The room for a copy in a new file. It is enough for any cluster at version 1, and for 256 members
+/// whose name and address have 100 bytes together.
 const COPY_BYTES: usize = 128 * 1024;
 
-/// The offsets of the copies.
-pub(super) const COPIES: [u64; 2] = [0, COPY_BYTES as u64];
+/// The room for a copy in a file that has grown.
+const LARGE_COPY_BYTES: usize = 2 * COPY_BYTES;
 
-const _: () = assert!(
+/// The size of a record with so many members, the longest names and addresses, and the most removed
+/// members and invitations.
+const fn bytes_max(members: usize) -> usize {
     HEADER_BYTES
-        + (MEMBERS_MAX + 1) * MEMBER_BYTES_MAX
+        + (members + 1) * MEMBER_BYTES_MAX
         + REMOVED_MAX * REMOVED_BYTES_MAX
         + INVITATIONS_MAX * INVITATION_BYTES_MAX
-        <= COPY_BYTES
-);
+}
+
+const _: () = assert!(bytes_max(128) <= COPY_BYTES && bytes_max(MEMBERS_MAX) <= LARGE_COPY_BYTES);
+
+/// The room for each copy in a file of this size, and so the offset of the second.
+pub(super) fn room_in(file_bytes: usize) -> usize {
+    if file_bytes > 2 * COPY_BYTES { LARGE_COPY_BYTES } else { COPY_BYTES }
+}
 
 /// Encodes `record` of a cluster at `version` as magic, format, CRC-32, length, postcard.
 pub(super) fn encode<R: Serialize>(record: &R, version: u32) -> Vec<u8> {
@@ -48,21 +59,22 @@ pub(super) fn encode<R: Serialize>(record: &R, version: u32) -> Vec<u8> {
     bytes.extend(crc32fast::hash(&body).to_le_bytes());
     bytes.extend(u32::try_from(body.len()).expect("it is short").to_le_bytes());
     bytes.extend(body);
-    assert!(bytes.len() <= COPY_BYTES, "the members are bounded");
+    assert!(bytes.len() <= LARGE_COPY_BYTES, "the members are bounded");
     bytes
 }
 
 /// The content of the file: the copy, twice.
 pub(super) fn file(copy: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![0; 2 * COPY_BYTES];
+    let room = room_in(2 * copy.len());
+    let mut bytes = vec![0; 2 * room];
     bytes[..copy.len()].copy_from_slice(copy);
-    bytes[COPY_BYTES..][..copy.len()].copy_from_slice(copy);
+    bytes[room..][..copy.len()].copy_from_slice(copy);
     bytes
 }
 
 /// Reads the version and the record of the first intact copy in a file.
 pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), Wrong> {
-    match (decode(file), file.get(COPY_BYTES..)) {
+    match (decode(file), file.get(room_in(file.len())..)) {
         (Err(Wrong::Damaged(what)), Some(second)) => {
             decode(second).map_err(|_| Wrong::Damaged(what))
         }

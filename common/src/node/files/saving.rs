@@ -73,12 +73,13 @@ impl<D: Disk> Storage<D> {
     fn write_record(&mut self, identity: &Identity, has_log: bool) -> io::Result<()> {
         let held = Held { identity: identity.clone(), has_log };
         let copy = record::encode(&held, identity.broadcast.members.version());
-        if !self.has_record {
-            self.disk.replace(RECORD, &record::file(&copy))?;
-            self.has_record = true;
+        let Some(room) = self.record_room.filter(|room| copy.len() <= *room) else {
+            let file = record::file(&copy);
+            self.disk.replace(RECORD, &file)?;
+            self.record_room = Some(record::room_in(file.len()));
             return Ok(());
-        }
-        for offset in record::COPIES {
+        };
+        for offset in [0, room as u64] {
             self.disk.write(RECORD, offset, &copy)?;
             self.disk.sync(RECORD)?;
         }

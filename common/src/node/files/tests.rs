@@ -3,7 +3,8 @@ mod growth;
 
 use super::*;
 use crate::broadcast;
-use crate::identity::{ClusterId, NodeId, NodeName};
+use crate::cluster::members::{MEMBERS_MAX, Member};
+use crate::identity::{ClusterId, Keys, NodeId, NodeName};
 use crate::key::Key;
 use crate::kv::state::State;
 use crate::kv::store::Writing;
@@ -146,11 +147,33 @@ fn d4_a_record_takes_no_more_room_and_has_a_copy() {
     storage.save(&[identity(Mode::Raft)]).expect("it has its room");
     let (storage, _) = reopened(storage);
     let mut disk = storage.disk;
-    let [first, second] = record::COPIES.map(|at| usize::try_from(at).expect("short") + 20);
+    let [first, second] = [20, 128 * 1024 + 20];
     disk.flip(RECORD, first, 0);
     open(disk.clone()).expect("the copy is whole");
     disk.flip(RECORD, second, 0);
     assert!(matches!(open(disk), Err(StorageError::Damaged { .. })));
+}
+
+#[test]
+fn the_record_grows_once_for_the_most_members_with_the_longest_names() {
+    let Record::Identity(mut large) = identity(Mode::Raft) else { unreachable!() };
+    for n in 0..MEMBERS_MAX as u64 {
+        large.broadcast.members.merge(Member {
+            id: NodeId(u64::MAX - n),
+            name: format!("{n:0>63}").parse().expect("a name"),
+            address: format!("{}:7101", "a".repeat(250)),
+            epoch: 1 << 52,
+            keys: Keys { next: Some(Default::default()), ..Keys::default() },
+        });
+    }
+    let mut storage = with_entries(1);
+    storage.save(&[Record::Identity(large.clone())]).expect("room");
+    let (mut storage, _) = reopened(storage);
+    storage.disk.set_room(0);
+    large.broadcast.incarnation = large.broadcast.incarnation.next();
+    storage.save(&[Record::Identity(large.clone())]).expect("it has its room");
+    storage.disk.flip(RECORD, 20, 0);
+    assert_eq!(open(storage.disk).expect("the copy is whole").1.identity, Some(*large));
 }
 
 /// R1: if the log was lost, the node might vote twice in a term, so it does not start.

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::capacity;
 use crate::cluster::joining::Refusal;
 use crate::identity::{NodeId, PublicKey};
 use crate::invitation::Denial;
@@ -87,9 +88,9 @@ pub(super) fn next_step(
     raft.check_disks(now).map_err(Refusal::for_now)?;
     let Some(holder) = holder else {
         let (node, name, key, is_observer) = (*node, name.clone(), *key, invitation.is_observer);
+        capacity::check(members.len(), members.version(), true)?;
         let next = members.after(&Change::Add { node, name, key, is_observer });
-        let is_full = "the cluster already has the maximum number of members";
-        return next.map(Some).ok_or_else(|| Refusal::for_now(is_full));
+        return next.map(Some).ok_or_else(|| Refusal::for_now("it was removed from the cluster"));
     };
     if holder == replica.config().node || raft.is_connected(holder) {
         return Err(Refusal::for_now(format!("a running member is already named {name}")));

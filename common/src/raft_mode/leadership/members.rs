@@ -12,7 +12,7 @@ use crate::ops::request::Request;
 use crate::ops::rules::unknown;
 use crate::ops::served::LeaderOp;
 use crate::raft::NotNow;
-use crate::raft::configuration::{Change, Configuration, MEMBERS_MAX, Member};
+use crate::raft::configuration::{Change, Configuration, Member, SEATS_MAX};
 use crate::raft_mode::message::Answered;
 use crate::raft_mode::replica::Replica;
 use crate::time::Time;
@@ -126,8 +126,8 @@ fn change_settings(replica: &Replica, now: Time, change: &Change) -> Result<Plan
 
 fn next_seats(replica: &Replica, seats: Option<usize>) -> Result<Change, Failure> {
     let seats = seats.unwrap_or(replica.raft().configuration().seats());
-    let wrong = || Failure::bad_request(format!("field `seats`: expected 1 to {MEMBERS_MAX}"));
-    (1..=MEMBERS_MAX).contains(&seats).then_some(Change::Seats(seats)).ok_or_else(wrong)
+    let wrong = || Failure::bad_request(format!("field `seats`: expected 1 to {SEATS_MAX}"));
+    (1..=SEATS_MAX).contains(&seats).then_some(Change::Seats(seats)).ok_or_else(wrong)
 }
 
 /// Full disks still have space to remove a member or to move the leader, but not without end.

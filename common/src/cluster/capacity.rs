@@ -1,0 +1,56 @@
+//! How many members a cluster can have.
+
+use crate::cluster::joining::Refusal;
+use crate::ops::urls::{URL_BYTES_MAX, URLS_MAX};
+use crate::sizes::ANSWER_BYTES_MAX;
+
+/// The most members of a cluster. Each has a connection to each other one.
+pub const MEMBERS_MAX: usize = 256;
+
+// The answer to `members`: each has its record and its client URLs, which JSON may escape.
+const _: () =
+    assert!(MEMBERS_MAX * (2 * URLS_MAX * (URL_BYTES_MAX + 2) + 3 * 1_024) < ANSWER_BYTES_MAX);
+
+/// The most members at version 1 in a cluster with a log: released daemons accept no more.
+const LOGGED_MEMBERS_MAX_AT_1: usize = 64;
+
+/// The same without a log: released daemons ignore further members.
+const UNLOGGED_MEMBERS_MAX_AT_1: usize = 128;
+
+/// Checks that a cluster at `version` has a place for one more than its `members`. If not, the
+/// newcomer keeps asking.
+pub(crate) fn check(members: usize, version: u32, has_log: bool) -> Result<(), Refusal> {
+    let at_1 = if has_log { LOGGED_MEMBERS_MAX_AT_1 } else { UNLOGGED_MEMBERS_MAX_AT_1 };
+    if version < 2 && members >= at_1 {
+        return Err(Refusal::for_now(format!(
+            "a cluster at version 1 can have {at_1} members; for up to {MEMBERS_MAX}, upgrade all \
+             members, then run distdbctl upgrade finalize"
+        )));
+    }
+    if members >= MEMBERS_MAX {
+        return Err(Refusal::for_now(format!(
+            "the cluster already has the maximum number of members, {MEMBERS_MAX}; remove one with \
+             distdbctl member remove"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_depends_on_the_version_and_the_refusal_names_the_next_step() {
+        for (limit, version, has_log, step) in [
+            (64, 1, true, "upgrade finalize"),
+            (128, 1, false, "upgrade finalize"),
+            (256, 2, true, "member remove"),
+            (256, 2, false, "member remove"),
+        ] {
+            assert_eq!(check(limit - 1, version, has_log), Ok(()));
+            let Refusal { reason, is_final } = check(limit, version, has_log).expect_err("full");
+            assert!(reason.contains(step) && !is_final, "{reason}");
+        }
+    }
+}
