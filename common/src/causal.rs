@@ -187,7 +187,7 @@ pub struct Causal {
     owed: u64,
     snapshots: Snapshots,
     timers: Timers<Timer>,
-    room: FreeSpace,
+    free_space: FreeSpace,
     /// When the disk last had room.
     had_space: Time,
     refusals: Refusals,
@@ -246,7 +246,7 @@ impl Protocol for Causal {
                 self.on_durable(effects);
                 effects.tell_durable();
             }
-            Input::Disk(room) => self.on_disk(now, room, effects),
+            Input::Disk(free_space) => self.on_disk(now, free_space, effects),
             Input::CausalWritten(position) => self.on_snapshot_written(position, effects),
             Input::SnapshotWritten(_) => self.on_raft_written(),
             Input::SnapshotLacking(Kind::Causal) => self.on_snapshot_lacking(),

@@ -116,8 +116,8 @@ impl From<VectorClock> for Vec<Dot> {
 /// `NODE:COUNTER,NODE:COUNTER`, in the order of the ids; empty for a clock that has seen nothing.
 impl fmt::Display for VectorClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (place, dot) in self.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
+        for (position, dot) in self.iter().enumerate() {
+            let comma = if position == 0 { "" } else { "," };
             write!(f, "{comma}{dot}")?;
         }
         Ok(())

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_closed_invitation_makes_room() {
+    fn only_a_closed_invitation_frees_space() {
         let mut table = Invitations::default();
         assert!((0..INVITATIONS_MAX as u64).all(|number| table.merge(invitation(number))));
         assert!(!table.make_room(Stamp::default()));

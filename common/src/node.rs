@@ -171,7 +171,7 @@ pub struct Node {
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
     /// The room on the disk that the protocols were last told of.
-    room: FreeSpace,
+    free_space: FreeSpace,
     /// The bytes that the last commit lacked.
     lacked: usize,
     /// The most bytes for log and next snapshots, and when the disk was last asked.
@@ -312,7 +312,7 @@ impl Node {
             mixed,
             guard: Guard::default(),
             clock,
-            room: FreeSpace::Free,
+            free_space: FreeSpace::Free,
             lacked: 0,
             capacity: None,
             syncing: Syncing::default(),

@@ -46,11 +46,11 @@ fn imports_point_down() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let page = fs::read_to_string(root.join("lib.rs")).expect("the first page");
     let rows = rows(&page);
-    let places: BTreeMap<&str, usize> =
+    let ranks: BTreeMap<&str, usize> =
         (0..).zip(&rows).flat_map(|(at, row)| row.iter().map(move |name| (*name, at))).collect();
     let modules = page.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
     for module in modules {
-        assert!(places.contains_key(module), "{module} is in no row of the table");
+        assert!(ranks.contains_key(module), "{module} is in no row of the table");
     }
     let (mut all, mut checked) = (Vec::new(), 0);
     files(&root, &mut all);
@@ -62,8 +62,8 @@ fn imports_point_down() {
         }
         let text = fs::read_to_string(&file).expect("a source");
         for import in imports(&text, "crate::").filter(|import| *import != module) {
-            let Some(place) = places.get(import) else { continue };
-            assert!(*place > places[module], "{name} imports {import}, which is not below it");
+            let Some(rank) = ranks.get(import) else { continue };
+            assert!(*rank > ranks[module], "{name} imports {import}, which is not below it");
             checked += 1;
         }
     }

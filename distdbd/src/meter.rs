@@ -86,8 +86,8 @@ impl Meter {
         }
         // Who has no right to a key must not put its name before an administrator.
         if failure == Some(ErrorCode::Denied) {
-            let place = self.recent.iter().rposition(|(at, _)| *at == begun.read_at);
-            place.and_then(|place| self.recent.remove(place));
+            let position = self.recent.iter().rposition(|(at, _)| *at == begun.read_at);
+            position.and_then(|position| self.recent.remove(position));
         }
         let took = begun.read_at.elapsed();
         match begun.kind {

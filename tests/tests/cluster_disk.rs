@@ -69,7 +69,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
         // It can't take the entries that a linearizable read is to see.
         let behind = cluster.client(full).get("nope").expect_err("writes went on without it");
         assert_eq!(behind.code, ErrorCode::Behind, "{behind:?}");
-        disk.make_room();
+        disk.free_up();
         eventually("it has room", || !cluster.client(full).status().disk_full);
     });
     load.judge(&cluster);
@@ -77,7 +77,7 @@ fn a_leader_whose_disk_is_full_hands_over() {
 
 /// D4: where nobody has room, writes are refused and reads are served, until there is room again.
 #[test]
-fn a_single_node_waits_for_room() {
+fn a_single_node_waits_for_space() {
     let Some(disk) = Mount::small(2 * 1024) else { return };
     let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
     cluster.add_at(disk.path().join("data"), &[]);
@@ -94,7 +94,7 @@ fn a_single_node_waits_for_room() {
     let explain = Request::Explain(admin::Explain::new());
     let explained: Explain = client.ask(explain).expect("it is always answered");
     assert!(!explained.ok && explained.verdict.contains("disk"), "{explained:?}");
-    disk.make_room();
+    disk.free_up();
     eventually("it goes on by itself", || client.put("after", "v").is_ok());
     cluster.kill(0);
     cluster.restart(0);
@@ -131,7 +131,7 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
         });
         eventually("writes are refused", || is_refused(&cluster));
     }
-    disks.iter().for_each(Mount::make_room);
+    disks.iter().for_each(Mount::free_up);
     eventually("it goes on by itself", || {
         cluster.client(cluster.leader()).put("after", "v").is_ok()
     });
@@ -141,7 +141,7 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
 /// D4: what a node lacks may be more than its disk takes: it takes what fits, and the rest when there
 /// is room.
 #[test]
-fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_room() {
+fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_space() {
     let Some(disk) = Mount::small(32 * 1024) else { return };
     let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
     cluster.add();
@@ -161,14 +161,14 @@ fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_room() {
     }
     cluster.restart(small);
     eventually("it has noticed", || cluster.client(small).status().disk_full);
-    disk.make_room();
+    disk.free_up();
     eventually("it has all", || cluster.client(small).get("k63") == Ok(Some(value.clone())));
     cluster.kill_all();
 }
 
 /// D4: a new node whose disk is too small for the state says so, and joins once there are fewer keys.
 #[test]
-fn a_newcomer_with_too_small_a_disk_waits_for_room() {
+fn a_newcomer_with_too_small_a_disk_waits_for_space() {
     // The leader has all of the shorter log in memory, and sends a snapshot for the longer one.
     for value_kib in [800, 900] {
         join_with_small_disk(&"v".repeat(value_kib * 1024));
@@ -255,7 +255,7 @@ fn a_node_with_a_damaged_log_does_not_speak() {
 
 /// D4: a peer's write that fitted into the log, but not into the next snapshot, filled it for good.
 #[test]
-fn a_large_causal_write_of_a_peer_leaves_room_for_deletions() {
+fn a_large_causal_write_of_a_peer_leaves_space_for_deletions() {
     let Some(disk) = Mount::small(16 * 1024) else { return };
     let mut cluster = LocalCluster::start(1, Mode::Causal);
     let small = cluster.add_at(disk.path().join("data"), &[]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use common::causal::hybrid::Timestamp;
 use common::causal::message::{Ack, Beat, Message, SyncChunk};
-use common::causal::patch::{Patch, Place};
+use common::causal::patch::{Cursor, Patch};
 use common::causal::record::{Record, Step};
 use common::causal::tree::{Bucket, BucketSet};
 use common::causal::version::Version;
@@ -91,12 +91,12 @@ fn state_transfers_keep_their_bytes() {
     assert_message(Message::SyncBranches { session, branches: vec![0, 255] }, "0207030200ff");
     let leaves = vec![(255, vec![1]), (0, Vec::new())];
     assert_message(Message::SyncLeaves { session, leaves }, "02080302ff01010000");
-    let place = Some(Place { key: key(), dot: dot(7, 300) });
-    let fetch = Message::SyncFetch { session, buckets: None, after: place.clone() };
+    let cursor = Some(Cursor { key: key(), dot: dot(7, 300) });
+    let fetch = Message::SyncFetch { session, buckets: None, after: cursor.clone() };
     assert_message(fetch, "02090300 01016b07ac02");
     let version = Version::of(&write()).expect("it has a value");
     let entries = vec![(key(), version)];
-    let chunk = SyncChunk { session, after: None, entries, last: place };
+    let chunk = SyncChunk { session, after: None, entries, last: cursor };
     let expected = "020a03 00 01 016b 07ac02 05 808004 03 04 0176 01016b07ac02";
     assert_message(Message::SyncChunk(chunk), expected);
     assert_message(Message::SyncRefused { session }, "020b03");

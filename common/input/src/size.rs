@@ -50,8 +50,8 @@ fn multiply(number: &str, unit: u128) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits = format!("{whole}{fraction}");
     // Without a unit, 1.024 may be a thousand and twenty-four.
-    let has_room = fraction.len() <= if unit == 1 { 0 } else { FRACTION_DIGITS_MAX };
-    if !has_room || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+    let fits = fraction.len() <= if unit == 1 { 0 } else { FRACTION_DIGITS_MAX };
+    if !fits || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
     let scale = 10_u128.pow(u32::try_from(fraction.len()).ok()?);

@@ -109,7 +109,7 @@ impl Clock {
     fn instant(&self, fields: &Fields, doubts: &mut Vec<String>) -> Result<Timestamp, String> {
         let Some(given) = &fields.zone else {
             let typed = self.civil(fields, &TimeZone::UTC)?;
-            let instant = zone::place(typed, &TimeZone::UTC)?;
+            let instant = zone::to_instant(typed, &TimeZone::UTC)?;
             doubts.extend(self.zone_doubt(fields, instant));
             return Ok(instant);
         };
@@ -121,7 +121,7 @@ impl Clock {
                 zone::named(name, self.civil(fields, local.unwrap_or(&TimeZone::UTC))?, local)?
             }
         };
-        zone::place(self.civil(fields, &zone)?, &zone)
+        zone::to_instant(self.civil(fields, &zone)?, &zone)
     }
 
     /// The date and the time of day. What is missing of the date is that of today in the zone.
@@ -145,7 +145,7 @@ impl Clock {
     /// Both readings of a time without a zone, if they differ.
     fn zone_doubt(&self, fields: &Fields, as_utc: Timestamp) -> Option<String> {
         let as_local = |local: &TimeZone| {
-            let instant = zone::place(self.civil(fields, local)?, local)?;
+            let instant = zone::to_instant(self.civil(fields, local)?, local)?;
             Ok((instant, zone::spelling(instant, local)))
         };
         let other = match self.local.as_ref().map_err(Clone::clone).and_then(as_local) {

@@ -148,8 +148,8 @@ impl Causal {
         };
         let mut counters: Vec<u64> = self.members.keys().map(counter).collect();
         counters.sort_unstable_by_key(|counter| std::cmp::Reverse(*counter));
-        let place = members.saturating_sub(1);
-        Dot { node: writer, counter: counters.get(place).copied().unwrap_or(0) }
+        let position = members.saturating_sub(1);
+        Dot { node: writer, counter: counters.get(position).copied().unwrap_or(0) }
     }
 
     fn names(&self, dot: Dot) -> Vec<NodeName> {

@@ -84,7 +84,10 @@ struct ByHand {
 impl Causal {
     /// Begins a transfer from `donor`, unless one is under way.
     pub(super) fn begin_sync(&mut self, now: Time, donor: NodeId, effects: &mut Effects) {
-        if self.pull.is_none() && self.peers.contains_key(&donor) && self.room == FreeSpace::Free {
+        if self.pull.is_none()
+            && self.peers.contains_key(&donor)
+            && self.free_space == FreeSpace::Free
+        {
             self.ask_state(now, donor, None, effects);
         }
     }
@@ -104,9 +107,9 @@ impl Causal {
             known.map_or(0, |known| known.iter().filter(|dot| !self.clock.contains(*dot)).count())
         };
         let ready = self.peers.iter().filter(|(_, peer)| peer.ready).map(|(id, _)| *id);
-        let is_busy = self.pull.is_some() || self.room != FreeSpace::Free;
+        let is_busy = self.pull.is_some() || self.free_space != FreeSpace::Free;
         let outcome = match (is_busy, ready.max_by_key(ahead)) {
-            (true, _) if self.room != FreeSpace::Free => {
+            (true, _) if self.free_space != FreeSpace::Free => {
                 Err(Failure::new(ErrorCode::Quota, "this node's disk is full"))
             }
             (true, _) => Err(Failure::new(ErrorCode::Busy, "a state transfer is in progress")),

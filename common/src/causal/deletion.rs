@@ -118,22 +118,22 @@ impl Causal {
         let mut is_done = keys.len() <= KEYS_MAX;
         let last = keys.iter().rposition(|(_, dots)| !dots.is_empty());
         let actor = deletion.actor.as_ref().map_or(0, Actor::bytes);
-        for (place, (key, dots)) in keys.into_iter().take(KEYS_MAX).enumerate() {
+        for (position, (key, dots)) in keys.into_iter().take(KEYS_MAX).enumerate() {
             let bytes = if dots.is_empty() { 0 } else { Write::weight_of(&key, actor, dots.len()) };
             let has_reserve =
-                self.room.takes((self.steps.bytes() + bytes) as u64 + MAINTENANCE_BYTES);
-            if !has_reserve && place == 0 {
+                self.free_space.takes((self.steps.bytes() + bytes) as u64 + MAINTENANCE_BYTES);
+            if !has_reserve && position == 0 {
                 self.deletions.all.push_front(deletion);
                 return false;
             }
-            if place > 0 && !self.steps.have_space() || !has_reserve || !effects.may_add(bytes) {
+            if position > 0 && !self.steps.have_space() || !has_reserve || !effects.may_add(bytes) {
                 is_done = false;
                 break;
             }
             deletion.behind = Some(key.clone());
             if !dots.is_empty() {
                 deletion.deleted += 1;
-                let tag = deletion.tag.filter(|_| is_done && Some(place) == last);
+                let tag = deletion.tag.filter(|_| is_done && Some(position) == last);
                 let (deleted, seen) = (deletion.deleted, deletion.context.as_ref());
                 let cause = Cause { tag, deleted, seen, actor: deletion.actor.as_ref() };
                 deletion.last = Some(self.delete_versions(now, (key, &dots), &cause, effects));

@@ -113,7 +113,7 @@ impl Causal {
         peer.unacknowledged += writes.len() as u64;
         peer.unacknowledged_bytes += writes.iter().map(|write| write.weight() as u64).sum::<u64>();
         peer.is_ack_urgent |= is_urgent;
-        if self.room.is_full() {
+        if self.free_space.is_full() {
             return; // Unacknowledged, they will be sent again.
         }
         for write in writes {
@@ -149,7 +149,7 @@ impl Causal {
     /// Applies waiting writes that have become due, as far as the commit has room.
     pub(super) fn deliver_waiting(&mut self, now: Time, effects: &mut Effects) {
         while self.steps.have_space()
-            && !self.room.is_full()
+            && !self.free_space.is_full()
             && let Some(write) = self.incoming.take_ready(&self.clock)
         {
             if !effects.may_add(write.weight()) {

@@ -134,8 +134,8 @@ impl Kept {
 
     /// The total size up to a counter.
     fn total_at(&self, counter: u64) -> u64 {
-        let place = counter.min(self.last()).checked_sub(self.base + 1);
-        let found = place.and_then(|place| self.writes.get(usize::try_from(place).ok()?));
+        let position = counter.min(self.last()).checked_sub(self.base + 1);
+        let found = position.and_then(|position| self.writes.get(usize::try_from(position).ok()?));
         found.map_or(self.gone, |(total, _)| *total)
     }
 

@@ -141,8 +141,8 @@ impl Message {
             }
             Self::SyncFetch { buckets, .. } => buckets.as_ref().is_none_or(BucketSet::is_plausible),
             Self::SyncChunk(chunk) => {
-                let place = |(key, version): &'_ (Key, Version)| Cursor::of(key, version);
-                let are_sorted = chunk.entries.is_sorted_by(|one, next| place(one) < place(next));
+                let cursor = |(key, version): &'_ (Key, Version)| Cursor::of(key, version);
+                let are_sorted = chunk.entries.is_sorted_by(|one, next| cursor(one) < cursor(next));
                 are_sorted && chunk.entries.iter().all(|(_, version)| version.is_plausible())
             }
             Self::Behind | Self::SyncAsk { .. } | Self::SyncRefused { .. } => true,

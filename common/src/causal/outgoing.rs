@@ -81,7 +81,7 @@ impl Causal {
             number: self.beats,
             hears: self.heard().map(last).collect(),
             hash: self.store.hash(),
-            disk_full: self.room.is_full(),
+            disk_full: self.free_space.is_full(),
         })
     }
 
@@ -232,7 +232,7 @@ impl Causal {
             let Some(known) = self.known.get(id) else { continue };
             for writer in peer.relays.iter().copied().chain([self.config.node]) {
                 let sent = peer.sent(writer, known);
-                if self.clock.get(writer) > sent && self.room(*id, writer, sent) > 0 {
+                if self.clock.get(writer) > sent && self.window_bytes(*id, writer, sent) > 0 {
                     groups.entry((writer, sent)).or_default().push(*id);
                 }
             }
@@ -259,7 +259,7 @@ impl Causal {
 
     /// How many more bytes of a writer's writes may be sent to a member that was sent those up to
     /// `sent`.
-    fn room(&self, member: NodeId, writer: NodeId, sent: u64) -> u64 {
+    fn window_bytes(&self, member: NodeId, writer: NodeId, sent: u64) -> u64 {
         let acked = self.known.get(&member).map_or(0, |known| known.get(writer));
         FLIGHT_BYTES_MAX.saturating_sub(self.log.bytes_between(writer, acked, sent))
     }
@@ -273,12 +273,13 @@ impl Causal {
         members: &[NodeId],
         effects: &mut Effects,
     ) {
-        let room = members.iter().map(|id| self.room(*id, writer, sent)).min().unwrap_or(0);
+        let bytes_max =
+            members.iter().map(|id| self.window_bytes(*id, writer, sent)).min().unwrap_or(0);
         let Some(writes) = self.log.behind(writer, sent) else {
             members.iter().for_each(|id| self.tell_behind(now, *id, effects));
             return;
         };
-        let messages = in_messages(writes, room, |dot| {
+        let messages = in_messages(writes, bytes_max, |dot| {
             members.iter().all(|id| self.peers[id].beyond.contains(&dot))
         });
         let Some(last) = messages.last().and_then(|writes| writes.last()).map(|write| write.dot)
@@ -348,10 +349,10 @@ fn lower(dot: Dot, known: &VectorClock) -> Dot {
 }
 
 /// Splits the first writes into messages, without those that `is_there` already. Messages are added
-/// until they exceed `room` bytes.
+/// until they exceed `bytes_max` bytes.
 fn in_messages<'a>(
     writes: impl Iterator<Item = &'a Arc<Write>>,
-    room: u64,
+    bytes_max: u64,
     is_there: impl Fn(Dot) -> bool,
 ) -> Vec<Vec<Arc<Write>>> {
     let mut messages: Vec<Vec<Arc<Write>>> = Vec::new();
@@ -359,7 +360,7 @@ fn in_messages<'a>(
     for write in writes.filter(|write| !is_there(write.dot)) {
         let is_full = bytes >= MESSAGE_BYTES || (bytes > 0 && bytes + write.weight() > LARGE_BYTES);
         if is_full {
-            if all >= room {
+            if all >= bytes_max {
                 break;
             }
             messages.push(Vec::new());

@@ -167,7 +167,7 @@ impl Causal {
             if is_held_up {
                 continue;
             }
-            if !self.room.is_full() && !effects.may_add(bytes) {
+            if !self.free_space.is_full() && !effects.may_add(bytes) {
                 self.parked.due.insert(id);
                 break;
             }

@@ -293,13 +293,13 @@ fn siblings(resolver: Resolver, versions: &[Version]) -> Vec<Sibling> {
     }
     // An answer is one line. Siblings without room, which only concurrent writes can cause, are
     // named without their values.
-    let mut room = ANSWER_BYTES_MAX - SHOWN_LINE_BYTES - 4 * KEY_BYTES_MAX;
-    sorted.truncate(room / SIBLING_LINE_BYTES);
-    room -= sorted.len() * SIBLING_LINE_BYTES;
+    let mut bytes_left = ANSWER_BYTES_MAX - SHOWN_LINE_BYTES - 4 * KEY_BYTES_MAX;
+    sorted.truncate(bytes_left / SIBLING_LINE_BYTES);
+    bytes_left -= sorted.len() * SIBLING_LINE_BYTES;
     let shown = sorted.into_iter().map(|version| {
         let mut sibling = Sibling::new(version.value(), version.dot, version.time.unix_ms());
-        match room.checked_sub(line_bytes(&version.value)) {
-            Some(rest) => room = rest,
+        match bytes_left.checked_sub(line_bytes(&version.value)) {
+            Some(rest) => bytes_left = rest,
             None => (sibling.value, sibling.value_b64) = (None, None),
         }
         sibling

@@ -153,7 +153,7 @@ impl Causal {
             owed: 0,
             snapshots: Snapshots::default(),
             timers: Timers::default(),
-            room: FreeSpace::Free,
+            free_space: FreeSpace::Free,
             had_space: Time::default(),
             refusals: Default::default(),
             beats: 0,

@@ -52,8 +52,8 @@ impl Causal {
             return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
         }
         let taken = self.steps.bytes() + self.log_bytes(request);
-        let is_taken = !request.stores() && self.room.takes(taken as u64 + MAINTENANCE_BYTES);
-        if self.room != FreeSpace::Free && !is_taken {
+        let is_taken = !request.stores() && self.free_space.takes(taken as u64 + MAINTENANCE_BYTES);
+        if self.free_space != FreeSpace::Free && !is_taken {
             let message = format!("the disk of {} is full", self.config.name);
             // Deletions of other nodes may wait behind puts that don't fit.
             let hint = "delete keys at this node, or free disk space; writes then resume";

@@ -73,18 +73,18 @@ impl Causal {
 
     /// The room on the disk has changed. Without room, no writes of others are accepted; they are
     /// told so, and send them again later.
-    pub(super) fn on_disk(&mut self, now: Time, room: FreeSpace, effects: &mut Effects) {
-        if self.room == FreeSpace::Free {
+    pub(super) fn on_disk(&mut self, now: Time, free_space: FreeSpace, effects: &mut Effects) {
+        if self.free_space == FreeSpace::Free {
             self.had_space = now;
         }
-        self.room = room;
-        if room != FreeSpace::Free {
+        self.free_space = free_space;
+        if free_space != FreeSpace::Free {
             // The log is in each snapshot. Members that lack the dropped part get a state transfer.
             let before = self.traced_bases();
             self.log.shrink();
             self.trace_log(before, |behind| CausalDetail::Trim { behind }, effects);
         }
-        if room.is_full() {
+        if free_space.is_full() {
             self.give_up(effects, "the disk is full");
         }
         self.is_rest_due = true;
@@ -146,7 +146,7 @@ impl Causal {
         }
         self.position += steps.len() as u64;
         self.snapshots.written_bytes += bytes as u64;
-        self.room.take(bytes as u64);
+        self.free_space.take(bytes as u64);
         let log_ms = log_ms.unwrap_or(self.sessions.log_ms());
         effects.persist(Record { position: self.position, log_ms, steps });
         self.begin_sync_of(changes);
@@ -163,10 +163,10 @@ impl Causal {
     /// state.
     pub(super) fn take_snapshot(&mut self, effects: &mut Effects) {
         let behind = self.position - self.snapshots.position;
-        let is_passed = is_passed(self.snapshots.passed, self.room) && behind > 0;
+        let is_passed = is_passed(self.snapshots.passed, self.free_space) && behind > 0;
         let entries = (behind, self.config.snapshot_every);
         let written = (self.snapshots.written_bytes, self.config.keeping.log_bytes);
-        let is_due = is_passed || is_due(self.saved_bytes(), entries, written, self.room);
+        let is_due = is_passed || is_due(self.saved_bytes(), entries, written, self.free_space);
         if !is_due || self.snapshots.is_writing || self.pull.is_some() {
             return;
         }

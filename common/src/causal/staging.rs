@@ -94,8 +94,8 @@ impl Staged {
     pub(super) fn take(&mut self, chunk: SyncChunk) -> Option<Taken> {
         let SyncChunk { mut entries, mut last, .. } = chunk;
         let has_moved = last.is_none() || last > self.cursor;
-        let is_behind = |place: &Option<Cursor>, key: &Key, version: &Version| {
-            place.as_ref().is_none_or(|place| !place.reaches(key, version))
+        let is_behind = |cursor: &Option<Cursor>, key: &Key, version: &Version| {
+            cursor.as_ref().is_none_or(|cursor| !cursor.reaches(key, version))
         };
         let is_sound = |(key, version): &(Key, Version)| {
             let is_within = last.as_ref().is_none_or(|last| last.reaches(key, version));

@@ -94,14 +94,14 @@ impl Store {
 
     /// Gives a key the versions that `next` makes of its old ones.
     fn set(&mut self, key: &Key, next: impl FnOnce(&[Version]) -> Vec<Version>) -> Changed {
-        let (place, mut after) = (place_of(key), None);
+        let (key_hash, mut after) = (hash_of_key(key), None);
         let before = self.keys.set(key, |before| {
             let versions = next(before.map_or(&[], |entry| &entry.versions));
-            after = (!versions.is_empty()).then(|| Entry::new(place, versions));
+            after = (!versions.is_empty()).then(|| Entry::new(key_hash, versions));
             after.clone()
         });
         let hash = |entry: &Option<Entry>| entry.as_ref().map_or(0, |entry| entry.hash);
-        self.tree.add(Bucket::at_hash(place), hash(&after).wrapping_sub(hash(&before)));
+        self.tree.add(Bucket::at_hash(key_hash), hash(&after).wrapping_sub(hash(&before)));
         if let Some(before) = &before {
             self.bytes -= weight(key, &before.versions);
             self.versions -= before.versions.len() as u64;
@@ -145,10 +145,12 @@ impl Store {
         &'a self,
         after: Option<&'a Cursor>,
     ) -> impl Iterator<Item = (&'a Key, &'a Version)> {
-        let keys = self.keys.range("", after.map(|place| place.key.as_str()));
+        let keys = self.keys.range("", after.map(|cursor| cursor.key.as_str()));
         let all =
             keys.flat_map(|(key, entry)| entry.versions.iter().map(move |version| (key, version)));
-        all.skip_while(move |(key, version)| after.is_some_and(|place| place.reaches(key, version)))
+        all.skip_while(move |(key, version)| {
+            after.is_some_and(|cursor| cursor.reaches(key, version))
+        })
     }
 
     /// The first key from `start` on whose versions do not all have the same value.
@@ -193,9 +195,9 @@ impl Store {
 }
 
 impl Entry {
-    fn new(place: u64, mut versions: Vec<Version>) -> Self {
+    fn new(key_hash: u64, mut versions: Vec<Version>) -> Self {
         versions.sort_unstable_by_key(|version| version.dot);
-        let hash = versions.iter().fold(place, |hash, version| {
+        let hash = versions.iter().fold(key_hash, |hash, version| {
             let Version { dot, lamport, time, created, writes, value } = version;
             let numbers = [hash, dot.node.0, dot.counter, *lamport, time.bits(), *created, *writes];
             let seed = xxh3_64(numbers.map(u64::to_le_bytes).as_flattened());
@@ -210,7 +212,7 @@ impl Entry {
 }
 
 /// The hash that places a key in the tree.
-fn place_of(key: &Key) -> u64 {
+fn hash_of_key(key: &Key) -> u64 {
     xxh3_64(key.as_str().as_bytes())
 }
 

@@ -267,9 +267,9 @@ impl Cluster {
 
     /// Checks that all nodes have seen the same writes, and have the same state.
     fn assert_equal(&self) {
-        let places = self.nodes.values().map(|it| (it.clock().to_string(), it.store().hash()));
-        let places: BTreeSet<_> = places.collect();
-        assert_eq!(places.len(), 1, "{places:?}");
+        let states = self.nodes.values().map(|it| (it.clock().to_string(), it.store().hash()));
+        let states: BTreeSet<_> = states.collect();
+        assert_eq!(states.len(), 1, "{states:?}");
     }
 
     fn count(&self, node: u64, is_it: impl Fn(&CausalEvent) -> bool) -> usize {

@@ -88,7 +88,7 @@ impl HashTree {
     /// The hashes of the 256 branches; zero for an empty branch.
     pub fn tops(&self) -> Vec<u64> {
         let mut tops = vec![0; FANOUT];
-        self.branches.iter().for_each(|(place, top)| tops[usize::from(*place)] = top.hash);
+        self.branches.iter().for_each(|(position, top)| tops[usize::from(*position)] = top.hash);
         tops
     }
 
@@ -113,7 +113,7 @@ impl HashTree {
     /// empty tree.
     pub fn root(&self) -> u64 {
         let tops = self.branches.iter();
-        tops.fold(0, |sum, (place, branch)| sum.wrapping_add(placed(*place, branch.hash)))
+        tops.fold(0, |sum, (position, branch)| sum.wrapping_add(hash_at(*position, branch.hash)))
     }
 }
 
@@ -124,25 +124,27 @@ impl Default for Branch {
 }
 
 impl Branch {
-    fn change(&mut self, place: u8, by: u64) {
-        let leaf = &mut Arc::make_mut(&mut self.leaves)[usize::from(place)];
+    fn change(&mut self, position: u8, by: u64) {
+        let leaf = &mut Arc::make_mut(&mut self.leaves)[usize::from(position)];
         let before = *leaf;
         *leaf = before.wrapping_add(by);
-        self.hash =
-            self.hash.wrapping_sub(placed(place, before)).wrapping_add(placed(place, *leaf));
+        self.hash = self
+            .hash
+            .wrapping_sub(hash_at(position, before))
+            .wrapping_add(hash_at(position, *leaf));
         self.filled = self.filled + usize::from(*leaf != 0) - usize::from(before != 0);
     }
 }
 
 /// What a leaf adds to its branch, or a branch to the root. Empty ones add nothing.
-fn placed(place: u8, hash: u64) -> u64 {
-    if hash == 0 { 0 } else { xxh3_64_with_seed(&hash.to_le_bytes(), u64::from(place)) }
+fn hash_at(position: u8, hash: u64) -> u64 {
+    if hash == 0 { 0 } else { xxh3_64_with_seed(&hash.to_le_bytes(), u64::from(position)) }
 }
 
 fn differing(ours: &[u64], theirs: &[u64]) -> Vec<u8> {
     let theirs = theirs.iter().copied().chain(std::iter::repeat(0));
     let pairs = (0..=u8::MAX).zip(ours.iter().copied().zip(theirs));
-    pairs.filter(|(_, (our, their))| our != their).map(|(place, _)| place).collect()
+    pairs.filter(|(_, (our, their))| our != their).map(|(position, _)| position).collect()
 }
 
 /// A set of buckets. It always takes 8 KiB in a message.
@@ -161,13 +163,13 @@ impl Default for BucketSet {
 impl BucketSet {
     /// Puts a bucket into the set.
     pub fn insert(&mut self, bucket: Bucket) {
-        let (byte, bit) = place_of(bucket);
+        let (byte, bit) = bit_of(bucket);
         Arc::make_mut(&mut self.bits).get_mut(byte).into_iter().for_each(|byte| *byte |= bit);
     }
 
     /// Whether a bucket is in the set.
     pub fn contains(&self, bucket: Bucket) -> bool {
-        let (byte, bit) = place_of(bucket);
+        let (byte, bit) = bit_of(bucket);
         self.bits.get(byte).is_some_and(|byte| byte & bit != 0)
     }
 
@@ -183,7 +185,7 @@ impl BucketSet {
 }
 
 /// The byte and the bit for a bucket.
-fn place_of(bucket: Bucket) -> (usize, u8) {
+fn bit_of(bucket: Bucket) -> (usize, u8) {
     (usize::from(bucket.0 / 8), 1 << (bucket.0 % 8))
 }
 

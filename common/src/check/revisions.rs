@@ -40,7 +40,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
 
 /// An operation with its revision: that of its own write, or of the put that it saw.
 #[derive(Debug, Clone, Copy)]
-struct Placed<'a> {
+struct AtRevision<'a> {
     revision: u64,
     operation: &'a Operation,
 }
@@ -56,7 +56,7 @@ struct Put<'a> {
 #[derive(Debug, Default)]
 struct Order<'a> {
     writes: BTreeMap<u64, &'a Operation>,
-    gets: Vec<Placed<'a>>,
+    gets: Vec<AtRevision<'a>>,
     /// By key and value.
     puts: BTreeMap<(&'a str, &'a str), Put<'a>>,
 }
@@ -91,14 +91,14 @@ impl<'a> Order<'a> {
                     return Err(told("two writes share a revision", &[other, operation]));
                 }
             }
-            Observed::Got(Some(_)) => self.gets.push(Placed { revision, operation }),
+            Observed::Got(Some(_)) => self.gets.push(AtRevision { revision, operation }),
             Observed::Got(None) | Observed::Deleted { existed: false } => {}
         }
         Ok(())
     }
 
     /// Finds the put that a get saw. If that has no revision yet, it gets the get's.
-    fn meet(&mut self, get: Placed<'a>) -> Result<(), String> {
+    fn meet(&mut self, get: AtRevision<'a>) -> Result<(), String> {
         let Some(value) = get.operation.value_seen() else {
             return Ok(());
         };
@@ -141,7 +141,8 @@ impl<'a> Order<'a> {
 
     fn compare_with_real_time(&self) -> Result<(), String> {
         let writes = self.writes.iter();
-        let writes = writes.map(|(revision, operation)| Placed { revision: *revision, operation });
+        let writes =
+            writes.map(|(revision, operation)| AtRevision { revision: *revision, operation });
         let writes: Vec<_> = writes.collect();
         let all = [writes.as_slice(), &self.gets].concat();
         if let Some((one, other)) = overtaken(all.clone(), writes, |one, other| one < other) {
@@ -152,7 +153,7 @@ impl<'a> Order<'a> {
         }
         let keys: BTreeSet<&str> = self.gets.iter().map(|get| get.operation.key.as_str()).collect();
         for key in keys {
-            let of_it = |placed: &&Placed<'_>| placed.operation.key == key;
+            let of_it = |stamped: &&AtRevision<'_>| stamped.operation.key == key;
             let all = all.iter().filter(of_it).copied().collect();
             let gets = self.gets.iter().filter(of_it).copied().collect();
             if let Some((one, other)) = overtaken(all, gets, |one, other| one <= other) {
@@ -166,17 +167,17 @@ impl<'a> Order<'a> {
 /// Finds one of `earlier`, and one of `later` that began after the first had returned, whose
 /// revisions are in the wrong order.
 fn overtaken<'a>(
-    mut earlier: Vec<Placed<'a>>,
-    mut later: Vec<Placed<'a>>,
+    mut earlier: Vec<AtRevision<'a>>,
+    mut later: Vec<AtRevision<'a>>,
     is_in_order: impl Fn(u64, u64) -> bool,
 ) -> Option<(&'a Operation, &'a Operation)> {
-    earlier.sort_by_key(|placed| placed.operation.returned());
-    later.sort_by_key(|placed| placed.operation.invoked);
+    earlier.sort_by_key(|stamped| stamped.operation.returned());
+    later.sort_by_key(|stamped| stamped.operation.invoked);
     let mut earlier = earlier.into_iter().peekable();
-    let mut highest: Option<Placed<'a>> = None;
+    let mut highest: Option<AtRevision<'a>> = None;
     for one in later {
         let has_returned =
-            |placed: &Placed<'_>| placed.operation.returned() < one.operation.invoked;
+            |stamped: &AtRevision<'_>| stamped.operation.returned() < one.operation.invoked;
         while let Some(before) = earlier.next_if(has_returned) {
             if highest.is_none_or(|highest| highest.revision < before.revision) {
                 highest = Some(before);

@@ -127,9 +127,9 @@ impl FromStr for Context {
         let wrong = || ContextError(text.chars().take(80).collect());
         let (mut all, mut single, mut awaited) = (Vec::new(), Vec::new(), Vec::new());
         for part in text.split(',').filter(|_| !text.is_empty()) {
-            let place = part.find([':', '=', '>']).ok_or_else(wrong)?;
-            let dot = dot(&part[..place], &part[place + 1..]).ok_or_else(wrong)?;
-            match part.as_bytes()[place] {
+            let position = part.find([':', '=', '>']).ok_or_else(wrong)?;
+            let dot = dot(&part[..position], &part[position + 1..]).ok_or_else(wrong)?;
+            match part.as_bytes()[position] {
                 b':' => all.push(dot),
                 b'=' => single.push(dot),
                 _ => awaited.push(dot),

@@ -145,7 +145,7 @@ impl History {
 
     /// If a transaction changes a key twice, that is one change.
     fn amend(&mut self, key: &Key, kind: EventKind, revision: u64, after: Option<Item>) {
-        let at = self.place_of(key, revision).expect("it was changed at this revision");
+        let at = self.position_of(key, revision).expect("it was changed at this revision");
         let event = self.events.get_mut(at).expect("it was just seen");
         (event.kind, event.after) = (kind, after);
         if event.after.is_some() {
@@ -314,12 +314,12 @@ impl History {
     }
 
     fn find(&self, key: &Key, revision: u64) -> Option<&Event> {
-        let at = (revision >= self.floor).then(|| self.place_of(key, revision))??;
+        let at = (revision >= self.floor).then(|| self.position_of(key, revision))??;
         self.events.get(at)
     }
 
     /// The position of a key's change at a revision.
-    fn place_of(&self, key: &Key, revision: u64) -> Option<usize> {
+    fn position_of(&self, key: &Key, revision: u64) -> Option<usize> {
         let first = self.position(revision);
         let is_at = |at: usize| {
             self.events.get(at).is_some_and(|e| e.revision == revision && e.key == *key)
@@ -372,5 +372,5 @@ fn note(times: &mut Vector<(u64, u64)>, event: &Event) {
 fn partition<T: Clone>(rows: &Vector<T>, is_before: impl Fn(&T) -> bool) -> usize {
     let order = |row: &T| if is_before(row) { Ordering::Less } else { Ordering::Greater };
     let found = rows.binary_search_by(order);
-    found.unwrap_or_else(|place| place)
+    found.unwrap_or_else(|position| position)
 }

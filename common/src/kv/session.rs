@@ -82,20 +82,20 @@ impl Session {
         if self.done.back().is_none_or(|last| last.seq < seq) {
             return Err(self.done.len());
         }
-        let place = self.done.binary_search_by_key(&seq, |done| done.seq)?;
-        Ok(&self.done[place])
+        let position = self.done.binary_search_by_key(&seq, |done| done.seq)?;
+        Ok(&self.done[position])
     }
 
     /// Returns by how many bytes the session has grown.
     fn remember(&mut self, done: Done) -> u64 {
-        let Err(place) = self.find(done.seq) else { return 0 };
+        let Err(position) = self.find(done.seq) else { return 0 };
         let more = done.outcome.weight();
         self.long += usize::from(done.is_long());
         let all = Arc::make_mut(&mut self.done);
         if all.is_empty() {
             all.reserve_exact(1); // Most clients have only one.
         }
-        all.insert(place, done);
+        all.insert(position, done);
         more
     }
 

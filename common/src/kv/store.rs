@@ -196,8 +196,8 @@ fn weight(key: &Key, item: &Item) -> u64 {
 }
 
 fn hash(key: &Key, item: &Item) -> u64 {
-    let place = xxh3_64_with_seed(key.as_str().as_bytes(), item.mod_revision);
-    let history = place ^ item.create_revision.rotate_left(32) ^ item.version.rotate_left(16);
+    let key_hash = xxh3_64_with_seed(key.as_str().as_bytes(), item.mod_revision);
+    let history = key_hash ^ item.create_revision.rotate_left(32) ^ item.version.rotate_left(16);
     let lease = item.lease.map_or(0, |lease| lease.0.rotate_left(8));
     xxh3_64_with_seed(item.bytes(), history ^ lease)
 }

@@ -78,8 +78,8 @@ impl Node {
         purpose: Option<Purpose>,
     ) -> Explain {
         let ready = self.require_causal().and_then(Causal::check_ready);
-        let has_room = !status.disk_full || purpose == Some(Purpose::Read);
-        let ok = ready.is_ok() && has_room;
+        let has_space = !status.disk_full || purpose == Some(Purpose::Read);
+        let ok = ready.is_ok() && has_space;
         let is = ready.as_ref().map_or_else(|failure| failure.message.as_str(), |()| "serves");
         let mode = "causal: this node alone decides, then replicates to the others";
         let mut facts = vec![fact("mode", mode, true), fact("node", is, ready.is_ok())];
@@ -91,7 +91,7 @@ impl Node {
         };
         facts.push(fact("disk", disk, !status.disk_full));
         let verb = if ok { "work" } else { "don't work" };
-        let next = match (ok, has_room) {
+        let next = match (ok, has_space) {
             (true, _) if status.leader.is_some() || advice.quorum().ok => None,
             (true, _) => advice.without_quorum(status).map(|next| {
                 format!("raft mode and changes of the members need a majority: {next}")
@@ -150,19 +150,19 @@ fn explain_raft(
         }
     };
     let quorum = advice.quorum();
-    let (falls_behind, room) = (raft_mode.raft().falls_behind(), raft_mode.takes_writes(now));
+    let (falls_behind, writable) = (raft_mode.raft().falls_behind(), raft_mode.takes_writes(now));
     let disk = match (status.disk_full, falls_behind) {
         (false, _) => "has free space",
         (true, false) => "full: this node still votes, serves reads and accepts deletions",
         (true, true) => "full: this node is falling behind and can't serve linearizable reads",
     };
     let serves = match purpose {
-        None => !falls_behind && room.is_ok(),
+        None => !falls_behind && writable.is_ok(),
         Some(Purpose::Read) => !falls_behind,
-        Some(Purpose::Write) => room.is_ok(),
+        Some(Purpose::Write) => writable.is_ok(),
     };
     let disk = fact("disk", disk, !status.disk_full);
-    let room = match room {
+    let writable = match writable {
         Ok(()) => fact("room", "a majority has space for writes", true),
         Err(reason) => fact("room", &reason, false),
     };
@@ -172,7 +172,7 @@ fn explain_raft(
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
     let next = if ok { advice.reconnect() } else { next_step(raft_mode, status, advice, serves) };
     let mut facts = vec![fact("mode", "raft: a majority decides", true), node, leader];
-    facts.extend([quorum, disk, room]);
+    facts.extend([quorum, disk, writable]);
     facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
     facts.push(fact("log", &log, true));
     let verdict = if ok {
@@ -200,7 +200,7 @@ fn next_step(
     raft_mode: &RaftMode,
     status: &Status,
     advice: &Advice<'_>,
-    has_room: bool,
+    has_space: bool,
 ) -> Option<String> {
     if raft_mode.raft().standing() == Standing::Removed {
         return Some("keep this node's data directory, and read the end of its log".to_owned());
@@ -222,7 +222,7 @@ fn next_step(
     if !advice.quorum().ok {
         return advice.without_quorum(status);
     }
-    if !has_room {
+    if !has_space {
         return Some("delete keys or free disk space; writes resume automatically".to_owned());
     }
     Some(advice.without_leader())

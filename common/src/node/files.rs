@@ -69,7 +69,7 @@ pub struct Storage<D: Disk> {
     segment_bytes: u64,
     owner: Option<Owner>,
     /// The room for a copy in the record's file, if that exists: updates that fit need no more.
-    record_room: Option<usize>,
+    record_slot: Option<usize>,
     log: Option<Wal>,
     /// Term and vote; `None` before there are any.
     vote: Option<raft::record::Record>,
@@ -117,13 +117,13 @@ impl<D: Disk> Storage<D> {
     /// The files that a restart would need: somebody may have deleted them.
     pub fn needed(&self) -> Needed {
         let mut needed = self.log.as_ref().map(Wal::needed).unwrap_or_default();
-        needed.files.splice(..0, self.record_room.map(|_| RECORD.to_owned()));
+        needed.files.splice(..0, self.record_slot.map(|_| RECORD.to_owned()));
         needed
     }
 
     /// How many bytes a commit may add to the log even if the disk is full.
     pub fn room(&self) -> u64 {
-        self.log.as_ref().map_or(u64::MAX, Wal::room)
+        self.log.as_ref().map_or(u64::MAX, Wal::free_bytes)
     }
 
     /// A snapshot that covers at least `mark` is on the disk: removes the log and the snapshots
@@ -156,9 +156,9 @@ impl<D: Disk> Storage<D> {
         self,
         convert: impl FnOnce(D) -> io::Result<(E, T)>,
     ) -> io::Result<(Storage<E>, T)> {
-        let Self { disk, segment_bytes, owner, record_room, log, vote } = self;
+        let Self { disk, segment_bytes, owner, record_slot, log, vote } = self;
         let (disk, rest) = convert(disk)?;
-        Ok((Storage { disk, segment_bytes, owner, record_room, log, vote }, rest))
+        Ok((Storage { disk, segment_bytes, owner, record_slot, log, vote }, rest))
     }
 
     /// Where the files are.

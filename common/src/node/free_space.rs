@@ -38,17 +38,17 @@ impl Node {
         let sent = self.raft().map_or(0, Raft::lacked_bytes).max(bytes as u64);
         let needed = unsaved + sent + self.lacked as u64;
         let log_bytes_max = self.log_bytes_max(now, storage, bytes as u64)?;
-        let room = match storage.reserve(needed, log_bytes_max)? {
-            room @ (FreeSpace::Free | FreeSpace::Tight) => room,
+        let free_space = match storage.reserve(needed, log_bytes_max)? {
+            free_space @ (FreeSpace::Free | FreeSpace::Tight) => free_space,
             // Inputs accepted before the disk was full need their space, too.
             FreeSpace::Reserve(left) => FreeSpace::Reserve(left.saturating_sub(unsaved)),
         };
         effects.allowance = Allowance::of(storage.room().saturating_sub(taken));
-        if room != self.room {
-            self.room = room;
-            self.step(now, Input::Disk(room), effects);
+        if free_space != self.free_space {
+            self.free_space = free_space;
+            self.step(now, Input::Disk(free_space), effects);
         }
-        Ok(room)
+        Ok(free_space)
     }
 
     /// The released name of [`Self::check_free_space`].

@@ -104,7 +104,7 @@ pub(super) use kinds::key_failure;
 pub(crate) struct Members<'a> {
     left: Vec<(Cow<'a, str>, Json<'a>)>,
     /// For a nested object: its place in the line.
-    place: String,
+    path: String,
     /// Whether the object has more values than are read.
     pub(super) is_cut: bool,
 }
@@ -162,16 +162,16 @@ impl<'a> Members<'a> {
             Some(_) => return Err(self.wrong(name, "expected a list")),
         };
         let read = |(at, json): (usize, Json<'a>)| {
-            let place = format!("{name}[{at}]");
+            let path = format!("{name}[{at}]");
             let Json::Object(members) = json else {
-                return Err(self.wrong(&place, "expected an object"));
+                return Err(self.wrong(&path, "expected an object"));
             };
-            let place = format!("{}{place}", self.place);
-            let mut members = Members { place: format!("{place}."), ..members };
+            let path = format!("{}{path}", self.path);
+            let mut members = Members { path: format!("{path}."), ..members };
             let read = T::read(&mut members)?;
             match members.left_over() {
                 Some(name) => {
-                    Err(Failure::bad_request(format!("{place} does not accept the field `{name}`")))
+                    Err(Failure::bad_request(format!("{path} does not accept the field `{name}`")))
                 }
                 None => Ok(read),
             }
@@ -192,12 +192,12 @@ impl<'a> Members<'a> {
     /// The failure for a missing member.
     pub(crate) fn missing(&self, name: &str) -> Failure {
         let other = self.left_over().map_or(String::new(), |other| format!(" (found `{other}`)"));
-        Failure::bad_request(format!("field `{}{name}` is missing{other}", self.place))
+        Failure::bad_request(format!("field `{}{name}` is missing{other}", self.path))
     }
 
     /// The failure for an invalid member.
     pub(crate) fn wrong(&self, name: &str, why: &str) -> Failure {
-        Failure::bad_request(format!("field `{}{name}`: {why}", self.place))
+        Failure::bad_request(format!("field `{}{name}`: {why}", self.path))
     }
 }
 

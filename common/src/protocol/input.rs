@@ -82,7 +82,7 @@ impl<M, S> Input<M, S> {
             Self::Request { id, call } => Input::Request { id, call },
             Self::Abandoned(request) => Input::Abandoned(request),
             Self::Durable(group) => Input::Durable(group),
-            Self::Disk(room) => Input::Disk(room),
+            Self::Disk(free_space) => Input::Disk(free_space),
             Self::SnapshotWritten(index) => Input::SnapshotWritten(index),
             Self::CausalWritten(position) => Input::CausalWritten(position),
             Self::SnapshotLacking(kind) => Input::SnapshotLacking(kind),

@@ -59,7 +59,7 @@ impl Location {
 }
 
 /// Completes a frame: `frame` has room for the head, followed by the payload.
-pub(super) fn seal(frame: &mut Vec<u8>, place: Location, offset: usize, sequence: u64) {
+pub(super) fn seal(frame: &mut Vec<u8>, location: Location, offset: usize, sequence: u64) {
     let length = u32::try_from(frame.len() - HEAD_BYTES).expect("a record is bounded");
     frame.resize(frame.len().next_multiple_of(ALIGNMENT), 0);
     let crc = crc32fast::hash(&frame[HEAD_BYTES..]);
@@ -70,7 +70,7 @@ pub(super) fn seal(frame: &mut Vec<u8>, place: Location, offset: usize, sequence
     frame[24..28].fill(0);
     let blank = blank_sectors(frame, offset);
     frame[24..28].copy_from_slice(&blank.to_le_bytes());
-    let crc = place.crc(offset, frame);
+    let crc = location.crc(offset, frame);
     frame[28..32].copy_from_slice(&crc.to_le_bytes());
 }
 
@@ -98,7 +98,7 @@ struct Head {
 /// Reads the frames of a segment one at a time: a segment may be larger than the free memory.
 pub(super) struct Reader<R> {
     input: R,
-    place: Location,
+    location: Location,
     /// The end of the last complete frame.
     offset: usize,
     /// That frame.
@@ -111,8 +111,8 @@ pub(super) struct Reader<R> {
 
 impl<R: BufRead> Reader<R> {
     /// `input` is at `offset` of the segment.
-    pub(super) fn new(input: R, place: Location, offset: usize) -> Self {
-        Self { input, place, offset, last: Vec::new(), rest: Vec::new(), zeros: 0 }
+    pub(super) fn new(input: R, location: Location, offset: usize) -> Self {
+        Self { input, location, offset, last: Vec::new(), rest: Vec::new(), zeros: 0 }
     }
 
     /// The end of the last complete frame.
@@ -137,7 +137,7 @@ impl<R: BufRead> Reader<R> {
         if !self.read(HEAD_BYTES)? {
             return Ok(Found::End);
         }
-        let found = head(&self.rest, self.place, self.offset).filter(|_| !is_blank(&self.rest));
+        let found = head(&self.rest, self.location, self.offset).filter(|_| !is_blank(&self.rest));
         let Some(head) = found else { return self.without_head(expected) };
         if !self.read(head.length.next_multiple_of(ALIGNMENT))? {
             return Ok(Found::Damaged("a frame extends past the end of the file"));
@@ -217,7 +217,7 @@ impl<R: BufRead> Reader<R> {
             let kept = HEAD_BYTES.min(self.rest.len() - at);
             found[..kept].copy_from_slice(&self.rest[at..][..kept]);
             sequences.contains(&long(&found, 8))
-                && head(&found, self.place, self.offset + at).is_some()
+                && head(&found, self.location, self.offset + at).is_some()
         })
     }
 }
@@ -231,9 +231,9 @@ fn written(bytes: &[u8]) -> usize {
 }
 
 /// The head at the beginning of `bytes`, if it is valid at this place.
-fn head(bytes: &[u8], place: Location, offset: usize) -> Option<Head> {
+fn head(bytes: &[u8], location: Location, offset: usize) -> Option<Head> {
     let bytes = bytes.first_chunk::<HEAD_BYTES>()?;
-    (short(bytes, 28) == place.crc(offset, bytes)).then(|| Head {
+    (short(bytes, 28) == location.crc(offset, bytes)).then(|| Head {
         length: short(bytes, 0) as usize,
         crc: short(bytes, 4),
         sequence: long(bytes, 8),

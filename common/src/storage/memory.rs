@@ -10,7 +10,7 @@ use crate::storage::{Disk, TEMPORARY};
 pub(crate) struct MemoryDisk {
     files: BTreeMap<String, File>,
     /// The free bytes.
-    room: u64,
+    free_bytes: u64,
     syncs: bool,
 }
 
@@ -26,7 +26,7 @@ struct File {
 
 impl Default for MemoryDisk {
     fn default() -> Self {
-        Self { files: BTreeMap::new(), room: u64::MAX, syncs: true }
+        Self { files: BTreeMap::new(), free_bytes: u64::MAX, syncs: true }
     }
 }
 
@@ -39,8 +39,8 @@ impl MemoryDisk {
         self.files.contains_key(file)
     }
 
-    pub(crate) fn set_room(&mut self, room: u64) {
-        self.room = room;
+    pub(crate) fn set_free_bytes(&mut self, free_bytes: u64) {
+        self.free_bytes = free_bytes;
     }
 
     /// Whether syncs have any effect. Without it, the process seems to die before each sync.
@@ -86,8 +86,8 @@ impl Disk for MemoryDisk {
 
     fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
         let before = self.files.get(file).map_or(0, |file| file.bytes.len() as u64);
-        let left = self.room.saturating_add(before).checked_sub(bytes.len() as u64);
-        self.room = left.ok_or(io::ErrorKind::StorageFull)?;
+        let left = self.free_bytes.saturating_add(before).checked_sub(bytes.len() as u64);
+        self.free_bytes = left.ok_or(io::ErrorKind::StorageFull)?;
         // Like a file that is first written under another name.
         self.files.remove(&format!("{file}{TEMPORARY}"));
         let content = File { bytes: bytes.to_vec(), ..File::default() };
@@ -131,12 +131,12 @@ impl Disk for MemoryDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.room)
+        Ok(self.free_bytes)
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {
         let removed = self.files.remove(file).ok_or(io::ErrorKind::NotFound)?;
-        self.room = self.room.saturating_add(removed.bytes.len() as u64);
+        self.free_bytes = self.free_bytes.saturating_add(removed.bytes.len() as u64);
         Ok(())
     }
 }

@@ -24,8 +24,8 @@ const FRAME_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 pub(crate) const PASSED_MAX: u32 = 2;
 
 /// Whether so many are enough. If the disk has little room, one is.
-pub(crate) fn is_passed(passed: u32, room: FreeSpace) -> bool {
-    passed >= if room == FreeSpace::Free { PASSED_MAX } else { 1 }
+pub(crate) fn is_passed(passed: u32, free_space: FreeSpace) -> bool {
+    passed >= if free_space == FreeSpace::Free { PASSED_MAX } else { 1 }
 }
 
 /// Up to this size, or this size for each entry, a state is written after the configured number of
@@ -45,13 +45,14 @@ pub(crate) fn is_due(
     state_bytes: u64,
     (behind, after): (u64, u64),
     (behind_bytes, log_bytes_max): (u64, u64),
-    room: FreeSpace,
+    free_space: FreeSpace,
 ) -> bool {
     let is_small = state_bytes <= SMALL_BYTES.min(after.saturating_mul(SMALL_BYTES_PER_ENTRY));
-    let log_bytes_max = if room == FreeSpace::Free { log_bytes_max } else { log_bytes_max / 4 };
+    let log_bytes_max =
+        if free_space == FreeSpace::Free { log_bytes_max } else { log_bytes_max / 4 };
     let is_outweighed = behind_bytes >= state_bytes.min(log_bytes_max);
     let is_light = is_small || is_outweighed;
-    behind > 0 && room.is_full()
+    behind > 0 && free_space.is_full()
         || is_outweighed && behind_bytes >= log_bytes_max.min(LOG_KEPT_BYTES as u64)
         || behind >= after && (is_light || behind >= after.saturating_mul(PATIENCE))
 }

@@ -169,8 +169,8 @@ impl Wal {
         assert!(frame.len() <= RECORD_BYTES_MAX, "the core bounds what it persists at once");
         let segment = self.space_for(disk, frame.len().next_multiple_of(ALIGNMENT) as u64)?;
         let offset = usize::try_from(self.offset).expect("a segment fits into memory");
-        let place = Location { owner: self.owner, segment: segment.number };
-        frame::seal(&mut frame, place, offset, self.sequence + 1);
+        let location = Location { owner: self.owner, segment: segment.number };
+        frame::seal(&mut frame, location, offset, self.sequence + 1);
         disk.write(&name(segment.number), self.offset, &frame)?;
         disk.sync(&name(segment.number))?;
         self.sequence += 1;
@@ -232,20 +232,20 @@ impl Wal {
         let needed = needed.max(self.lacking);
         let fits = needed <= left;
         let has_next = self.spare_bytes >= if fits { 1 } else { needed };
-        let reserve = FreeSpace::Reserve(self.room() / 2);
+        let reserve = FreeSpace::Reserve(self.free_bytes() / 2);
         // Segments that snapshots cover go once there is a next one. So the log always gets a next
         // segment for the last one, or a log without room could never be cut. Beyond the bound
         // it is only a reserve: writes of peers would outgrow the room for the next snapshot.
         let kept = self.bytes() - self.covered_bytes();
         let free = bytes_max.max(self.segment_bytes).saturating_sub(kept);
-        let room = match TIGHT_SEGMENTS * self.segment_bytes + 2 * frame_bytes {
+        let free_space = match TIGHT_SEGMENTS * self.segment_bytes + 2 * frame_bytes {
             margin if free >= margin => FreeSpace::Free,
             _ if bytes_max >= kept.max(self.segment_bytes) => FreeSpace::Tight,
             _ => reserve,
         };
         if has_next || fits && self.offset + frame_bytes < last.bytes / 2 {
             self.lacking = 0;
-            return Ok(room);
+            return Ok(free_space);
         }
         let (file, bytes) = (name(last.number + 1), self.segment_bytes);
         let allocated = if bytes.max(if fits { 0 } else { needed }) > free {
@@ -262,12 +262,12 @@ impl Wal {
             Err(error) if is_full(&error) => self.lacking = needed,
             Err(error) => return Err(error),
         }
-        Ok(if self.lacking > 0 { reserve } else { room })
+        Ok(if self.lacking > 0 { reserve } else { free_space })
     }
 
     /// How many bytes a commit may add even if the disk is full, without the reserve for votes. At
     /// least what was passed to [`Self::reserve`], unless that reported a full disk.
-    pub(crate) fn room(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         let left = self.segments.back().map_or(0, |last| last.bytes - self.offset);
         let kept = HEADER_BYTES as u64 + self.segment_bytes / VOTES_SHARE;
         left.max(self.spare_bytes).saturating_sub(kept)

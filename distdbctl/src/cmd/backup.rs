@@ -28,7 +28,7 @@ use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
-use crate::term::replacement::place::Place;
+use crate::term::replacement::destination::Destination;
 use crate::term::replacement::{Replacement, unwritable};
 
 pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Result<Exit, Problem> {
@@ -121,7 +121,7 @@ fn replacement(path: &Path) -> Result<Replacement, Problem> {
             return Err(unwritable(path, &"it exists, and is not a backup"));
         }
         // An open descriptor is written where it stands.
-        if !matches!(Place::of(path), Ok(Place::File(_))) {
+        if !matches!(Destination::of(path), Ok(Destination::File(_))) {
             if !begin.is_empty() {
                 return Err(unwritable(path, &"it is open, and not empty; give the file's name"));
             }

@@ -31,7 +31,7 @@ use crate::cmd::import::entries::Entries;
 use crate::cmd::import::flags::{Import, OnConflict, Origin};
 use crate::cmd::import::reader::Reader;
 use crate::cmd::import::remarks::{Remark, Remarks};
-use crate::cmd::import::target::{Place, Target};
+use crate::cmd::import::target::{Pending, Target};
 use crate::cmd::kv;
 use crate::cmd::pipeline::{self, Next, Outcome, Refused, Source, WINDOW};
 use crate::term::answer::{Answer, Text};
@@ -80,7 +80,7 @@ pub(crate) fn import(
     let source = Importer { documents, shared: shared.clone(), bar: bar.clone(), is_over: false };
     let mut done = Done::default();
     let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
-        Outcome::Answered(place, reply) => done.take(&place, &reply, on_conflict),
+        Outcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
         Outcome::Refused(Refused { problem, .. }) => {
             let message = format!("{problem}; keys stored before: {}", done.stored);
             Err(Problem { message, ..problem })
@@ -116,13 +116,13 @@ struct Importer {
 }
 
 impl Source for Importer {
-    type Known = Place;
+    type Known = Pending;
 
     fn is_ready(&self) -> bool {
         self.documents.is_ready() || self.shared.lock().expect("no holder panics").0.has_entries()
     }
 
-    fn next(&mut self, _: u64) -> Next<Place> {
+    fn next(&mut self, _: u64) -> Next<Pending> {
         // Nothing behind a bad entry is stored.
         let last = |problem| Next::Refused(Refused { problem, is_json: false, is_last: true });
         self.advance().unwrap_or_else(last)
@@ -130,12 +130,12 @@ impl Source for Importer {
 }
 
 impl Importer {
-    fn advance(&mut self) -> Result<Next<Place>, Problem> {
+    fn advance(&mut self) -> Result<Next<Pending>, Problem> {
         let shared = || self.shared.lock().expect("no holder panics");
         let entry = shared().0.next_entry();
         if let Some(entry) = entry {
             let request = shared().1.request(entry)?;
-            return Ok(request.map_or(Next::Nothing, |(asked, place)| Next::Ask(asked, place)));
+            return Ok(request.map_or(Next::Nothing, |(asked, pending)| Next::Ask(asked, pending)));
         }
         if self.is_over {
             return Ok(Next::End);
@@ -158,7 +158,7 @@ impl Importer {
 impl Done {
     fn take(
         &mut self,
-        Place { line: number, key, moved }: &Place,
+        Pending { line: number, key, moved }: &Pending,
         reply: &[u8],
         on_conflict: OnConflict,
     ) -> Result<(), Problem> {

@@ -7,14 +7,14 @@
 //! | `taken/ID` | its worker; expires with the worker's lease, or with that of a delay |
 //! | `tries/ID` | how often it was taken, counted before the work, so that a crash counts too |
 //! | `ready/LEASE` | the ticket of a worker that is about to claim an item: see [`view`] |
-//! | `sleep/RANDOM` | an idle worker: see [`place`] |
+//! | `sleep/RANDOM` | an idle worker: see [`position`] |
 //!
 //! Workers of 0.2.0 know neither of the last two. They take items without a ticket, which is safe.
 
 pub(crate) mod flags;
 mod idle;
 mod job;
-mod place;
+mod position;
 mod view;
 mod worker;
 

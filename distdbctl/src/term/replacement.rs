@@ -1,6 +1,6 @@
 //! Writes a file atomically. By default, only its owner can read it.
 
-pub(crate) mod place;
+pub(crate) mod destination;
 pub(crate) mod rights;
 
 use std::ffi::OsString;
@@ -12,7 +12,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::term::problem::{OwnCode, Problem};
-use crate::term::replacement::place::{Place, directory_of};
+use crate::term::replacement::destination::{Destination, directory_of};
 use crate::term::replacement::rights::{Owner, Rights, copy_attributes};
 
 /// The ending of a file that is being written.
@@ -42,8 +42,8 @@ impl Replacement {
         let (mut path, mut unfinished) = (path.to_owned(), None);
         // A descriptor shares its offset with its copy, and a socket can't be opened by name.
         let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
-        let file = Place::of(&path).and_then(|place| match place {
-            Place::File(real) => {
+        let file = Destination::of(&path).and_then(|destination| match destination {
+            Destination::File(real) => {
                 let mut name = OsString::from(prefix);
                 name.push(real.file_name().unwrap_or_default());
                 name.push(format!(".{:08x}{UNFINISHED}", rand::random::<u32>()));
@@ -51,10 +51,10 @@ impl Replacement {
                 path = real;
                 OpenOptions::new().write(true).create_new(true).mode(0o600).open(new)
             }
-            Place::Stdout => copy(io::stdout().as_fd()),
-            Place::Stderr => copy(io::stderr().as_fd()),
-            Place::Descriptor => OpenOptions::new().append(true).open(&path),
-            Place::Special => OpenOptions::new().write(true).open(&path),
+            Destination::Stdout => copy(io::stdout().as_fd()),
+            Destination::Stderr => copy(io::stderr().as_fd()),
+            Destination::Descriptor => OpenOptions::new().append(true).open(&path),
+            Destination::Special => OpenOptions::new().write(true).open(&path),
         });
         let file = file.map_err(|error| unwritable(&path, &error))?;
         Ok(Self { path, unfinished, file, unsynced: 0 })

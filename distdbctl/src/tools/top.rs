@@ -128,9 +128,10 @@ fn live(
 fn frame(cluster: &Cluster, first: &mut usize, last: &str) -> String {
     let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
     let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
-    let (lines, room) = (page::lines(cluster, (width, height)), height.saturating_sub(1));
-    *first = lines.len().saturating_sub(room).min(*first);
-    let shown = lines[*first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(room);
+    let (lines, rows_max) = (page::lines(cluster, (width, height)), height.saturating_sub(1));
+    *first = lines.len().saturating_sub(rows_max).min(*first);
+    let shown =
+        lines[*first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(rows_max);
     let drawn = |line: &str| erased(&page::cut(&visible(line.as_bytes()), width), width);
     let shown: Vec<_> = shown.chain([last]).map(drawn).collect();
     format!("\x1b[H{}", shown.join("\r\n"))

@@ -266,7 +266,7 @@ mod tests {
     /// A client that takes as much as it can leaves most of the budget to others. Even after many
     /// such clients there is space for a short request.
     #[test]
-    fn greedy_clients_leave_room_for_others() {
+    fn greedy_clients_leave_space_for_others() {
         let budget = Budget::new(1);
         let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(0)).0).collect();
         for part in &greedy {
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_with_many_connections_leaves_another_room_for_the_longest_line() {
+    fn a_user_with_many_connections_leaves_another_space_for_the_longest_line() {
         let budget = Budget::new(1);
         let greedy: Vec<_> = (0..1_000).map(|_| budget.parts(&budget.share(70_001)).0).collect();
         for part in &greedy {

@@ -82,7 +82,7 @@ impl Driver {
         match watchdog::at_disk(|| {
             self.node.check_free_space(now, &mut self.storage, bytes, effects)
         }) {
-            Ok(room) => self.full_since = room.is_full().then(Instant::now),
+            Ok(free_space) => self.full_since = free_space.is_full().then(Instant::now),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.on_loss(directories::LOCK, effects);
             }

@@ -77,13 +77,14 @@ impl Waiting {
 impl Driver {
     pub(super) async fn wait(&mut self, signals: &mut EndSignals, waiting: &mut Waiting) -> Wake {
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
-        let room = self.full_since.map(|since| since + SPACE_INTERVAL);
+        let space_check = self.full_since.map(|since| since + SPACE_INTERVAL);
         let turn = self.clients.deadline().into_iter().chain(self.held.deadline()).min();
         let turn = turn.map(Instant::from_std);
         let (is_hungry, is_writable) = self.hunger();
         let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
         let round = waiting.wait_max.map(|wait| Instant::now() + wait);
-        let deadline = [deadline, room, look, turn, round, self.ending].into_iter().flatten().min();
+        let deadline =
+            [deadline, space_check, look, turn, round, self.ending].into_iter().flatten().min();
         let Waiting { alarm, short, .. } = waiting;
         // Setting the alarm may take a system call. If it rings too early, it is just set again.
         if let Some(deadline) = deadline.filter(|it| *it < alarm.deadline() || alarm.is_elapsed()) {

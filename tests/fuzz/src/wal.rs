@@ -76,7 +76,7 @@ fn open_again(files: &Files, history: &History, kept: usize) {
 struct History {
     commits: Vec<Vec<Record>>,
     /// In which file each commit begins, and where in it, at the least.
-    places: Vec<(String, usize)>,
+    positions: Vec<(String, usize)>,
     log: Vec<Term>,
     term: u64,
     commit_index: u64,
@@ -163,7 +163,7 @@ fn write(source: &mut Source<'_>) -> (Files, History) {
         }
         let before = files.all();
         storage.save(&records).expect("room");
-        history.places.push(first_difference(&before, &files.all()).expect("it was written"));
+        history.positions.push(first_difference(&before, &files.all()).expect("it was written"));
         history.commits.push(records);
     }
     (files, history)
@@ -190,7 +190,7 @@ fn first_difference(one: &Contents, other: &Contents) -> Option<(String, usize)>
 /// How many commits are before all damage, at the least: the next one begins before it.
 fn intact(whole: &Contents, damaged: &Contents, history: &History) -> usize {
     let Some(damage) = first_difference(whole, damaged) else { return history.commits.len() };
-    let begun = history.places.iter().filter(|place| **place <= damage).count();
+    let begun = history.positions.iter().filter(|position| **position <= damage).count();
     begun.saturating_sub(1)
 }
 
@@ -280,8 +280,8 @@ impl Disk for Files {
         let mut files = self.0.borrow_mut();
         let file = files.get_mut(file).ok_or(io::ErrorKind::NotFound)?;
         let from = usize::try_from(offset).expect("short");
-        let room = file.get_mut(from..from + bytes.len()).expect("a file does not grow");
-        room.copy_from_slice(bytes);
+        let target = file.get_mut(from..from + bytes.len()).expect("a file does not grow");
+        target.copy_from_slice(bytes);
         Ok(())
     }
 

@@ -332,10 +332,10 @@ fn hold_traces(tree: &Path, lab: &str, seeds: u64) -> io::Result<Verdict> {
     }
     let output = traces.output()?;
     let told = text(&output);
-    let place = told.lines().find_map(|line| line.strip_prefix("REJECTED at "));
-    match (output.status.code(), place) {
+    let location = told.lines().find_map(|line| line.strip_prefix("REJECTED at "));
+    match (output.status.code(), location) {
         (Some(0), _) => Ok(Verdict::Passed),
-        (_, Some(place)) => Ok(Verdict::Failed(format!("trace of {place}, of {seeds}"))),
+        (_, Some(location)) => Ok(Verdict::Failed(format!("trace of {location}, of {seeds}"))),
         (_, None) => Err(io::Error::other(told)),
     }
 }

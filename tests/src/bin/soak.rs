@@ -125,8 +125,8 @@ fn directory(program: &Path, seed: u64) -> PathBuf {
 fn unmount(dir: &Path) {
     let Ok(dir) = fs::canonicalize(dir) else { return };
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-    let places = mounts.lines().filter_map(|line| line.split(' ').nth(1));
-    for place in places.filter(|place| Path::new(place).starts_with(&dir)) {
-        let _ = Command::new("umount").args(["--lazy", place]).status();
+    let mount_points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
+    for mount_point in mount_points.filter(|mount_point| Path::new(mount_point).starts_with(&dir)) {
+        let _ = Command::new("umount").args(["--lazy", mount_point]).status();
     }
 }

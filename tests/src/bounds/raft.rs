@@ -67,7 +67,7 @@ impl Bounds<'_> {
         let most = TXN_OPS_MAX;
         let count = self.dice.pick(&[0, 1, 2, 3, 4, most, most + 1]);
         let is_large = count < 5;
-        let then: Vec<_> = (0..count).map(|place| self.txn_op(place, is_large)).collect();
+        let then: Vec<_> = (0..count).map(|position| self.txn_op(position, is_large)).collect();
         let compares = match self.dice.chance(0.2) {
             true => vec![Compare {
                 key: self.key(),
@@ -79,7 +79,7 @@ impl Bounds<'_> {
         Txn { compares, then, otherwise: Vec::new() }
     }
 
-    fn txn_op(&mut self, place: usize, is_large: bool) -> Request {
+    fn txn_op(&mut self, position: usize, is_large: bool) -> Request {
         let (key, previous) = (self.key(), self.dice.chance(0.5));
         match self.dice.below(8) {
             0 => Request::get(key, None),
@@ -92,7 +92,7 @@ impl Bounds<'_> {
             // A transaction stores a key once.
             _ => {
                 let folder = self.dice.pick(self.folders);
-                let key = format!("{folder}t{place}").as_str().try_into().expect("a short one");
+                let key = format!("{folder}t{position}").as_str().try_into().expect("a short one");
                 let value = match is_large {
                     true => self.value(),
                     false => vec![b'v'; 9].try_into().expect("a short one"),

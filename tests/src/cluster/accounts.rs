@@ -52,21 +52,23 @@ impl Written {
 }
 
 /// What was kept is there, and what is there was written.
-fn check_all(place: &str, written: &BTreeMap<String, Fate>, held: &BTreeSet<String>) {
+fn check_all(source: &str, written: &BTreeMap<String, Fate>, held: &BTreeSet<String>) {
     for (one, fate) in written {
         match fate {
-            Fate::Kept => assert!(held.contains(one), "{place} lack {one}, which was acknowledged"),
-            Fate::Refused => assert!(!held.contains(one), "{place} have {one}, which was refused"),
+            Fate::Kept => {
+                assert!(held.contains(one), "{source} lack {one}, which was acknowledged")
+            }
+            Fate::Refused => assert!(!held.contains(one), "{source} have {one}, which was refused"),
             Fate::Unknown => {}
         }
     }
     let invented = held.iter().find(|one| !written.contains_key(*one));
-    assert_eq!(invented, None, "{place} have what nobody wrote");
+    assert_eq!(invented, None, "{source} have what nobody wrote");
 }
 
 /// The same of a key whose values take each other's place.
 fn check_shared(
-    place: &str,
+    source: &str,
     written: &BTreeMap<String, (Fate, BTreeSet<String>)>,
     held: &BTreeSet<String>,
 ) {
@@ -75,18 +77,18 @@ fn check_shared(
         let is_held = held.contains(value);
         let may_be_gone = was_seen(value);
         match fate {
-            Fate::Kept => assert!(is_held || may_be_gone, "{place} lacks {value}"),
-            Fate::Refused => assert!(!is_held, "{place} has {value}, which was refused"),
+            Fate::Kept => assert!(is_held || may_be_gone, "{source} lacks {value}"),
+            Fate::Refused => assert!(!is_held, "{source} has {value}, which was refused"),
             Fate::Unknown => {}
         }
         // Whoever is there, or was read by another, has been executed.
         if *fate == Fate::Kept || is_held || may_be_gone {
             let stale = seen.intersection(held).next();
-            assert_eq!(stale, None, "{place} has it still, and {value} took its place");
+            assert_eq!(stale, None, "{source} has it still, and {value} took its place");
         }
     }
     let invented = held.iter().find(|value| !written.contains_key(*value));
-    assert_eq!(invented, None, "{place} has what nobody wrote");
+    assert_eq!(invented, None, "{source} has what nobody wrote");
 }
 
 fn get(cluster: &LocalCluster, node: usize, name: &str) -> BTreeSet<String> {

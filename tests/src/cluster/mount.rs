@@ -94,7 +94,7 @@ impl Mount {
     }
 
     /// Gives it back.
-    pub fn make_room(&self) {
+    pub fn free_up(&self) {
         fs::remove_file(self.ballast()).expect("it was filled");
     }
 

@@ -359,7 +359,7 @@ fn replay(actions: &[Action]) {
                 continue;
             }
             Action::Again(_) if done.is_empty() => continue,
-            Action::Again(place) => place.get(&done).clone(),
+            Action::Again(position) => position.get(&done).clone(),
             Action::Sweep(count) => {
                 state.history.sweep(*count);
                 continue;

@@ -185,8 +185,8 @@ impl<'a> Mischief<'a> {
         if self.report.deck.is_empty() {
             self.report.deck = Kind::ALL.to_vec();
         }
-        let place = self.dice.below(self.report.deck.len());
-        self.report.deck.swap_remove(place)
+        let position = self.dice.below(self.report.deck.len());
+        self.report.deck.swap_remove(position)
     }
 
     /// Whom it is done to: the leader more often than others.
@@ -359,7 +359,7 @@ impl<'a> Mischief<'a> {
         let Some(disk) = &scene.machines.small else { return false };
         disk.fill();
         self.last(1_000, 4_000);
-        disk.make_room();
+        disk.free_up();
         let cluster = &scene.machines.cluster;
         wait_until("it has room", Duration::from_secs(60), || {
             !cluster.client(SMALL).status().disk_full

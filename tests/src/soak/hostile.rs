@@ -46,8 +46,8 @@ fn bytes(dice: &mut Dice) -> Vec<u8> {
         }
         _ => {
             frame::encode_json(Kind::Hello, &hello(), &mut bytes);
-            let place = dice.below(bytes.len());
-            bytes[place] ^= 1 << dice.below(8);
+            let position = dice.below(bytes.len());
+            bytes[position] ^= 1 << dice.below(8);
         }
     }
     bytes

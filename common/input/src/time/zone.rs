@@ -65,7 +65,7 @@ pub(super) fn named(
         let seasons =
             [-6, -3, 3, 6].map(|it| local.to_timestamp(typed.saturating_add(it.months())));
         if seasons.into_iter().flatten().any(is_named) {
-            let spelling = spelling(place(typed, local)?, local);
+            let spelling = spelling(to_instant(typed, local)?, local);
             return Err(format!(
                 "{name} is not in effect here at that time; write {spelling} for local time, or \
                  another offset"
@@ -86,7 +86,7 @@ pub(super) fn named(
 }
 
 /// The one instant at which the clocks of a zone show this time.
-pub(super) fn place(typed: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
+pub(super) fn to_instant(typed: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
     let written = |offset| format!("{typed}{}", shown(offset));
     match zone.to_ambiguous_timestamp(typed).offset() {
         AmbiguousOffset::Unambiguous { offset } => {

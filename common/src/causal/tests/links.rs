@@ -84,7 +84,7 @@ fn a_write_that_is_under_way_is_neither_sent_again_nor_relayed() {
 /// D4: a member with a full disk is not sent writes again and again, but gets them when it has
 /// room.
 #[test]
-fn a_member_without_room_is_sent_no_writes() {
+fn a_member_without_space_is_sent_no_writes() {
     let mut cluster = Cluster::of(2);
     cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));
     cluster.live(2);
@@ -103,7 +103,7 @@ fn a_member_without_room_is_sent_no_writes() {
 
 /// A trace names all that the log drops, or the specification has no step for the next state.
 #[test]
-fn a_trace_says_what_a_disk_without_room_drops_from_the_log() {
+fn a_trace_says_what_a_disk_without_space_drops_from_the_log() {
     let mut cluster = Cluster::with_logs(2, 1_000);
     cluster.isolate(2);
     cluster.put(1, "k", &"x".repeat(500));
@@ -248,7 +248,7 @@ fn who_was_never_heard_is_suspected() {
 
 /// On a full disk, all keys of a prefix could not be deleted, though each alone could.
 #[test]
-fn a_full_disk_has_room_to_delete_a_prefix() {
+fn a_full_disk_has_space_to_delete_a_prefix() {
     let mut cluster = Cluster::of(1);
     for n in 0..20 {
         cluster.ask(1, put(&format!("k{n}"), "v", Acks::default(), None));

@@ -281,8 +281,8 @@ fn no_late_question_pins_another_state_for_a_transfer_that_is_under_way() {
     for message in next {
         cluster.receive(2, 1, message);
     }
-    while let Some(place) = cluster.pool.iter().position(|(_, _, it)| is_of_transfer(it)) {
-        let (from, to, message) = cluster.pool.remove(place);
+    while let Some(position) = cluster.pool.iter().position(|(_, _, it)| is_of_transfer(it)) {
+        let (from, to, message) = cluster.pool.remove(position);
         cluster.receive(from, to, message);
     }
     let writes = cluster.node(2).clock().get(NodeId(1));

@@ -76,7 +76,8 @@ pub(super) fn explain(key: &str, operations: &[&Operation], steps_max: u64) -> E
     let prefix = case.shortest_prefix();
     let last = operations[*prefix.last().expect("without answers there is an order")];
     let (suffix, from) = case.shortest_suffix(prefix);
-    let core: Vec<_> = case.core(suffix, from).into_iter().map(|place| operations[place]).collect();
+    let core: Vec<_> =
+        case.core(suffix, from).into_iter().map(|position| operations[position]).collect();
     let values: BTreeSet<_> = core.iter().filter_map(|operation| seen(operation)).collect();
     let put: BTreeSet<_> = operations.iter().filter_map(|one| written(one)).collect();
     let rows = operations.iter().map(|operation| Row {
@@ -127,10 +128,10 @@ struct Case<'a> {
 impl Case<'_> {
     /// The answers in the order of their arrival, up to the first one that leaves no order.
     fn shortest_prefix(&self) -> Vec<usize> {
-        let places = 0..self.operations.len();
+        let positions = 0..self.operations.len();
         let mut answers: Vec<_> =
-            places.filter(|place| self.operations[*place].answer().is_some()).collect();
-        answers.sort_by_key(|place| self.operations[*place].returned());
+            positions.filter(|position| self.operations[*position].answer().is_some()).collect();
+        answers.sort_by_key(|position| self.operations[*position].returned());
         let (mut fine, mut wrong) = (0, answers.len());
         while wrong - fine > 1 {
             let middle = fine.midpoint(wrong);
@@ -147,15 +148,15 @@ impl Case<'_> {
     /// The latest starting point from which the answers still contradict each other, with these
     /// answers.
     fn shortest_suffix(&self, mut answers: Vec<usize>) -> (Vec<usize>, Duration) {
-        let operation = |place: &usize| self.operations[*place];
-        answers.sort_by_key(|place| operation(place).invoked);
+        let operation = |position: &usize| self.operations[*position];
+        answers.sort_by_key(|position| operation(position).invoked);
         let mut beginnings = vec![Duration::ZERO];
         let mut busy_until = Duration::ZERO;
-        for place in &answers {
-            if busy_until < operation(place).invoked {
-                beginnings.push(operation(place).invoked);
+        for position in &answers {
+            if busy_until < operation(position).invoked {
+                beginnings.push(operation(position).invoked);
             }
-            busy_until = busy_until.max(operation(place).returned());
+            busy_until = busy_until.max(operation(position).returned());
         }
         let (mut wrong, mut fine) = (0, beginnings.len());
         while fine - wrong > 1 {
@@ -166,7 +167,7 @@ impl Case<'_> {
                 fine = middle;
             }
         }
-        answers.retain(|place| operation(place).returned() >= beginnings[wrong]);
+        answers.retain(|position| operation(position).returned() >= beginnings[wrong]);
         (answers, beginnings[wrong])
     }
 
@@ -193,8 +194,8 @@ impl Case<'_> {
 
     fn contradict(&self, answers: &[usize], from: Duration, steps_left: &mut u64) -> bool {
         let mut believed = vec![false; self.operations.len()];
-        for place in answers {
-            believed[*place] = true;
+        for position in answers {
+            believed[*position] = true;
         }
         judge(self.operations, &believed, from, steps_left) == Found::NoOrder
     }

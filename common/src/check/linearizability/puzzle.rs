@@ -229,9 +229,9 @@ fn is_circular(blocks: &[Block]) -> bool {
         release_max
     });
     let releases: Vec<_> = releases.collect();
-    blocks.iter().enumerate().any(|(place, block)| {
+    blocks.iter().enumerate().any(|(position, block)| {
         // The blocks that must be before `block` and have no later deadline.
-        let before = blocks[..place].partition_point(|other| other.deadline < block.release);
+        let before = blocks[..position].partition_point(|other| other.deadline < block.release);
         before > 0 && releases[before - 1] > block.deadline
     })
 }

@@ -59,8 +59,8 @@ fn of_register(draws: &[Draw]) -> Vec<Operation> {
 fn make_stale(operations: &mut [Operation]) -> bool {
     let returned = |operation: &Operation| operation.answer().map(|answer| answer.returned);
     let is_put = |operation: &&Operation| matches!(operation.action, Action::Put(_));
-    for place in (0..operations.len()).rev() {
-        let get = &operations[place];
+    for position in (0..operations.len()).rev() {
+        let get = &operations[position];
         let begins_after = |one: &Operation, other: &Operation| {
             returned(other).is_some_and(|returned| returned < one.invoked)
         };
@@ -73,7 +73,7 @@ fn make_stale(operations: &mut [Operation]) -> bool {
         }
         if let Some(Operation { action: Action::Put(value), .. }) = puts().find(is_overwritten) {
             let value = value.clone();
-            if let Outcome::Known(answer) = &mut operations[place].outcome {
+            if let Outcome::Known(answer) = &mut operations[position].outcome {
                 answer.observed = Observed::Got(Some(value));
             }
             return true;
@@ -88,8 +88,8 @@ fn has_order(left: &[&Operation], value: Option<&str>) -> bool {
         return true;
     }
     let due = left.iter().map(|operation| operation.returned()).min().expect("some are left");
-    left.iter().enumerate().filter(|(_, next)| next.invoked <= due).any(|(place, next)| {
-        let rest = [&left[..place], &left[place + 1..]].concat();
+    left.iter().enumerate().filter(|(_, next)| next.invoked <= due).any(|(position, next)| {
+        let rest = [&left[..position], &left[position + 1..]].concat();
         let observed = next.answer().map(|answer| &answer.observed);
         let (fits, after) = match &next.action {
             Action::Put(value) => (true, Some(value.as_str())),

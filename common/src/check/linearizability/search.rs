@@ -36,12 +36,12 @@ pub(super) enum Found {
 /// ones after it. This is Lowe's set of linearized operations. It is short, because only blocks
 /// concurrent with `all_before` can be in `beyond`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Placed {
+struct Linearized {
     all_before: usize,
     beyond: BTreeSet<usize>,
 }
 
-impl Placed {
+impl Linearized {
     fn insert(&mut self, block: usize) {
         self.beyond.insert(block);
         while self.beyond.remove(&self.all_before) {
@@ -60,7 +60,7 @@ struct Progress {
 /// Everything that determines how an order can continue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
-    placed: Placed,
+    linearized: Linearized,
     is_present: bool,
 }
 
@@ -105,7 +105,7 @@ pub(super) fn search(puzzle: &Puzzle, steps_left: &mut u64) -> Found {
     }
     let mut memory = Memory::default();
     while let Some(progress) = stack.pop() {
-        if progress.state.placed.all_before == puzzle.blocks.len() {
+        if progress.state.linearized.all_before == puzzle.blocks.len() {
             return Found::Order;
         }
         if *steps_left == 0 {
@@ -128,10 +128,10 @@ struct Candidates {
 }
 
 impl Candidates {
-    fn of(puzzle: &Puzzle, placed: &Placed) -> Self {
-        let first = placed.all_before;
+    fn of(puzzle: &Puzzle, linearized: &Linearized) -> Self {
+        let first = linearized.all_before;
         let others = first + 1..puzzle.blocks.len();
-        let mut others = others.filter(|block| !placed.beyond.contains(block)).peekable();
+        let mut others = others.filter(|block| !linearized.beyond.contains(block)).peekable();
         // A block must wait for others whose deadline is before its release, but not for itself.
         let deadline = puzzle.blocks[first].deadline;
         let second_deadline =
@@ -163,31 +163,31 @@ impl Candidates {
 impl Progress {
     /// All continuations that are worth trying, the most promising last.
     fn next(&self, puzzle: &Puzzle) -> Vec<Self> {
-        let Self { state: State { placed, is_present }, used } = self;
-        let candidates = Candidates::of(puzzle, placed);
+        let Self { state: State { linearized, is_present }, used } = self;
+        let candidates = Candidates::of(puzzle, linearized);
         if let (Some(void), false) = (candidates.void, is_present) {
-            return vec![self.place(void, false, *used)];
+            return vec![self.append(void, false, *used)];
         }
         let can_stand = |optional: &[Duration], used: usize| {
             optional.get(used).is_some_and(|invoked| *invoked <= candidates.deadline)
         };
         let mut next = Vec::new();
         if let Some(block) = candidates.write {
-            next.push((block, self.place(block, true, *used)));
+            next.push((block, self.append(block, true, *used)));
         }
         if let Some(block) = candidates.remove {
             if *is_present {
-                next.push((block, self.place(block, false, *used)));
+                next.push((block, self.append(block, false, *used)));
             } else if can_stand(&puzzle.optional_puts, used.puts) {
                 let used = Used { puts: used.puts + 1, ..*used };
-                next.push((block, self.place(block, false, used)));
+                next.push((block, self.append(block, false, used)));
             }
         }
         if let Some(block) = candidates.void
             && can_stand(&puzzle.optional_deletes, used.deletes)
         {
             let used = Used { deletes: used.deletes + 1, ..*used };
-            next.push((block, self.place(block, false, used)));
+            next.push((block, self.append(block, false, used)));
         }
         // This order only affects the time: first the blocks with early deadlines, without optional
         // operations.
@@ -195,9 +195,9 @@ impl Progress {
         next.into_iter().map(|(_, after)| after).collect()
     }
 
-    fn place(&self, block: usize, is_present: bool, used: Used) -> Self {
-        let mut placed = self.state.placed.clone();
-        placed.insert(block);
-        Self { state: State { placed, is_present }, used }
+    fn append(&self, block: usize, is_present: bool, used: Used) -> Self {
+        let mut linearized = self.state.linearized.clone();
+        linearized.insert(block);
+        Self { state: State { linearized, is_present }, used }
     }
 }

@@ -48,7 +48,7 @@ fn a_client_is_remembered_for_its_time_whoever_else_writes() {
 /// X1: long outcomes of other clients replace the values in an old outcome, but it stays known that
 /// the write was executed, and what it changed.
 #[test]
-fn nothing_is_executed_twice_for_want_of_room() {
+fn nothing_is_executed_twice_for_want_of_space() {
     let mut sessions = Sessions::default();
     let tag = |client, seq| Tag { client, seq };
     let previous = Value::try_from(vec![1; VALUE_BYTES_MAX]).expect("just allowed");

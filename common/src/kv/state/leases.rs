@@ -23,7 +23,7 @@ impl State {
             Some(lease) => lease,
             None => self.free_name(step.index),
         };
-        self.check_room_for_lease()?;
+        self.check_lease_limit()?;
         self.leases.grant(lease, ttl_ms, self.log_ms, false, step.author.actor.clone());
         Ok(Outcome::Leased { lease, ttl_ms, keys: 0 })
     }
@@ -34,13 +34,13 @@ impl State {
         ttl_ms: u64,
         step: &Execution<'_>,
     ) -> Result<LeaseId, Refused> {
-        self.check_room_for_lease()?;
+        self.check_lease_limit()?;
         let lease = self.free_name(step.index);
         self.leases.grant(lease, ttl_ms, self.log_ms, true, step.author.actor.clone());
         Ok(lease)
     }
 
-    fn check_room_for_lease(&self) -> Result<(), Refused> {
+    fn check_lease_limit(&self) -> Result<(), Refused> {
         if self.leases.len() < LEASES_MAX { Ok(()) } else { Err(Refused::TooMany) }
     }
 

@@ -186,12 +186,12 @@ impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
 
     fn add(
         &mut self,
-        place: GroupKey<'a>,
+        group_key: GroupKey<'a>,
         requests: &'a BTreeSet<RequestId>,
         change: &Change,
         metas: Metas,
     ) {
-        let told = self.told.entry(place).or_insert_with(|| Told {
+        let told = self.told.entry(group_key).or_insert_with(|| Told {
             requests,
             piece: Piece::default(),
             events: 0,
@@ -206,17 +206,17 @@ impl<'a, T: FnMut(RequestId, Events, u64)> Teller<'a, T> {
                 told.waits_from = Some(self.begun);
                 return;
             }
-            self.concerned.push(place);
+            self.concerned.push(group_key);
         }
-        if !place.2.add_to(&mut told.piece, change, metas) {
+        if !group_key.2.add_to(&mut told.piece, change, metas) {
             told.piece.take();
             told.waits_from = Some(self.begun);
         }
     }
 
     fn end_revision(&mut self) {
-        for place in self.concerned.drain(..) {
-            let told = self.told.get_mut(&place).expect("it is concerned");
+        for group_key in self.concerned.drain(..) {
+            let told = self.told.get_mut(&group_key).expect("it is concerned");
             if told.piece.is_empty() {
                 continue;
             }

@@ -269,12 +269,12 @@ fn ten_thousand_watches_of_a_key_share_what_they_are_told() {
         node.begin(1, Selection::Key(key("k")), 2);
     }
     node.put("k");
-    let place = |lines: &Vec<WatchLine>| match lines.as_slice() {
+    let position = |lines: &Vec<WatchLine>| match lines.as_slice() {
         [WatchLine::Events { events, .. }] => events.as_ptr(),
         other => panic!("{other:?}"),
     };
-    let first = place(&node.lines[&RequestId { connection: 1, sequence: 0 }]);
-    assert!(node.lines.values().all(|lines| place(lines) == first));
+    let first = position(&node.lines[&RequestId { connection: 1, sequence: 0 }]);
+    assert!(node.lines.values().all(|lines| position(lines) == first));
 }
 
 /// Thousands of quiet watches wake the node no more often than a single one.

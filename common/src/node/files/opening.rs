@@ -99,8 +99,8 @@ impl<D: Disk> Storage<D> {
         segment_bytes: u64,
         keep: impl FnMut(Records),
     ) -> Result<(Self, Scanned, Vec<String>), StorageError> {
-        let (owner, record_room, log, vote) = (None, None, None, None);
-        let mut storage = Self { disk, segment_bytes, owner, record_room, log, vote };
+        let (owner, record_slot, log, vote) = (None, None, None, None);
+        let mut storage = Self { disk, segment_bytes, owner, record_slot, log, vote };
         let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
         let Some(held) = storage.read_record(&files)? else {
             storage
@@ -141,7 +141,7 @@ impl<D: Disk> Storage<D> {
             let read = record::read::<Held>(&bytes);
             let (version, mut held) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
             held.identity.broadcast.members.raise_version(version);
-            self.record_room = Some(record::room_in(bytes.len()));
+            self.record_slot = Some(record::slot_bytes(bytes.len()));
             return Ok(Some(held));
         }
         if files.iter().any(|file| wal::number_of(file).is_some()) {

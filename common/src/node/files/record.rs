@@ -42,7 +42,7 @@ const fn bytes_max(members: usize) -> usize {
 const _: () = assert!(bytes_max(128) <= COPY_BYTES && bytes_max(MEMBERS_MAX) <= LARGE_COPY_BYTES);
 
 /// The room for each copy in a file of this size, and so the offset of the second.
-pub(super) fn room_in(file_bytes: usize) -> usize {
+pub(super) fn slot_bytes(file_bytes: usize) -> usize {
     if file_bytes > 2 * COPY_BYTES { LARGE_COPY_BYTES } else { COPY_BYTES }
 }
 
@@ -65,16 +65,16 @@ pub(super) fn encode<R: Serialize>(record: &R, version: u32) -> Vec<u8> {
 
 /// The content of the file: the copy, twice.
 pub(super) fn file(copy: &[u8]) -> Vec<u8> {
-    let room = room_in(2 * copy.len());
-    let mut bytes = vec![0; 2 * room];
+    let slot = slot_bytes(2 * copy.len());
+    let mut bytes = vec![0; 2 * slot];
     bytes[..copy.len()].copy_from_slice(copy);
-    bytes[room..][..copy.len()].copy_from_slice(copy);
+    bytes[slot..][..copy.len()].copy_from_slice(copy);
     bytes
 }
 
 /// Reads the version and the record of the first intact copy in a file.
 pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), Wrong> {
-    match (decode(file), file.get(room_in(file.len())..)) {
+    match (decode(file), file.get(slot_bytes(file.len())..)) {
         (Err(Wrong::Damaged(what)), Some(second)) => {
             decode(second).map_err(|_| Wrong::Damaged(what))
         }

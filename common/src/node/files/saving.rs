@@ -73,13 +73,13 @@ impl<D: Disk> Storage<D> {
     fn write_record(&mut self, identity: &Identity, has_log: bool) -> io::Result<()> {
         let held = Held { identity: identity.clone(), has_log };
         let copy = record::encode(&held, identity.broadcast.members.version());
-        let Some(room) = self.record_room.filter(|room| copy.len() <= *room) else {
+        let Some(slot) = self.record_slot.filter(|slot| copy.len() <= *slot) else {
             let file = record::file(&copy);
             self.disk.replace(RECORD, &file)?;
-            self.record_room = Some(record::room_in(file.len()));
+            self.record_slot = Some(record::slot_bytes(file.len()));
             return Ok(());
         };
-        for offset in [0, room as u64] {
+        for offset in [0, slot as u64] {
             self.disk.write(RECORD, offset, &copy)?;
             self.disk.sync(RECORD)?;
         }

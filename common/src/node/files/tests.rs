@@ -141,9 +141,9 @@ fn d1_an_interrupted_first_start_is_finished() {
 /// D4, D1: the node's identity can be written without free room. If that is interrupted, there is a
 /// copy.
 #[test]
-fn d4_a_record_takes_no_more_room_and_has_a_copy() {
+fn d4_a_record_takes_no_more_space_and_has_a_copy() {
     let mut storage = with_entries(1);
-    storage.disk.set_room(0);
+    storage.disk.set_free_bytes(0);
     storage.save(&[identity(Mode::Raft)]).expect("it has its room");
     let (storage, _) = reopened(storage);
     let mut disk = storage.disk;
@@ -169,7 +169,7 @@ fn the_record_grows_once_for_the_most_members_with_the_longest_names() {
     let mut storage = with_entries(1);
     storage.save(&[Record::Identity(large.clone())]).expect("room");
     let (mut storage, _) = reopened(storage);
-    storage.disk.set_room(0);
+    storage.disk.set_free_bytes(0);
     large.broadcast.incarnation = large.broadcast.incarnation.next();
     storage.save(&[Record::Identity(large.clone())]).expect("it has its room");
     storage.disk.flip(RECORD, 20, 0);

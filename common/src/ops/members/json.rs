@@ -58,9 +58,9 @@ impl Json<'_> {
 
 impl<'de> Deserialize<'de> for Members<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let room = Cell::new(VALUES_MAX);
-        match deserializer.deserialize_map(JsonSeed(&room))? {
-            Json::Object(members) => Ok(Members { is_cut: room.get() == 0, ..members }),
+        let values_left = Cell::new(VALUES_MAX);
+        match deserializer.deserialize_map(JsonSeed(&values_left))? {
+            Json::Object(members) => Ok(Members { is_cut: values_left.get() == 0, ..members }),
             _ => Err(D::Error::custom("expected an object")),
         }
     }

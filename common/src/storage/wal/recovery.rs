@@ -56,8 +56,8 @@ impl Recovery {
             let is_short = error.kind() == io::ErrorKind::UnexpectedEof;
             if is_short { damaged(number, 0, "it is too short") } else { failed(error) }
         })?;
-        let place = Location { owner: self.wal.owner, segment: number };
-        let mut reader = Reader::new(input, place, HEADER_BYTES);
+        let location = Location { owner: self.wal.owner, segment: number };
+        let mut reader = Reader::new(input, location, HEADER_BYTES);
         let has_header = !frame::is_blank(&head);
         let is_blank = !has_header && reader.read_rest().map_err(failed)?;
         // A segment is begun only after everything before it was synced.

@@ -255,11 +255,11 @@ fn d8_a_foreign_log_is_refused_untouched() {
 #[test]
 fn d4_a_full_disk_is_noticed_before_the_segment_is() {
     let (mut disk, mut wal) = filled(3);
-    disk.set_room(0);
+    disk.set_free_bytes(0);
     assert!(wal.reserve(&mut disk, 0, u64::MAX).expect("full is no failure").is_full());
     wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is room for this");
     assert!(wal.reserve(&mut disk, 0, u64::MAX).expect("full is no failure").is_full());
-    disk.set_room(1 << 20);
+    disk.set_free_bytes(1 << 20);
     assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("room again"), FreeSpace::Free);
     assert!(disk.has(&name(2)));
     let (wal, ..) = open(&mut disk).expect("sound");
@@ -269,16 +269,16 @@ fn d4_a_full_disk_is_noticed_before_the_segment_is() {
 /// D4: a frame is announced before anything depends on it. Then either there is room for it, and
 /// for votes after it, or the disk is reported as full.
 #[test]
-fn d4_what_was_announced_finds_room() {
-    for (announced, room) in [(700, 0), (3_000, 5_000), (20_000, 21_000), (20_000, 19_000)] {
+fn d4_what_was_announced_finds_space() {
+    for (announced, space) in [(700, 0), (3_000, 5_000), (20_000, 21_000), (20_000, 19_000)] {
         let (mut disk, mut wal) = filled(1);
-        disk.set_room(room);
-        let has_room = wal.reserve(&mut disk, announced, u64::MAX).expect("full is no failure");
-        assert_eq!(has_room.is_full(), room == 19_000, "{announced} bytes");
+        disk.set_free_bytes(space);
+        let free_space = wal.reserve(&mut disk, announced, u64::MAX).expect("full is no failure");
+        assert_eq!(free_space.is_full(), space == 19_000, "{announced} bytes");
         // A smaller frame does not have to wait because a larger one was refused.
         assert!(!wal.reserve(&mut disk, 0, u64::MAX).expect("less").is_full());
-        disk.set_room(0);
-        if !has_room.is_full() {
+        disk.set_free_bytes(0);
+        if !free_space.is_full() {
             let long = vec![3_u8; usize::try_from(announced).expect("short")];
             wal.append(&mut disk, &long, raft(2)).expect("it was announced");
         }
@@ -302,7 +302,7 @@ fn a_stray_file_is_left_alone() {
 #[test]
 fn d4_what_was_reserved_is_given_out_but_for_the_votes() {
     let (mut disk, mut wal) = filled(1);
-    disk.set_room(0);
+    disk.set_free_bytes(0);
     while let FreeSpace::Reserve(left) = wal.reserve(&mut disk, 0, u64::MAX).expect("no failure")
         && let Some(bytes) = usize::try_from(left).expect("short").checked_sub(100)
     {
@@ -348,8 +348,8 @@ fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {
 fn d5_a_log_that_snapshots_cover_goes_on_whatever_its_bound() {
     let (mut disk, mut wal) = filled(1);
     for mark in 1..200 {
-        let room = wal.reserve(&mut disk, 100, 0).expect("no failure");
-        assert!(room.is_full() && room.takes(100), "only for deletions: {room:?} at {mark}");
+        let space = wal.reserve(&mut disk, 100, 0).expect("no failure");
+        assert!(space.is_full() && space.takes(100), "only for deletions: {space:?} at {mark}");
         wal.append(&mut disk, &vec![1_u8; 100], raft(mark)).expect("it was announced");
         wal.release(&mut disk, snapshot::Kind::Raft, mark).expect("no failure");
     }

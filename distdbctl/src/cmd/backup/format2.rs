@@ -417,18 +417,19 @@ impl Migration {
                 }
             }
         }
-        let (mut placed, mut long, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut positioned, mut long, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
         for (key, versions) in all.into_iter().filter(|(_, versions)| !versions.is_empty()) {
             long.extend((versions.len() > VERSIONS_READ_MAX).then(|| key.clone()));
             let (at, first) = &versions[0];
             let is_creation = matches!(first, Item::Value(entry) if entry.version == 1);
             replaced.extend((*at == floor && !is_creation).then(|| key.clone()));
             self.keys.remove(key);
-            placed.extend(versions.into_iter().map(|(at, item)| (changes.place(key, at), item)));
+            positioned
+                .extend(versions.into_iter().map(|(at, item)| (changes.position(key, at), item)));
         }
         let floor = floor.min(revision + 1);
-        placed.sort_by_key(|(place, _)| *place);
-        self.items.extend(placed.into_iter().map(|(_, item)| item));
+        positioned.sort_by_key(|(position, _)| *position);
+        self.items.extend(positioned.into_iter().map(|(_, item)| item));
         let moved: Vec<_> = moved.into_iter().cloned().collect();
         self.note_keys("not kept: the history of deleted keys that have left raft mode:", &moved);
         if self.status.raft.as_ref().is_some_and(|raft| raft.floor < floor) {

@@ -54,11 +54,11 @@ impl Source for Script {
     }
 
     fn next(&mut self, id: u64) -> Next<Told> {
-        let room = COMMAND_BYTES_MAX - self.open.as_ref().map_or(0, |open| open.bytes);
+        let bytes_left = COMMAND_BYTES_MAX - self.open.as_ref().map_or(0, |open| open.bytes);
         let mut line = Vec::new();
-        match self.input.by_ref().take(room as u64 + 1).read_until(b'\n', &mut line) {
+        match self.input.by_ref().take(bytes_left as u64 + 1).read_until(b'\n', &mut line) {
             Ok(0) => self.open.take().map_or(Next::End, |open| open.cut_off()),
-            Ok(bytes) if bytes > room => {
+            Ok(bytes) if bytes > bytes_left => {
                 let line = self.open.as_ref().map_or(self.lines + 1, |open| open.first_line);
                 let why = "the command is longer than the limit of 16 MiB; is a quote not closed?";
                 Next::Broken(at_line(line, why))

@@ -30,7 +30,7 @@ pub(super) struct Target {
 }
 
 /// What a request is about.
-pub(super) struct Place {
+pub(super) struct Pending {
     pub(super) line: u64,
     pub(super) key: Key,
     /// The mode in which it was exported, and the mode here, if they differ.
@@ -61,7 +61,7 @@ impl Target {
     }
 
     /// `None` if the entry is skipped.
-    pub(super) fn request(&mut self, entry: Entry) -> Result<Option<(Asked, Place)>, Problem> {
+    pub(super) fn request(&mut self, entry: Entry) -> Result<Option<(Asked, Pending)>, Problem> {
         let Entry { line, key, value, mode, element, ttl_ms } = entry;
         let rule = self.modes.rule_of(key.as_str());
         let request = if element {
@@ -89,6 +89,6 @@ impl Target {
                 .into());
         };
         let moved = mode.map(|from| (from, rule.mode())).filter(|(from, to)| from != to);
-        Ok(Some((Asked::Command(Box::new(Call::new(request))), Place { line, key, moved })))
+        Ok(Some((Asked::Command(Box::new(Call::new(request))), Pending { line, key, moved })))
     }
 }

@@ -149,8 +149,8 @@ impl<T> Sender<T> {
             match self.stream.write(rest) {
                 Ok(written) => rest = &rest[written..],
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let mut room = [PollFd::new(self.stream.as_fd(), PollFlags::POLLOUT)];
-                    let _ = poll(&mut room, PollTimeout::NONE);
+                    let mut writable = [PollFd::new(self.stream.as_fd(), PollFlags::POLLOUT)];
+                    let _ = poll(&mut writable, PollTimeout::NONE);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(_) => return Err(Stop), // The receiver finds out, and says so.

@@ -14,7 +14,7 @@ use crate::client::{Client, Deadline};
 use crate::cmd::changes::{Changes, Woke};
 use crate::cmd::hold;
 use crate::cmd::queue::Queue;
-use crate::cmd::queue::place::{Place, Plan};
+use crate::cmd::queue::position::{Plan, Position};
 use crate::cmd::queue::view::View;
 use crate::process::signals::Signals;
 use crate::term::flags::Globals;
@@ -30,7 +30,7 @@ const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
 pub(super) struct Idle {
     key: Key,
     /// `Some` while the key may exist.
-    place: Option<Place>,
+    position: Option<Position>,
     /// The watch of the whole queue. It also waits out outages.
     queue: Changes,
     /// The watch that is used instead: of the worker ahead, and until when.
@@ -42,7 +42,7 @@ impl Idle {
     pub(super) fn new(globals: &Globals, queue: &Queue) -> Result<Self, Problem> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
         let queue = Changes::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
-        Ok(Self { key, place: None, queue, ahead: None })
+        Ok(Self { key, position: None, queue, ahead: None })
     }
 
     pub(super) fn another_client(&self) -> Client {
@@ -51,8 +51,8 @@ impl Idle {
 
     /// What to do without a ticket. A worker that is not in line takes any spare item.
     pub(super) fn plan(&mut self, view: &View) -> Plan {
-        match &mut self.place {
-            Some(place) => place.plan(view, Instant::now()),
+        match &mut self.position {
+            Some(position) => position.plan(view, Instant::now()),
             None if view.spare().is_empty() => Plan::WatchQueue,
             None => Plan::Take { overtaken: Vec::new() },
         }
@@ -60,14 +60,14 @@ impl Idle {
 
     /// Joins the line, unless it is in it. Returns whether that has changed the line.
     pub(super) fn join(&mut self, client: &mut Client, view: &View) -> Result<bool, Problem> {
-        if self.place.is_some() && view.sleepers.contains(&self.key) {
+        if self.position.is_some() && view.sleepers.contains(&self.key) {
             return Ok(false);
         }
         let began = Instant::now();
         let outcome = client.ask::<Written>(&Request::put(self.key.clone(), hold::whereabouts()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
         // Without room for its key, a worker counts as the last in line.
-        self.place.get_or_insert_with(|| Place::new(self.key.clone(), commit));
+        self.position.get_or_insert_with(|| Position::new(self.key.clone(), commit));
         match outcome {
             Err(problem) if problem.code == Code::Node(ErrorCode::Quota) => Ok(false),
             outcome => outcome.map(|_| true),
@@ -76,14 +76,14 @@ impl Idle {
 
     /// The operations that take this worker out of the line, and those that it has overtaken.
     pub(super) fn removal(&self, overtaken: Vec<Key>) -> impl Iterator<Item = Request> {
-        let own = self.place.as_ref().map(|_| self.key.clone());
+        let own = self.position.as_ref().map(|_| self.key.clone());
         let keys = overtaken.into_iter().take(OVERTAKEN_MAX).chain(own);
         keys.map(|key| Request::delete(Selection::Key(key)))
     }
 
     /// The removal was done. Nobody would read the watches from here on.
     pub(super) fn on_removed(&mut self) {
-        (self.place, self.ahead) = (None, None);
+        (self.position, self.ahead) = (None, None);
         self.stop_watching_queue();
     }
 

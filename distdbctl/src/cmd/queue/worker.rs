@@ -16,7 +16,7 @@ use crate::cmd::queue::Queue;
 use crate::cmd::queue::flags::Take;
 use crate::cmd::queue::idle::Idle;
 use crate::cmd::queue::job::Job;
-use crate::cmd::queue::place::Plan;
+use crate::cmd::queue::position::Plan;
 use crate::cmd::queue::view::View;
 use crate::process::signals::{End, Signals};
 use crate::process::{child, waiting};

@@ -73,13 +73,13 @@ impl Jinja {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the library may add kinds")]
     fn explain(&self, error: &Error, has_read: bool) -> Unfilled {
         let line = error.line().map(|line| format!(", line {line}")).unwrap_or_default();
-        let place = |why: &str| format!("{}{line}: {why}", self.name);
-        let placed = |it: &Problem| Problem { message: place(&it.message), ..it.clone() };
+        let locate = |why: &str| format!("{}{line}: {why}", self.name);
+        let located = |it: &Problem| Problem { message: locate(&it.message), ..it.clone() };
         let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
         match causes.find_map(|cause| cause.downcast_ref::<Unfilled>()) {
             Some(Unfilled::Read(problem)) => return Unfilled::Read(problem.clone()),
-            Some(Unfilled::Data(problem)) => return Unfilled::Data(placed(problem)),
-            Some(Unfilled::Template(problem)) => return Unfilled::Template(placed(problem)),
+            Some(Unfilled::Data(problem)) => return Unfilled::Data(located(problem)),
+            Some(Unfilled::Template(problem)) => return Unfilled::Template(located(problem)),
             None => {}
         }
         let (code, why) = match (error.kind(), error.detail()) {
@@ -92,7 +92,7 @@ impl Jinja {
             (kind, Some(detail)) => (ErrorCode::BadRequest, format!("{kind}: {detail}")),
             (kind, None) => (ErrorCode::BadRequest, kind.to_string()),
         };
-        let problem = Problem::from(Failure::new(code, place(&why)));
+        let problem = Problem::from(Failure::new(code, locate(&why)));
         match error.kind() {
             ErrorKind::UnknownFilter
             | ErrorKind::UnknownFunction

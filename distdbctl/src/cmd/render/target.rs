@@ -11,7 +11,7 @@ use crate::process::child::{self, Runner};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;
-use crate::term::replacement::place::Place;
+use crate::term::replacement::destination::Destination;
 use crate::term::replacement::rights::{Owner, Rights};
 use crate::term::replacement::{Replacement, sync_name, unwritable};
 
@@ -51,12 +51,13 @@ impl<'a> Target<'a> {
     /// Closes the inherited descriptors, unless FILE is one.
     pub(super) fn new(asked: &'a Render) -> Result<Self, Problem> {
         let path = &asked.file;
-        let place = if path == Path::new("-") { Ok(Place::Stdout) } else { Place::of(path) };
-        let kind = match place.map_err(|error| unwritable(path, &error))? {
-            Place::File(_) => Kind::File,
-            Place::Stdout => Kind::Stdout,
-            Place::Stderr | Place::Descriptor => Kind::Stream,
-            Place::Special => return Err(unwritable(path, &"it is not a regular file")),
+        let destination =
+            if path == Path::new("-") { Ok(Destination::Stdout) } else { Destination::of(path) };
+        let kind = match destination.map_err(|error| unwritable(path, &error))? {
+            Destination::File(_) => Kind::File,
+            Destination::Stdout => Kind::Stdout,
+            Destination::Stderr | Destination::Descriptor => Kind::Stream,
+            Destination::Special => return Err(unwritable(path, &"it is not a regular file")),
         };
         if kind != Kind::File && asked.rights() != Rights::default() {
             return Err(Problem::usage("--mode and --owner need a regular file as FILE"));

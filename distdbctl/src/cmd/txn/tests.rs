@@ -171,7 +171,7 @@ fn the_input_of_etcdctl_has_its_meaning() {
 
 #[test]
 fn a_mistake_says_where_it_is_and_what_was_expected() {
-    for (text, place, what) in [
+    for (text, position, what) in [
         ("if a", (1, 5), "'='"),
         ("if a = 1 put b 2", (1, 10), "'then'"),
         ("if rev(a) = x then", (1, 13), "a revision"),
@@ -212,7 +212,7 @@ fn a_mistake_says_where_it_is_and_what_was_expected() {
         ("number(s) > 5\n\nput a 1;", (3, 8), "part of the word"),
     ] {
         let mistake = parse(text).expect_err(text);
-        assert_eq!((mistake.line, mistake.column), place, "{text}: {mistake}");
+        assert_eq!((mistake.line, mistake.column), position, "{text}: {mistake}");
         assert!(mistake.what.contains(what), "{text}: {mistake}");
     }
 }

@@ -101,8 +101,8 @@ impl Client {
         if is_whole && self.head.is_empty() {
             return Pulled::Answer(bytes);
         }
-        let room = HEAD_BYTES_MAX - self.head.len();
-        self.head.extend_from_slice(&bytes[..read.min(room)]);
+        let bytes_left = HEAD_BYTES_MAX - self.head.len();
+        self.head.extend_from_slice(&bytes[..read.min(bytes_left)]);
         if is_whole { Pulled::Answer(&self.head) } else { Pulled::Part }
     }
 }

@@ -161,8 +161,8 @@ impl Engine {
         }
         let is_sent = client.is_sent();
         if !is_sent || had_begun {
-            let room = if is_sent { EpollFlags::empty() } else { EpollFlags::EPOLLOUT };
-            let mut event = EpollEvent::new(EpollFlags::EPOLLIN | room, at as u64);
+            let writable = if is_sent { EpollFlags::empty() } else { EpollFlags::EPOLLOUT };
+            let mut event = EpollEvent::new(EpollFlags::EPOLLIN | writable, at as u64);
             let stream = client.stream.as_ref().expect("it was written to");
             self.epoll.modify(stream, &mut event).map_err(broken)?;
         }

@@ -106,19 +106,24 @@ pub(super) fn lines(cluster: &Cluster, (width, height): (usize, usize)) -> Vec<S
     ];
     lines.extend(members(&rows, width));
     lines.extend(findings(cluster));
-    let room = (height.saturating_sub(lines.len() + OTHER_LINES) / 2).max(3);
+    let rows_max = (height.saturating_sub(lines.len() + OTHER_LINES) / 2).max(3);
     lines.push(String::new());
-    lines.extend(prefixes_and_locks(cluster, width, room));
+    lines.extend(prefixes_and_locks(cluster, width, rows_max));
     lines.extend([String::new(), "LAST EVENTS".to_owned()]);
-    lines.extend(events(cluster, room));
+    lines.extend(events(cluster, rows_max));
     lines.iter().map(|line| cut(line.trim_end(), width)).collect()
 }
 
 fn members(rows: &[Row], width: usize) -> Vec<String> {
     let longest = rows.iter().map(|row| row.node.as_str().len()).fold("NODE".len(), usize::max);
-    let room = longest.min(width.saturating_sub(ROW_WIDTH).max(8));
+    let name_width = longest.min(width.saturating_sub(ROW_WIDTH).max(8));
     let line = |cells: Vec<String>| {
-        let start = format!("{:room$} {:9}{:7}", cut_inside(&cells[0], room), cells[1], cells[2]);
+        let start = format!(
+            "{:name_width$} {:9}{:7}",
+            cut_inside(&cells[0], name_width),
+            cells[1],
+            cells[2]
+        );
         cells[3..].iter().zip(WIDTHS).fold(start, |line, (it, width)| format!("{line}{it:>width$}"))
     };
     let mut lines = vec![line(HEADER.split(' ').map(str::to_owned).collect())];
@@ -159,7 +164,7 @@ fn cells(rate: Option<Rate>) -> [String; 3] {
 }
 
 /// Side by side.
-fn prefixes_and_locks(cluster: &Cluster, width: usize, room: usize) -> Vec<String> {
+fn prefixes_and_locks(cluster: &Cluster, width: usize, rows_max: usize) -> Vec<String> {
     let mut rates = BTreeMap::<&str, f64>::new();
     for (prefix, rate) in cluster.reports.values().flat_map(|report| &report.activity.prefixes) {
         *rates.entry(if prefix.is_empty() { "(all keys)" } else { prefix }).or_default() += rate;
@@ -180,11 +185,11 @@ fn prefixes_and_locks(cluster: &Cluster, width: usize, room: usize) -> Vec<Strin
         format!("{prefix}   {}", locks.get(at).map(lock).unwrap_or_default())
     };
     let header = format!("{:left$}{:>8}   LOCKS HELD: {locks_held}", "BUSIEST PREFIXES", "REQ/S");
-    [header].into_iter().chain((0..room.min(rates.len().max(locks.len()))).map(line)).collect()
+    [header].into_iter().chain((0..rows_max.min(rates.len().max(locks.len()))).map(line)).collect()
 }
 
 /// The newest first.
-fn events(cluster: &Cluster, room: usize) -> Vec<String> {
+fn events(cluster: &Cluster, rows_max: usize) -> Vec<String> {
     let mut events = Vec::new();
     for Report { news, activity, .. } in cluster.reports.values() {
         let read = |line: &serde_json::Value| Event::read(line.clone(), Some(activity.now_us));
@@ -201,7 +206,7 @@ fn events(cluster: &Cluster, room: usize) -> Vec<String> {
         };
         Some(format!("{age:>5} ago  {} {}", event.node, names.sentence(event)?))
     };
-    events.iter().filter_map(line).take(room).collect()
+    events.iter().filter_map(line).take(rows_max).collect()
 }
 
 /// At most `width` columns of signs, of which none can steer the terminal.

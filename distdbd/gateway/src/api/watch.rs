@@ -63,13 +63,13 @@ pub(crate) async fn watch(
     let mut is_open = true;
     loop {
         let request = async {
-            account.room().await;
+            account.capacity().await;
             requests.next().await
         };
         let retry_at = stream.retry_at;
         let retry = async {
             sleep_until(retry_at?).await;
-            account.room().await;
+            account.capacity().await;
             Some(())
         };
         tokio::select! {
@@ -214,15 +214,18 @@ impl Stream {
         self.feeds.ask_for_progress();
     }
 
-    fn on_batch(&mut self, Batch { feed, lines, has_room, is_last }: Batch) -> Result<(), Status> {
+    fn on_batch(
+        &mut self,
+        Batch { feed, lines, has_capacity, is_last }: Batch,
+    ) -> Result<(), Status> {
         for line in lines {
             match self.feeds.read(feed, &line)? {
                 Some(News::Begun(id, revision)) => self.on_begun(id, revision),
                 Some(News::Events { id, events, revision, more }) => {
-                    self.on_events(id, events, (revision, more), has_room)?;
+                    self.on_events(id, events, (revision, more), has_capacity)?;
                 }
                 Some(News::Ended(id, failure)) => self.on_ended(id, failure)?,
-                Some(News::Progress(progress)) => self.on_progress(feed, &progress, has_room),
+                Some(News::Progress(progress)) => self.on_progress(feed, &progress, has_capacity),
                 None => {}
             }
         }
@@ -259,11 +262,11 @@ impl Stream {
         id: i64,
         events: Vec<RangeEvent>,
         (revision, more): (u64, bool),
-        has_room: bool,
+        has_capacity: bool,
     ) -> Result<(), Status> {
         self.node.note_revision(revision);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        if has_room {
+        if has_capacity {
             return watcher.on_events(events, (revision, more), &self.node, &mut self.sink);
         }
         watcher.on_missed(revision);
@@ -300,11 +303,11 @@ impl Stream {
         Ok(())
     }
 
-    fn on_progress(&mut self, feed: FeedId, progress: &Progressed, has_room: bool) {
+    fn on_progress(&mut self, feed: FeedId, progress: &Progressed, has_capacity: bool) {
         let (revision, latest) = (progress.revision, progress.latest);
         self.node.note_revision(latest);
         // While one watcher catches up, the others are ahead of `revision`.
-        let may_tell = has_room && revision == latest;
+        let may_tell = has_capacity && revision == latest;
         let is_answer = may_tell && self.watchers.values().all(Watcher::is_running);
         let owed = self.owed.as_mut().filter(|owed| is_answer && latest >= owed.revision);
         let count = owed.map_or(0, |owed| owed.count * usize::from(owed.feeds.remove(&feed)));

@@ -115,31 +115,32 @@ pub(crate) struct Account {
 
 impl Account {
     /// Waits until there is room for more messages.
-    pub(crate) async fn room(&self) {
-        while !self.has_room() {
+    pub(crate) async fn capacity(&self) {
+        while !self.has_capacity() {
             let is_own = self.unsent.get() >= ACCOUNT_BYTES_MAX;
             let mut freed = pin!(if is_own { &self.freed } else { &self.backlog.freed }.notified());
             freed.as_mut().enable();
-            if !self.has_room() {
+            if !self.has_capacity() {
                 freed.await;
             }
         }
     }
 
     /// The same for as long as the client reads. Returns whether there is room.
-    pub(crate) async fn room_unless_stalled(&self) -> bool {
-        while !self.has_room() {
+    pub(crate) async fn capacity_unless_stalled(&self) -> bool {
+        while !self.has_capacity() {
             if self.is_stalled.load(Ordering::Relaxed) {
                 return false;
             }
             let sent = self.sent.get();
-            let is_in_vain = timeout(STALL, self.room()).await.is_err() && self.sent.get() == sent;
+            let is_in_vain =
+                timeout(STALL, self.capacity()).await.is_err() && self.sent.get() == sent;
             self.is_stalled.store(is_in_vain, Ordering::Relaxed);
         }
         true
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.unsent.get() < ACCOUNT_BYTES_MAX && !self.backlog.is_full()
     }
 
@@ -218,12 +219,12 @@ mod tests {
         let backlog = Backlog::spawn(&BYTES, 1_000, Duration::from_millis(1));
         let [slow, quick] = [(); 2].map(|()| backlog.open(CancellationToken::new()));
         let unread = slow.charge(vec![0; 1_000]);
-        assert!(!quick.has_room());
+        assert!(!quick.has_capacity());
 
         slow.evicted.cancelled().await;
         drop(unread);
 
-        quick.room().await;
+        quick.capacity().await;
         assert!(!quick.evicted.is_cancelled());
         assert_eq!(BYTES.get(), 0);
     }

@@ -220,7 +220,7 @@ impl Sink {
     pub(crate) async fn send(&mut self, message: &(impl Message + Json)) {
         self.push(message);
         self.flush();
-        self.account.room().await;
+        self.account.capacity().await;
     }
 }
 

@@ -165,8 +165,8 @@ fn stretch(mut line: Vec<u8>, dice: &mut Dice) -> Vec<u8> {
         }
         1 => {
             let text = b"\"value\":\"";
-            if let Some(place) = line.windows(text.len()).position(|window| window == text) {
-                line.insert(place + text.len(), b'v');
+            if let Some(position) = line.windows(text.len()).position(|window| window == text) {
+                line.insert(position + text.len(), b'v');
             }
         }
         _ => {}

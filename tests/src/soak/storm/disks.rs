@@ -50,12 +50,12 @@ pub(super) fn fill_a_follower(stage: &mut Stage) {
         let names_it = told.facts.iter().any(|fact| !fact.ok && fact.is.contains("disk"));
         assert!(names_it, "{name} is full: {told:?}");
     }
-    stage.disks[victim].make_room();
+    stage.disks[victim].free_up();
 }
 
 /// A node comes back to a disk that has hardly any room for what it has missed. In the end there is
 /// room for it three times: in the log, and in two snapshots.
-pub(super) fn catch_up_without_room(stage: &mut Stage) {
+pub(super) fn catch_up_without_space(stage: &mut Stage) {
     let victim = stage.cluster.followers()[0];
     stage.look();
     stage.cluster.kill(victim);
@@ -67,7 +67,7 @@ pub(super) fn catch_up_without_room(stage: &mut Stage) {
         write(stage, stage.cluster.leader(), "more", 2);
         stage.look();
         stage.cluster.kill(victim);
-        stage.disks[victim].make_room();
+        stage.disks[victim].free_up();
     }
     stage.cluster.restart(victim);
 }
@@ -80,7 +80,7 @@ pub(super) fn restart_without_room(stage: &mut Stage) {
     stage.disks[victim].fill();
     stage.cluster.restart(victim);
     stage.look();
-    stage.disks[victim].make_room();
+    stage.disks[victim].free_up();
 }
 
 /// Nobody has room, and the leader starts anew: what there is can be read.
@@ -110,6 +110,6 @@ pub(super) fn fill_all(stage: &mut Stage) {
     }
     assert!(behind <= NODES / 2, "a majority has what was committed");
     for disk in &stage.disks {
-        disk.make_room();
+        disk.free_up();
     }
 }

@@ -23,7 +23,7 @@ use crate::soak::wait_until;
 const NODES: usize = 12;
 
 /// Where they live; half of these are empty.
-const PLACES: usize = 2 * NODES;
+const ADDRESSES: usize = 2 * NODES;
 
 /// Hosts beyond these: at one nothing listens, at the other somebody who never says a word.
 const NOBODY: usize = 100;
@@ -61,7 +61,7 @@ impl fmt::Display for Home {
 pub(super) fn meet(dir: &Path, dice: &mut Dice) {
     let _silent = TcpListener::bind(host(SILENT)).expect("all of 127.0.0.0/8 is this machine");
     let mut cluster = LocalCluster::strangers_in(dir.to_owned());
-    let first = dice.below(PLACES);
+    let first = dice.below(ADDRESSES);
     let (mut frozen, mut tokens) = (None, Vec::new());
     for node in 0..NODES {
         cluster.add_stranger();
@@ -97,7 +97,7 @@ pub(super) fn meet(dir: &Path, dice: &mut Dice) {
     judge(&cluster, &homes);
 
     stop(&mut cluster, dice);
-    let second = first + 1 + dice.below(PLACES - 1);
+    let second = first + 1 + dice.below(ADDRESSES - 1);
     for home in &homes {
         for (index, node) in home.nodes.iter().enumerate() {
             // Each but the first is told of one before it: that leads from any to any.
@@ -113,8 +113,8 @@ pub(super) fn meet(dir: &Path, dice: &mut Dice) {
 }
 
 /// Told before anybody listens there.
-fn address(place: usize) -> String {
-    host(1 + place % PLACES)
+fn address(slot: usize) -> String {
+    host(1 + slot % ADDRESSES)
 }
 
 /// Of this process alone, so the port is free.
@@ -128,9 +128,9 @@ fn found(mode: Mode) -> Vec<String> {
 }
 
 /// At these places, and at one where nobody answers.
-fn join(places: &[usize], dice: &mut Dice) -> Vec<String> {
+fn join(slots: &[usize], dice: &mut Dice) -> Vec<String> {
     let wrong = host(dice.pick(&[NOBODY, NOBODY, SILENT]));
-    let addresses: Vec<_> = places.iter().map(|place| address(*place)).chain([wrong]).collect();
+    let addresses: Vec<_> = slots.iter().map(|slot| address(*slot)).chain([wrong]).collect();
     vec!["--join".to_owned(), addresses.join(",")]
 }
 

@@ -64,8 +64,9 @@ impl Daemon {
         let mut inputs = vec![input];
         while !inputs.is_empty() {
             let mut effects = Effects::default();
-            let room = self.node.check_free_space(self.now, &mut self.storage, 1_000, &mut effects);
-            room.expect("a full disk is no error");
+            let free_space =
+                self.node.check_free_space(self.now, &mut self.storage, 1_000, &mut effects);
+            free_space.expect("a full disk is no error");
             inputs.drain(..).for_each(|input| self.node.step(self.now, input, &mut effects));
             self.node.flush(self.now, &mut effects);
             let early = effects.take_early();
@@ -199,7 +200,7 @@ fn a_restart_holds_no_more_than_the_running_node() {
     identity.broadcast.members.merge(other);
     let base = |storage: &Storage<_>| replay(storage, &identity).raft().expect("raft").log().base();
     assert_eq!(base(&storage), replayed.raft().log().base());
-    storage.disk.set_room(1_000);
+    storage.disk.set_free_bytes(1_000);
     assert_eq!(base(&storage), EntryId::default());
 }
 
@@ -222,7 +223,7 @@ fn d7_one_large_value_that_is_written_again_does_not_fill_the_disk() {
 
 /// D5: a disk that is full of old writes gets free room without help, whichever protocol is busy.
 #[test]
-fn d5_a_log_that_fills_the_disk_makes_room() {
+fn d5_a_log_that_fills_the_disk_frees_space() {
     const DISK_BYTES: u64 = 10 * SEGMENT_BYTES;
     for (mode, other) in
         [(Mode::Causal, Rule::Raft), (Mode::Raft, Rule::Causal(Resolver::Siblings))]
@@ -235,7 +236,7 @@ fn d5_a_log_that_fills_the_disk_makes_room() {
         daemon.ask(Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(prefix, other) }));
         daemon.live(3);
         daemon.put("rests/a", 100);
-        daemon.storage.disk_mut().set_room(DISK_BYTES);
+        daemon.storage.disk_mut().set_free_bytes(DISK_BYTES);
         for key in 0..500 {
             daemon.put(&format!("busy/{}", key % 10), 100);
             daemon.live(1);
@@ -257,7 +258,7 @@ fn d5_a_disk_full_of_small_keys_can_be_emptied() {
             Config { snapshot_every: 100_000, causal_log_bytes: 0, keeping, ..config(mode) };
         let mut daemon = Daemon::start(config, MemoryDisk::default());
         daemon.live(3);
-        daemon.storage.disk_mut().set_room(DISK_BYTES);
+        daemon.storage.disk_mut().set_free_bytes(DISK_BYTES);
         for key in 0..8_000 {
             daemon.put(&format!("k{key}"), 0);
             daemon.now = daemon.now + Duration::from_millis(1);

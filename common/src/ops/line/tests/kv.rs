@@ -98,8 +98,8 @@ fn a_txn_stores_a_key_once() {
 #[test]
 fn bytes_hold_no_txn_in_a_txn_and_not_too_many_operations() {
     let read = |bytes: &[u8]| postcard::from_bytes::<Request>(bytes);
-    let place = postcard::to_stdvec(&Request::Txn(Txn::default())).expect("sized")[0];
-    let nested = [place, 0, 1].repeat(20_000);
+    let variant = postcard::to_stdvec(&Request::Txn(Txn::default())).expect("sized")[0];
+    let nested = [variant, 0, 1].repeat(20_000);
     assert!(read(&nested).is_err());
     let get = Request::get(Key::try_from("k").expect("a key"), None);
     let longest = Txn { then: vec![get.clone(); TXN_OPS], ..Txn::default() };

@@ -23,8 +23,8 @@ pub(super) fn begins(command: &str) -> fn(usize, &OsStr) -> bool {
 
 fn is_program(word: &OsStr) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut places = std::env::split_paths(&path).chain([".".into()]);
-    places.any(|place| Path::new(&place).join(word).is_file())
+    let mut directories = std::env::split_paths(&path).chain([".".into()]);
+    directories.any(|directory| Path::new(&directory).join(word).is_file())
 }
 
 /// Suggests the `--` that is missing.

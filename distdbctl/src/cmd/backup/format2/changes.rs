@@ -41,7 +41,7 @@ pub(super) struct Noted {
     pub(super) revision: u64,
     pub(super) kind: EventKind,
     /// Orders the changes of one revision.
-    place: usize,
+    position: usize,
 }
 
 /// The changes of all keys in raft mode, from watches on a connection of their own.
@@ -134,7 +134,11 @@ impl Changes {
         }
         let reached = events.last().map(|it| it.revision).or(resume);
         for Event { key, kind, revision } in events {
-            self.of_keys.entry(key).or_default().push(Noted { revision, kind, place: self.count });
+            self.of_keys.entry(key).or_default().push(Noted {
+                revision,
+                kind,
+                position: self.count,
+            });
             self.count += 1;
         }
         if self.last.zip(reached).is_some_and(|(last, reached)| reached > last) {
@@ -165,8 +169,8 @@ impl Changes {
     }
 
     /// Where a change stands among those of its revision.
-    pub(super) fn place(&self, key: &Key, revision: u64) -> usize {
+    pub(super) fn position(&self, key: &Key, revision: u64) -> usize {
         let all = &self.of_keys[key];
-        all.binary_search_by_key(&revision, |it| it.revision).map_or(0, |at| all[at].place)
+        all.binary_search_by_key(&revision, |it| it.revision).map_or(0, |at| all[at].position)
     }
 }

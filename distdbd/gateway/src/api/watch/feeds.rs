@@ -45,7 +45,7 @@ pub(super) struct Batch {
     pub(super) feed: FeedId,
     pub(super) lines: Vec<Vec<u8>>,
     /// If not, the client has stalled.
-    pub(super) has_room: bool,
+    pub(super) has_capacity: bool,
     /// Whether the connection has ended.
     pub(super) is_last: bool,
 }
@@ -223,8 +223,8 @@ async fn read(feed: FeedId, mut lines: Lines, account: Arc<Account>, to: mpsc::S
         lines.readable().await;
         // Once there is a permit, the previous batch is in the account.
         let Ok(permit) = to.reserve().await else { return };
-        let has_room = account.room_unless_stalled().await;
-        let mut batch = Batch { feed, lines: Vec::new(), has_room, is_last: false };
+        let has_capacity = account.capacity_unless_stalled().await;
+        let mut batch = Batch { feed, lines: Vec::new(), has_capacity, is_last: false };
         while !batch.is_last && (batch.lines.is_empty() || lines.has_line()) {
             match lines.next().await {
                 Ok(line) => batch.lines.push(line),

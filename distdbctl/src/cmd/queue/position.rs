@@ -32,14 +32,14 @@ pub(super) enum Plan {
 }
 
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Position {
     key: Key,
     patience: Duration,
     /// The first in line and the oldest spare item, and since when they are the same.
     front: Option<((Key, Option<Key>), Instant)>,
 }
 
-impl Place {
+impl Position {
     /// `commit` is how long a write takes. The first in line needs two before it has a ticket.
     pub(super) fn new(key: Key, commit: Duration) -> Self {
         Self { key, patience: PATIENCE + commit * 4, front: None }
@@ -78,30 +78,31 @@ mod tests {
     #[test]
     fn as_many_workers_wake_as_there_are_items_without_a_ticket() {
         let view = view(&["1", "2", "3"], &["ticket"], &["a", "b", "c"]);
-        let takes = |name| matches!(place(name).plan(&view, Instant::now()), Plan::Take { .. });
+        let takes = |name| matches!(position(name).plan(&view, Instant::now()), Plan::Take { .. });
         assert_eq!(["a", "b", "c"].map(takes), [true, true, false]);
     }
 
     #[test]
     fn workers_that_leave_an_item_untouched_are_overtaken() {
-        let (view, now, mut place) =
-            (view(&["1"], &[], &["a", "b", "c"]), Instant::now(), place("c"));
-        assert!(matches!(place.plan(&view, now), Plan::WatchAhead(it, _) if it == key("b")));
+        let (view, now, mut position) =
+            (view(&["1"], &[], &["a", "b", "c"]), Instant::now(), position("c"));
+        assert!(matches!(position.plan(&view, now), Plan::WatchAhead(it, _) if it == key("b")));
         let overtaken = vec![key("a"), key("b")];
-        assert_eq!(place.plan(&view, now + LATER), Plan::Take { overtaken });
+        assert_eq!(position.plan(&view, now + LATER), Plan::Take { overtaken });
     }
 
     #[test]
     fn after_a_quiet_time_the_first_in_line_still_gets_its_chance() {
-        let (empty, now, mut place) = (view(&[], &[], &["a", "b"]), Instant::now(), place("b"));
-        place.plan(&empty, now);
-        assert_eq!(place.plan(&empty, now + LATER), Plan::WatchQueue);
+        let (empty, now, mut position) =
+            (view(&[], &[], &["a", "b"]), Instant::now(), position("b"));
+        position.plan(&empty, now);
+        assert_eq!(position.plan(&empty, now + LATER), Plan::WatchQueue);
         let pushed = view(&["1"], &[], &["a", "b"]);
-        assert!(matches!(place.plan(&pushed, now + LATER), Plan::WatchAhead(..)));
+        assert!(matches!(position.plan(&pushed, now + LATER), Plan::WatchAhead(..)));
     }
 
-    fn place(name: &str) -> Place {
-        Place::new(key(name), Duration::ZERO)
+    fn position(name: &str) -> Position {
+        Position::new(key(name), Duration::ZERO)
     }
 
     fn view(free: &[&str], tickets: &[&str], sleepers: &[&str]) -> View {
