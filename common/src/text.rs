@@ -59,7 +59,9 @@ impl<R: Read> Decoder<R> {
         // The text before a fault is delivered first.
         if self.text.is_empty() && (!is_valid || (self.is_over && !self.raw.is_empty())) {
             let name = encoding.name();
-            return Err(invalid(format!("it is {name}, but damaged or cut off; save it as UTF-8")));
+            return Err(invalid(format!(
+                "it is {name}, but damaged or truncated; save it as UTF-8"
+            )));
         }
         Ok(())
     }

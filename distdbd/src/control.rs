@@ -112,7 +112,7 @@ impl Control {
         let peer = Peer::of(&stream)?;
         let Some(flow) = Flow::new(&self.budget, peer.credentials.uid) else {
             self.budget.refused.fetch_add(1, Ordering::Relaxed);
-            let message = "too many clients are connected, in all or of this user";
+            let message = "too many clients are connected, in total or for this user";
             let failure = Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100);
             return stream.into_std()?.write_all(&refusal(self.node.clone(), failure));
         };

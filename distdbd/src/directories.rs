@@ -72,7 +72,7 @@ impl SocketDir {
         match directories.into_iter().filter(|it| it.exists()).try_for_each(check_owner) {
             // Only root can read the settings of a packaged node, which runs as another user.
             Err(error) if nix::unistd::geteuid().is_root() => {
-                tracing::warn!("only for a start as root: {error:#}");
+                tracing::warn!("this is an error only if the daemon is started as root: {error:#}");
             }
             checked => checked?,
         }
@@ -101,7 +101,10 @@ pub(crate) fn check_takeable(path: &Path) -> anyhow::Result<()> {
     match check_writable(nearest) {
         // systemd creates the directories of a unit.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && nearest != path => {
-            tracing::warn!("this user can't create {}; it must exist at the start", path.display());
+            tracing::warn!(
+                "this user can't create {}; it must exist before the daemon starts",
+                path.display()
+            );
         }
         checked => checked.with_context(|| nearest.display().to_string()).with_context(failure)?,
     }

@@ -175,7 +175,9 @@ fn named(
         return Err(Failure::bad_request("isolate does not accept peers; use partition"));
     }
     if matches!(fault.kind, FaultKind::Rate(_)) && fault.direction == Direction::In {
-        return Err(Failure::bad_request("rate limits only what a node sends; set it at the peer"));
+        return Err(Failure::bad_request(
+            "rate limits only outgoing traffic; set it on the peer instead",
+        ));
     }
     if fault.peers.is_empty() {
         return Ok(vec![None]);

@@ -247,7 +247,9 @@ async fn listen_for_scrapes(args: &Args) -> anyhow::Result<Option<TcpListener>> 
     let listener = listener.with_context(|| format!("can't serve metrics on {address}"))?;
     tracing::info!(address = %listener.local_addr()?, "serving metrics");
     if !address.ip().is_loopback() {
-        tracing::warn!("whoever can reach {address} can read the metrics; they have no keys");
+        tracing::warn!(
+            "anyone who can reach {address} can read the metrics; they contain no keys or values"
+        );
     }
     Ok(Some(listener))
 }
@@ -290,7 +292,7 @@ fn core(
     if let Some(raft) = node.raft().filter(|raft| raft.is_outdated()) {
         let version = raft.version();
         return Err(Failure::Configuration(anyhow!(
-            "the cluster was upgraded to version {version}, and there is no way back; install the \
+            "the cluster was upgraded to version {version}, and can't be downgraded; install the \
              newer distdbd"
         )));
     }

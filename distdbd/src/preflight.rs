@@ -32,7 +32,7 @@ pub(crate) fn check(
     let is_empty = !data_dir.join(RECORD).exists() && args.restore.is_none();
     if is_empty && start::check_way_in(args, seeds).is_err() {
         tracing::warn!(
-            "{} has no data; until it has, a start needs --bootstrap, --join or --restore",
+            "{} has no data yet, so a start needs --bootstrap, --join or --restore",
             data_dir.display()
         );
     }
@@ -77,7 +77,7 @@ fn check_port(addresses: io::Result<Vec<SocketAddr>>, failure: &str) -> anyhow::
     };
     match Failure::at_start(anyhow!(error).context(failure.to_owned())) {
         Failure::Unready(error) => {
-            tracing::warn!("{error:#}; until that changes, a start exits with 71");
+            tracing::warn!("{error:#}; until this is fixed, distdbd exits with code 71");
             Ok(())
         }
         Failure::Configuration(error) | Failure::Unwise(error) | Failure::Broken(error) => {

@@ -132,10 +132,10 @@ impl Recover {
         let (Some(raft), Some(cluster)) = (node.raft(), node.cluster()) else {
             bail!("this cluster was created in broadcast mode, and needs no majority");
         };
-        ensure!(raft.is_member(), "{name} is not a member, or has not got the log yet");
+        ensure!(raft.is_member(), "{name} is not a member, or has not received the log yet");
         let own = LogSummary { name, last: raft.log().last(), cluster };
         if let Some(other) = self.summaries.iter().find(|it| it.cluster != cluster) {
-            bail!("{other} is of another cluster; this node's log summary is {own}");
+            bail!("{other} belongs to another cluster; this node's log summary is {own}");
         }
         Ok(own)
     }
@@ -202,8 +202,8 @@ impl Recover {
             }
             Err(error) => {
                 note(&format!(
-                    "can't listen on {address}: {error}. Members that this node has not heard of \
-                     may go unnoticed; give its usual --listen"
+                    "can't listen on {address}: {error}. Members that this node does not know may \
+                     go unnoticed; pass its usual --listen"
                 ));
                 Ok(Vec::new())
             }
@@ -235,7 +235,8 @@ fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), Failure>
     runtime.shutdown_background();
     if !is_any_alive {
         note(&format!(
-            "these are frozen, and count as lost; kill them before they resume: {names}"
+            "these daemons are frozen and are treated as lost; kill them before they resume: \
+             {names}"
         ));
         silent.iter().for_each(|member| survey.give_up(member.id));
     }

@@ -38,10 +38,10 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
         (contents.state, contents.causal) = (raft.state.clone(), causal.clone());
     }
     if contents.hash() != hash {
-        return Err(Failure::Broken(anyhow!("what was restored differs from the backup")));
+        return Err(Failure::Broken(anyhow!("the restored data differs from the backup")));
     }
     let (time, hash) = (show_unix_ms(contents.unix_ms), format!("{hash:016x}"));
-    tracing::info!(revision, %time, %hash, "restored a backup, and founded a new cluster");
+    tracing::info!(revision, %time, %hash, "restored a backup, and created a new cluster");
     doubts.iter().for_each(|doubt| tracing::warn!("{doubt}"));
     if args.restore_only && contents.broadcast.keys() > 0 {
         tracing::warn!(

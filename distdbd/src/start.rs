@@ -135,8 +135,8 @@ pub(crate) fn open(args: &Args, path: &Path, seeds: &Seeds) -> Result<Start, Fai
     let known = found.identity.as_ref().map(|identity| &identity.broadcast);
     match (known, &seeds.token) {
         (Some(known), Some(token)) if token.cluster != known.cluster => tracing::warn!(
-            "--join is ignored: this node belongs to another cluster than the token. To join, stop \
-             it and start it with an empty data directory; its data stays in {}",
+            "--join is ignored: this node belongs to a different cluster than the token. To join, \
+             stop it and start it with an empty data directory; its data stays in {}",
             path.display(),
         ),
         (None, _) => check_way_in(args, seeds)?,

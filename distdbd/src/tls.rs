@@ -55,7 +55,7 @@ impl NodeKey {
         // Any 32 random bytes are a key (RFC 8032 §5.1.5).
         let mut key = [0; 32];
         let drawn = SystemRandom::new().fill(&mut key);
-        drawn.map_err(|_| io::Error::other("the system gives no random numbers"))?;
+        drawn.map_err(|_| io::Error::other("the system's random number generator failed"))?;
         Ok([PRIVATE_KEY_HEAD.as_slice(), &key].concat())
     }
 

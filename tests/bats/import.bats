@@ -74,7 +74,7 @@ etcd=$BATS_TEST_DIRNAME/etcd
     [[ $stderr == *'siblings'*'1 (first: seat/7)'* ]]
     echo "$output" >all
     expect 0 ctl import all --prefix copy/
-    [[ $stderr == *'(copy/seat/7) of causal mode went into raft mode'*'mode set'* ]]
+    [[ $stderr == *'(copy/seat/7) from causal mode were stored in raft mode'*'mode set'* ]]
     expect 0 ctl import all --on-conflict overwrite
     [ -z "$stderr" ]
 }

@@ -96,7 +96,7 @@ miss_two_joins() {
     kill_node node1
     start_node node2
     start_node node3
-    eventually advises node2 'node3 dials this node'
+    eventually advises node2 'node3 is trying to connect'
     [ "$(of node2 members 'members | length')" = 2 ]
 }
 

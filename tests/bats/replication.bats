@@ -95,7 +95,7 @@ load common
     expect 7 ctl ready
     expect 0 ctl live
     run ctl explain
-    [[ $output == *'has not reached any member'* && $output != *'alone decides'* ]]
+    [[ $output == *'has not reached any member'* && $output != *'need no quorum'* ]]
     ctl call status >reply
     [ "$(jq .result.ready reply)" = false ]
     expect 124 ctl wait synced --timeout 100ms

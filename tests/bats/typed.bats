@@ -139,7 +139,7 @@ END
     [ "$(id -u)" = 0 ] || skip "only root can give a directory away"
     chown nobody "$DISTDB_RUNTIME_DIR"
     expect 0 check --listen 127.0.0.1:0 --bootstrap
-    [[ $stderr == *'only for a start as root'* ]]
+    [[ $stderr == *'only if the daemon is started as root'* ]]
 }
 
 @test "no log level hides a warning about a setting" {

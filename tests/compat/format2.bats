@@ -204,7 +204,7 @@ has_snapshot() {
     fill node1 8000
     eventually has_snapshot
     expect 0 one backup backup --no-history
-    [[ $stderr == *'waiting claims'*'"job"'*'1 ids of --once'* ]]
+    [[ $stderr == *'waiters and additional holders'*'"job"'*'1 idempotency keys of --once'* ]]
     restore
     [ "$(ctl --node new leader job)" = me ]
     [ "$(ctl --node new history runs)" = '' ]
@@ -232,7 +232,7 @@ is_down() {
     result node1 lock '{"name":"x","lease":"1a"}'
     result node1 lock '{"name":"x","lease":"1a","shared":true}'
     expect 0 one backup backup --lock typo
-    [[ $stderr == *'kept as exclusive'*'"x"'*'nobody holds'*'"typo"'* ]]
+    [[ $stderr == *'kept as exclusive'*'"x"'*'are not held'*'"typo"'* ]]
     restore
     expect 4 ctl --node new call lock '{"name":"x","lease":"2b","shared":true,"no_wait":true}'
 }
@@ -247,7 +247,7 @@ is_down() {
     kill_node node2
     kill_node node3
     expect 0 one backup backup --read stale --timeout 2s
-    [[ $stderr == *'no majority'*'2 leases and 2 claims'*'never expire: "leased", "ttl"'* ]]
+    [[ $stderr == *'no majority'*'2 leases and 2 lock holders'*'never expire: "leased", "ttl"'* ]]
     data_dir=$dir/stale restore
     [ "$(ctl --node new get leased)" = new ]
     [ "$(ctl --node new history name -o json | wc -l)" = 2 ]
@@ -287,9 +287,9 @@ is_down() {
     one mode set c/ causal
     one put c/k 1
     expect 76 one backup --follow directory
-    [[ $stderr == *'distdbctl backup FILE works'* ]]
+    [[ $stderr == *'use distdbctl backup FILE'* ]]
     expect 10 one watch c/ --prefix --initial
-    [[ $stderr == *'--initial only in raft mode; leave it out'* && $stderr != *'start again'* ]]
+    [[ $stderr == *'--initial only in raft mode; omit it'* && $stderr != *'start again'* ]]
 }
 
 @test "today's daemon refuses the directory with the steps, and the old one still opens it" {

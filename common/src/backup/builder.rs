@@ -119,9 +119,9 @@ pub enum BuildError {
     DuplicateLease(LeaseId),
     #[error("{0} needs lease {1}, which is missing")]
     MissingLease(Key, LeaseId),
-    #[error("the mode of {0} can't hold its item")]
+    #[error("the mode of {0} does not support this kind of item")]
     WrongMode(Key),
-    #[error("{0} has a revision or a counter that is 0, or beyond the latest")]
+    #[error("{0} has a revision or counter that is 0, or higher than the latest one")]
     Revision(Key),
     #[error("the mode table is too long, has an invalid prefix, or contradicts the source's mode")]
     Modes,

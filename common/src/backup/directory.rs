@@ -167,7 +167,7 @@ impl FromStr for Keep {
         };
         let spans: Option<Vec<_>> = text.split(',').map(span).collect();
         let spans = spans.filter(|spans| spans.is_sorted_by(|one, next| one.0 < next.0));
-        spans.map(Self).ok_or("expected AGE:STEP,... with rising ages, such as 24h:1h,30d:1d")
+        spans.map(Self).ok_or("expected AGE:STEP,... with increasing ages, such as 24h:1h,30d:1d")
     }
 }
 

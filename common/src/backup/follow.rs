@@ -61,12 +61,12 @@ pub enum Notice {
     #[error("{0}; beginning with a full backup")]
     Damaged(Damage),
     #[error(
-        "the cluster does not have the changes after revision {0}; beginning with a full backup"
+        "the cluster no longer has the changes after revision {0}; beginning with a full backup"
     )]
     Compacted(u64),
     #[error(
-        "the cluster does not continue the backup at revision {0}, so it may have been put back to \
-         an older copy; beginning with a full backup"
+        "the cluster's history differs from the backup at revision {0}, so the cluster may have \
+         been rolled back to an older copy; beginning with a full backup"
     )]
     Replaced(u64),
     #[error("the backups of revisions that the cluster has lost were moved to {0}")]

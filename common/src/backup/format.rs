@@ -53,13 +53,15 @@ const FRAME_BYTES_MAX: usize = 2 * PLAIN_BYTES_MAX;
 pub enum BackupError {
     #[error(transparent)]
     Io(io::Error),
-    #[error("it is cut off")]
+    #[error("it is truncated")]
     Truncated,
     #[error("it is damaged: {0}")]
     Damaged(&'static str),
-    #[error("it has the format {0}: it is damaged, or from a later version of distdb")]
+    #[error(
+        "it has the unknown format {0}: it is damaged, or was written by a later version of distdb"
+    )]
     Format(u16),
-    #[error("{1}; it is good up to revision {0}, which --at {0} restores")]
+    #[error("{1}; it is intact up to revision {0}, which --at {0} restores")]
     After(u64, Box<Self>),
     /// It is sound, but does not have the moment that was asked for.
     #[error("{0}")]
@@ -334,7 +336,7 @@ impl<R: Read> Reader<R> {
     /// [`BackupError`]
     pub fn end(&mut self) -> Result<(), BackupError> {
         let rest = self.read(1)?;
-        if rest.is_empty() { Ok(()) } else { Err(BackupError::Damaged("it goes on after its end")) }
+        if rest.is_empty() { Ok(()) } else { Err(BackupError::Damaged("it has trailing data")) }
     }
 
     /// Begins the next section; `None` at the end of the file.
@@ -344,7 +346,7 @@ impl<R: Read> Reader<R> {
             return Ok(None);
         }
         if !MAGIC.starts_with(&magic) {
-            return Err(BackupError::Damaged("it does not begin like a backup of distdb"));
+            return Err(BackupError::Damaged("it is not a distdb backup"));
         }
         match u16::from_le_bytes(self.word()?) {
             FORMAT => self.crc = 0,
@@ -352,7 +354,7 @@ impl<R: Read> Reader<R> {
         }
         let chunk = self.chunk()?.unwrap_or_default();
         let (head, rest) = postcard::take_from_bytes(&chunk)
-            .map_err(|_| BackupError::Damaged("its head can't be read"))?;
+            .map_err(|_| BackupError::Damaged("its header can't be read"))?;
         Ok(Some(Summary { head, detail: postcard::from_bytes(rest).ok() }))
     }
 

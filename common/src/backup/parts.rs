@@ -20,7 +20,7 @@ use crate::{broadcast, causal};
 /// The time for a lease that the backup lacks: enough to act on [`Doubt::Leases`], which names it.
 const UNKNOWN_LEASE_MS: u64 = 3_600_000;
 
-const MISFIT: BackupError = BackupError::Damaged("its parts do not fit together");
+const MISFIT: BackupError = BackupError::Damaged("its parts are inconsistent");
 
 /// The contents so far.
 ///
@@ -46,7 +46,9 @@ impl Parts {
     pub(super) fn read(mut full: Reader<impl Read>) -> Result<Self, BackupError> {
         let summary = full.summary()?.ok_or(BackupError::Truncated)?;
         if summary.head.since.is_some() {
-            return Err(BackupError::Damaged("it has only changes; use their whole directory"));
+            return Err(BackupError::Damaged(
+                "it contains only incremental changes; pass the whole backup directory instead",
+            ));
         }
         let (store, history, kept, tables, later_leases, causal, broadcast) = Default::default();
         let mut parts = Self {

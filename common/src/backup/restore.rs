@@ -76,7 +76,7 @@ pub fn restore_moment<R: Read>(
     until: Option<Moment>,
     open: impl Fn(&str) -> io::Result<R>,
 ) -> Result<(Restored, Vec<Doubt>), RestoreError> {
-    let newest = *chains.last().ok_or(BackupError::Missing("it has no backup".to_owned()))?;
+    let newest = *chains.last().ok_or(BackupError::Missing("it contains no backup".to_owned()))?;
     let first_try = match until {
         Some(until) => seek_and_replay(chains, until, false, &open),
         None => replay_chain(newest, None, &open).map_err(Into::into),

@@ -68,7 +68,7 @@ impl Section {
         let mut items = Vec::new();
         let Some(summary) = changes.appended(|item| items.push(item))? else { return Ok(None) };
         if summary.continues(before) == Some(false) {
-            return Err(BackupError::Damaged("its changes do not continue one another"));
+            return Err(BackupError::Damaged("its incremental changes are not consecutive"));
         }
         let marks = summary.detail.as_ref().map_or(&[][..], |detail| &detail.marks);
         let is_past =

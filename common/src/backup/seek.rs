@@ -40,24 +40,26 @@ pub enum Doubt {
     Leases(usize, Key),
     /// The revision of the earlier reading.
     #[error(
-        "a clock was set back, so that time came twice; this is the later one, and the earlier one \
-         was at revision {0}"
+        "a clock was set back, so that time occurred twice; using the later occurrence (the \
+         earlier one was at revision {0})"
     )]
     Twice(u64),
     #[error(
-        "the cluster was later put back to an older copy, and may have used that revision again; \
-         this is the earlier use"
+        "the cluster was later rolled back to an older copy, and may have reused that revision; \
+         using its earlier occurrence"
     )]
     Replaced,
     #[error(
-        "the cluster was put back to an older copy, and used that revision twice; this is the later \
-         use, and a time selects the earlier one"
+        "the cluster was rolled back to an older copy, and used that revision twice; using the \
+         later occurrence (give a time to select the earlier one)"
     )]
     Reused,
     #[error("the backup was made with --read stale; what was written after {} may be missing", show_unix_ms(*.0))]
     Stale(u64),
     /// The name of the file.
-    #[error("{0} is shorter than the follower has left it; the newest changes are missing")]
+    #[error(
+        "{0} is shorter than when backup --follow last wrote it; the newest changes are missing"
+    )]
     Short(String),
 }
 
@@ -168,7 +170,9 @@ impl Seek {
     pub(super) fn finish(&self) -> Result<(Stop, Vec<Doubt>), BackupError> {
         let missing = |why| Err(BackupError::Missing(why));
         let Some(found) = self.found else {
-            let Some(first) = self.first else { return missing("it has no backup".to_owned()) };
+            let Some(first) = self.first else {
+                return missing("it contains no backup".to_owned());
+            };
             let (revision, time) = (first.revision, show_unix_ms(first.unix_ms));
             return missing(format!("it begins at revision {revision}, {time}"));
         };
@@ -179,8 +183,8 @@ impl Seek {
             // Refusing more would make all later backups useless after one entry from the future.
             if chain == found.chain && first != last {
                 return missing(format!(
-                    "a clock was set back, so that time may mean revision {first} or {last}; name \
-                     a revision"
+                    "a clock was set back, so that time may mean revision {first} or {last}; give \
+                     a revision instead"
                 ));
             }
             doubts.push(Doubt::Twice(first));

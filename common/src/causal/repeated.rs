@@ -56,7 +56,7 @@ impl Causal {
         if self.free_space != FreeSpace::Free && !is_taken {
             let message = format!("the disk of {} is full", self.config.name);
             // Deletions of other nodes may wait behind puts that don't fit.
-            let hint = "delete keys at this node, or free disk space; writes then resume";
+            let hint = "delete keys on this node or free disk space; writes resume automatically";
             let lacking = now.since(self.had_space).max(self.refusals.add(now));
             return Err(disk_full(message, lacking).with_hint(hint));
         }

@@ -33,7 +33,7 @@ pub fn contradictory() -> Error {
 pub fn unreadable(error: &serde_json::Error) -> Error {
     let message = format!("can't parse the node's reply: {error}");
     Error::new(ErrorKind::Protocol, message)
-        .with_hint("are the client and distdbd the same version?")
+        .with_hint("check that the client and distdbd are the same version")
 }
 
 /// The raft revision in a reply. Only raft mode has terms; in other modes revisions are per node,

@@ -350,7 +350,8 @@ pub fn too_many_clients() -> Failure {
 
 /// The failure for a write whose outcome was forgotten.
 pub fn forgotten() -> Failure {
-    let message = "field `request`: that seq is too old to tell whether it was executed";
+    let message =
+        "field `request`: that seq is too old, so it is unknown whether the request was executed";
     let failure = Failure::new(ErrorCode::Timeout, message);
     Failure { applied: Some(Applied::Unknown), ..failure }
 }

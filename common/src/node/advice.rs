@@ -72,9 +72,9 @@ impl<'a> Advice<'a> {
         }
         let is_alone = self.own.leader.is_none() && self.findings.survey.knowledge().count() == 0;
         if newest.voters != self.own.voters {
-            is = format!("{is}; by the newer log of {}", newest.name);
+            is = format!("{is}; according to the newer log of {}", newest.name);
         } else if is_alone && reachable < needed {
-            is = format!("{is}; by this node's log, which may be outdated");
+            is = format!("{is}; according to this node's log, which may be outdated");
         }
         Fact { what: "quorum".to_owned(), is, ok: reachable >= needed }
     }
@@ -96,8 +96,8 @@ impl<'a> Advice<'a> {
             return next;
         }
         Some(format!(
-            "{}a recovery has split the cluster, and members from before it still dial this node: \
-             {left_behind}. Stop them, or to undo the recovery, {UNDO}",
+            "{}a recovery has split the cluster, and members from before it still try to connect \
+             to this node: {left_behind}. Stop them, or to undo the recovery, {UNDO}",
             next.map_or(String::new(), |next| format!("{next}. Also, "))
         ))
     }
@@ -112,17 +112,18 @@ impl<'a> Advice<'a> {
             let (name, key) = (&stranger.name, stranger.keys.current);
             let command = command.clone().unwrap_or_else(|| command_of(own));
             return Some(format!(
-                "{name} dials this node, and says that it has joined while this node was away. If \
-                 distdbctl members -o json on another member shows its key, {key}, stop this node \
-                 and run: {command} --join {}",
+                "{name} is trying to connect, and claims that it joined while this node was \
+                 offline. If distdbctl members -o json on another member shows its key, {key}, \
+                 stop this node and run: {command} --join {}",
                 join_argument(stranger)
             ));
         }
         let unaware = survey.responding(Response::Unacquainted).find(is_apart)?;
         let name = &unaware.name;
         Some(format!(
-            "{name} is running, but has missed that this node joined. Unless this node was removed \
-             since, stop {name}, and run there, with its other usual flags: {} --join {}",
+            "{name} is running, but does not know that this node has joined. Unless this node has \
+             been removed since, stop {name}, and run this there with its other usual flags: {} \
+             --join {}",
             command_of(unaware),
             join_argument(own)
         ))
@@ -174,9 +175,9 @@ impl<'a> Advice<'a> {
             "contact was lost only minutes ago, so waiting is better than distdbd recover"
                 .to_owned()
         } else if self.findings.is_cut_short {
-            "not all members could be asked in time, so use a longer --timeout".to_owned()
+            "not all members could be queried in time, so use a longer --timeout".to_owned()
         } else if self.findings.has_just_started {
-            "this node has just started, so ask again in a few seconds".to_owned()
+            "this node has just started, so try again in a few seconds".to_owned()
         } else {
             "only if the majority is gone for good, stop this node and run distdbd recover --plan"
                 .to_owned()

@@ -40,7 +40,9 @@ impl Node {
                 verdict: format!("{subject} don't work"),
                 facts: vec![fact("node", &self.broadcast.readiness().reason, false)],
                 next: Some(
-                    "check the firewall and the members' --advertise; the daemon's log has the error".to_owned(),
+                    "check the firewall and the members' --advertise; the daemon's log has the \
+                     error"
+                        .to_owned(),
                 ),
             },
             (Ok(Mode::Raft), Some(raft_mode)) => {
@@ -48,9 +50,10 @@ impl Node {
             }
             (Ok(Mode::Raft), None) | (Ok(Mode::Broadcast), _) => {
                 let check = self.broadcast.readiness();
-                let mut facts = vec![fact("mode", "broadcast: this node alone decides", true)];
+                let mut facts = vec![fact("mode", "broadcast: writes need no quorum", true)];
                 facts.push(fact("node", &check.reason, check.ok));
-                facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
+                facts
+                    .extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
                 let verb = if check.ok { "work" } else { "don't work" };
                 let next = (!check.ok).then(|| "distdbctl wait synced".to_owned());
                 Explain { ok: check.ok, verdict: format!("{subject} {verb}"), facts, next }
@@ -81,7 +84,7 @@ impl Node {
         let has_space = !status.disk_full || purpose == Some(Purpose::Read);
         let ok = ready.is_ok() && has_space;
         let is = ready.as_ref().map_or_else(|failure| failure.message.as_str(), |()| "serves");
-        let mode = "causal: this node alone decides, then replicates to the others";
+        let mode = "causal: writes need no quorum, and replicate in the background";
         let mut facts = vec![fact("mode", mode, true), fact("node", is, ready.is_ok())];
         facts.extend(status.peers.iter().map(|it| advice.host().about(it, causal_peer_health(it))));
         let disk = if status.disk_full {
@@ -93,9 +96,9 @@ impl Node {
         let verb = if ok { "work" } else { "don't work" };
         let next = match (ok, has_space) {
             (true, _) if status.leader.is_some() || advice.quorum().ok => None,
-            (true, _) => advice.without_quorum(status).map(|next| {
-                format!("raft mode and changes of the members need a majority: {next}")
-            }),
+            (true, _) => advice
+                .without_quorum(status)
+                .map(|next| format!("raft mode and membership changes need a majority: {next}")),
             (false, false) => {
                 Some("delete keys or free disk space; writes resume automatically".to_owned())
             }
@@ -163,7 +166,7 @@ fn explain_raft(
     };
     let disk = fact("disk", disk, !status.disk_full);
     let writable = match writable {
-        Ok(()) => fact("room", "a majority has space for writes", true),
+        Ok(()) => fact("room", "a majority has free disk space for writes", true),
         Err(reason) => fact("room", &reason, false),
     };
     let log = format!("committed {}, applied {}", status.commit_index, status.applied_index);
@@ -171,7 +174,8 @@ fn explain_raft(
     let takes_part = raft_mode.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
     let next = if ok { advice.reconnect() } else { next_step(raft_mode, status, advice, serves) };
-    let mut facts = vec![fact("mode", "raft: a majority decides", true), node, leader];
+    let mut facts =
+        vec![fact("mode", "raft: writes need a majority of the voters", true), node, leader];
     facts.extend([quorum, disk, writable]);
     facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
     facts.push(fact("log", &log, true));

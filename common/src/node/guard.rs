@@ -96,7 +96,7 @@ impl Node {
             {
                 call.tag = None;
                 if call.once.is_some() {
-                    return Err(limited.lacks("write, which once needs"));
+                    return Err(limited.lacks("write, which `once` requires"));
                 }
             }
         }

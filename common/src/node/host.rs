@@ -29,7 +29,7 @@ impl HostFacts {
         mut next: Option<String>,
     ) -> Explain {
         if self.lacks_space_for_snapshot && !ok {
-            let is = "the leader's last one did not fit on this node's disk".to_owned();
+            let is = "the leader's latest snapshot did not fit on this node's disk".to_owned();
             facts.push(Fact { what: "snapshot".to_owned(), is, ok: false });
             let how =
                 "free disk space on this node, or delete keys and run distdbctl compact --keep 1s";

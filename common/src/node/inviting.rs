@@ -36,7 +36,7 @@ impl Node {
         let (now, all) = (self.stamp(now), self.invitations());
         if let Some(oldest) = all.next_dropped().filter(|it| it.closed(now, None).is_none()) {
             let hint = format!("distdbctl member withdraw {}", oldest.verifier.id());
-            let message = "the table of invitations is full, and the oldest is still open";
+            let message = "too many invitations are stored, and the oldest is still valid";
             return Err(Failure::new(ErrorCode::Quota, message).with_hint(hint));
         }
         let number = all.iter().map(|it| it.number).max().unwrap_or(0).saturating_add(1);
@@ -69,8 +69,8 @@ impl Node {
         hello: &Hello,
         ticket: Ticket,
     ) -> Result<bool, Refusal> {
-        let unknown = "the invitation is unknown to the contacted node; if that lasts, get a new \
-                       one with distdbctl member invite";
+        let unknown = "the invitation is unknown to the contacted node; if this persists, get a \
+            new one with distdbctl member invite";
         let invitation = self.invitations().get(ticket.invitation);
         let invitation = invitation.ok_or_else(|| Refusal::for_now(unknown))?;
         if ticket.is_proven {

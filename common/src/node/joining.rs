@@ -107,8 +107,8 @@ impl Node {
         let (version, known) = (self.cluster_version(), hello.protocol_max);
         if known < version {
             let reason = format!(
-                "the cluster is at version {version}, but the distdbd of {name} knows only version \
-                 {known}; install the newer distdbd there"
+                "the cluster is at version {version}, but the distdbd of {name} supports only \
+                 version {known}; install the newer distdbd there"
             );
             return Err(Refusal { reason, is_final: true });
         }

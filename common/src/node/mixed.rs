@@ -67,7 +67,7 @@ impl Node {
             let causal = self.require_causal()?;
             causal.check_ready()?;
             if range.context.as_ref().is_some_and(|seen| !seen.is_covered_by(causal.clock())) {
-                let message = "this node is behind the session";
+                let message = "this node has not yet received all writes that the session has seen";
                 return Err(
                     Failure::new(ErrorCode::Behind, message).retry_after_ms(BEHIND_RETRY_MS)
                 );

@@ -141,7 +141,8 @@ impl Node {
         }
         for watch in self.watches.requests() {
             if self.syncing.held.wait_of(watch.connection) != Wait::Over {
-                let message = "the node's disk is too slow: too many changes wait for it";
+                let message =
+                    "the node's disk is too slow: too many changes are waiting to be synced";
                 let failure = Failure::new(ErrorCode::Overloaded, message);
                 self.end_watch(watch, Some(failure), effects);
             }

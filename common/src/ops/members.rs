@@ -138,7 +138,7 @@ impl<'a> Members<'a> {
     pub(crate) fn read<T: Deserialize<'a>>(&mut self, name: &str) -> Result<Option<T>, Failure> {
         let Some(json) = self.json(name, "")? else { return Ok(None) };
         if json.text_bytes() > FIELD_BYTES_MAX {
-            return Err(Failure { code: ErrorCode::TooLarge, ..self.wrong(name, "far too long") });
+            return Err(Failure { code: ErrorCode::TooLarge, ..self.wrong(name, "too long") });
         }
         T::deserialize(json).map(Some).map_err(|error| self.wrong(name, &error.to_string()))
     }

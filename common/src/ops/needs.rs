@@ -76,12 +76,12 @@ impl Limited<'_> {
             (Need::Lock, _) => all(Right::Lock)?,
             (Need::Observe, _) => all(Right::Lock).or(all(Right::Read))?,
             (Need::Lease, _) if has(Right::Write) || has(Right::Lock) => {}
-            (Need::Lease, _) => return Err(self.lacks("write or lock, which leases need")),
+            (Need::Lease, _) => return Err(self.lacks("write or lock, which leases require")),
             (Need::Urls, _) if rules.give(user, Right::Write, URLS_RIGHT) => {}
             (Need::Urls, _) => return Err(self.lacks(&format!("write for {URLS_RIGHT:?}"))),
             // An empty one would let anybody write to the log.
             (Need::Parts, _) if !has(Right::Read) && !has(Right::Write) => {
-                return Err(self.lacks("read or write, which transactions need"));
+                return Err(self.lacks("read or write, which transactions require"));
             }
             (Need::Parts, Request::Transact(it)) => self.check_steps(it)?,
             (Need::Parts, Request::Txn(txn)) => {
@@ -92,7 +92,7 @@ impl Limited<'_> {
             }
             (Need::Oneself, Request::AccessCheck(it)) if user.names.contains(&it.who) => {}
             (Need::Parts | Need::Oneself | Need::Admin, _) => {
-                return Err(self.lacks(&format!("admin, which {} needs", request.name())));
+                return Err(self.lacks(&format!("admin, which {} requires", request.name())));
             }
         }
         Ok(Visible::default())
@@ -134,7 +134,7 @@ impl Limited<'_> {
     pub(crate) fn lacks(self, right: &str) -> Failure {
         let message = format!("user {} lacks the right {right}", self.user.actor.user());
         Failure::new(ErrorCode::Denied, message)
-            .with_hint("an administrator can give it with distdbctl access allow")
+            .with_hint("an administrator can grant it with distdbctl access allow")
     }
 }
 

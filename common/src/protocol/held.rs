@@ -192,7 +192,7 @@ impl<P: Protocol> Stage<P> {
         if self.pages.len() < PAGES_MAX {
             self.pages.insert(request);
         } else {
-            let message = "too many lists are waiting for this node's disk";
+            let message = "too many list requests are waiting for this node's disk";
             *outcome = Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(1_000));
         }
     }

@@ -485,7 +485,7 @@ impl Clients {
     /// A lock was released, or a claim withdrawn.
     fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut Responder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
-            let message = "gave up waiting for the lock; the claim was withdrawn";
+            let message = "gave up waiting for the lock, and left its queue";
             let failure = Failure::new(ErrorCode::Busy, message);
             self.fail(id, Failure { applied: Some(Applied::No), ..failure }, out);
         } else {

@@ -64,7 +64,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
         Refused::LeaseExists => condition_failed("a lease with that id already exists"),
         Refused::TooMany => Failure::new(
             ErrorCode::Overloaded,
-            "the cluster has reached its limit on leases or lock claims",
+            "the cluster has reached its limit on leases or lock requests",
         ),
         Refused::NotANumber => Failure::bad_request("the value is not a 64-bit integer"),
         Refused::Overflow => Failure::bad_request("the result would overflow a 64-bit integer"),
@@ -99,7 +99,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
     }
 }
 
-const TOO_MUCH_WORK: &str = "the transaction reads the same keys too often";
+const TOO_MUCH_WORK: &str = "the transaction reads the same keys too many times";
 
 fn untold(applied: Applied) -> Failure {
     let message = "field `request`: already executed, but its reply is no longer stored";
@@ -126,22 +126,28 @@ fn distrusted(why: Distrust) -> Failure {
         Distrust::TooManyInvitations => {
             (ErrorCode::Quota, "too many invitations are open", "see distdbctl member withdraw")
         }
-        Distrust::NotOwner => {
-            (ErrorCode::Denied, "the lease belongs to another user", "that takes the right admin")
-        }
+        Distrust::NotOwner => (
+            ErrorCode::Denied,
+            "the lease belongs to another user",
+            "this requires the admin permission",
+        ),
         Distrust::FirstRule => (
             ErrorCode::ConditionFailed,
-            "the first rule shuts out everybody else who uses the sockets today, except root and \
-             the daemon's own user",
-            "add --yes to go ahead",
+            "the first rule locks out all other users of the sockets, except root and the daemon's \
+             own user",
+            "add --yes to confirm",
         ),
         Distrust::LastRule => (
             ErrorCode::ConditionFailed,
-            "without any rule, everybody who may use a socket is an administrator",
-            "add --yes to go ahead, or first: distdbctl access allow root admin",
+            "without any rule, every user with access to a socket is an administrator",
+            "add --yes to confirm, or first run: distdbctl access allow root admin",
         ),
         Distrust::NoRule => (ErrorCode::NotFound, "no such rule", "see distdbctl access list"),
-        Distrust::TooManyRules => (ErrorCode::Quota, "too many access rules", "use groups"),
+        Distrust::TooManyRules => (
+            ErrorCode::Quota,
+            "too many access rules",
+            "grant permissions to groups instead of single users",
+        ),
     };
     Failure::new(code, message).with_hint(hint)
 }

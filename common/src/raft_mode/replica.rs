@@ -245,7 +245,8 @@ impl Replica {
             Standing::Good if self.raft.is_outdated() => {
                 let version = self.raft.version();
                 let message = format!(
-                    "the cluster is at version {version}, and {name} knows only {PROTOCOL}"
+                    "the cluster is at version {version}, and {name} supports only version \
+                     {PROTOCOL}"
                 );
                 Err(Failure::new(ErrorCode::Version, message)
                     .with_hint("install the newer distdbd"))

@@ -100,7 +100,7 @@ impl Client {
         let deadline = Deadline::after(self.config.timeout);
         let mut link = lock(&self.link);
         if deadline.remaining().is_zero() {
-            let message = "timed out behind the requests of other threads";
+            let message = "timed out waiting for other threads' requests on this client";
             return Err(invalid(ErrorCode::Timeout, message));
         }
         let is_of_session = self.session.prepare(&mut call);

@@ -158,7 +158,7 @@ impl Kept {
     pub(crate) fn unwritable(&self, error: &io::Error) -> Problem {
         let message = format!("can't write {} file {}: {error}", self.name, self.path.display());
         Problem::new(OwnCode::Output, message)
-            .with_hint("its directory must be writable: the file is replaced as a whole")
+            .with_hint("its directory must be writable: the file is replaced atomically")
     }
 
     pub(crate) fn foreign(&self, why: &str) -> Problem {

@@ -76,9 +76,8 @@ pub(super) fn access(access: Access) -> Result<Ask, Problem> {
     let request = match access {
         // An unset variable in a script must not open all keys.
         Access::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
-            return Err(
-                Problem::usage("the prefix is empty").with_hint("for all keys, leave it out")
-            );
+            return Err(Problem::usage("the prefix is empty")
+                .with_hint("omit the prefix to cover all keys"));
         }
         Access::Allow { who, rights, prefix, yes } => Request::AccessAllow(Allow {
             who,

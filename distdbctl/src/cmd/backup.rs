@@ -58,7 +58,9 @@ fn once(
     output: &mut Output,
 ) -> Result<(), Problem> {
     if path.is_none() && io::stdout().is_terminal() {
-        return Err(Problem::usage("a backup is not text; name a file, or redirect stdout"));
+        return Err(Problem::usage(
+            "a backup is binary data; give a file name, or redirect stdout",
+        ));
     }
     let mut file = path.map(replacement).transpose()?;
     // Ctrl-C must not leave half a file behind.
@@ -123,7 +125,10 @@ fn replacement(path: &Path) -> Result<Replacement, Problem> {
         // An open descriptor is written where it stands.
         if !matches!(Destination::of(path), Ok(Destination::File(_))) {
             if !begin.is_empty() {
-                return Err(unwritable(path, &"it is open, and not empty; give the file's name"));
+                return Err(unwritable(
+                    path,
+                    &"this file descriptor refers to a non-empty file; give its name instead",
+                ));
             }
             // The file may belong to whoever has opened it for us.
             let _ = fs::set_permissions(path, Permissions::from_mode(0o600));

@@ -40,7 +40,7 @@ pub(crate) fn bundle(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     if path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
-        return Err(unwritable(path, &"it exists"));
+        return Err(unwritable(path, &"it already exists"));
     }
     let file = (path != Path::new("-")).then(|| Replacement::begin(path)).transpose()?;
     let (socket, members) = first_answer(globals)?;

@@ -122,7 +122,8 @@ impl Changes {
                 // The start of a watch has a timeout of its own.
                 Ok(Some(Event::Silent)) if !self.has_begun => {}
                 Ok(Some(Event::Silent)) => {
-                    let message = "no sign of life from the node; it may be cut off";
+                    let message =
+                        "the node is not responding; it may be partitioned from the cluster";
                     return Err(Failure::new(ErrorCode::NoQuorum, message).into());
                 }
                 // A change of modes ends a watch, too. If the reason lasts, the next one is refused.

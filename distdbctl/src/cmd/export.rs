@@ -94,14 +94,18 @@ pub(crate) fn export(
         );
     }
     if without_ttl > 0 {
-        output.note(&format!("{without_ttl} keys have leases of other users, and lose their TTLs"));
+        output.note(&format!(
+            "{without_ttl} keys are attached to other users' leases, and are exported without \
+             their TTLs"
+        ));
     }
     if is_causal && let Some(warning) = lost_siblings(client, prefix) {
         output.note(&warning);
     }
     if output.is_verbose() || output.has_spectator() {
-        output
-            .note("not exported: modes, rules, locks, siblings, history; distdbctl backup has all");
+        output.note(
+            "not exported: modes, rules, locks, siblings, history; distdbctl backup includes them",
+        );
     }
     Ok(Exit::DONE)
 }

@@ -94,7 +94,7 @@ pub(crate) fn import(
     outcome?;
     done.skipped += target.skipped();
     if let Some(why) = reader.incomplete().filter(|_| !import.partial) {
-        let message = format!("the export is not whole: {why}; {} keys were stored", done.stored);
+        let message = format!("the export is incomplete: {why}; {} keys were stored", done.stored);
         return Err(Failure::bad_request(message)
             .with_hint("if that is intended, add --partial")
             .into());

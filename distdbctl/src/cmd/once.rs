@@ -83,7 +83,7 @@ fn run_if_due(
     let Some(period) = record.due(per, called, SystemTime::now()) else {
         // Cron would send it as a mail from all other machines.
         if output.has_spectator() || output.is_verbose() {
-            output.note(&format!("{} is done for this period: {done}", once.name));
+            output.note(&format!("{} has already run in this period: {done}", once.name));
         }
         return Ok(Ending::Ended(Exit::of_code(Some(once.claim.conflict_exit_code.into()))));
     };

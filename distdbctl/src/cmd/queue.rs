@@ -120,7 +120,10 @@ fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, P
     let raft = client.ask::<Status>(&Request::Status)?.raft;
     let used = raft.and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
     if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {
-        let failure = Failure::new(ErrorCode::Quota, "nine tenths of the quota are in use");
+        let failure = Failure::new(
+            ErrorCode::Quota,
+            "the queue accepts no items while 90% of the quota is in use",
+        );
         return Err(failure.with_hint("take items, delete keys, or raise --quota").into());
     }
     let conditions = Conditions { if_absent: true, ..Conditions::default() };

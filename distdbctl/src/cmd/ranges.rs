@@ -42,7 +42,7 @@ impl Bounds {
         // It is usually an empty variable.
         if [&start, &end].into_iter().flatten().any(String::is_empty) {
             return Err(Problem::usage("--start and --end must not be empty")
-                .with_hint("leave out the flag for a range without that bound"));
+                .with_hint("omit the flag for a range that is open at that end"));
         }
         let is_range = start.is_some() || end.is_some();
         Ok(is_range.then(|| Span::bounded(prefix, start.as_deref(), end.as_deref())))
@@ -165,5 +165,8 @@ pub(super) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, Problem> {
 
 pub(super) fn note_of_cut(page: &Page) -> Option<String> {
     let revision = page.revision.filter(|_| page.cut)?;
-    Some(format!("it was done, but the answer lacks keys of revision {revision}; try list --rev"))
+    Some(format!(
+        "the change was applied, but the answer omits some keys of revision {revision}; read them \
+         with list --rev"
+    ))
 }

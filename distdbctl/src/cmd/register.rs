@@ -251,7 +251,7 @@ impl Check {
         let _orders = guard.stdin.take();
         match guard.wait().map(Exit::of_child).map_err(|error| error.to_string())? {
             Exit::DONE => Ok(()),
-            _ if BootTime::now() >= kill_at => Err("it took too long".to_owned()),
+            _ if BootTime::now() >= kill_at => Err("it timed out".to_owned()),
             exit => Err(format!("exit code {}", exit.code())),
         }
     }

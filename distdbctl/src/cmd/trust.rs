@@ -83,7 +83,7 @@ pub(super) fn rotate_keys(
     };
     for MemberStatus { name, .. } in &down {
         output.note(&format!(
-            "{name} is down and keeps its key; old keys stay valid until it is back or removed"
+            "{name} is down and keeps its old key; old keys stay valid until it is back or removed"
         ));
     }
     let line = |it: &MemberStatus| {

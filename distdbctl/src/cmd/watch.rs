@@ -93,8 +93,8 @@ fn after_initial(problem: Problem) -> Problem {
         return problem;
     }
     problem.with_hint(
-        "version 0.1 has --initial only in raft mode; leave it out, and list the keys once the \
-         watch has begun",
+        "version 0.1 supports --initial only in raft mode; omit it, and list the keys once the \
+         watch has started",
     )
 }
 

@@ -117,7 +117,7 @@ fn of_nodes(
 }
 
 fn unreadable() -> Problem {
-    Problem::new(OwnCode::Protocol, "the node told an event that this distdbctl can't read")
+    Problem::new(OwnCode::Protocol, "the node sent an event that this distdbctl can't parse")
 }
 
 /// Those that `distdbd --trace` has written, or this command with `--output json`.
@@ -133,7 +133,8 @@ fn of_files(files: &[PathBuf]) -> Result<Vec<Event>, Problem> {
         for (number, line) in whole.lines().enumerate().filter(|(_, it)| !it.trim().is_empty()) {
             let event = serde_json::from_str::<Value>(line).ok();
             let event = event.and_then(|line| Event::read(line, None));
-            events.push(event.ok_or_else(|| wrong(format!("line {} is no event", number + 1)))?);
+            events
+                .push(event.ok_or_else(|| wrong(format!("line {} is not an event", number + 1)))?);
         }
     }
     Ok(events)

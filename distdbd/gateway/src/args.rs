@@ -171,8 +171,8 @@ impl Args {
         );
         ensure!(
             self.insecure || !self.is_exposed(),
-            "--listen {} is not on loopback, and would let everybody in; add --cert, --key and \
-             --client-ca, or --insecure",
+            "--listen {} is not on loopback, and would accept unauthenticated clients; add --cert, \
+             --key and --client-ca, or --insecure",
             self.listen
         );
         ensure!(self.advertise.len() <= URLS_MAX, "--advertise takes at most {URLS_MAX} URLs");

@@ -110,7 +110,8 @@ impl Daemon {
             let _ = self.writer.write_all(&call.to_line()).await;
             self.lines.next().await.map_err(|_| closed())
         };
-        let hangs = |_| Error::new(ErrorKind::Node(ErrorCode::Timeout), "the daemon hangs");
+        let hangs =
+            |_| Error::new(ErrorKind::Node(ErrorCode::Timeout), "the daemon is not responding");
         decode::result(&timeout(SILENCE_MAX, exchange).await.map_err(hangs)??)
     }
 }

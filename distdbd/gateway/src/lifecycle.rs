@@ -194,7 +194,11 @@ fn settings(
 
 fn warn_of_risks(args: &Args) {
     if args.is_exposed() {
-        tracing::warn!("everybody who reaches {} can read and write as this user", args.listen);
+        tracing::warn!(
+            "anyone who can reach {} can read and write as this user; use --client-ca to \
+             authenticate clients",
+            args.listen
+        );
     }
     if nix::unistd::geteuid().is_root() {
         tracing::warn!("running as root, so access rules don't limit clients; use another user");

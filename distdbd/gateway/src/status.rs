@@ -135,7 +135,7 @@ impl From<Error> for Status {
             ErrorCode::Quota => Self::NO_SPACE,
             ErrorCode::Corrupt => Self::CORRUPT,
             ErrorCode::Denied => {
-                tracing::debug!(reason = error.message(), "the access rules refuse a request");
+                tracing::debug!(reason = error.message(), "the access rules denied a request");
                 Self::DENIED
             }
             ErrorCode::BadRequest => Self::own(Code::InvalidArgument, error),

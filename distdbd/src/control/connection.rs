@@ -219,8 +219,7 @@ impl Reader {
             it.subject = self.flow.share.names.called(it.who.clone(), self.node.clone()).await;
         }
         let Some(taken) = self.await_admission(line, &call).await else {
-            let failure =
-                overloaded("the limit for open requests is reached, of this node or user");
+            let failure = overloaded("this node or user has reached the limit for open requests");
             self.decline(line, call.id, failure).await;
             return self.await_capacity().await;
         };

@@ -96,7 +96,7 @@ impl Backups {
 
 fn none_open() -> Failure {
     Failure::new(ErrorCode::NotFound, "this connection has no open backup")
-        .with_hint("a backup ends if it is not read for 10 minutes")
+        .with_hint("a backup is cancelled if it is not read for 10 minutes")
 }
 
 /// The thread of a connection.
@@ -165,7 +165,9 @@ impl Write for Giver {
                 self.next_order().map_err(io::Error::other)?,
                 Order::More(BackupMore { full: false })
             ) {
-                self.answer(Err(Failure::bad_request("this connection has an open backup")));
+                self.answer(Err(Failure::bad_request(
+                    "this connection already has an open backup",
+                )));
             }
         }
         let taken = bytes.len().min(PIECE_BYTES - self.bytes.len());

@@ -124,7 +124,11 @@ impl Driver {
             && let Some(input) = self.held.take_late(Instant::now())
         {
             let failure = Failure::new(ErrorCode::Timeout, "timed out waiting for a slow link");
-            self.refuse(input, failure.with_hint("distdbctl explain names it"), effects);
+            self.refuse(
+                input,
+                failure.with_hint("distdbctl explain shows which link is slow"),
+                effects,
+            );
         }
     }
 

@@ -97,7 +97,9 @@ impl Driver {
         }
         let what =
             format!("{} was deleted or replaced", self.storage.disk().path().join(file).display());
-        tracing::error!("{what}, so this node refuses writes and leaves its peers; {ADVICE}");
+        tracing::error!(
+            "{what}, so this node refuses writes and disconnects from its peers; {ADVICE}"
+        );
         (self.loss.what, self.full_since) = (Some(what), None);
         for peer in self.node.other_members().map(|member| member.id).collect::<Vec<_>>() {
             self.peers.disconnect(peer);

@@ -319,8 +319,8 @@ impl State {
             tracing::warn!(
                 address = self.address,
                 trouble,
-                "can't join there, and keep trying. Check that the member runs, and the firewall; \
-                 if it has another address, use --join TOKEN,HOST:PORT"
+                "can't join through this address; retrying. Check that the member is running and \
+                 that no firewall blocks it; if it has another address, use --join TOKEN,HOST:PORT"
             );
         } else if is_news {
             tracing::info!(?target, address = self.address, trouble, "can't connect");

@@ -43,8 +43,8 @@ pub(crate) enum HandshakeError {
     #[error("it refused this node: {}", .0.reason)]
     RefusedBy(Refused),
     #[error(
-        "a node with an unknown key answers at that address; if this node was away for long, see \
-         distdbctl help trouble"
+        "a node with an unknown key answers at that address; if this node was offline for a long \
+         time, see distdbctl help trouble"
     )]
     Another,
     #[error("it answers, but can't reach this node at {0}; check --advertise")]
@@ -55,9 +55,11 @@ pub(crate) enum HandshakeError {
     Denied(String),
     #[error("it can't prove that it is a member; try a new token from distdbctl member invite")]
     Unproven,
-    #[error("the leader has not decided yet; see distdbctl explain on a member")]
+    #[error(
+        "the leader has not decided on the request to join yet; run distdbctl explain on a member"
+    )]
     Undecided,
-    #[error("an injected fault cuts it off")]
+    #[error("an injected fault blocks the connection")]
     Fault,
     #[error("it offered a snapshot but is not the leader")]
     NoLeader,

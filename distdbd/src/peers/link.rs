@@ -188,7 +188,7 @@ impl Reader {
             let mut stamped = match take_messages(&mut buffer) {
                 Ok(stamped) => stamped,
                 Err(error) => {
-                    tracing::warn!(peer = %self.name, %error, "peer sent garbage; disconnecting");
+                    tracing::warn!(peer = %self.name, %error, "invalid message; disconnecting");
                     return;
                 }
             };

@@ -35,6 +35,10 @@ pub(super) async fn give(
     let _ = shared.inputs.send(input).await;
     let report = report.await.map_err(|_| HandshakeError::Ended)?;
     let fits = serde_json::to_vec(&report).is_ok_and(|json| json.len() < LINE_BYTES_MAX / 2);
-    let report = if fits { report } else { Report { report: "too long; ask that node".into() } };
+    let report = if fits {
+        report
+    } else {
+        Report { report: "the report is too long to forward; query that node directly".into() }
+    };
     channel.say(Kind::Report, &report).await
 }

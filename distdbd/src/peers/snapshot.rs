@@ -54,7 +54,7 @@ enum TransferError {
     Snapshot(#[from] SnapshotError),
     #[error("there is no snapshot")]
     None,
-    #[error("the peer was removed, or an injected fault cuts it off")]
+    #[error("the peer was removed, or an injected fault blocks the connection")]
     CutOff,
     #[error("the receiver's answer is invalid")]
     Answer,

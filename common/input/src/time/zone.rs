@@ -67,8 +67,8 @@ pub(super) fn named(
         if seasons.into_iter().flatten().any(is_named) {
             let spelling = spelling(to_instant(typed, local)?, local);
             return Err(format!(
-                "{name} is not in effect here at that time; write {spelling} for local time, or \
-                 another offset"
+                "{name} is not the local time zone at that time; write {spelling} for local time, \
+                 or another offset"
             ));
         }
     }

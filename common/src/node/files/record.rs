@@ -107,7 +107,7 @@ fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), Wrong> {
     };
     if version > PROTOCOL {
         return Err(Wrong::Foreign(
-            "the cluster was upgraded to a later version, and there is no way back; install the \
+            "the cluster was upgraded to a later version, and can't be downgraded; install the \
              newer distdbd",
         ));
     }

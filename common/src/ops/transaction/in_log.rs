@@ -106,7 +106,9 @@ impl<'de> Visitor<'de> for Nesting {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut tokens: A) -> Result<Vec<Step>, A::Error> {
-        let wrong = || A::Error::custom("too many steps, or wrongly nested ones");
+        let wrong = || {
+            A::Error::custom("the transaction has too many steps, or they are nested incorrectly")
+        };
         for _ in 0..=TOKENS_MAX {
             let Some(token) = tokens.next_element()? else {
                 return self.open.is_empty().then_some(self.steps).ok_or_else(wrong);

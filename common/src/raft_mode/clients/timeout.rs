@@ -23,7 +23,7 @@ pub(super) fn late(replica: &Replica, pending: &Pending, awaits_holder: bool) ->
     if pending.index.is_some() && replica.raft().leader().is_some() && !has_reason {
         let message =
             format!("{} has not caught up with the leader in time", replica.config().name);
-        let hint = "try another node; distdbctl explain names slow links";
+        let hint = "try another node; distdbctl explain shows slow links";
         return Failure::new(ErrorCode::Behind, message).with_hint(hint);
     }
     match pending.session {

@@ -73,9 +73,10 @@ fn change_member(
         return Err(Failure::bad_request(format!("{member} is already a voter")));
     };
     if matches!(change, Change::Promote(_)) && next.voters().count() > next.seats() {
-        let message = format!("all {} seats are taken", next.seats());
+        let message =
+            format!("the cluster already has its configured number of voters ({})", next.seats());
         let failure = Failure::new(ErrorCode::ConditionFailed, message);
-        return Err(failure.with_hint("add one with distdbctl member seats"));
+        return Err(failure.with_hint("raise that number with distdbctl member seats"));
     }
     let told = consequences(replica, now, node, &next);
     if !told.safe && replica.raft().is_yet_to_hear(now) {
@@ -153,7 +154,7 @@ fn check_lag(replica: &Replica, node: NodeId, member: &str) -> Result<(), Failur
         return Ok(());
     }
     let message =
-        format!("{member} is {lag} entries behind; it becomes a voter once it has caught up");
+        format!("{member} is {lag} entries behind; it can become a voter once it has caught up");
     Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(1_000))
 }
 

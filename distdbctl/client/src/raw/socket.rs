@@ -39,7 +39,7 @@ impl OpenError {
             }
             Self::Stranger(name) => {
                 let message = format!("{path} is served by the user {name}; nothing was sent");
-                let hint = "if distdbd runs as that user, name it with Config::daemon_user";
+                let hint = "if distdbd runs as that user, set it with Config::daemon_user";
                 Error::new(ErrorKind::Node(ErrorCode::Denied), message).with_hint(hint)
             }
             Self::Other(error) => error,

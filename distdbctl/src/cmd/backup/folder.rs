@@ -38,7 +38,7 @@ impl Directory {
         let lock = File::open(path).map_err(failed)?;
         // Some shares have no locks.
         if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
-            let message = format!("another distdbctl already writes to {}", path.display());
+            let message = format!("another distdbctl is already writing to {}", path.display());
             return Err(Failure::new(ErrorCode::Busy, message).into());
         }
         let mut directory = Self { path: path.to_owned(), _lock: lock, written: None };
@@ -101,7 +101,9 @@ impl Written {
         let is_new = length == 0;
         let file = OpenOptions::new().create(is_new).write(true).mode(0o600).open(&path)?;
         if file.metadata()?.len() < length {
-            return Err(io::Error::other("somebody else has shortened a file of changes"));
+            return Err(io::Error::other(
+                "another process has truncated an incremental backup file",
+            ));
         }
         file.set_len(length)?;
         Ok(Self { file, path, is_new, length, unsynced: 0 })

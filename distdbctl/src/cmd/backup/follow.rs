@@ -64,7 +64,7 @@ pub(super) fn follow(
                 reported = None;
             }
             Err(problem) if problem.code == Code::Node(ErrorCode::UnknownOp) => {
-                let hint = "version 0.1 can't be followed, but distdbctl backup FILE works";
+                let hint = "version 0.1 does not support --follow; use distdbctl backup FILE";
                 return Err(problem.with_hint(hint));
             }
             Err(problem) => return Err(problem),
@@ -80,7 +80,8 @@ fn ask(client: &mut Client, asked: &Backup, request: Request) -> Result<Answer, 
             Ok(Answer::Behind)
         }
         Err(it) if it.code == Code::Node(ErrorCode::Behind) => {
-            Err(it.with_hint("if the node was put back to an older copy, run this without --read"))
+            Err(it
+                .with_hint("if the node was rolled back to an older copy, run this without --read"))
         }
         outcome => outcome.map(Answer::Piece),
     }
@@ -98,7 +99,8 @@ fn explain(error: FollowError<Problem>, directory: &Path) -> Problem {
         FollowError::Unreadable(error) => unreadable(directory, &error),
         FollowError::Foreign(newest) => {
             let message = format!(
-                "{} has backups up to revision {newest}, which this cluster does not continue",
+                "{} has backups up to revision {newest}, which are not part of this cluster's \
+                 history",
                 directory.display(),
             );
             let hint = "if it is a new cluster, restore the backup, or use another directory";

@@ -85,7 +85,9 @@ pub(super) fn migrate(client: &Client, asked: &Backup, locks: &[Key]) -> Result<
         };
         let is_spoiled = matches!(problem.code, Code::Node(ErrorCode::Compacted | ErrorCode::Busy));
         if attempts == ATTEMPTS_MAX && is_spoiled {
-            return Err(problem.with_hint("the cluster changes too fast; stop its clients"));
+            return Err(problem.with_hint(
+                "the data changes faster than it can be copied; stop the cluster's clients",
+            ));
         }
         if attempts == ATTEMPTS_MAX && problem.code == Code::Node(ErrorCode::NoLeader) {
             let hint = "start the other nodes; if they are lost, --read stale copies this one";
@@ -139,7 +141,10 @@ impl Migration {
         let clocks = self.clocks()?;
         self.copy_keys(&mut changes)?;
         if self.clocks()? != clocks {
-            self.note("keys in causal or broadcast mode were written meanwhile: not of one moment");
+            self.note(
+                "keys in causal or broadcast mode were written during the copy, so it is not a \
+                 point-in-time snapshot",
+            );
         }
         let cluster = self.status.cluster.ok_or_else(decode::contradictory)?;
         let mut source = Source::new(cluster, self.status.node.clone(), self.modes.mode_of(""), 0);
@@ -264,7 +269,7 @@ impl Migration {
         let (leases, revision) = self.daemon.ask_at::<Leases>(list())?;
         let held = self.copy_locks(names, &ids(&leases), revision)?;
         let free: Vec<_> = named.iter().filter(|it| !held.contains_key(*it)).cloned().collect();
-        self.note_keys("nobody holds these locks of --lock:", &free);
+        self.note_keys("these locks, given with --lock, are not held:", &free);
         let unseen = self.claims()?.saturating_sub(held.values().sum());
         if unseen > 0 {
             let advice = match directory {
@@ -272,13 +277,16 @@ impl Migration {
                 None => "run this command as root on the daemon's machine",
             };
             self.note(format!(
-                "not kept: {unseen} claims to locks whose names were not found; {advice}, or name \
-                 them with --lock NAME"
+                "not kept: {unseen} holders or waiters of locks whose names were not found; \
+                 {advice}, or name them with --lock NAME"
             ));
         }
         // The daemon does not show which leases were made by `--ttl`.
         if leases.leases.iter().any(|it| it.keys_count > 0) {
-            self.note("not kept: that the lease of a --ttl key, if any, ends when it is deleted");
+            self.note(
+                "not kept: the automatic revocation of the lease of a --ttl key, if any, when the \
+                 key is deleted",
+            );
         }
         self.items.extend(leases.leases.iter().map(|it| Item::Lease {
             id: it.lease,
@@ -316,7 +324,7 @@ impl Migration {
         ));
         if let Some(raft) = raft.filter(|raft| raft.leases > 0) {
             self.note(format!(
-                "not kept: {} leases and {} claims to locks; listing them needs a majority",
+                "not kept: {} leases and {} lock holders or waiters; listing them needs a majority",
                 raft.leases, raft.claims
             ));
         }
@@ -352,7 +360,7 @@ impl Migration {
                 self.items.push(Item::Claim { name, token, claim });
             }
         }
-        self.note_keys("not kept: waiting claims and further holders of the locks", &crowded);
+        self.note_keys("not kept: waiters and additional holders of the locks", &crowded);
         self.note_keys("kept as exclusive, as it is unknown whether they are shared:", &unsure);
         Ok(held)
     }
@@ -508,17 +516,17 @@ impl Migration {
             ));
         }
         if let Some(count) = status.raft.map(|raft| raft.once_ids).filter(|count| *count > 0) {
-            self.note(format!("not kept: {count} ids of --once, so their writes can happen again"));
+            self.note(format!(
+                "not kept: {count} idempotency keys of --once, so a repeat of their writes is \
+                 applied again"
+            ));
         }
         source.index = status.applied_index;
         source.unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
         let mut builder = Builder::new(source);
         builder.extend(self.items.into_iter().chain(self.keys.into_values().map(Item::Value)));
         let contents = builder.finish().map_err(|error| {
-            Problem::new(
-                OwnCode::Protocol,
-                format!("the node's answers do not fit together: {error}"),
-            )
+            Problem::new(OwnCode::Protocol, format!("the node's answers are inconsistent: {error}"))
         })?;
         Ok(Migrated { contents, notes: self.notes })
     }

@@ -73,7 +73,8 @@ pub(super) fn verify(path: &Path, output: &mut Output) -> Result<Exit, Problem> 
 fn note_short(directory: &Path, scans: &[Scan], output: &Output) {
     if let Some(newest) = scans.last().filter(|it| it.is_short() && it.damage.is_none()) {
         let file = directory.join(newest.chain.changes());
-        output.note(&format!("{} lacks changes; is it an unfinished copy?", file.display()));
+        output
+            .note(&format!("{} is missing changes; it may be an incomplete copy", file.display()));
     }
 }
 
@@ -93,7 +94,7 @@ impl Survey {
 }
 
 fn no_backup(path: &Path) -> Problem {
-    unreadable(path, &BackupError::Missing("it has no backup".to_owned()))
+    unreadable(path, &BackupError::Missing("it contains no backup".to_owned()))
 }
 
 /// Names each damaged file; the last one as the error.

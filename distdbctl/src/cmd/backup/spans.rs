@@ -83,7 +83,10 @@ pub(super) fn show_chains(
 pub(super) fn note_replaced(directory: &Path, names: &[String], output: &Output) {
     for name in names.iter().filter(|name| name.ends_with(".replaced")) {
         let path = directory.join(name);
-        output.note(&format!("{} has backups that the cluster did not continue", path.display()));
+        output.note(&format!(
+            "{} has backups from a history that the cluster has abandoned",
+            path.display()
+        ));
     }
 }
 
@@ -111,8 +114,14 @@ fn describe(cover: Cover) -> (&'static str, &'static str) {
         Cover::RaftKeys => ("keys-only", "only keys in raft mode are exact, not leases and locks"),
         Cover::Stale => ("stale", "times after the last change in raft mode may lack changes"),
         Cover::Point => ("point", "only this moment can be restored"),
-        Cover::Gap => ("gap", "the backup has no changes of this time, whatever other rows say"),
-        Cover::Damaged => ("damaged", "the changes of this time are in a damaged file"),
-        Cover::Ambiguous => ("ambiguous", "these times came twice, whatever other rows say"),
+        Cover::Gap => {
+            ("gap", "the backup has no changes for this period, even if another row covers it")
+        }
+        Cover::Damaged => ("damaged", "the changes for this period are in a damaged file"),
+        Cover::Ambiguous => (
+            "ambiguous",
+            "these times occurred twice because a clock was set back, even if another row covers \
+             them",
+        ),
     }
 }

@@ -60,7 +60,8 @@ impl Source for Script {
             Ok(0) => self.open.take().map_or(Next::End, |open| open.cut_off()),
             Ok(bytes) if bytes > bytes_left => {
                 let line = self.open.as_ref().map_or(self.lines + 1, |open| open.first_line);
-                let why = "the command is longer than the limit of 16 MiB; is a quote not closed?";
+                let why =
+                    "the command is longer than the limit of 16 MiB; check for an unclosed quote";
                 Next::Broken(at_line(line, why))
             }
             Ok(_) => self.take(&line, id),
@@ -176,7 +177,8 @@ impl Open {
             Form::Request(..) => "the JSON object is never closed".to_owned(),
             Form::Command(words) => match words.open_quote() {
                 Some(quote) => format!("missing closing quote; add {quote}, or write \\{quote}"),
-                None => "the input ends after a backslash; write \\\\ for the sign".to_owned(),
+                None => "the input ends after a backslash; write \\\\ for a literal backslash"
+                    .to_owned(),
             },
         };
         self.last(at_line(self.first_line, &why))

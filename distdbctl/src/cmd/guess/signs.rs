@@ -128,7 +128,7 @@ impl Setting {
             guess.meaning(move |line| for_prefix(line, &key, &prefix))
         };
         if key.contains('*') {
-            let guess = missing(", and * is no wildcard");
+            let guess = missing(", and * is not a wildcard");
             return vec![match stem(key) {
                 Some(stem) => meaning(guess, stem),
                 None => guess,
@@ -213,7 +213,7 @@ fn output_file(prefix: &str) -> Guess {
 /// A prefix that looks like a pattern.
 fn pattern(word: &OsStr, moment: Moment) -> Vec<Guess> {
     let Some(prefix) = word.to_str().filter(|it| it.contains('*')) else { return Vec::new() };
-    let guess = no_key_begins(prefix, moment, ": in a prefix, * is no wildcard");
+    let guess = no_key_begins(prefix, moment, ": * is not a wildcard in a prefix");
     let Some(stem) = stem(prefix).map(str::to_owned) else { return vec![guess] };
     let prefix = prefix.to_owned();
     vec![guess.meaning(move |line| line.replacing(&prefix, &stem))]

@@ -103,7 +103,7 @@ fn blanks(text: &[u8], is_json: bool) -> usize {
 
 fn too_long(line: u64) -> Problem {
     wrong(line, "the object, array or .env file is longer than the limit of 256 MiB").with_hint(
-        "pass one entry a line: jq -c '.kvs[]' for etcd, jq -c '.[]' for an array; or export it in \
-         parts",
+        "pass one entry per line: jq -c '.kvs[]' for etcd, jq -c '.[]' for an array; or export it \
+         in parts",
     )
 }

@@ -16,7 +16,7 @@ use crate::term::problem::Problem;
 /// What is wrong with a value, and what to type instead.
 type Fault = (&'static str, &'static str);
 
-const SINGLE_QUOTES: &str = "put the value in single quotes, as it is to be stored";
+const SINGLE_QUOTES: &str = "put the exact value in single quotes";
 
 pub(super) fn read(document: &Document, entries: &mut Entries) -> Result<(), Problem> {
     let text = with_newlines(&document.text);
@@ -99,7 +99,7 @@ impl<'a> Value<'a> {
                 rest if is_over(skip_blanks(rest)) => return Ok(()),
                 _ => {
                     let hint = "quote all of it, and write \\\" for a quote within double quotes";
-                    return Err(("goes on after its closing quote", hint));
+                    return Err(("has text after its closing quote", hint));
                 }
             }
         }
@@ -121,7 +121,7 @@ impl<'a> Value<'a> {
         } else if value.starts_with(b"`") {
             return Err(("is in backticks, which may be quotes or a command", SINGLE_QUOTES));
         } else if has("; export ") || (is_exported && later_words.any(|it| it.contains(&b'='))) {
-            return Err(("seems to hold a further command", "write one NAME=VALUE a line"));
+            return Err(("seems to contain another command", "write one NAME=VALUE per line"));
         }
         self.has_variable = value.windows(2).any(is_variable);
         self.has_escape =

@@ -82,8 +82,10 @@ impl Reader {
 
     /// Why the input is not all of an export.
     pub(super) fn incomplete(&self) -> Option<&'static str> {
-        let more = self.has_more.then_some("etcd has more keys, after --limit or --count-only");
-        (self.unfinished > 0).then_some("it is cut off, or lines are missing").or(more)
+        let more = self
+            .has_more
+            .then_some("etcd has more keys than were exported, because of --limit or --count-only");
+        (self.unfinished > 0).then_some("it is truncated, or lines are missing").or(more)
     }
 
     fn json(&mut self, document: &Document) -> Result<(), Problem> {
@@ -263,14 +265,17 @@ fn newlines(text: &[u8]) -> u64 {
 fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, Problem> {
     serde_json::from_str(text).map_err(|error| {
         if error.is_eof() {
-            return wrong(line, "the JSON that begins here is cut off");
+            return wrong(line, "the JSON that begins here is truncated");
         }
         let why = error.to_string();
         let why = shown(why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why));
         // Column 0 is the newline before a line.
         let later = (error.line() as u64).saturating_sub(1 + u64::from(error.column() == 0));
-        let begin =
-            if later > 0 { format!(", in what begins in line {line}") } else { String::new() };
+        let begin = if later > 0 {
+            format!(", in the JSON value that begins on line {line}")
+        } else {
+            String::new()
+        };
         wrong(
             line + later,
             &format!("invalid JSON near column {}: {why}{begin}", error.column().max(1)),
@@ -294,7 +299,9 @@ fn source(from: Origin) -> &'static str {
     match from {
         Origin::Etcd => "--from etcd reads the output of etcdctl get --prefix PREFIX -w json",
         Origin::Consul => "--from consul reads the output of consul kv export",
-        Origin::Env | Origin::Json | Origin::Flat => "without --from, the format is recognised",
+        Origin::Env | Origin::Json | Origin::Flat => {
+            "omit --from to detect the format automatically"
+        }
     }
 }
 

@@ -106,7 +106,7 @@ impl<'a> Record<'a> {
             return Err(wrong(self.line, "expected an object with `key` and `value`"));
         };
         if let Some(name) = OWN_FIELDS.iter().find(|name| self.count(name) > 1) {
-            return Err(wrong(self.line, &format!("the field `{name}` is there twice")));
+            return Err(wrong(self.line, &format!("the field `{name}` occurs twice")));
         }
         let key = match dialect {
             Dialect::Plain => self.plain(self.key(key)?, entries)?,

@@ -67,35 +67,39 @@ impl Remark {
                 "decoded {keys} from base64, as with --from {store}; --from json decodes nothing"
             ),
             Self::Moved { from, to } => format!(
-                "{keys} of {from} mode went into {to} mode; to keep the mode, delete them, run \
-                 distdbctl mode set PREFIX {from}, and import again",
+                "{keys} from {from} mode were stored in {to} mode; to keep the mode, delete them, \
+                 run distdbctl mode set PREFIX {from}, and import again",
                 from = from.as_str(),
                 to = to.as_str()
             ),
             Self::Unfit => format!("left out {keys} that distdb can't store"),
             Self::Lease => format!("{keys} had leases, but no ttl_ms: they won't expire"),
             Self::NoValue => {
-                format!("all values are empty, of {keys}; if you used --keys-only, omit it")
+                format!(
+                    "the values of {keys} are all empty; if you exported with --keys-only, omit it"
+                )
             }
             Self::Folder => format!("left out Consul's folders, which have no value: {keys}"),
-            Self::Flags => format!("Consul's flags are lost, of {keys}"),
+            Self::Flags => format!("dropped Consul's flags of {keys}"),
             Self::Namespace => format!(
-                "Consul's namespace or partition is lost, of {keys}; --prefix keeps them apart"
+                "dropped Consul's namespace or partition of {keys}; use --prefix to keep them apart"
             ),
-            Self::Repeated => format!("the last of several values was taken, for {keys}"),
+            Self::Repeated => format!("used the last of several values for {keys}"),
             Self::Variable => {
-                format!("variables are not expanded: $NAME stays text, in the value of {keys}")
+                format!(
+                    "variables are not expanded: $NAME is stored literally in the value of {keys}"
+                )
             }
             Self::Backslash => format!(
-                "backslashes that a shell would remove were kept, in the value of {keys}; single \
-                 quotes keep them without a warning"
+                "backslashes that a shell would remove were kept in the value of {keys}; use \
+                 single quotes to avoid this warning"
             ),
             Self::Encoded => format!(
                 "the values of {keys} look like base64, and were not decoded; to decode them, add \
-                 --from consul, or with the keys, --from etcd"
+                 --from consul, or --from etcd if the keys are encoded too"
             ),
             Self::Glued => format!(
-                "--prefix and key are joined as they are, with no slash or with two, in {keys}"
+                "--prefix is prepended literally, which leaves no slash or a double slash in {keys}"
             ),
             Self::Unknown(field) if is_about_expiry(field) => format!(
                 "ignored the unknown field `{field}` of {keys}; a key expires only with `ttl_ms`, \

@@ -82,7 +82,7 @@ impl Target {
             self.skipped += 1;
             return Ok(None);
         } else {
-            let message = format!("line {line}, key {key}: it exists");
+            let message = format!("line {line}, key {key}: it already exists");
             let failure = Failure::new(ErrorCode::ConditionFailed, message);
             return Err(failure
                 .with_hint("import again with --on-conflict skip or overwrite")

@@ -121,7 +121,8 @@ impl<'a> Job<'a> {
 
     fn on_failed(&self, exit: Exit, tenure: &Tenure, output: &Output) -> Result<(), Problem> {
         let (id, count, tries, code) = (&self.id, self.count, self.take.tries, exit.code());
-        let failed = format!("item {id} failed with exit code {code}, in try {count} of {tries}");
+        let failed =
+            format!("item {id} failed with exit code {code}, in attempt {count} of {tries}");
         if count >= tries.into() {
             output.note(&failed);
             return self.give_up(tenure, output);
@@ -130,7 +131,7 @@ impl<'a> Job<'a> {
             output.note(&failed);
             return Ok(());
         };
-        output.note(&format!("{failed}; the next try is in {}", humantime::format_duration(delay)));
+        output.note(&format!("{failed}; retrying in {}", humantime::format_duration(delay)));
         // The item stays taken, under a lease that nobody renews. That needs no common clock, and
         // workers of 0.2.0 respect it, too.
         let lease: Lease = tenure.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
@@ -157,7 +158,7 @@ impl<'a> Job<'a> {
     fn if_still_ours(&self, tenure: &Tenure, then: Vec<Request>) -> Result<(), Problem> {
         let compares = vec![is(self.key("tries/"), Target::Mod(self.revision))];
         let done: TxnDone = tenure.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
-        let lost = Failure::new(ErrorCode::LeaseLost, "the item is no longer this worker's");
+        let lost = Failure::new(ErrorCode::LeaseLost, "another worker has taken over the item");
         if done.succeeded { Ok(()) } else { Err(lost.into()) }
     }
 }

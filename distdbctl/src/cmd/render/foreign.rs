@@ -46,7 +46,7 @@ pub(super) fn in_prefix(prefix: &str) -> Option<String> {
         || prefix.contains(['|', '"'])
         || prefix.contains("/ ")
     {
-        "only a prefix can follow #each, and no key has this one"
+        "#each takes only a prefix, and no key has this prefix"
     } else {
         return None;
     };

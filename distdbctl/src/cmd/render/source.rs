@@ -114,7 +114,7 @@ impl Source {
 
 fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, Problem> {
     if let Some(line) = foreign::jinja_statement(text) {
-        let what = "a statement of Jinja is copied as it is; to have it evaluated, add --jinja";
+        let what = "this Jinja statement is copied literally; add --jinja to evaluate it";
         output.note(&format!("warning: {name}, line {line}: {what}"));
     }
     let template = Template::parse(text).map_err(|why| refusal(name, &why))?;

@@ -114,7 +114,7 @@ impl<'a> Target<'a> {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let outcome = self.prepare(text, mode).and_then(|file| self.install(file));
         match &outcome {
-            Ok(()) => output.note(&format!("{} was deleted, and is written again", self.name())),
+            Ok(()) => output.note(&format!("{} was deleted; writing it again", self.name())),
             Err(_) if self.is_lost => {}
             Err(problem) => output.note(&problem.message),
         }

@@ -55,7 +55,7 @@ impl Template {
             let wrong = |why: &str| format!("line {}: {why}", lines().count());
             let tag = split_once(after, "}}").filter(|(tag, _)| !tag.contains(&b'\n'));
             let (tag, after) =
-                tag.ok_or_else(|| wrong(r"{{ without }}; \{{ stands for the signs"))?;
+                tag.ok_or_else(|| wrong(r"{{ without }}; write \{{ for literal braces"))?;
             let tag = str::from_utf8(tag)
                 .map_err(|_| wrong(&format!("the tag is not UTF-8; {CONVERT_HINT}")))?;
             // A line with nothing but the beginning or the end of a block leaves no line behind.
@@ -87,7 +87,7 @@ impl Template {
             }
             ("else", true) => return Err("{{else}} is not supported".to_owned()),
             (_, true) if tag.starts_with('#') => {
-                return Err("a block can't be in another".to_owned());
+                return Err("blocks can't be nested".to_owned());
             }
             _ if tag.starts_with('#') => {
                 let prefix =
@@ -213,7 +213,7 @@ mod tests {
             ("\n{{port\n}}", "line 2: {{ without }}"),
             ("{{#each a/}}", "at the end: {{/each}} is missing"),
             ("{{/each}}", "line 1: {{/each}} without"),
-            ("{{#each a}}{{#each b}}", "line 1: a block can't be in another"),
+            ("{{#each a}}{{#each b}}", "line 1: blocks can't be nested"),
             ("{{#if a}}", "line 1: the only block is"),
             ("{{}}", "line 1: "),
             ("{{#each \"web/\"}}{{/each}}", "line 1: write the prefix without quotes"),

@@ -272,8 +272,8 @@ impl<'a> Parser<'a> {
         let comment = gap.lines().next().unwrap_or_default();
         let mut verbs = comment.split(';').skip(1).filter_map(|it| it.split_whitespace().next());
         if verbs.any(|verb| verb != "then" && KEYWORDS.contains(&verb)) {
-            let what =
-                "# begins a comment, so the rest of the line is not done; quote a word with #";
+            let what = "# begins a comment, so the rest of the line is ignored; quote a word that \
+                contains #";
             self.words.warn(self.words.next() - gap.trim_start().len(), what.to_owned());
         }
     }
@@ -425,7 +425,9 @@ impl<'a> Parser<'a> {
 
     fn text_of<'w>(&self, word: &'w Word<'_>) -> Result<&'w str, Remark> {
         let text = std::str::from_utf8(&word.bytes);
-        text.map_err(|_| self.words.remark(word.start, "only a value may be other than UTF-8"))
+        text.map_err(|_| {
+            self.words.remark(word.start, "this word is not UTF-8; only values may be binary")
+        })
     }
 
     fn value(&mut self) -> Result<Value, Remark> {

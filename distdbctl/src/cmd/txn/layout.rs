@@ -61,7 +61,7 @@ fn etcd_line(parser: &mut Parser<'_>, section: usize) -> Result<(), Remark> {
             parser.add_op(if section == 1 { Branch::Then } else { Branch::Else })?;
             "a new line (etcdctl's options for sorting, limits and revisions don't work)"
         }
-        _ => "nothing after the third empty line of etcdctl's form",
+        _ => "nothing after the third empty line of etcdctl's syntax",
     };
     if parser.words.is_at_end() { Ok(()) } else { Err(parser.words.expected(expected)) }
 }
@@ -74,8 +74,8 @@ fn check_unambiguous(text: &str, parser: &mut Parser<'_>) -> Result<(), Remark> 
         return Ok(());
     };
     let Separators { line_ends, has_semicolon } = parser.separators();
-    let what = "for etcdctl, the else branch begins here; to do all operations, remove the empty \
-                first line; to do only those above, write 'else' here";
+    let what = "in etcdctl's syntax, the else branch begins here; to run all operations, remove \
+        the empty first line; to run only those above, write 'else' here";
     let is_all_else = text[..between].trim().is_empty();
     if line_ends > usize::from(!is_all_else) {
         return Err(parser.words.remark(between, what));

@@ -168,7 +168,7 @@ impl<'a> Words<'a> {
             }
             if bare.ends_with(';') {
                 let what =
-                    "in etcdctl's form, ';' is part of the word; remove it, or quote the word";
+                    "in etcdctl's syntax, ';' is part of the word; remove it, or quote the word";
                 return Err(self.remark(start + bare.len() - 1, what));
             }
             (bare.len(), bare.into())
@@ -251,7 +251,7 @@ impl<'a> Words<'a> {
         });
         let body = &after[..end.ok_or_else(|| {
             let is_hidden = after.contains(&format!("\\{mark}"));
-            let why = if is_hidden { "; one after a backslash does not count" } else { "" };
+            let why = if is_hidden { "; a quote after a backslash is escaped" } else { "" };
             self.remark(start, format!("missing closing {mark}{why}"))
         })?];
         // A file means the same with either line end.

@@ -111,8 +111,10 @@ impl Stream {
 
     fn on_silence(&self, output: &Output) -> Result<(), Problem> {
         let seconds = SILENCE_MAX.as_secs();
-        let message =
-            format!("no sign of life for {seconds} s; the node may be cut off and missing changes");
+        let message = format!(
+            "no sign of life from the node for {seconds} s; it may be partitioned from the cluster \
+             and missing changes"
+        );
         if self.wish.requires_quorum {
             return Err(self.missed(Failure::new(ErrorCode::NoQuorum, message).into()));
         }

@@ -147,7 +147,12 @@ impl Answers<'_> {
                 let response = Box::pin(self.of_branch(request, succeeded, results)).await?;
                 answer.response_txn = Some(response.into());
             }
-            _ => return Err(Status::own(Code::Internal, "the daemon has answered another step")),
+            _ => {
+                return Err(Status::own(
+                    Code::Internal,
+                    "the daemon's answer does not match the step of the transaction",
+                ));
+            }
         }
         Ok(answer)
     }

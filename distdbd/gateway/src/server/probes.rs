@@ -62,7 +62,7 @@ struct Needs {
 /// The status of HTTP, and the reason for a failure.
 async fn check(context: Option<Context>, needs: Needs) -> (StatusCode, String) {
     let checked = async {
-        let context = context.ok_or("the daemon does not serve")?;
+        let context = context.ok_or("the daemon is not serving")?;
         let status = cluster::node_status(&context).await.map_err(|it| it.to_string())?;
         if needs.majority {
             check_version(&status)?;

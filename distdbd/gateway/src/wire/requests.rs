@@ -47,7 +47,7 @@ impl Requests {
 
     /// The message of a call that has only one. In JSON, an empty body is an empty message.
     pub(crate) async fn only<M: Message + Json + Default>(&mut self) -> Result<M, Status> {
-        let late = || Status::own(Code::DeadlineExceeded, "the request arrives too slowly");
+        let late = || Status::own(Code::DeadlineExceeded, "the request is arriving too slowly");
         let read = timeout(ARRIVAL_TIME_MAX, self.next_bytes()).await.map_err(|_| late())?;
         if self.format == Format::Json && !self.body.is_end_stream() {
             let drain = async { while let Ok(Some(_)) = self.receive().await {} };

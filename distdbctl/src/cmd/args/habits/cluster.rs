@@ -67,7 +67,7 @@ pub(super) fn consul_import(line: &mut Line) -> Translated {
     if !line.has(&["--on-conflict"]) {
         line.add("--on-conflict", Some("overwrite".as_ref()));
     }
-    line.suggest("import replaces existing keys, as Consul does, only on request");
+    line.suggest("unlike Consul, import replaces existing keys only with --on-conflict overwrite");
     Ok(())
 }
 
@@ -109,7 +109,7 @@ pub(super) fn defragment(line: &mut Line) -> Translated {
     let compact = line.another("compact");
     lacking(
         "distdb needs no defragmentation: nodes free disk space by themselves",
-        format!("to delete history sooner than they do, use: {compact} --keep 10m"),
+        format!("to compact the history earlier, use: {compact} --keep 10m"),
     )
 }
 
@@ -131,12 +131,14 @@ pub(super) fn hash(line: &mut Line) -> Translated {
     line.discard(&["--cluster", "--rev"]);
     line.set_output("json");
     line.append("| jq -r .state_hash");
-    line.suggest("members compare their hashes all the time, and status has that of this node");
+    line.suggest("members compare their hashes continuously; status shows this node's hash");
     Ok(())
 }
 
 pub(super) fn alarms(line: &mut Line) -> Translated {
-    line.suggest("distdb has no alarms to list or disarm: a problem ends when its cause is gone");
+    line.suggest(
+        "distdb has no alarms to list or disarm: a problem clears as soon as its cause is fixed",
+    );
     Ok(())
 }
 
@@ -146,7 +148,7 @@ pub(super) fn measure(line: &mut Line) -> Translated {
         line.add("--key-prefix", Some(&prefix));
     }
     line.discard(&["--load", "--auto-compact", "--auto-defrag"]);
-    line.suggest("bench measures a cluster, with its own flags for the load");
+    line.suggest("bench measures a cluster, and has different flags for the load");
     Ok(())
 }
 
@@ -162,7 +164,7 @@ pub(super) fn add_member(line: &mut Line) -> Translated {
 
 pub(super) fn update_member(_: &mut Line) -> Translated {
     lacking(
-        "members tell each other their addresses",
+        "members announce their addresses to each other",
         "restart that member's distdbd with another --listen or --advertise",
     )
 }
@@ -213,14 +215,14 @@ pub(super) fn restore(line: &mut Line) -> Translated {
     let directory = line.value(&["--data-dir"]).map(|it| format!(" --data-dir {}", quoted(&it)));
     let (directory, file) = (directory.unwrap_or_default(), quoted(&file));
     lacking(
-        "the daemon restores a backup of distdb, as the first node of a new cluster",
+        "distdbd restores a backup, and becomes the first node of a new cluster",
         format!("use: distdbd --node {node} --listen {address}{directory} --restore {file}"),
     )
 }
 
 pub(super) fn auth(line: &mut Line) -> Translated {
     let verb = std::mem::take(&mut line.operands).into_iter().next();
-    line.suggest("access rules are in force as long as there is at least one");
+    line.suggest("access control is enabled whenever at least one rule exists");
     if verb.is_some_and(|verb| verb == "enable") {
         line.command = "access allow".into();
         line.operands = vec!["root".into(), "admin".into()];

@@ -51,7 +51,7 @@ pub(super) fn translate(line: &mut Line) -> Translated {
     endpoints(line);
     format(line);
     if line.discard(CREDENTIALS) {
-        line.suggest("distdb knows clients by their Unix user, and takes no credentials");
+        line.suggest("distdb identifies clients by their Unix user, and takes no credentials");
     }
     // `top` has a `-d` of its own.
     if line.command != "top" && line.has(DISCOVERY) {

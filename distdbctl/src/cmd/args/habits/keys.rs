@@ -24,7 +24,7 @@ pub(super) fn get(line: &mut Line) -> Translated {
         ([start, end], false, false) if !end.is_empty() => {
             let has_habit = line.is_foreign() || line.has(LIST_FLAGS);
             if !has_habit && !is_folder(start, end) {
-                line.suggest("get takes one key; to etcdctl, two keys are a range");
+                line.suggest("get takes one key; etcdctl treats two keys as a range");
             }
             range(line, start, Some(end));
         }
@@ -231,7 +231,7 @@ pub(super) fn make(line: &mut Line) -> Translated {
     let name = line.operands.first_mut().ok_or(Untranslated::Unknown)?;
     *name = name.to_string_lossy().trim_matches('/').replace('/', "-").into();
     line.command = "queue push".into();
-    line.suggest("values in the order of their creation are a queue in distdb");
+    line.suggest("distdb uses a queue to keep values in creation order");
     Ok(())
 }
 
@@ -245,7 +245,7 @@ pub(super) fn make_directory(line: &mut Line) -> Translated {
     let put = line.another("put").with_operand(format!("{}/KEY", name.trim_end_matches('/')));
     lacking(
         "distdb has no directories: a slash is part of a key like any other character",
-        format!("store a key at once, as in: {put} VALUE"),
+        format!("store the key directly, as in: {put} VALUE"),
     )
 }
 
@@ -280,7 +280,7 @@ pub(super) fn delete(line: &mut Line) -> Translated {
         }
         ([prefix], true, false) => delete_prefix(line, prefix),
         ([start, end], false, false) if is_folder(start, end) => {
-            line.suggest("delete takes one key; to etcdctl, two keys are a range");
+            line.suggest("delete takes one key; etcdctl treats two keys as a range");
             delete_prefix(line, start);
         }
         ([start], false, true) => range(line, start, None),
@@ -311,7 +311,7 @@ fn delete_each(line: &mut Line, first: &OsStr, others: &[OsString]) {
     {
         let mut whole = line.another("delete");
         range(&mut whole, first, Some(end));
-        line.suggest(format!("to etcdctl, two keys are a range, as in {whole}"));
+        line.suggest(format!("etcdctl treats two keys as a range, as in {whole}"));
     }
 }
 
@@ -330,11 +330,13 @@ pub(super) fn remove(line: &mut Line) -> Translated {
         return Ok(());
     }
     line.command = "delete".into();
-    line.suggest("remove needs the ELEMENT of a set, and delete removes a whole key");
+    line.suggest("remove takes an ELEMENT of a set; to remove a whole key, use delete");
     delete(line)
 }
 
 pub(super) fn remove_directory(line: &mut Line) -> Translated {
-    line.suggest("distdb has no directories; delete removes a key, or with --prefix all below it");
+    line.suggest(
+        "distdb has no directories; delete removes a key, or with --prefix all keys below it",
+    );
     Ok(())
 }

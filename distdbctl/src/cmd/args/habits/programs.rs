@@ -7,8 +7,7 @@ use crate::cmd::args::habits::keys::{self, RECURSIVE};
 use crate::cmd::args::habits::line::Line;
 use crate::cmd::args::habits::{Translated, Untranslated, lacking};
 
-const BEHIND_DASHES: &str =
-    "the command to run must stand behind --, and flags of distdbctl before it";
+const BEHIND_DASHES: &str = "put the command to run after --, and the flags of distdbctl before it";
 
 /// Where the program of a command begins, if no `--` says so.
 pub(super) fn begins(command: &str) -> fn(usize, &OsStr) -> bool {
@@ -79,7 +78,7 @@ fn changes(line: &mut Line) -> Translated {
         line.operands = vec![start.clone()];
         if !keys::is_folder(start, end) {
             keys::range(line, start, Some(end));
-            line.suggest("watch takes one key; to etcdctl, two keys are a range");
+            line.suggest("watch takes one key; etcdctl treats two keys as a range");
             return Ok(());
         }
         is_prefix = true;

@@ -111,8 +111,13 @@ fn a_named_lock_is_kept_and_all_that_is_not_kept_is_named() {
     let Migrated { contents, notes } = migrated(1, true, &[key("l")]);
     assert_eq!(contents.state.locks.is_held(&key("l"), 5), Some(true));
     assert_eq!(contents.causal.store.get(&key("set/s")).len(), 1);
-    let expected =
-        ["2 MiB of \"set/s\"", "of the locks \"l\"", "exclusive", "1 claims", "4 ids of --once"];
+    let expected = [
+        "2 MiB of \"set/s\"",
+        "of the locks \"l\"",
+        "exclusive",
+        "1 holders or waiters",
+        "4 idempotency keys of --once",
+    ];
     assert_eq!(notes.len(), expected.len(), "{notes:?}");
     assert!(notes.iter().zip(expected).all(|(note, part)| note.contains(part)), "{notes:?}");
 }

@@ -98,10 +98,10 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
             "[\n{\"key\":\"a\",\"value\":1},\n]",
             "line 3: invalid JSON near column 1: trailing comma",
         ),
-        ("\n[{\"key\":\"a\",\"value\":1}", "line 2: the JSON that begins here is cut off"),
+        ("\n[{\"key\":\"a\",\"value\":1}", "line 2: the JSON that begins here is truncated"),
         ("{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\n{}", "a=1|line 2: invalid JSON"),
         ("{\"key\":\"a\",\"value\":1}\nB=2", "a=1|line 2: expected a JSON object"),
-        (r#"{"key":"a","value":1,"value":2}"#, "line 1: the field `value` is there twice"),
+        (r#"{"key":"a","value":1,"value":2}"#, "line 1: the field `value` occurs twice"),
         (r#"{"key":"a","value":1,"ttl_ms":"1s"}"#, "line 1: field `ttl_ms`: invalid type"),
         (r#"{"key":"a","value":[1]}"#, "line 1: key a has a value that is an array"),
         ("{\"a\":1,\n\"b\":null}", "line 2: the value of b is null"),
@@ -111,12 +111,12 @@ fn a_fault_is_named_with_its_line_and_its_document_gives_no_key() {
         (r"A=p\&ss", "line 1: the value of A has a backslash"),
         ("export A=1;", "line 1: the value of A ends with a semicolon"),
         (r#"A=".\temp\new""#, "line 1: the value of A has \\n, \\r or \\t"),
-        ("A='1\n2'\nB=\"x\nC=\"y\"\n", "line 3: the value of B goes on after its closing quote"),
+        ("A='1\n2'\nB=\"x\nC=\"y\"\n", "line 3: the value of B has text after its closing quote"),
         ("A='1\nB=2\n", "line 1: the value of A has no closing quote"),
         (r#"A="C:\temp""#, "line 1: the value of A has \\n, \\r or \\t"),
         ("A=1 \\\n 2", "line 1: the value of A has a backslash"),
         ("A=`date`", "line 1: the value of A is in backticks"),
-        ("export A=1 B=2", "line 1: the value of A seems to hold a further command"),
+        ("export A=1 B=2", "line 1: the value of A seems to contain another command"),
     ] {
         let read = read(input, None);
         assert!(read.starts_with(refusal), "{input}: {read}");
@@ -158,8 +158,8 @@ fn what_is_lost_gets_a_warning() {
         (" \n", "the input is empty"),
         ("[]", "the input has no keys"),
         ("# nothing", "the input has no keys"),
-        ("A=1\nB=2\nA=3", "B=2|A=3|the last of several values was taken, for 1 key (A)"),
-        (r#"{"a":1,"a":2}"#, "a=2|the last of several values"),
+        ("A=1\nB=2\nA=3", "B=2|A=3|used the last of several values for 1 key (A)"),
+        (r#"{"a":1,"a":2}"#, "a=2|used the last of several values"),
         ("A=${B}/c", "A=${B}/c|variables are not expanded"),
         (r#"{"key":"a","value":1,"\u001b":1}"#, r"a=1|ignored the unknown field `\u{1b}`"),
     ] {

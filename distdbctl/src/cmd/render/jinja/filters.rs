@@ -63,7 +63,7 @@ fn join(
 fn check_defined(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
     state.consume_fuel(1 + value.as_str().map_or(0, |it| it.len() as u64 / 64))?;
     if value.is_undefined() {
-        return Err(Error::new(ErrorKind::UndefinedError, "it can't be written"));
+        return Err(Error::new(ErrorKind::UndefinedError, "an undefined value can't be printed"));
     }
     if depth > DEPTH_MAX {
         return Err(Error::new(ErrorKind::InvalidOperation, "the value is nested too deeply"));
