@@ -103,7 +103,7 @@ miss_two_joins() {
 @test "on a voter that has missed joins, recover refuses, and explain prints the introduction" {
     miss_two_joins
     expect 7 recover node3 --apply
-    [[ $stderr == *'has not heard of: node4, node5'* ]]
+    [[ $stderr == *'are trying to connect: node4, node5'* ]]
     start_node node3
     eventually advises node4 'node3 is running'
     [[ $next == *" --join $(of node4 status id)."* ]]

@@ -32,7 +32,8 @@ impl Broadcast {
         } else if self.is_connected(member.id) {
             effects.send(member.id, Message::RotateKey);
         } else {
-            let message = format!("{} is not connected, and makes its key itself", member.name);
+            let message =
+                format!("{} is not connected, and a node can only rotate its own key", member.name);
             let hint = "start it; if its key was stolen, use distdbctl member remove";
             return Err(Failure::new(ErrorCode::NotReady, message).with_hint(hint));
         }

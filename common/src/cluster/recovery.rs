@@ -63,8 +63,8 @@ impl fmt::Display for LogSummary {
 pub enum Objection {
     /// These voters are a majority, and one of them leads.
     #[error(
-        "waiting is better: a majority is left ({}), and {leader} leads it. Start this node as \
-         usual",
+        "waiting is better: a majority is left ({}), and {leader} is the leader. Start this node \
+         as usual",
         listed(.left)
     )]
     Led { left: Vec<NodeName>, leader: NodeName },
@@ -87,44 +87,44 @@ pub enum Objection {
     Removed(Vec<NodeName>),
     /// These nodes are on the other side of an earlier recovery.
     #[error(
-        "an earlier recovery has split the cluster, and the other side still runs: {}. Stop the \
-         side that you don't keep; see distdbctl help trouble",
+        "an earlier recovery has split the cluster, and the other side is still running: {}. Stop \
+         the side that you don't keep; see distdbctl help trouble",
         listed(.0)
     )]
     Split(Vec<NodeName>),
     /// These nodes say that they are members.
     #[error(
-        "dialled by members that this node has not heard of: {}. The cluster may still work: start \
-         this node, and run distdbctl explain. If it doesn't, stop these daemons, and add the log \
-         summaries that --plan prints there",
+        "members that this node does not know are trying to connect: {}. The cluster may still \
+         work: start this node, and run distdbctl explain. If it doesn't, stop these daemons, and \
+         add the log summaries that --plan prints there",
         listed(.0)
     )]
     Strangers(Vec<NodeName>),
     /// These members run, and have given no log summary that counts.
     #[error(
-        "still running, and perhaps with later writes: {}. Stop these daemons, and add the log \
-         summaries that --plan prints there",
+        "these members are still running, and may have later writes: {}. Stop these daemons, and \
+         add the log summaries that --plan prints there",
         listed(.0)
     )]
     Running(Vec<NodeName>),
     /// These members accept connections, but have not proven their keys in time.
     #[error(
-        "accepting connections, but not answering: {}. These daemons may wait for a slow disk, \
-         and the cluster may still work. Try again, or stop them and add the log \
-         summaries that --plan prints there. Only if they are lost for good, use --apply --force",
+        "accepting connections, but not answering: {}. These daemons may be waiting for a slow \
+         disk, and the cluster may still work. Try again, or stop them and add the log summaries \
+         that --plan prints there. Only if they are lost for good, use --apply --force",
         listed(.0)
     )]
     Unresponsive(Vec<NodeName>),
     /// This member has a newer log.
     #[error(
-        "the survivor is {name}; {}run this there. --force would lose what only it has",
+        "the survivor is {name}; {}run this there. --force would lose the writes that only it has",
         if *.is_running { "stop its daemon, and " } else { "" }
     )]
     OtherSurvivor { name: NodeName, is_running: bool },
     /// The node's address is taken, with this error.
     #[error(
-        "{0}, so members that this node has not heard of would go unnoticed. Stop the program that \
-         has the port, or give the node's usual --listen. Only if no member has joined without \
+        "{0}, so members that this node does not know would go unnoticed. Stop the program that \
+         uses the port, or pass the node's usual --listen. Only if no member has joined without \
          this node, use --apply --force"
     )]
     NotListening(String),

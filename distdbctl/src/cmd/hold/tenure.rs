@@ -188,6 +188,6 @@ pub(crate) fn lost(name: &Key, why: &str) -> Problem {
 /// No keep-alive was confirmed within a third of the TTL.
 pub(super) fn not_renewed() -> Problem {
     let message = "the lease could not be renewed in time; the command was not started";
-    let hint = "choose a longer --ttl; distdbctl explain names slow disks and links";
+    let hint = "choose a longer --ttl; distdbctl explain shows slow disks and links";
     Failure::new(ErrorCode::LeaseLost, message).with_hint(hint).into()
 }
