@@ -8,6 +8,7 @@
 //! | subject | requirement | checked by |
 //! |---|---|---|
 //! | keys in raft mode | linearizable, revisions in order | `distdbctl check linearizable` |
+//! | the same through `distdb-etcd` | the same | [`gateways`] |
 //! | watches | each write once and in order, from node to node | `distdbctl check watch` |
 //! | retried writes | all present, each applied once | [`Writer`] |
 //! | transfers | compare and swap loses nothing, the sum is constant | [`Transfers`] |
@@ -31,6 +32,7 @@
 
 pub mod checks;
 pub mod faults;
+pub mod gateways;
 pub mod hostile;
 pub mod judge;
 pub mod locks;
@@ -53,6 +55,7 @@ use crate::cluster::writer::{Progress, Writer, Written};
 use crate::sim::dice::Dice;
 use crate::soak::checks::Checks;
 use crate::soak::faults::Mischief;
+use crate::soak::gateways::Gateways;
 use crate::soak::judge::Judge;
 use crate::soak::locks::Locks;
 use crate::soak::machines::Machines;
@@ -84,6 +87,7 @@ pub struct Seen {
     /// Its number.
     pub number: u64,
     pub checks: Checks,
+    pub gateways: Gateways,
     /// Of the client that repeats its writes.
     pub written: Written,
     /// The accounts, and what was told of them.
@@ -141,10 +145,11 @@ fn round(machines: &mut Machines, mischief: &mut Mischief<'_>, number: u64) -> S
     let sockets = machines.sockets();
     let writer = Writer::new(&machines.cluster, u128::from(number));
     let transfers = Transfers::open(&machines.cluster);
+    let gateways = machines.gateways(number);
     let checks = machines.check(mischief.time());
     let (is_over, progress, pulse) = (AtomicBool::new(false), Progress::default(), Pulse::new());
     let mut causal = None;
-    thread::scope(|scope| {
+    let (written, told, locks) = thread::scope(|scope| {
         let end = End(&is_over);
         let written = scope.spawn(|| writer.run(&is_over, &progress));
         let locks = scope.spawn(|| locks::contend(&sockets, number, &is_over));
@@ -152,6 +157,10 @@ fn round(machines: &mut Machines, mischief: &mut Mischief<'_>, number: u64) -> S
             let (pulse, sockets, is_over) = (&pulse, &sockets, &is_over);
             scope.spawn(move || pulse.beat(&sockets[node], node, is_over));
             scope.spawn(move || spread::write(&sockets[node], node, number, is_over));
+        }
+        for client in 0..gateways::CLIENTS {
+            let (gateways, is_over) = (&gateways, &is_over);
+            scope.spawn(move || gateways.run(client, is_over));
         }
         let told = transfers.run_during(TELLERS, || {
             causal = Some(causal::write_during(&sockets, CAUSAL, number, |doors| {
@@ -161,15 +170,10 @@ fn round(machines: &mut Machines, mischief: &mut Mischief<'_>, number: u64) -> S
         mischief.note_gap(pulse.longest());
         drop(end);
         let all = "all clients come to their end";
-        Seen {
-            number,
-            checks,
-            written: written.join().expect(all),
-            transfers: (transfers, told),
-            causal: causal.take().expect("it has ended"),
-            locks: locks.join().expect(all),
-        }
-    })
+        (written.join().expect(all), told, locks.join().expect(all))
+    });
+    let (transfers, causal) = ((transfers, told), causal.expect("it has ended"));
+    Seen { number, checks, gateways, written, transfers, causal, locks }
 }
 
 /// Ends the clients of a round when it is dropped, also by a panic.

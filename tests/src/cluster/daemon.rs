@@ -119,8 +119,8 @@ pub fn program(name: &str) -> PathBuf {
         let mut dirs = test.ancestors().skip(1).filter(|dir| !dir.ends_with("deps"));
         let profile_dir = dirs.next().expect("PROFILE/deps/test or PROFILE/program");
         let mut build = Command::new(env!("CARGO"));
-        build.args(["build", "--quiet", "-p", "distdbd", "-p", "distdbctl", "--target-dir"]);
-        build.arg(profile_dir.parent().expect("TARGET/PROFILE"));
+        build.args(["build", "--quiet", "-p", "distdbd", "-p", "distdbctl", "-p", "distdb-etcd"]);
+        build.arg("--target-dir").arg(profile_dir.parent().expect("TARGET/PROFILE"));
         if !cfg!(debug_assertions) {
             build.arg("--release");
         }

@@ -28,7 +28,8 @@ impl Judge {
     pub fn judge(&mut self, machines: &Machines, mut seen: Seen, faults: u64, report: &mut Report) {
         machines.settle();
         let checked = seen.checks.judge();
-        report.take(&seen, checked);
+        let through_gateways = seen.gateways.judge();
+        report.take(&seen, checked, through_gateways);
         let cluster = &machines.cluster;
         spread::sync(cluster);
         cluster.wait_converged();

@@ -17,6 +17,7 @@ use crate::cluster::LocalCluster;
 use crate::cluster::client::{Client, key, text};
 use crate::cluster::mount::Mount;
 use crate::soak::checks::Checks;
+use crate::soak::gateways::Gateways;
 use crate::soak::wait_until;
 
 /// Snapshots and new files of the log are taken all the time; what is kept of history is full after
@@ -86,6 +87,11 @@ impl Machines {
     pub fn check(&self, time: Duration) -> Checks {
         let names: Vec<_> = (0..self.members).map(|node| self.cluster.name(node)).collect();
         Checks::begin(&self.dir, &names, time)
+    }
+
+    /// Starts a gateway beside each member, for one round.
+    pub fn gateways(&self, round: u64) -> Gateways {
+        Gateways::start(&self.dir, &self.sockets(), round)
     }
 
     /// Two more nodes.

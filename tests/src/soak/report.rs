@@ -11,8 +11,10 @@ use crate::soak::vitals::Vitals;
 use crate::soak::{Options, Seen};
 
 /// What clients do.
-const COUNTED: [&str; 10] = [
+const COUNTED: [&str; 12] = [
     "operations judged by checks",
+    "  of unknown outcome",
+    "operations through gateways",
     "  of unknown outcome",
     "writes repeated until acknowledged",
     "transfers",
@@ -93,12 +95,14 @@ impl Report {
         self.starts[place] += 1;
     }
 
-    /// Counts what a round's clients did, and the operations that were checked.
-    pub fn take(&mut self, seen: &Seen, (operations, unknown): (u64, u64)) {
+    /// Counts what a round's clients did, and the checked operations with those of unknown outcome.
+    pub fn take(&mut self, seen: &Seen, checked: (u64, u64), through_gateways: (u64, u64)) {
         let (_, told) = &seen.transfers;
         let counts = [
-            operations,
-            unknown,
+            checked.0,
+            checked.1,
+            through_gateways.0,
+            through_gateways.1,
             seen.written.count() as u64,
             told.done.len() as u64,
             told.conflicts,
