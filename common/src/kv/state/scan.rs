@@ -60,6 +60,8 @@ impl State {
     pub(crate) fn check_kept(&self, revision: u64) -> Result<(), Refused> {
         let floor = self.history.floor();
         if revision < floor {
+            // Clients retry at the revision that is named, so it must not be lost, too.
+            let floor = self.history.end_of_gap(floor, self.revision).unwrap_or(floor);
             return Err(Refused::Compacted { floor });
         }
         let next = self.history.end_of_gap(revision, self.revision);

@@ -111,6 +111,15 @@ fn revisions_that_a_restore_has_skipped_are_lost_and_earlier_ones_are_kept() {
     }
 }
 
+#[test]
+fn after_a_restore_without_history_a_refusal_names_a_revision_that_can_be_read() {
+    let mut state = filled(2, 0);
+    state.history.compact(state.revision + 1);
+    state.revision += REVISION_GAP;
+    assert_eq!(state.check_revision(1), Err(Refused::Compacted { floor: state.revision }));
+    assert_eq!(state.check_revision(state.revision), Ok(()));
+}
+
 /// The keys `k0`, `k1` and so on, each at its own revision, with values that are not text.
 fn filled(keys: u64, bytes: usize) -> State {
     let mut state = State::new(Mode::Raft);
