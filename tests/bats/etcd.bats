@@ -83,6 +83,13 @@ long_put() {
     has_metric 'calls_total{method="Put",code="Ok"} 1'
 }
 
+@test "with --advertise none, the member lists no client URL" {
+    start_single
+    start_gateway --advertise none
+    answers_with '*"name":"node1"*' post cluster/member/list ''
+    [[ $output != *clientURLs* ]]
+}
+
 @test "errors have etcd's codes and texts, and what distdb lacks names the way out" {
     start_single
     start_gateway
@@ -162,6 +169,8 @@ long_put() {
     for id in 10 11 12; do
         post lease/grant "{\"ID\":$id,\"TTL\":600}"
     done
+    answers_with "*\"key\":\"$(b64 l/a)\"}" post lock/lock '{"name":"bA==","lease":10}'
+    # As in etcd, the holder may ask again, and keeps the lock.
     answers_with "*\"key\":\"$(b64 l/a)\"}" post lock/lock '{"name":"bA==","lease":10}'
     follow gone lock/lock '{"name":"bA==","lease":11}'
     leaving=$helper
@@ -266,6 +275,8 @@ long_put() {
     [[ $stderr == *'--client-ca, or --insecure'* ]]
     DISTDB_ETCD_LISTEN=0.0.0.0:0 expect 78 "${gateway[@]}"
     [[ $stderr == *DISTDB_ETCD_LISTEN* ]]
+    # The address is reserved for documentation, so no interface has it.
+    expect 71 timeout "$WAIT_SECONDS_MAX" "${gateway[@]}" --listen 192.0.2.1:0 --insecure
     mode=broadcast start_single
     expect 78 timeout "$WAIT_SECONDS_MAX" "${gateway[@]}" --listen 127.0.0.1:0
     [[ $stderr == *'default mode is broadcast'* ]]
