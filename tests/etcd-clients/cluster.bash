@@ -17,6 +17,7 @@ start_cluster() {
     endpoints=${urls[1]},${urls[2]},${urls[3]}
     export ETCDCTL_ENDPOINTS=$endpoints ETCDCTL_COMMAND_TIMEOUT=20s ETCDCTL_DIAL_TIMEOUT=20s
     "create_$store" "$@"
+    [ -z "${daemon:-}" ] || roll_cluster
     await_health
 }
 
@@ -51,7 +52,7 @@ ctl() {
 }
 
 launch_distdb() {
-    serve "distdb$1" "$bin/distdbd" --node "$member_name$1" --runtime-dir "$dir/run" \
+    serve "distdb$1" "${daemon:-$bin/distdbd}" --node "$member_name$1" --runtime-dir "$dir/run" \
         --data-dir "$dir/distdb$1" --listen "127.0.0.1:${peer_ports[$1]}" "${@:2}"
     eventually prints '*' ctl "$1" live
 }
@@ -77,6 +78,25 @@ create_distdb() {
         serve "gateway$n" "$bin/distdb-etcd" --socket "$dir/run/$member_name$n/control.sock" \
             --listen "127.0.0.1:${client_ports[n]}"
     done
+}
+
+# Replaces $daemon by this tree's, member by member, and finalizes. The gateways keep running.
+roll_cluster() {
+    local n
+    step 'the cluster rolls from the release, and is finalized'
+    ctl 1 put before-upgrade kept
+    daemon=
+    for n in 1 2 3; do
+        stop TERM "distdb$n"
+        launch_distdb $n
+        eventually prints kept ctl $n get before-upgrade
+    done
+    eventually prints ok http "${urls[1]}/livez"
+    expect '*upgrade finalize*' http "${urls[1]}/readyz"
+    refused 'upgrade finalize' on 1 put early write
+    eventually prints '*' ctl 1 upgrade finalize
+    eventually prints ok http "${urls[1]}/readyz"
+    expect kept on 1 get before-upgrade --print-value-only
 }
 
 # Waits until each running member answers a linearizable read.

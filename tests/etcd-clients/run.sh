@@ -8,10 +8,10 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../.." && pwd)
 
 # The set of programs that each scenario needs besides etcd's.
-declare -A NEEDS=([etcdctl]=etcd [apiserver]=kubernetes [migrate]=kubernetes [patroni]=patroni
-    [traefik]=traefik [aetcd]=libraries [etcd3gw]=libraries)
-declare -A SELECTIONS=([all]='etcdctl etcd3gw traefik apiserver migrate patroni aetcd'
-    [quick]='etcdctl etcd3gw' [kubernetes]='apiserver migrate' [libraries]='etcd3gw aetcd')
+declare -A NEEDS=([etcdctl]=etcd [apiserver]=kubernetes [migrate]=kubernetes [rolled]=kubernetes
+    [patroni]=patroni [traefik]=traefik [aetcd]=libraries [etcd3gw]=libraries)
+declare -A SELECTIONS=([all]='etcdctl etcd3gw traefik apiserver migrate rolled patroni aetcd'
+    [quick]='etcdctl etcd3gw' [kubernetes]='apiserver migrate rolled' [libraries]='etcd3gw aetcd')
 # A scenario that takes longer hangs; the slowest takes a minute and a half.
 SCENARIO_SECONDS_MAX=480
 
@@ -24,7 +24,7 @@ usage() {
 run_scenario() {
     local scenario=$1 store=$2
     env -i PATH="${programs[etcd]}:$PATH" LANG=C.UTF-8 TMPDIR="${TMPDIR:-/tmp}" KEEP="${KEEP:-}" \
-        PYTEST_ADDOPTS="${PYTEST_ADDOPTS:-}" RUST_BACKTRACE=1 \
+        PYTEST_ADDOPTS="${PYTEST_ADDOPTS:-}" RUST_BACKTRACE=1 RELEASED_BIN="$released" \
         setpriv --pdeathsig TERM timeout --foreground --verbose $SCENARIO_SECONDS_MAX \
         "$here/scenario.sh" "$scenario" "$store" "${programs[${NEEDS[$scenario]}]}" "$bin" </dev/null
 }
@@ -55,6 +55,15 @@ declare -A programs=()
 for scenario in etcdctl "${scenarios[@]}"; do
     programs[${NEEDS[$scenario]}]=$("$here/install.sh" "${NEEDS[$scenario]}")
 done
+
+released=${DISTDB_RELEASED_BIN:-}
+if [[ -z $released && ${AGAINST:-} != etcd && " ${scenarios[*]} " == *' rolled '* ]]; then
+    # shellcheck source=tests/compat/history.bash
+    source "$root/tests/compat/history.bash"
+    latest=$(tail -n 1 "$compat/releases/commits")
+    build_commit "$latest"
+    released=$cache/$latest/bin
+fi
 
 passed=0
 failed=()
