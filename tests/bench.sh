@@ -110,6 +110,35 @@ row() {
         else "-", "-" end' | xargs printf "$format" "$name"
 }
 
+# The resident memory of some processes, in MiB.
+resident() {
+    local pid
+    for pid; do cat "/proc/$pid/status"; done | awk '$1 == "VmRSS:" { kib += $2 } END { print int(kib / 1024) }'
+}
+
+# Fills new clusters, and compares all daemons and gateways with all members of etcd.
+memory_row() {
+    local name='MiB for 100,000 keys of 1 KB' one other
+    { grep -qF -- "$wanted" <<<"$name" && [ ${#members[@]} -gt 0 ]; } || return 0
+    clean
+    mkdir "$dir"
+    start_both
+    etcd_load large 200 600 "${gateways[0]}"
+    # shellcheck disable=SC2046  # They are numbers.
+    one=$(resident $(cat "$dir"/node?/{pid,etcd.pid}))
+    etcd_load large 200 600 "${members[0]}"
+    other=$(resident "${etcds[@]}")
+    xargs printf "$format" "$name" <<<"$one $other $(jq -n "$one / $other * 100 | round / 100")"
+}
+
+start_both() {
+    etcds=() members=()
+    start_distdb 1
+    mapfile -t gateways < <(sed 's/^/127.0.0.1:/' "$dir"/node?/etcd.port)
+    etcd_load fill 200 60 "${gateways[0]}"
+    ! hash etcd 2>/dev/null || start_etcd
+}
+
 trap clean EXIT
 trap 'exit 130' INT TERM
 ulimit -n "$(ulimit -Hn)"
@@ -117,12 +146,9 @@ if [ -n "$BASE" ]; then
     start_distdb
     at_base start_distdb
 else
-    start_distdb 1
-    mapfile -t gateways < <(sed 's/^/127.0.0.1:/' "$dir"/node?/etcd.port)
-    etcd_load fill 200 60 "${gateways[0]}"
     # etcd 3.5, or else the one that is installed.
     ! reference=$("$root/tests/etcd-clients/install.sh" etcd) || PATH=$reference:$PATH
-    ! hash etcd 2>/dev/null || start_etcd
+    start_both
 fi
 format='| %-30s | %9s | %9s | %5s |\n'
 echo "$(nproc) cores, 10,000 keys of 256 B, synced; medians of $RUNS runs of $BENCH_SECONDS s"
@@ -147,3 +173,4 @@ fi
 row 'tokio client / 64 blocking' tokio
 row 'put as a command' command
 row 'true as a command' true
+memory_row

@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 const KEYS: usize = 10_000;
 const VALUE: [u8; 256] = [b'v'; 256];
+const LARGE_KEYS: usize = 100_000;
+const LARGE_VALUE: [u8; 1_000] = [b'v'; 1_000];
 const WATCHED: &[u8] = b"watched";
 
 // Frames and flags of HTTP/2 (RFC 9113 §6).
@@ -38,6 +40,9 @@ fn main() -> io::Result<()> {
     let (first, time) = (members.first().ok_or_else(usage)?, Duration::from_secs(seconds.into()));
     if op == "fill" {
         return Grpc::open(first)?.ask("put", count, time, 0..KEYS)?.rate().map(drop);
+    }
+    if op == "large" {
+        return Grpc::open(first)?.ask(op, count, time, 0..LARGE_KEYS)?.rate().map(drop);
     }
     let tally = thread::scope(|scope| {
         if op == "watch" {
@@ -97,6 +102,10 @@ fn request(op: &str, number: usize) -> (&'static str, Vec<u8>) {
     let put = |key: &[u8]| [field(1, key), field(2, &VALUE)].concat();
     match op {
         "put" => ("KV/Put", put(&key(0))),
+        "large" => {
+            let key = format!("bench/{number:06}");
+            ("KV/Put", [field(1, key.as_bytes()), field(2, &LARGE_VALUE)].concat())
+        }
         "watch" => ("KV/Put", put(WATCHED)),
         "get" => ("KV/Range", field(1, &key(0))),
         "stale" => ("KV/Range", [field(1, &key(0)), vec![7 << 3, 1]].concat()),
@@ -106,7 +115,7 @@ fn request(op: &str, number: usize) -> (&'static str, Vec<u8>) {
             let compare = [of_value, field(3, &key(0)), field(7, &VALUE)].concat();
             ("KV/Txn", [field(1, &compare), field(2, &field(2, &put(&key(0))))].concat())
         }
-        _ => panic!("OP is fill, put, get, stale, range, cas or watch"),
+        _ => panic!("OP is fill, large, put, get, stale, range, cas or watch"),
     }
 }
 
