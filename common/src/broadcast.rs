@@ -5,6 +5,8 @@
 //! writes are always possible, but some may be lost, and copies may differ; lost writes are
 //! counted.
 //!
+//! The members and their links come from [`crate::cluster::membership`].
+//!
 //! # The rules
 //!
 //! 1. **Write.** A write gets a version: a clock above every clock that this node has seen (Lamport
@@ -61,103 +63,66 @@ mod donor;
 pub mod doubt;
 pub mod heartbeat;
 mod link;
-mod membership;
 pub mod message;
+mod pair;
 mod read;
-mod removal;
 mod repair;
 mod report;
-mod rotation;
+mod standalone;
 pub mod store;
 mod sync;
 mod traced;
-mod upgrade;
 mod write;
+
+#[doc(hidden)]
+pub use crate::cluster::membership::Record;
+pub(crate) use pair::Pair;
+pub use standalone::Broadcast;
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::broadcast::deletion::Deletions;
-use crate::broadcast::link::Links;
-use crate::broadcast::message::Message;
+use crate::broadcast::link::{Link, Links};
 use crate::broadcast::store::Store;
 use crate::broadcast::sync::Sync;
 use crate::cluster::hello::Hello;
-use crate::cluster::members::Members;
+use crate::cluster::membership::{Membership, News, Roster};
 use crate::config::Config;
-use crate::identity::{ClusterId, Incarnation, NodeId, NodeName};
+use crate::identity::{Incarnation, NodeId};
 use crate::modes::Mode;
-use crate::observe::Event;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, Served};
 use crate::ops::request::{Kind, Request};
 use crate::ops::rules::unknown;
 use crate::ops::served::BroadcastOp;
-use crate::protocol::{Answer, Input, Protocol, RequestId};
-use crate::storage::FreeSpace;
+use crate::protocol::{Answer, RequestId};
 use crate::time::{Time, Timers};
 
 /// How many election timeouts a node looks for a ready member before it serves without one.
 pub const FOUND_PATIENCE: u32 = 10;
 
-/// What a restart reads back.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Record {
-    pub node: NodeId,
-    pub name: NodeName,
-    pub cluster: ClusterId,
-    pub incarnation: Incarnation,
-    /// The members that the node knew, and those that were removed.
-    pub members: Members,
-}
-
-impl Record {
-    /// The record of a new cluster's first node before its first start.
-    pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId) -> Self {
-        let (incarnation, members) = (Incarnation(0), Members::default());
-        Self { node, name, cluster, incarnation, members }
-    }
-}
-
 /// The state of a node in broadcast mode: its copy of the keys, and what it knows of its peers.
 #[derive(Debug)]
-pub struct Broadcast {
+pub(crate) struct Replica {
     config: Config,
-    cluster: Option<ClusterId>,
-    /// Why this node was refused as a member.
-    refusal: Option<String>,
     incarnation: Incarnation,
-    members: Members,
-    /// Whether there are changes that a restart would lose.
-    is_unsaved: bool,
-    /// Whether its record is on its way to the disk.
-    is_syncing: bool,
-    /// When its messages last left without waiting for the disk.
-    sent_at: Time,
+    roster: Roster,
     store: Store,
     /// Lamport's: at least as high as every clock seen.
     clock: u64,
     /// The number of writes of this incarnation.
     number: u64,
     links: Links,
-    /// A node that wants the name of an absent member, and why it may not have it, once that is
-    /// known.
-    newcomer: Option<(Hello, Option<String>)>,
     ready: bool,
     sync: Sync,
     deletions: Deletions,
     timers: Timers<Timer>,
-    /// When the peers' silence was last checked.
-    looked_at: Time,
     /// Only reported to peers; this mode does not need the disk for writes.
     disk_full: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// Time to send heartbeats, and to check those of peers.
-    Heartbeat,
     /// Members that are not connected by now are no longer waited for.
     Gather,
     /// The donor has not answered.
@@ -170,83 +135,27 @@ enum Timer {
 
 type Effects = crate::protocol::Effects<Broadcast>;
 
-impl Protocol for Broadcast {
-    type Message = Message;
-    type Record = Record;
-    type Snapshot = std::convert::Infallible;
-
-    fn step(&mut self, now: Time, input: Input<Message, Self::Snapshot>, effects: &mut Effects) {
-        let observed = effects.observed();
-        match input {
-            Input::Start => self.on_start(now, effects),
-            Input::Tick => self.on_tick(now, effects),
-            Input::PeerUp(hello) => self.on_peer_up(now, *hello, effects),
-            Input::PeerDown(peer) => self.on_peer_down(now, peer, "connection lost", effects),
-            Input::Message { from, message } => self.on_message(now, from, message, effects),
-            Input::Receiving(from) => self.on_receiving(now, from),
-            Input::Request { id, call } => self.on_request(now, id, call.request, effects),
-            // The node itself handles clients' connections.
-            Input::Abandoned(_) => {}
-            Input::Durable(_) => self.is_syncing = false,
-            Input::Disk(room) => self.disk_full = room != FreeSpace::Free,
-            Input::KeyMade(key) => self.on_key_made(key, effects),
-            Input::Removed => self.on_removed(effects),
-            Input::Verified { node, outcome } => self.on_verified(node, outcome, effects),
-            // The state is only in memory, and there is no leader.
-            Input::Newcomer(..)
-            | Input::Reception(_)
-            | Input::SnapshotWritten(_)
-            | Input::CausalWritten(_)
-            | Input::SnapshotLacking(_)
-            | Input::SnapshotReceived(_)
-            | Input::SnapshotSent { .. }
-            | Input::Room { .. }
-            | Input::Wall(_)
-            | Input::Retire => {}
-            Input::Stop => self.on_stop(effects),
-        }
-        if self.config.is_traced && effects.observed() > observed {
-            self.observe_state(effects);
-        }
-    }
-
-    fn flush(&mut self, now: Time, effects: &mut Effects) {
-        self.save(now, effects);
-    }
-
-    fn deadline(&self) -> Option<Time> {
-        self.timers.next()
-    }
-}
-
-impl Broadcast {
-    /// Restores a node from its record; without one, the node has yet to join a cluster.
-    pub fn recover(config: Config, record: Option<Record>) -> Self {
-        let (cluster, incarnation, members) = match record {
-            Some(record) => (Some(record.cluster), record.incarnation, record.members),
-            None => (None, Incarnation(0), Members::default()),
-        };
+impl Replica {
+    /// An empty copy for a node with these members.
+    pub(crate) fn new(config: Config, membership: &Membership) -> Self {
         Self {
             config,
-            cluster,
-            refusal: None,
-            incarnation: incarnation.next(),
-            members,
-            is_unsaved: false,
-            is_syncing: false,
-            sent_at: Time::default(),
+            incarnation: membership.incarnation(),
+            roster: membership.roster(),
             store: Store::default(),
             clock: 0,
             number: 0,
             links: Links::default(),
-            newcomer: None,
             ready: false,
             sync: Sync::default(),
             deletions: Deletions::default(),
             timers: Timers::default(),
-            looked_at: Time::default(),
             disk_full: false,
         }
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.timers.next()
     }
 
     /// Begins with the keys of a backup.
@@ -257,27 +166,21 @@ impl Broadcast {
     }
 
     /// Whether the node serves clients.
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.ready
     }
 
     /// The Lamport clock, which serves as the revision.
-    pub fn revision(&self) -> u64 {
+    pub(crate) fn revision(&self) -> u64 {
         self.clock
     }
 
     /// The keys.
-    pub fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
-        effects.observe(Event::Start { incarnation: self.incarnation });
-        self.timers.set(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
-        if self.cluster.is_some() {
-            self.announce_self();
-            self.end_if_removed(effects);
-        }
         self.begin_gathering(now);
         self.consider_sync(now, effects);
     }
@@ -285,7 +188,6 @@ impl Broadcast {
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                Timer::Heartbeat => self.on_heartbeat_due(now, effects),
                 Timer::Gather | Timer::Patience => self.consider_sync(now, effects),
                 Timer::Retry => self.on_donor_silent(now, effects),
                 Timer::Deletion => self.go_on_deleting(now, effects),
@@ -293,38 +195,33 @@ impl Broadcast {
         }
     }
 
-    /// Records a sign of life of a peer, in whatever mode its message was.
-    pub fn touch(&mut self, now: Time, peer: NodeId) {
-        self.links.touch(now, peer);
+    fn set_roster(&mut self, roster: Roster) {
+        let mut known: Vec<NodeId> = roster.others.iter().map(|(id, _)| *id).collect();
+        known.push(self.config.node);
+        known.sort_unstable();
+        self.links.forget_all_but(|id| known.binary_search(&id).is_ok());
+        self.roster = roster;
     }
 
-    fn on_receiving(&mut self, now: Time, from: NodeId) {
-        self.links.touch(now, from);
-        self.await_chunk_from(now, from);
+    fn on_peer_up(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
+        self.links.connect(hello.node, Link::new(hello.name.clone(), hello.incarnation));
+        self.send_heartbeat(effects);
+        self.consider_sync(now, effects);
     }
 
-    fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {
-        if self.links.get(from).is_none() {
-            return; // It was sent before we disconnected.
-        }
-        self.links.touch(now, from);
-        if !message.is_plausible() {
-            effects.disconnect(from);
-            self.on_peer_down(now, from, "it sent an invalid message", effects);
-            return;
-        }
-        match message {
-            Message::Write { number, write } => self.deliver(from, number, write, effects),
-            Message::Heartbeat(beat) => self.on_heartbeat(now, from, &beat, effects),
-            Message::Members(members) => self.on_members(now, &members, effects),
-            Message::SyncRequest { session, chunk, after } => {
-                self.serve_sync(from, session, chunk, after.as_ref(), effects);
+    fn on_news(&mut self, now: Time, news: News, effects: &mut Effects) {
+        match news {
+            News::Joined => self.begin_gathering(now),
+            News::Learned => self.consider_sync(now, effects),
+            News::Unlinked(peer) => {
+                self.links.disconnect(peer);
+                self.send_heartbeat(effects);
+                self.on_donor_gone(now, peer, effects);
+                self.consider_sync(now, effects);
             }
-            Message::RotateKey => self.on_rotate_key(effects),
-            Message::Version(version) => self.on_version(now, version, effects),
-            Message::SyncChunk(chunk) => self.on_sync_chunk(now, from, chunk, effects),
-            Message::SyncRefused { session } => {
-                self.on_sync_refused(now, from, session, effects);
+            News::Beat => {
+                self.send_heartbeat(effects);
+                self.consider_doubt(now, effects);
             }
         }
     }
@@ -344,13 +241,6 @@ impl Broadcast {
             BroadcastOp::Delete(delete) => self.delete(now, id, delete.selection, effects),
             BroadcastOp::Get(get) => Some(self.get(&get.key)),
             BroadcastOp::List(range) => Some(self.list(&range)),
-            BroadcastOp::MemberRemove(it) => {
-                Some(self.remove_member(&it.member, it.dry_run, effects))
-            }
-            BroadcastOp::MemberRotateKey(it) => {
-                Some(self.rotate_key(it.member.as_deref(), effects))
-            }
-            BroadcastOp::UpgradeFinalize => Some(self.finalize(effects)),
             BroadcastOp::Sync(_) => self.repair(now, id, effects),
         };
         let Some(outcome) = outcome else { return }; // Answered when it is done.
@@ -359,7 +249,7 @@ impl Broadcast {
     }
 
     /// The header of an answer about keys in this mode.
-    pub fn header(&self) -> Header {
+    pub(crate) fn header(&self) -> Header {
         let header = Header::of(self.config.name.clone());
         Header { mode: Some(Mode::Broadcast), revision: Some(self.clock), ..header }
     }

@@ -8,6 +8,7 @@ pub mod greeting;
 pub mod hello;
 pub mod joining;
 pub mod members;
+pub mod membership;
 pub mod recovery;
 pub mod survey;
 pub(crate) mod upgrade;

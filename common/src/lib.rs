@@ -17,7 +17,7 @@
 //! raft: consensus on a log whose commands it does not interpret
 //! kv: the state that raft mode replicates: keys and their history, leases, locks, watches
 //! protocol: the common interface of the modes: inputs, effects, and which effects wait for a sync
-//! cluster: the members, their addresses and keys, the handshake, failures, recovery
+//! cluster: the members, their keys and links, the handshake, failure detection, recovery
 //! storage, peer, observe, check: log and snapshots; frames; events; checkers of histories
 //! ops: the control protocol: every request and its answer
 //! config: the settings of a node's core

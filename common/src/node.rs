@@ -6,8 +6,8 @@
 //! bootstrapped in broadcast mode has only that mode and no log, and never needs a majority.
 //!
 //! Nodes exchange the members' addresses as soon as they are connected
-//! ([`crate::cluster::members`]), so addresses may change without a majority. Where Raft runs, it
-//! alone decides who is a member; nodes that it removed are forgotten here as well.
+//! ([`crate::cluster::membership`]), so addresses may change without a majority. Where Raft runs,
+//! it alone decides who is a member; nodes that it removed are forgotten here as well.
 
 mod advice;
 mod backup;
@@ -38,10 +38,11 @@ pub use syncing::Submitted;
 use serde::{Deserialize, Serialize};
 
 use crate::broadcast::store::Store;
-use crate::broadcast::{self, Broadcast};
+use crate::broadcast::{self, Replica};
 use crate::causal::{self, Causal};
 use crate::cluster;
 use crate::cluster::members::Member;
+use crate::cluster::membership::{self, Membership};
 use crate::config::Config;
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
@@ -106,7 +107,8 @@ pub type Task = protocol::Task<Snapshot>;
 /// The identity of a node, and its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    pub broadcast: broadcast::Record,
+    /// The node, its cluster and its members, in every mode.
+    pub broadcast: membership::Record,
     /// The mode in which the cluster was founded.
     pub mode: Mode,
     /// Whether this node has founded the cluster: its log begins with itself alone.
@@ -116,7 +118,7 @@ pub struct Identity {
 impl Identity {
     /// That of the first node of a new cluster, which starts at the newest version.
     pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId, mode: Mode) -> Self {
-        let mut broadcast = broadcast::Record::bootstrap(node, name, cluster);
+        let mut broadcast = membership::Record::bootstrap(node, name, cluster);
         if !mode.has_log() {
             broadcast.members.raise_version(cluster::hello::PROTOCOL);
         }
@@ -153,7 +155,8 @@ pub enum RecoverError {
 pub struct Node {
     config: Config,
     founder: bool,
-    broadcast: Broadcast,
+    membership: Membership,
+    broadcast: Replica,
     /// `None` in a cluster founded in broadcast mode, or before the node has joined one.
     raft_mode: Option<RaftMode>,
     /// Only if there is `raft`, which decides on members and modes.
@@ -213,7 +216,10 @@ impl Protocol for Node {
         let causal = self.causal.as_ref().and_then(Causal::deadline);
         let own =
             [self.watches.deadline(), self.waits.deadline(), self.syncing.gathering.deadline()];
-        own.into_iter().chain([raft_mode, causal, self.broadcast.deadline()]).flatten().min()
+        own.into_iter()
+            .chain([raft_mode, causal, self.membership.deadline(), self.broadcast.deadline()])
+            .flatten()
+            .min()
     }
 }
 
@@ -293,14 +299,16 @@ impl Node {
         causal: Option<Causal>,
     ) -> Self {
         let founder = identity.as_ref().is_some_and(|identity| identity.founder);
-        let mut broadcast =
-            Broadcast::recover(config.clone(), identity.map(|identity| identity.broadcast));
+        let record = identity.map(|identity| identity.broadcast);
+        let membership = Membership::recover(config.clone(), record);
+        let mut broadcast = Replica::new(config.clone(), &membership);
         broadcast.restore(keys);
         let (watches, waits, mixed) = Default::default();
         let (wall, modes_watched, clock) = Default::default();
         let mut node = Self {
             config,
             founder,
+            membership,
             broadcast,
             raft_mode,
             causal,
@@ -324,7 +332,7 @@ impl Node {
 
     /// How this node introduces itself to a peer.
     pub fn hello(&self) -> cluster::hello::Hello {
-        let hello = self.broadcast.hello();
+        let hello = self.membership.hello();
         let protocol_min = hello.protocol_min.max(self.raft().map_or(0, Raft::version));
         cluster::hello::Hello { mode: self.config.mode, protocol_min, ..hello }
     }
@@ -332,7 +340,7 @@ impl Node {
     /// The version that all members know, as far as this node has heard: it writes and sends
     /// nothing of a later one.
     pub fn cluster_version(&self) -> u32 {
-        self.raft().map(Raft::version).or(self.broadcast.version()).unwrap_or(0).max(1)
+        self.raft().map(Raft::version).or(self.membership.version()).unwrap_or(0).max(1)
     }
 
     /// The Lamport clock (Lamport 1978). Every message carries it, so that the events of several
@@ -361,22 +369,22 @@ impl Node {
 
     /// `None` until the node has a cluster.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.broadcast.cluster()
+        self.membership.cluster()
     }
 
     /// The members that this node should be connected with.
     pub fn other_members(&self) -> impl Iterator<Item = &Member> {
-        self.broadcast.other_members()
+        self.membership.other_members()
     }
 
     /// Whether `peer` is connected.
     pub fn is_connected(&self, peer: NodeId) -> bool {
-        self.broadcast.is_connected(peer)
+        self.membership.is_connected(peer)
     }
 
     /// Where a connected peer can be dialled.
     pub fn address_of(&self, peer: NodeId) -> Option<&str> {
-        self.broadcast.address_of(peer)
+        self.membership.address_of(peer)
     }
 
     /// The keys in broadcast mode.

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::broadcast::{Broadcast, Effects, Timer};
+use crate::broadcast::{Effects, Replica, Timer};
 use crate::key::Key;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Delete, Reply, Written};
@@ -30,7 +30,7 @@ struct Deletion {
     deleted: u64,
 }
 
-impl Broadcast {
+impl Replica {
     pub(super) fn begin_deletion(
         &mut self,
         now: Time,
@@ -93,7 +93,7 @@ impl Broadcast {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broadcast::Record;
+    use crate::broadcast::{Broadcast, Record};
     use crate::config::Config;
     use crate::identity::{ClusterId, NodeId};
     use crate::modes::Mode;

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::broadcast::{Broadcast, Effects};
+use crate::broadcast::{Effects, Replica};
 use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
 
@@ -23,7 +23,7 @@ pub struct Doubt {
     pub incarnation: Incarnation,
 }
 
-impl Broadcast {
+impl Replica {
     pub(super) fn own_doubt(&self) -> Doubt {
         Doubt { node: self.config.node, incarnation: self.incarnation }
     }

@@ -1,25 +1,17 @@
-//! The connected peers, and how many of each node's writes have arrived.
+//! The state of each connected peer, and how many of each node's writes have arrived.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::Heard;
 use crate::identity::{Incarnation, NodeId, NodeName};
-use crate::time::Time;
 
 /// A connected peer.
 #[derive(Debug, Clone)]
 pub(super) struct Link {
     pub(super) name: NodeName,
-    /// Where the peer can be dialled.
-    pub(super) address: String,
     pub(super) incarnation: Incarnation,
-    /// The newest version that the peer knows.
-    pub(super) version: u32,
-    /// How long the peer may be silent.
-    pub(super) patience: Duration,
     /// By the peer's last heartbeat, like the fields below.
     pub(super) ready: bool,
     /// The number of the peer's latest write when this connection began: all later ones arrive on
@@ -34,6 +26,23 @@ pub(super) struct Link {
     pub(super) is_merged: bool,
 }
 
+impl Link {
+    /// A peer that has sent no heartbeat yet.
+    pub(super) fn new(name: NodeName, incarnation: Incarnation) -> Self {
+        Self {
+            name,
+            incarnation,
+            ready: false,
+            subscribed_at: None,
+            same_members: false,
+            mesh: 0,
+            disk_full: false,
+            doubt: None,
+            is_merged: false,
+        }
+    }
+}
+
 /// The connected peers, and what is remembered of earlier ones.
 ///
 /// Invariant: `all` has the keys of `links`.
@@ -42,21 +51,17 @@ pub(super) struct Links {
     links: BTreeMap<NodeId, Link>,
     all: Arc<[NodeId]>,
     heard: BTreeMap<NodeId, Heard>,
-    contact: BTreeMap<NodeId, Time>,
 }
 
 impl Links {
-    pub(super) fn connect(&mut self, now: Time, peer: NodeId, link: Link) {
+    pub(super) fn connect(&mut self, peer: NodeId, link: Link) {
         self.links.insert(peer, link);
-        self.contact.insert(peer, now);
         self.all = self.links.keys().copied().collect();
     }
 
-    /// Returns whether it was connected.
-    pub(super) fn disconnect(&mut self, peer: NodeId) -> bool {
-        let was_connected = self.links.remove(&peer).is_some();
+    pub(super) fn disconnect(&mut self, peer: NodeId) {
+        self.links.remove(&peer);
         self.all = self.links.keys().copied().collect();
-        was_connected
     }
 
     pub(super) fn get(&self, peer: NodeId) -> Option<&Link> {
@@ -78,16 +83,6 @@ impl Links {
 
     pub(super) fn ready(&self) -> impl Iterator<Item = NodeId> {
         self.iter().filter(|(_, link)| link.ready).map(|(peer, _)| peer)
-    }
-
-    /// Records a sign of life of `peer`.
-    pub(super) fn touch(&mut self, now: Time, peer: NodeId) {
-        self.contact.insert(peer, now);
-    }
-
-    /// How long `peer` has been silent.
-    pub(super) fn silence(&self, now: Time, peer: NodeId) -> Option<Duration> {
-        self.contact.get(&peer).map(|last| now.since(*last))
     }
 
     pub(super) fn heard(&self) -> &BTreeMap<NodeId, Heard> {
@@ -168,10 +163,7 @@ impl Links {
 
     /// Forgets peers that are neither connected nor `known`, to limit the memory they take.
     pub(super) fn forget_all_but(&mut self, known: impl Fn(NodeId) -> bool) {
-        let links = &self.links;
-        let is_kept = |peer: &NodeId| links.contains_key(peer) || known(*peer);
-        self.heard.retain(|peer, _| is_kept(peer));
-        self.contact.retain(|peer, _| is_kept(peer));
+        self.heard.retain(|peer, _| self.links.contains_key(peer) || known(*peer));
     }
 
     /// For each connected peer, the number after which its writes arrive here.
@@ -196,25 +188,12 @@ mod tests {
     fn connected(incarnation: u64) -> (Links, NodeId) {
         let peer = NodeId(7);
         let mut links = Links::default();
-        links.connect(Time::default(), peer, link(incarnation));
+        links.connect(peer, link(incarnation));
         (links, peer)
     }
 
     fn link(incarnation: u64) -> Link {
-        Link {
-            version: 1,
-            name: "b".parse().expect("a name"),
-            address: "b:7101".to_owned(),
-            incarnation: Incarnation(incarnation),
-            patience: Duration::from_secs(1),
-            ready: true,
-            subscribed_at: None,
-            same_members: true,
-            mesh: 0,
-            disk_full: false,
-            doubt: None,
-            is_merged: false,
-        }
+        Link::new("b".parse().expect("a name"), Incarnation(incarnation))
     }
 
     /// S9: a reconnect neither repeats nor reorders what is applied.
@@ -224,8 +203,8 @@ mod tests {
         assert_eq!(links.hear(peer, 1), Some(0));
         assert_eq!(links.hear(peer, 1), None);
         assert_eq!(links.hear(peer, 4), Some(2));
-        assert!(links.disconnect(peer));
-        links.connect(Time::default(), peer, link(1));
+        links.disconnect(peer);
+        links.connect(peer, link(1));
         assert_eq!(links.hear(peer, 3), None);
         assert_eq!(links.hear_all_up_to(peer, 6), 2);
         assert_eq!(links.missed(peer), 4);
@@ -265,7 +244,7 @@ mod tests {
     fn a_restarted_peer_counts_from_one_again() {
         let (mut links, peer) = connected(1);
         links.hear(peer, 9);
-        links.connect(Time::default(), peer, link(2));
+        links.connect(peer, link(2));
         assert_eq!(links.hear(peer, 1), Some(0));
         assert_eq!(links.missed(peer), 0);
     }

@@ -1,6 +1,6 @@
 //! Reads of this node's own copy.
 
-use crate::broadcast::Broadcast;
+use crate::broadcast::Replica;
 use crate::broadcast::store::Entry;
 use crate::key::Key;
 use crate::kv::page::{Row, page};
@@ -11,7 +11,7 @@ use crate::ops::keys::Range;
 use crate::ops::reply::{Get, Item, List, Reply};
 use crate::value::Value;
 
-impl Broadcast {
+impl Replica {
     pub(super) fn get(&self, key: &Key) -> Result<Reply, Failure> {
         self.check_ready()?;
         let item = self.store.live(key).map(|(entry, value)| Item::from(row(key, entry, value)));
@@ -27,7 +27,7 @@ impl Broadcast {
     /// # Errors
     ///
     /// The node is not ready.
-    pub fn list_where(
+    pub(crate) fn list_where(
         &self,
         range: &Range,
         counts: impl Fn(&Key) -> bool,
@@ -39,7 +39,7 @@ impl Broadcast {
     }
 }
 
-impl Holder for Broadcast {
+impl Holder for Replica {
     const MODE: Mode = Mode::Broadcast;
 
     fn held(&self, key: &Key) -> (Option<Value>, u64) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::broadcast::{Broadcast, Effects};
+use crate::broadcast::{Effects, Replica};
 use crate::identity::{NodeId, NodeName};
 use crate::observe::Event;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -20,7 +20,7 @@ pub(super) struct Repair {
     pub(super) changed: u64,
 }
 
-impl Broadcast {
+impl Replica {
     /// Begins to merge the states of all ready peers. Returns the outcome only if there is nothing
     /// to do; if not, it comes later.
     pub(super) fn repair(
@@ -35,7 +35,7 @@ impl Broadcast {
         if self.sync.repair.is_some() {
             return Some(Err(Failure::new(ErrorCode::Busy, "a sync is already in progress")));
         }
-        if self.links.ready().next().is_none() && self.other_members().next().is_some() {
+        if self.links.ready().next().is_none() && !self.roster.others.is_empty() {
             let message = "no ready member is connected";
             return Some(Err(Failure::new(ErrorCode::NotReady, message)
                 .with_hint("distdbctl nodes shows which are down")));

@@ -1,7 +1,10 @@
 //! What a node tells operators about itself and its peers.
 
-use crate::broadcast::Broadcast;
+use std::time::Duration;
+
+use crate::broadcast::Replica;
 use crate::cluster::members::Member;
+use crate::cluster::membership::Membership;
 use crate::identity::NodeId;
 use crate::modes::{ModeRow, Rule};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -11,14 +14,15 @@ use crate::time::{Time, millis};
 /// Broadcast mode has no roles.
 const ROLE: &str = "none";
 
-impl Broadcast {
+impl Replica {
     /// The state of this node and its peers.
-    pub fn status(&self, now: Time) -> Status {
-        let peers = self.other_members().map(|member| self.peer_status(now, member));
+    pub(crate) fn status(&self, now: Time, membership: &Membership) -> Status {
+        let status_of = |it: &Member| self.peer_status(it, membership.silence(now, it.id));
+        let peers = membership.other_members().map(status_of);
         Status {
             node: self.config.name.clone(),
             id: self.config.node,
-            cluster: self.cluster,
+            cluster: membership.cluster(),
             address: self.config.address.clone(),
             incarnation: self.incarnation.0,
             role: ROLE.to_owned(),
@@ -46,8 +50,7 @@ impl Broadcast {
         }
     }
 
-    fn peer_status(&self, now: Time, member: &Member) -> PeerStatus {
-        let silence = self.links.silence(now, member.id);
+    fn peer_status(&self, member: &Member, silence: Option<Duration>) -> PeerStatus {
         PeerStatus {
             name: member.name.clone(),
             address: member.address.clone(),
@@ -62,7 +65,7 @@ impl Broadcast {
     }
 
     /// The members with full disks, this node first.
-    pub fn full_disks(&self) -> Vec<&str> {
+    pub(crate) fn full_disks(&self) -> Vec<&str> {
         let own = self.disk_full.then_some(self.config.name.as_str());
         let peers = self.links.iter().filter(|(_, link)| link.disk_full);
         own.into_iter().chain(peers.map(|(_, link)| link.name.as_str())).collect()
@@ -77,13 +80,13 @@ impl Broadcast {
     }
 
     /// All members, this node included.
-    pub fn members(&self) -> Members {
+    pub(crate) fn members(&self, membership: &Membership) -> Members {
         let state = |id| match (id == self.config.node, self.ready) {
             (true, true) => PeerState::Up,
             (true, false) => PeerState::Syncing,
             (false, _) => self.peer_state(id),
         };
-        let members = self.members.iter().map(|member| MemberStatus {
+        let members = membership.members().iter().map(|member| MemberStatus {
             id: member.id,
             name: member.name.clone(),
             address: member.address.clone(),
@@ -96,13 +99,16 @@ impl Broadcast {
     }
 
     /// The number of ready members, this node included, as far as it knows.
-    pub fn members_up(&self) -> usize {
+    pub(crate) fn members_up(&self) -> usize {
         self.links.ready().count() + usize::from(self.ready)
     }
 
     fn reason(&self) -> String {
         if self.ready {
-            let (up, all) = (self.members_up(), self.members.len());
+            let (up, all) = (
+                self.members_up(),
+                self.roster.others.len() + usize::from(!self.roster.is_removed),
+            );
             format!("serving its own copy; {up} of {all} members are up")
         } else {
             self.sync_reason()
@@ -110,13 +116,13 @@ impl Broadcast {
     }
 
     /// Whether the node is ready, and why.
-    pub fn readiness(&self) -> Check {
+    pub(crate) fn readiness(&self) -> Check {
         Check { ok: self.ready, reason: self.reason() }
     }
 
     /// Fails until the node is ready: an incomplete state is never served.
-    pub fn check_ready(&self) -> Result<(), Failure> {
-        if self.is_removed() {
+    pub(crate) fn check_ready(&self) -> Result<(), Failure> {
+        if self.roster.is_removed {
             let message = format!("{} is no longer a member", self.config.name);
             return Err(Failure::new(ErrorCode::Removed, message));
         }
@@ -131,7 +137,7 @@ impl Broadcast {
     }
 
     /// Whether a peer is connected and ready.
-    pub fn is_peer_ready(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_peer_ready(&self, peer: NodeId) -> bool {
         self.peer_state(peer) == PeerState::Up
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::message::{Heard, Message, SyncChunk};
 use crate::broadcast::repair::Repair;
-use crate::broadcast::{Broadcast, Effects, FOUND_PATIENCE, Timer};
+use crate::broadcast::{Effects, FOUND_PATIENCE, Replica, Timer};
 use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event, Readiness};
@@ -103,7 +103,7 @@ impl Sync {
     }
 }
 
-impl Broadcast {
+impl Replica {
     pub(super) fn begin_gathering(&mut self, now: Time) {
         self.sync.gather_until = now + self.gather_time();
         self.timers.set(Timer::Gather, self.sync.gather_until);
@@ -112,7 +112,7 @@ impl Broadcast {
 
     /// Continues the sync if possible. Called after every change that it may depend on.
     pub(super) fn consider_sync(&mut self, now: Time, effects: &mut Effects) {
-        if self.cluster.is_none() || self.sync.session.is_some() {
+        if !self.roster.has_joined || self.sync.session.is_some() {
             return;
         }
         if self.ready {
@@ -120,7 +120,7 @@ impl Broadcast {
             return;
         }
         let ours = self.config.node;
-        let others: Vec<_> = self.other_members().map(|member| member.id).collect();
+        let others: Vec<_> = self.roster.others.iter().map(|(id, _)| *id).collect();
         if others.is_empty() {
             self.become_ready(Readiness::Alone, effects);
             return;
@@ -351,8 +351,8 @@ impl Broadcast {
 
     /// Why the node is not ready yet.
     pub(super) fn sync_reason(&self) -> String {
-        if self.cluster.is_none() {
-            return match &self.refusal {
+        if !self.roster.has_joined {
+            return match &self.roster.refusal {
                 Some(reason) => format!("its request to join was refused: {reason}"),
                 None => "it has not reached any member of the cluster to join".to_owned(),
             };
@@ -362,11 +362,8 @@ impl Broadcast {
             let keys = self.store.keys();
             return format!("it is syncing from {donor}, {keys} keys so far");
         }
-        let missing: Vec<_> = self
-            .other_members()
-            .filter(|member| self.links.get(member.id).is_none())
-            .map(|member| member.name.to_string())
-            .collect();
+        let missing = self.roster.others.iter().filter(|(id, _)| self.links.get(*id).is_none());
+        let missing: Vec<_> = missing.map(|(_, name)| name.as_str()).collect();
         if missing.is_empty() {
             "it has found no ready member to sync from".to_owned()
         } else {

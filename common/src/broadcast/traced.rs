@@ -1,11 +1,11 @@
 //! Additional events that only a traced node observes.
 
 use crate::broadcast::message::Heartbeat;
-use crate::broadcast::{Broadcast, Effects};
+use crate::broadcast::{Effects, Replica};
 use crate::identity::NodeId;
 use crate::observe::BroadcastEvent;
 
-impl Broadcast {
+impl Replica {
     pub(super) fn observe_heartbeat(&self, from: NodeId, beat: &Heartbeat, effects: &mut Effects) {
         let Heartbeat { number, clock, ready, mesh, .. } = *beat;
         effects.observe(BroadcastEvent::Hear { from, number, clock, ready, mesh });
@@ -20,7 +20,7 @@ impl Broadcast {
             keys: self.store.keys(),
             tombstones: self.store.tombstones(),
             donor: self.sync.donor(),
-            members: self.other_members().map(|member| member.id).collect(),
+            members: self.roster.others.iter().map(|(id, _)| *id).collect(),
             linked: self.links.all().to_vec(),
             seen: seen.map(|(peer, heard)| (*peer, heard.incarnation, heard.number)).collect(),
         });

@@ -65,14 +65,25 @@ pub struct Members {
     #[serde(skip)]
     version: Option<u32>,
     #[serde(skip)]
-    hash: KnownHash,
+    hash: Known<u64>,
+    #[serde(skip)]
+    names: Known<BTreeMap<NodeId, NodeName>>,
 }
 
-/// The hash of members and former members, until they change: each heartbeat asks for it.
-#[derive(Debug, Clone, Default, Eq)]
-struct KnownHash(OnceLock<u64>);
+/// What is computed from the members, until they change: each heartbeat asks for their hash, and
+/// each message for its sender.
+#[derive(Debug, Default)]
+struct Known<T>(OnceLock<T>);
 
-impl PartialEq for KnownHash {
+impl<T> Clone for Known<T> {
+    fn clone(&self) -> Self {
+        Self(OnceLock::new())
+    }
+}
+
+impl<T> Eq for Known<T> {}
+
+impl<T> PartialEq for Known<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -97,6 +108,12 @@ impl Members {
     /// The one of that name.
     pub fn named(&self, name: &NodeName) -> Option<&Member> {
         self.by_name.get(name)
+    }
+
+    /// The one with that id.
+    pub(crate) fn get(&self, node: NodeId) -> Option<&Member> {
+        let index = || self.by_name.values().rev().map(|it| (it.id, it.name.clone())).collect();
+        self.named(self.names.0.get_or_init(index).get(&node)?)
     }
 
     /// The version of a cluster without a log.
@@ -129,7 +146,7 @@ impl Members {
             None if self.by_name.len() >= MEMBERS_MAX => return false,
             Some(_) | None => {}
         }
-        self.hash.0.take();
+        (self.hash, self.names) = Default::default();
         self.by_name.insert(member.name.clone(), member);
         true
     }
@@ -146,8 +163,7 @@ impl Members {
     }
 
     fn remove_all(&mut self, removed: &BTreeMap<NodeId, u64>) -> bool {
-        self.hash.0.take();
-        let before = self.removed.clone();
+        let (before, members) = (self.removed.clone(), self.by_name.len());
         for (node, number) in removed {
             let known = self.removed.entry(*node).or_default();
             *known = (*known).max(*number);
@@ -159,7 +175,11 @@ impl Members {
         }
         let removed = &self.removed;
         self.by_name.retain(|_, member| !removed.contains_key(&member.id));
-        self.removed != before
+        let is_news = self.removed != before;
+        if is_news || self.by_name.len() != members {
+            (self.hash, self.names) = Default::default();
+        }
+        is_news
     }
 
     /// Whether `node` was a member, and was removed.

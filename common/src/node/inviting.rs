@@ -19,7 +19,7 @@ impl Node {
     pub fn invitations(&self) -> &Invitations {
         self.raft_mode
             .as_ref()
-            .map_or(self.broadcast.invitations(), |raft_mode| &raft_mode.state().invitations)
+            .map_or(self.membership.invitations(), |raft_mode| &raft_mode.state().invitations)
     }
 
     fn stamp(&self, now: Time) -> Stamp {
@@ -41,7 +41,7 @@ impl Node {
         }
         let number = all.iter().map(|it| it.number).max().unwrap_or(0).saturating_add(1);
         let made = invite.made(number, now);
-        self.with_broadcast(effects, |broadcast, inner| broadcast.spread(made, inner));
+        self.with_membership(effects, |it| it.spread(made));
         let invitation = invite.verifier.id();
         Ok(Reply::Invited(Invited { token: String::new(), invitation, index: 0 }))
     }
@@ -54,7 +54,7 @@ impl Node {
         let known =
             self.invitations().get(invitation).ok_or(Refused::Trust(Distrust::NoInvitation));
         let closed = Invitation { is_withdrawn: true, ..known.map_err(refused)?.clone() };
-        self.with_broadcast(effects, |broadcast, inner| broadcast.spread(closed, inner));
+        self.with_membership(effects, |it| it.spread(closed));
         Ok(Reply::Withdrawn(Withdrawn { invitation }))
     }
 

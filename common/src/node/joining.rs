@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::broadcast::Broadcast;
 use crate::causal::Causal;
 use crate::cluster::capacity;
 use crate::cluster::hello::{Hello, HelloError, Relation};
@@ -23,7 +22,7 @@ use crate::time::Time;
 impl Node {
     /// What another node is to this one. Members tell each other of new ones before the log does.
     pub fn relation(&self, node: NodeId) -> Relation {
-        let told = self.broadcast.member(node).map(|member| member.keys);
+        let told = self.membership.member(node).map(|member| member.keys);
         match self.raft().and_then(|raft| raft.configuration().get(node)) {
             Some(joined) => Relation::Member(told.unwrap_or(Keys::of(joined.key))),
             None if self.has_removed(node) => Relation::Removed,
@@ -38,7 +37,7 @@ impl Node {
 
     /// Closes the links of removed members, even if they are silent.
     pub(super) fn drop_removed(&mut self, now: Time, effects: &mut Effects<Self>) {
-        let removed = self.broadcast.peers().iter().filter(|peer| !self.is_member(**peer));
+        let removed = self.membership.peers().iter().filter(|peer| !self.is_member(**peer));
         for peer in removed.copied().collect::<Vec<_>>() {
             effects.disconnect(peer);
             self.step_broadcast(now, Input::PeerDown(peer), effects);
@@ -57,13 +56,13 @@ impl Node {
 
     fn has_removed(&self, node: NodeId) -> bool {
         let has_removed = |raft_mode: &RaftMode| raft_mode.raft().has_removed(node);
-        self.raft_mode.as_ref().map_or_else(|| self.broadcast.has_removed(node), has_removed)
+        self.raft_mode.as_ref().map_or_else(|| self.membership.has_removed(node), has_removed)
     }
 
     /// All members and removed ones.
     pub fn relations(&self) -> BTreeMap<NodeId, Relation> {
         let removed = self.raft().map(|raft| raft.removed().to_vec());
-        let removed = removed.unwrap_or_else(|| self.broadcast.removed().collect());
+        let removed = removed.unwrap_or_else(|| self.membership.removed().collect());
         let logged = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
         let members = logged.map(|(id, _)| id).chain(self.other_members().map(|it| it.id));
         let removed = removed.into_iter().map(|id| (id, Relation::Removed));
@@ -139,23 +138,22 @@ impl Node {
     fn name_of(&self, node: NodeId) -> Option<&NodeName> {
         let raft = self.raft().filter(|raft| raft.has_taken_in(node));
         let logged = raft.and_then(|raft| raft.configuration().get(node));
-        logged.map(|it| &it.name).or(self.broadcast.member(node).map(|it| &it.name))
+        logged.map(|it| &it.name).or(self.membership.member(node).map(|it| &it.name))
     }
 
     fn welcome(&mut self, hello: Hello, effects: &mut Effects<Self>) -> Result<Reception, Refusal> {
-        if self.broadcast.is_name_in_use(&hello) {
+        if self.membership.is_name_in_use(&hello) {
             let name = hello.name;
             return Err(Refusal::for_now(format!("a running member is already named {name}")));
         }
-        if self.raft_mode.is_none() {
-            let look = |broadcast: &mut Broadcast, inner: &mut _| broadcast.look_at(&hello, inner);
-            if self.with_broadcast(effects, look).map_err(Refusal::for_now)? {
-                return Ok(Reception::Wait);
-            }
+        if self.raft_mode.is_none()
+            && self.with_membership(effects, |it| it.look_at(&hello)).map_err(Refusal::for_now)?
+        {
+            return Ok(Reception::Wait);
         }
-        self.with_broadcast(effects, |broadcast, inner| broadcast.admit(hello, inner));
+        self.with_membership(effects, |it| it.admit(hello));
         let (cluster, mode) = (self.cluster(), self.config.mode);
-        let welcome = cluster.zip(self.broadcast.own_record().cloned());
+        let welcome = cluster.zip(self.membership.own_record().cloned());
         let (cluster, host) =
             welcome.ok_or_else(|| Refusal::for_now("the contacted node was removed"))?;
         Ok(Reception::Welcome(Box::new(Welcome { cluster, mode, host })))
@@ -173,7 +171,9 @@ impl Node {
             Reception::Wait => return,
             Reception::Removed => return self.on_removed(now, effects),
             Reception::Refused(Refusal { reason, .. }) => {
-                if self.cluster().is_none() && self.broadcast.set_refusal(&reason) {
+                if self.cluster().is_none()
+                    && self.with_membership(effects, |it| it.set_refusal(&reason))
+                {
                     effects.observe(Event::JoinRefused { reason });
                 }
                 return;
@@ -187,7 +187,7 @@ impl Node {
         if is_new {
             self.config.mode = mode;
         }
-        self.with_broadcast(effects, |broadcast, inner| broadcast.join(now, welcome, inner));
+        self.with_membership(effects, |it| it.join(now, welcome));
         if is_new && mode.has_log() {
             self.begin_log(now, effects);
         }

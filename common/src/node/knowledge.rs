@@ -14,8 +14,8 @@ impl Node {
             let members = members.filter(|(_, member)| member.votes == votes);
             members.map(|(id, member)| (id, member.name.clone())).collect()
         };
-        let leader = self.raft().and_then(Raft::leader).and_then(|id| self.broadcast.member(id));
-        let members = self.other_members().chain(self.broadcast.own_record());
+        let leader = self.raft().and_then(Raft::leader).and_then(|id| self.membership.member(id));
+        let members = self.other_members().chain(self.membership.own_record());
         Knowledge {
             node: self.config.node,
             name: self.config.name.clone(),
@@ -25,7 +25,7 @@ impl Node {
             voters: logged(true),
             non_voters: logged(false),
             members: members.cloned().collect(),
-            connected: self.broadcast.peers().iter().copied().collect(),
+            connected: self.membership.peers().iter().copied().collect(),
             causal: self.causal().map(|causal| causal.clock().clone()).unwrap_or_default(),
             lacks_causal_mode: !self.has_causal_keys(),
         }

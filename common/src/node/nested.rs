@@ -2,15 +2,15 @@
 
 use std::convert::Infallible;
 
-use crate::broadcast::{self, Broadcast};
+use crate::broadcast::{self, Broadcast, Pair};
 use crate::causal::{self, Causal};
+use crate::cluster::membership::Membership;
 use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
 use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot};
-use crate::protocol::Change;
 use crate::protocol::held::Needs;
-use crate::protocol::{Effects, Input, Protocol};
+use crate::protocol::{Change, Effects, Input, Protocol};
 use crate::raft_mode::{self, RaftMode};
 use crate::term::Term;
 use crate::time::Time;
@@ -31,7 +31,7 @@ impl Node {
             self.step_broadcast(now, Input::PeerDown(from), effects);
             return;
         }
-        self.broadcast.touch(now, from);
+        self.membership.touch(now, from);
         match message {
             Message::Broadcast(message) => {
                 if let Some(causal) = &self.causal
@@ -66,10 +66,17 @@ impl Node {
         input: Input<broadcast::message::Message, Infallible>,
         effects: &mut Effects<Self>,
     ) {
-        self.with_broadcast(effects, |broadcast, inner| broadcast.step(now, input, inner));
-        // Peers that broadcast mode has removed are removed for the others, too.
+        let ended = self.membership.links_ended();
+        self.with_broadcast(effects, |pair, inner| pair.step(now, input, inner));
+        if self.membership.links_ended() != ended {
+            self.tell_unlinked(now, effects);
+        }
+    }
+
+    /// Tells the other modes of the links that have ended.
+    pub(super) fn tell_unlinked(&mut self, now: Time, effects: &mut Effects<Self>) {
         let gone = self.raft_mode.as_ref().map_or(Vec::new(), |raft_mode| {
-            raft_mode.raft().peers().filter(|peer| !self.broadcast.is_connected(*peer)).collect()
+            raft_mode.raft().peers().filter(|peer| !self.membership.is_connected(*peer)).collect()
         });
         for peer in gone {
             self.step_raft_mode(now, Input::PeerDown(peer), effects);
@@ -77,18 +84,27 @@ impl Node {
         }
     }
 
+    pub(super) fn with_membership<T>(
+        &mut self,
+        effects: &mut Effects<Self>,
+        act: impl FnOnce(&mut Membership) -> T,
+    ) -> T {
+        self.with_broadcast(effects, |pair, inner| pair.act(inner, act))
+    }
+
     pub(super) fn with_broadcast<T>(
         &mut self,
         effects: &mut Effects<Self>,
-        step: impl FnOnce(&mut Broadcast, &mut Effects<Broadcast>) -> T,
+        step: impl FnOnce(&mut Pair<'_>, &mut Effects<Broadcast>) -> T,
     ) -> T {
         let (mode, founder) = (self.config.mode, self.founder);
         let record = |broadcast| Record::Identity(Box::new(Identity { broadcast, mode, founder }));
+        let mut pair = Pair { membership: &mut self.membership, replica: &mut self.broadcast };
         let (result, changes) = effects.nested(
             Message::Broadcast,
             record,
             |none| match none {},
-            |inner| inner.needing(Needs::Identity, |inner| step(&mut self.broadcast, inner)),
+            |inner| inner.needing(Needs::Identity, |inner| step(&mut pair, inner)),
         );
         effects
             .needing(Needs::Identity, |effects| self.publish(Mode::Broadcast, &changes, effects));
@@ -130,7 +146,7 @@ impl Node {
         self.end_other_modes(told, effects);
         self.complete_lists(effects);
         if let Some(removed) = removed {
-            self.broadcast.retire(&removed);
+            self.membership.retire(&removed);
         }
         Some(result)
     }

@@ -84,9 +84,9 @@ impl Node {
 
     /// The status as far as the core knows it.
     pub fn status(&self, now: Time) -> Status {
-        let mut status = self.broadcast.status(now);
+        let mut status = self.broadcast.status(now, &self.membership);
         let Some(raft_mode) = &self.raft_mode else {
-            if let Some(advice) = self.broadcast.upgrade_advice() {
+            if let Some(advice) = self.membership.upgrade_advice() {
                 status.reason = format!("{}; {advice}", status.reason);
             }
             return status;
@@ -116,7 +116,7 @@ impl Node {
     }
 
     pub(super) fn members(&self) -> Members {
-        let mut members = self.broadcast.members();
+        let mut members = self.broadcast.members(&self.membership);
         if let Some(raft_mode) = &self.raft_mode {
             for member in &mut members.members {
                 raft_mode.raft().role_of(member.id).clone_into(&mut member.role);

@@ -103,7 +103,7 @@ impl Node {
             group = Some(Group(self.syncing.groups));
             self.syncing.running = group.map(|group| Running { group, since: now });
         }
-        let identity = self.broadcast.wait();
+        let identity = Wait::of(&self.membership);
         let raft = self.raft().map_or(Wait::Over, |raft| raft.wait(is_busy));
         let causal = self.causal.as_ref().map_or(Wait::Over, Causal::wait);
         let outbox = self.syncing.held.pass(effects, |needs| match needs {
@@ -119,7 +119,7 @@ impl Node {
     /// Whether the next sync waits for more entries of Raft's log. Nothing else waits for company.
     fn is_gathering(&mut self, now: Time) -> bool {
         let causal = self.causal.as_ref().map_or(Wait::Over, Causal::wait);
-        let is_only_raft = causal == Wait::Over && self.broadcast.wait() == Wait::Over;
+        let is_only_raft = causal == Wait::Over && Wait::of(&self.membership) == Wait::Over;
         let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_entries);
         self.syncing.gathering.goes_on(now, unsaved)
     }
@@ -183,6 +183,6 @@ impl Node {
 
     /// Whether [`Self::hello`] has only what is on the disk. If not, peers must not hear it yet.
     pub fn is_identity_durable(&self) -> bool {
-        self.broadcast.wait() == Wait::Over
+        Wait::of(&self.membership) == Wait::Over
     }
 }

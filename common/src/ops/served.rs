@@ -140,16 +140,19 @@ served! {
         Sync(Sync),
     }
 
-    /// Broadcast mode, which also keeps the keys of all members, and the members of a cluster
-    /// without a log.
+    /// Broadcast mode.
     pub(crate) enum BroadcastOp from Request {
         Put(Put),
         Delete(Delete),
         Get(Get),
         List(Range),
         Sync(Sync),
-        MemberRemove(OfMember),
-        MemberRotateKey(RotateKey),
+    }
+
+    /// The membership: the keys of all members, and the members of a cluster without a log.
+    pub(crate) enum MembershipOp<'a> from &'a Request {
+        MemberRemove(&'a OfMember),
+        MemberRotateKey(&'a RotateKey),
         UpgradeFinalize,
     }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::cluster::membership::Membership;
 use crate::identity::NodeId;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;
@@ -58,6 +59,17 @@ pub(crate) enum Wait {
     Over,
     Running,
     Next,
+}
+
+impl Wait {
+    /// What an effect waits for that shows this node's identity or its members.
+    pub(crate) fn of(membership: &Membership) -> Self {
+        match (membership.is_unsaved(), membership.is_syncing()) {
+            (true, _) => Self::Next,
+            (false, true) => Self::Running,
+            (false, false) => Self::Over,
+        }
+    }
 }
 
 /// The effects that have not left yet.

@@ -7,29 +7,28 @@
 
 use std::collections::BTreeSet;
 
-use crate::broadcast::{Broadcast, Effects};
 use crate::cluster::hello::Hello;
 use crate::cluster::members::Member;
+use crate::cluster::membership::{Action, Membership};
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::ops::cluster::MemberChanged;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;
-use crate::protocol::Task;
 
-impl Broadcast {
+impl Membership {
     /// Whether `node` was a member, and was removed.
-    pub fn has_removed(&self, node: NodeId) -> bool {
+    pub(crate) fn has_removed(&self, node: NodeId) -> bool {
         self.members.is_removed(node)
     }
 
     /// The ids of former members.
-    pub fn removed(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn removed(&self) -> impl Iterator<Item = NodeId> {
         self.members.removed()
     }
 
     /// Raft has removed these members.
-    pub fn retire(&mut self, removed: &BTreeSet<NodeId>) {
+    pub(crate) fn retire(&mut self, removed: &BTreeSet<NodeId>) {
         let mut is_news = false;
         for node in removed {
             is_news |= self.members.remove(*node);
@@ -40,9 +39,9 @@ impl Broadcast {
     }
 
     /// A member says that this node was removed.
-    pub(super) fn on_removed(&mut self, effects: &mut Effects) {
+    pub(crate) fn on_removed(&mut self) {
         if self.members.remove(self.config.node) {
-            self.tell_members(effects);
+            self.tell_members();
         }
     }
 
@@ -53,7 +52,7 @@ impl Broadcast {
     /// # Errors
     ///
     /// The reason why it may not join.
-    pub fn look_at(&mut self, hello: &Hello, effects: &mut Effects) -> Result<bool, String> {
+    pub(crate) fn look_at(&mut self, hello: &Hello) -> Result<bool, String> {
         if self.members.named(&hello.name).is_none_or(|known| known.id == hello.node) {
             return Ok(false);
         }
@@ -61,19 +60,15 @@ impl Broadcast {
             Some((_, Some(reason))) => return Err(reason),
             Some((_, None)) => {}
             None => {
-                effects.task(Task::Verify(hello.node, hello.keys.current, hello.address.clone()));
+                let (key, address) = (hello.keys.current, hello.address.clone());
+                self.actions.push(Action::Verify(hello.node, key, address));
             }
         }
         self.newcomer = Some((hello.clone(), None));
         Ok(true)
     }
 
-    pub(super) fn on_verified(
-        &mut self,
-        node: NodeId,
-        outcome: Result<(), String>,
-        effects: &mut Effects,
-    ) {
+    pub(crate) fn on_verified(&mut self, node: NodeId, outcome: Result<(), String>) {
         let newcomer = self.newcomer.take_if(|(newcomer, _)| newcomer.node == node);
         let Some((hello, _)) = newcomer else { return };
         if let Err(reason) = outcome {
@@ -83,7 +78,7 @@ impl Broadcast {
             if let Some(holder) = holder.filter(|holder| *holder != hello.node) {
                 self.members.remove(holder);
             }
-            self.admit(hello, effects);
+            self.admit(hello);
         }
     }
 
@@ -96,12 +91,7 @@ impl Broadcast {
     }
 
     /// Removes a member at the request of a client.
-    pub(super) fn remove_member(
-        &mut self,
-        member: &str,
-        dry_run: bool,
-        effects: &mut Effects,
-    ) -> Result<Reply, Failure> {
+    pub(crate) fn remove_member(&mut self, member: &str, dry_run: bool) -> Result<Reply, Failure> {
         let Member { id, name, .. } = self.member_called(member)?.clone();
         if id == self.config.node && self.links.all().is_empty() {
             let message =
@@ -111,7 +101,7 @@ impl Broadcast {
         let before = self.members.len();
         if !dry_run {
             self.members.remove(id);
-            self.tell_members(effects);
+            self.tell_members();
         }
         let after = before - 1;
         let summary = format!("{name}: members {before} -> {after}; this mode needs no quorum");
@@ -128,10 +118,10 @@ impl Broadcast {
     }
 
     /// Stops this node if it was removed. Where Raft runs, that decides.
-    pub(super) fn end_if_removed(&self, effects: &mut Effects) {
+    pub(super) fn end_if_removed(&mut self) {
         if self.is_removed() {
-            effects.observe(Event::Removed);
-            effects.task(Task::Retire);
+            self.observe(Event::Removed);
+            self.actions.push(Action::Retire);
         }
     }
 

@@ -8,9 +8,8 @@
 //!
 //! The version only grows, so no agreement is needed. Where Raft runs, its log has the version.
 
-use crate::broadcast::message::Message;
-use crate::broadcast::{Broadcast, Effects};
 use crate::cluster::hello::{Hello, PROTOCOL};
+use crate::cluster::membership::{Gossip, Membership};
 use crate::cluster::upgrade::Upgrade;
 use crate::identity::NodeId;
 use crate::ops::cluster::Settings;
@@ -18,7 +17,7 @@ use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
 use crate::time::Time;
 
-impl Broadcast {
+impl Membership {
     /// The cluster's version; `None` if it has a log, or this node has not joined one.
     pub(crate) fn version(&self) -> Option<u32> {
         (self.cluster.is_some() && !self.config.mode.has_log()).then(|| self.members.version())
@@ -40,17 +39,16 @@ impl Broadcast {
         )
     }
 
-    pub(super) fn finalize(&mut self, effects: &mut Effects) -> Result<Reply, Failure> {
-        // Until then, it may not have heard of all members.
-        self.check_ready()?;
+    /// Only for a node that has synced: until then, it may not have heard of all members.
+    pub(crate) fn finalize(&mut self) -> Result<Reply, Failure> {
         let version = self.upgrade().target()?;
         let changed = self.members.raise_version(version);
         self.is_unsaved |= changed;
-        self.spread_version(effects);
+        self.spread_version();
         Ok(Reply::Settings(Settings { seats: 0, voters: 0, version, changed }))
     }
 
-    pub(super) fn on_version(&mut self, now: Time, version: u32, effects: &mut Effects) {
+    pub(crate) fn on_version(&mut self, now: Time, version: u32) {
         if self.version().is_none() || !self.members.raise_version(version) {
             return;
         }
@@ -58,25 +56,25 @@ impl Broadcast {
         // An older program was started while the news was under way.
         let outdated = self.links.iter().filter(|(_, link)| link.version < version);
         for peer in outdated.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
-            effects.disconnect(peer);
-            self.on_peer_down(now, peer, "it does not know the cluster's version", effects);
+            self.close(now, peer, "it does not know the cluster's version");
         }
-        self.spread_version(effects);
+        self.spread_version();
     }
 
     /// Tells a peer that has just connected the version, unless its hello shows that it has it.
-    pub(super) fn tell_version(&self, hello: &Hello, effects: &mut Effects) {
+    pub(super) fn tell_version(&mut self, hello: &Hello) {
         let is_news =
             |version: &u32| hello.protocol_min < *version && *version <= hello.protocol_max;
         if let Some(version) = self.version().filter(is_news) {
-            effects.send(hello.node, Message::Version(version));
+            self.send(hello.node, Gossip::Version(version));
         }
     }
 
-    fn spread_version(&self, effects: &mut Effects) {
+    fn spread_version(&mut self) {
         let version = self.members.version();
-        for (peer, _) in self.links.iter().filter(|(_, link)| link.version >= version) {
-            effects.send(peer, Message::Version(version));
+        let knowing = self.links.iter().filter(|(_, link)| link.version >= version);
+        for peer in knowing.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
+            self.send(peer, Gossip::Version(version));
         }
     }
 }

@@ -1,0 +1,174 @@
+//! Steps the membership and this mode together, because they share their messages: the formats of
+//! version 1 have one enum for both, and one heartbeat.
+
+use std::convert::Infallible;
+
+use crate::broadcast::message::Message;
+use crate::broadcast::{Effects, Replica};
+use crate::cluster::membership::{Action, Gossip, Membership};
+use crate::identity::NodeId;
+use crate::ops::request::Request;
+use crate::ops::served::MembershipOp;
+use crate::protocol::held::Saving;
+use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
+use crate::storage::FreeSpace;
+use crate::time::Time;
+
+/// A sign of life and nothing more: no sync has this number, so nodes of every version ignore it.
+/// A heartbeat would overtake the writes that it counts.
+const STILL_SAVING: Message = Message::SyncRefused { session: u64::MAX };
+
+/// Both parts, borrowed for a step.
+pub(crate) struct Pair<'a> {
+    pub(crate) membership: &'a mut Membership,
+    pub(crate) replica: &'a mut Replica,
+}
+
+impl Pair<'_> {
+    pub(crate) fn step(
+        &mut self,
+        now: Time,
+        input: Input<Message, Infallible>,
+        effects: &mut Effects,
+    ) {
+        let observed = effects.observed();
+        self.carry_out(effects);
+        match input {
+            Input::Start => {
+                self.act(effects, |it| it.on_start(now));
+                self.replica.on_start(now, effects);
+            }
+            Input::Tick => {
+                self.act(effects, |it| it.on_tick(now));
+                self.replica.on_tick(now, effects);
+            }
+            Input::PeerUp(hello) => {
+                if self.act(effects, |it| it.on_peer_up(now, &hello)) {
+                    self.replica.on_peer_up(now, &hello, effects);
+                }
+            }
+            Input::PeerDown(peer) => self.membership.on_peer_down(now, peer, "connection lost"),
+            Input::Message { from, message } => self.on_message(now, from, message, effects),
+            Input::Receiving(from) => {
+                self.membership.touch(now, from);
+                self.replica.await_chunk_from(now, from);
+            }
+            Input::Request { id, call } => self.on_request(now, id, call.request, effects),
+            // The node itself handles clients' connections.
+            Input::Abandoned(_) => {}
+            Input::Durable(_) => self.membership.on_durable(),
+            Input::Disk(room) => self.replica.disk_full = room != FreeSpace::Free,
+            Input::KeyMade(key) => self.membership.on_key_made(key),
+            Input::Removed => self.membership.on_removed(),
+            Input::Verified { node, outcome } => self.membership.on_verified(node, outcome),
+            // The state is only in memory, and there is no leader.
+            Input::Newcomer(..)
+            | Input::Reception(_)
+            | Input::SnapshotWritten(_)
+            | Input::CausalWritten(_)
+            | Input::SnapshotLacking(_)
+            | Input::SnapshotReceived(_)
+            | Input::SnapshotSent { .. }
+            | Input::Room { .. }
+            | Input::Wall(_)
+            | Input::Retire => {}
+            Input::Stop => self.replica.on_stop(effects),
+        }
+        self.carry_out(effects);
+        if self.replica.config.is_traced && effects.observed() > observed {
+            self.replica.observe_state(effects);
+        }
+    }
+
+    /// Saves the members if they have changed, at most once for each commit.
+    pub(crate) fn flush(&mut self, now: Time, effects: &mut Effects) {
+        self.act(effects, |it| it.on_flush(now));
+        if effects.saving != Saving::Postponed
+            && let Some(record) = self.membership.take_record(effects.saving == Saving::Begun)
+        {
+            effects.persist(record);
+        }
+    }
+
+    /// Lets the membership do something, and carries out what follows from that.
+    pub(crate) fn act<T>(
+        &mut self,
+        effects: &mut Effects,
+        act: impl FnOnce(&mut Membership) -> T,
+    ) -> T {
+        let result = act(self.membership);
+        self.carry_out(effects);
+        result
+    }
+
+    fn carry_out(&mut self, effects: &mut Effects) {
+        if let Some(roster) = self.membership.take_roster() {
+            self.replica.set_roster(roster);
+        }
+        for action in self.membership.take_actions() {
+            match action {
+                Action::Send(to, gossip) => effects.send(to, message_of(gossip)),
+                Action::SendEach(to, gossip) => effects.send_each(&to, message_of(gossip)),
+                Action::KeepAlive(to) => effects.send_early(Recipients::Each(to), STILL_SAVING),
+                Action::Disconnect(peer) => effects.disconnect(peer),
+                Action::Observe(event) => effects.observe(event),
+                Action::Verify(node, key, address) => {
+                    effects.task(Task::Verify(node, key, address));
+                }
+                Action::MakeKey => effects.task(Task::MakeKey),
+                Action::Retire => effects.task(Task::Retire),
+                Action::Tell(now, news) => self.replica.on_news(now, news, effects),
+            }
+        }
+    }
+
+    fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {
+        if !self.membership.is_connected(from) {
+            return; // It was sent before we disconnected.
+        }
+        self.membership.touch(now, from);
+        if !message.is_plausible() {
+            return self.membership.close(now, from, "it sent an invalid message");
+        }
+        match message {
+            Message::Members(members) => self.membership.on_members(now, &members),
+            Message::RotateKey => self.membership.on_rotate_key(),
+            Message::Version(version) => self.membership.on_version(now, version),
+            Message::Heartbeat(beat) => {
+                self.act(effects, |it| it.on_heartbeat(from, beat.members));
+                self.replica.on_heartbeat(now, from, &beat, effects);
+            }
+            Message::Write { number, write } => self.replica.deliver(from, number, write, effects),
+            Message::SyncRequest { session, chunk, after } => {
+                self.replica.serve_sync(from, session, chunk, after.as_ref(), effects);
+            }
+            Message::SyncChunk(chunk) => self.replica.on_sync_chunk(now, from, chunk, effects),
+            Message::SyncRefused { session } => {
+                self.replica.on_sync_refused(now, from, session, effects);
+            }
+        }
+    }
+
+    fn on_request(&mut self, now: Time, id: RequestId, request: Request, effects: &mut Effects) {
+        let Some(op) = MembershipOp::of(&request) else {
+            return self.replica.on_request(now, id, request, effects);
+        };
+        let outcome = match op {
+            MembershipOp::MemberRemove(it) => self.membership.remove_member(&it.member, it.dry_run),
+            MembershipOp::MemberRotateKey(it) => self.membership.rotate_key(it.member.as_deref()),
+            MembershipOp::UpgradeFinalize => {
+                self.replica.check_ready().and_then(|()| self.membership.finalize())
+            }
+        };
+        self.carry_out(effects);
+        effects.answer(id, Answer::Reply(self.replica.header(), outcome));
+    }
+}
+
+fn message_of(gossip: Gossip) -> Message {
+    match gossip {
+        Gossip::Members(members) => Message::Members(members),
+        Gossip::RotateKey => Message::RotateKey,
+        Gossip::Version(version) => Message::Version(version),
+    }
+}

@@ -1,0 +1,301 @@
+//! Broadcast mode as a protocol that runs without a [`crate::node::Node`] around it.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+
+use crate::broadcast::message::Message;
+use crate::broadcast::store::Store;
+use crate::broadcast::{Effects, Pair, Replica};
+use crate::cluster::hello::Hello;
+use crate::cluster::joining::Welcome;
+use crate::cluster::members::Member;
+use crate::cluster::membership::{Membership, Record};
+use crate::config::Config;
+use crate::identity::{ClusterId, Keys, NodeId};
+use crate::invitation::{Invitation, Invitations};
+use crate::key::Key;
+use crate::kv::watch::newest::Holder;
+use crate::modes::Mode;
+use crate::ops::failure::Failure;
+use crate::ops::keys::Range;
+use crate::ops::reply::{Header, List};
+use crate::ops::status::{Check, Members, Status};
+use crate::protocol::{Input, Protocol};
+use crate::time::Time;
+use crate::value::Value;
+
+/// A copy of the keys, with a membership of its own.
+#[derive(Debug)]
+pub struct Broadcast {
+    membership: Membership,
+    replica: Replica,
+}
+
+impl Protocol for Broadcast {
+    type Message = Message;
+    type Record = Record;
+    type Snapshot = Infallible;
+
+    fn step(&mut self, now: Time, input: Input<Message, Infallible>, effects: &mut Effects) {
+        self.pair().step(now, input, effects);
+    }
+
+    fn flush(&mut self, now: Time, effects: &mut Effects) {
+        self.pair().flush(now, effects);
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        [self.membership.deadline(), self.replica.deadline()].into_iter().flatten().min()
+    }
+}
+
+impl Broadcast {
+    /// Restores a node from its record; without one, the node has yet to join a cluster.
+    pub fn recover(config: Config, record: Option<Record>) -> Self {
+        let membership = Membership::recover(config.clone(), record);
+        Self { replica: Replica::new(config, &membership), membership }
+    }
+
+    fn pair(&mut self) -> Pair<'_> {
+        Pair { membership: &mut self.membership, replica: &mut self.replica }
+    }
+}
+
+/// The released methods. Each is that of the same name of one part.
+#[doc(hidden)]
+impl Broadcast {
+    pub fn hello(&self) -> Hello {
+        self.membership.hello()
+    }
+
+    pub fn cluster(&self) -> Option<ClusterId> {
+        self.membership.cluster()
+    }
+
+    pub fn is_connected(&self, peer: NodeId) -> bool {
+        self.membership.is_connected(peer)
+    }
+
+    pub fn address_of(&self, peer: NodeId) -> Option<&str> {
+        self.membership.address_of(peer)
+    }
+
+    pub fn peers(&self) -> &[NodeId] {
+        self.membership.peers()
+    }
+
+    pub fn member(&self, node: NodeId) -> Option<&Member> {
+        self.membership.member(node)
+    }
+
+    pub fn invitations(&self) -> &Invitations {
+        self.membership.invitations()
+    }
+
+    pub fn own_record(&self) -> Option<&Member> {
+        self.membership.own_record()
+    }
+
+    pub fn other_members(&self) -> impl Iterator<Item = &Member> {
+        self.membership.other_members()
+    }
+
+    pub fn is_name_in_use(&self, hello: &Hello) -> bool {
+        self.membership.is_name_in_use(hello)
+    }
+
+    pub fn has_removed(&self, node: NodeId) -> bool {
+        self.membership.has_removed(node)
+    }
+
+    pub fn removed(&self) -> impl Iterator<Item = NodeId> {
+        self.membership.removed()
+    }
+
+    pub fn keys(&self) -> Keys {
+        self.membership.keys()
+    }
+
+    pub fn touch(&mut self, now: Time, peer: NodeId) {
+        self.membership.touch(now, peer);
+    }
+
+    pub fn retire(&mut self, removed: &BTreeSet<NodeId>) {
+        self.pair().act(&mut Effects::default(), |it| it.retire(removed));
+    }
+
+    pub fn set_refusal(&mut self, reason: &str) -> bool {
+        self.pair().act(&mut Effects::default(), |it| it.set_refusal(reason))
+    }
+
+    pub fn spread(&mut self, invitation: Invitation, effects: &mut Effects) {
+        self.pair().act(effects, |it| it.spread(invitation));
+    }
+
+    pub fn join(&mut self, now: Time, welcome: Welcome, effects: &mut Effects) {
+        self.pair().act(effects, |it| it.join(now, welcome));
+    }
+
+    pub fn admit(&mut self, hello: Hello, effects: &mut Effects) {
+        self.pair().act(effects, |it| it.admit(hello));
+    }
+
+    pub fn look_at(&mut self, hello: &Hello, effects: &mut Effects) -> Result<bool, String> {
+        self.pair().act(effects, |it| it.look_at(hello))
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.replica.is_ready()
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.replica.revision()
+    }
+
+    pub fn store(&self) -> &Store {
+        self.replica.store()
+    }
+
+    pub fn header(&self) -> Header {
+        self.replica.header()
+    }
+
+    pub fn list_where(
+        &self,
+        range: &Range,
+        counts: impl Fn(&Key) -> bool,
+    ) -> Result<List, Failure> {
+        self.replica.list_where(range, counts)
+    }
+
+    pub fn status(&self, now: Time) -> Status {
+        self.replica.status(now, &self.membership)
+    }
+
+    pub fn full_disks(&self) -> Vec<&str> {
+        self.replica.full_disks()
+    }
+
+    pub fn members(&self) -> Members {
+        self.replica.members(&self.membership)
+    }
+
+    pub fn members_up(&self) -> usize {
+        self.replica.members_up()
+    }
+
+    pub fn readiness(&self) -> Check {
+        self.replica.readiness()
+    }
+
+    pub fn check_ready(&self) -> Result<(), Failure> {
+        self.replica.check_ready()
+    }
+
+    pub fn is_peer_ready(&self, peer: NodeId) -> bool {
+        self.replica.is_peer_ready(peer)
+    }
+}
+
+impl Holder for Broadcast {
+    const MODE: Mode = Mode::Broadcast;
+
+    fn held(&self, key: &Key) -> (Option<Value>, u64) {
+        self.replica.held(key)
+    }
+
+    fn behind<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&'a Key>,
+    ) -> Box<dyn Iterator<Item = &'a Key> + 'a> {
+        self.replica.behind(prefix, after)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::config::Keeping;
+    use crate::storage::Save;
+
+    #[derive(Default)]
+    struct Saved(Vec<Record>);
+
+    impl Save<Record> for Saved {
+        fn save(&mut self, records: &[Record]) -> io::Result<()> {
+            self.0.extend_from_slice(records);
+            Ok(())
+        }
+    }
+
+    /// A crash between a record of the cluster and one of its members would leave a node that
+    /// thinks it is alone (S2, M9).
+    #[test]
+    fn a_node_joins_and_knows_whom_in_one_record() {
+        let (now, mut effects) = (Time::default(), Effects::default());
+        let mut joiner = joined(now, &mut effects);
+        joiner.flush(now, &mut effects);
+        let mut saved = Saved::default();
+        effects.commit(&mut saved).expect("in memory");
+        let [record] = saved.0.as_slice() else { panic!("{:?}", saved.0) };
+        assert_eq!((record.cluster, record.members.len()), (ClusterId(7), 2));
+    }
+
+    /// Nodes may have different heartbeat intervals.
+    #[test]
+    fn a_peer_is_waited_for_as_long_as_its_own_pace_needs() {
+        let (mut now, mut effects) = (Time::default(), Effects::default());
+        let mut node = joined(now, &mut effects);
+        let (id, name) = (NodeId(1), "a".parse().expect("a name"));
+        let hello = Hello { node: id, name, heartbeat: Duration::from_secs(4), ..node.hello() };
+        node.step(now, Input::PeerUp(Box::new(hello)), &mut effects);
+        let mut waited = Duration::ZERO;
+        while node.is_connected(id) {
+            (now, waited) = (now + Duration::from_secs(1), waited + Duration::from_secs(1));
+            node.step(now, Input::Tick, &mut effects);
+        }
+        assert_eq!(
+            waited,
+            Duration::from_secs(13),
+            "three of its heartbeats, and not five of ours"
+        );
+    }
+
+    /// A node that has just become a member.
+    fn joined(now: Time, effects: &mut Effects) -> Broadcast {
+        let second = Duration::from_secs(1);
+        let config = Config {
+            node: NodeId(2),
+            key: Default::default(),
+            name: "b".parse().expect("a name"),
+            address: "b:7101".to_owned(),
+            heartbeat_interval: second,
+            election_timeout: second * 5,
+            mode: Mode::Broadcast,
+            seating: crate::config::Seating::ALL,
+            snapshot_every: 1,
+            log_kept_bytes: 0,
+            causal_log_bytes: 1_000_000,
+            keeping: Keeping::default(),
+            seed: 1,
+            is_traced: false,
+        };
+        let mut joiner = Broadcast::recover(config, None);
+        joiner.step(now, Input::Start, effects);
+        let address = "a:7101".to_owned();
+        let host = Member {
+            id: NodeId(1),
+            name: "a".parse().expect("a name"),
+            address,
+            epoch: 1,
+            keys: Keys::default(),
+        };
+        let welcome = Welcome { cluster: ClusterId(7), mode: Mode::Broadcast, host };
+        joiner.join(now, welcome, effects);
+        joiner
+    }
+}

@@ -1,0 +1,131 @@
+//! How nodes become members, and how they tell each other of members.
+
+use crate::cluster::hello::Hello;
+use crate::cluster::joining::Welcome;
+use crate::cluster::members::{Member, Members};
+use crate::cluster::membership::{Action, Gossip, Membership, News};
+use crate::identity::Keys;
+use crate::invitation::Invitation;
+use crate::observe::Event;
+use crate::time::Time;
+
+impl Membership {
+    /// Tells all members of an invitation, or of its withdrawal.
+    pub(crate) fn spread(&mut self, invitation: Invitation) {
+        if self.members.invitations.merge(invitation) {
+            self.tell_members();
+        }
+    }
+
+    /// Updates the entry of this node with its current start and address.
+    pub(super) fn announce_self(&mut self) {
+        self.members.merge(self.next_record(self.keys()));
+        self.note_members();
+    }
+
+    pub(super) fn next_record(&self, keys: Keys) -> Member {
+        let name = self.config.name.clone();
+        let epoch = self.members.named(&name).map_or(1, |known| known.epoch + 1);
+        let address = self.config.address.clone();
+        Member { id: self.config.node, name, address, epoch, keys }
+    }
+
+    /// Another member has confirmed that this node is a member.
+    pub(crate) fn join(&mut self, now: Time, welcome: Welcome) {
+        let Welcome { cluster, mode, mut host } = welcome;
+        if self.cluster.is_none() {
+            self.cluster = Some(cluster);
+            self.config.mode = mode;
+            self.refusal = None;
+            self.announce_self();
+            self.actions.push(Action::Tell(now, News::Joined));
+        }
+        // It may have replaced a member of its name while this node was away.
+        if let Some(holder) = self.members.named(&host.name)
+            && ![host.id, self.config.node].contains(&holder.id)
+            && !self.is_connected(holder.id)
+        {
+            host.epoch = host.epoch.max(holder.epoch + 1);
+        }
+        self.learn_of(host);
+    }
+
+    /// Sets the reason why this node was refused. Returns whether it is new.
+    pub(crate) fn set_refusal(&mut self, reason: &str) -> bool {
+        let is_news = self.refusal.as_deref() != Some(reason);
+        self.refusal = Some(reason.to_owned());
+        self.is_roster_due |= is_news;
+        is_news
+    }
+
+    /// Whether a different, connected member has this name.
+    pub(crate) fn is_name_in_use(&self, hello: &Hello) -> bool {
+        let holder = self.members.named(&hello.name).map(|known| known.id);
+        holder.is_some_and(|id| id != hello.node && self.links.get(id).is_some())
+    }
+
+    /// Makes a node a member.
+    pub(crate) fn admit(&mut self, hello: Hello) {
+        let after_holder = match self.members.named(&hello.name) {
+            Some(known) if known.id != hello.node => known.epoch + 1,
+            // It has restarted elsewhere before it heard that it had joined.
+            Some(known) if hello.cluster.is_none() && known.address != hello.address => {
+                known.epoch + 1
+            }
+            Some(_) | None => 1,
+        };
+        let Hello { node: id, name, address, epoch, keys, .. } = hello;
+        let member = Member { id, name, address, epoch: epoch.max(after_holder), keys };
+        self.learn_of(member);
+    }
+
+    pub(crate) fn on_members(&mut self, now: Time, members: &Members) {
+        if self.learn(members) {
+            self.actions.push(Action::Tell(now, News::Learned));
+        }
+    }
+
+    /// Merges members, and passes on any changes. Returns whether there were any.
+    fn learn(&mut self, members: &Members) -> bool {
+        let mut is_news = self.members.remove_all_of(members);
+        for invitation in members.invitations.iter() {
+            is_news |= self.members.invitations.merge(invitation.clone());
+        }
+        for member in members.iter() {
+            is_news |= self.merge_member(member);
+        }
+        if is_news {
+            self.tell_members();
+        }
+        is_news
+    }
+
+    pub(super) fn learn_of(&mut self, member: Member) {
+        if self.merge_member(&member) {
+            self.tell_members();
+        }
+    }
+
+    fn merge_member(&mut self, member: &Member) -> bool {
+        let is_news = self.members.merge(member.clone());
+        if is_news {
+            let Member { id, name, address, .. } = member.clone();
+            self.observe(Event::Member { id, name, address });
+        }
+        is_news
+    }
+
+    /// Saves a change of the members, and sends it to all connected peers.
+    pub(super) fn tell_members(&mut self) {
+        self.note_members();
+        let members = Gossip::Members(self.members.clone());
+        self.actions.push(Action::SendEach(self.links.all().clone(), members));
+        self.end_if_removed();
+    }
+
+    pub(super) fn note_members(&mut self) {
+        let members = &self.members;
+        self.links.forget_all_but(|id| members.get(id).is_some());
+        (self.is_unsaved, self.is_roster_due) = (true, true);
+    }
+}

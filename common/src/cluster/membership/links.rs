@@ -1,0 +1,186 @@
+//! The connected peers, and the heartbeats that keep them connected.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::hello::Hello;
+use crate::cluster::membership::{Action, Gossip, Membership, News};
+use crate::identity::NodeId;
+use crate::observe::Event;
+use crate::time::Time;
+
+/// For so many election timeouts, a node whose messages wait for its disk keeps its links.
+const SAVING_TIMEOUTS_MAX: u32 = 10;
+
+/// A connected peer.
+#[derive(Debug)]
+pub(super) struct Link {
+    /// Where the peer can be dialled.
+    address: String,
+    /// The newest version that the peer knows.
+    pub(super) version: u32,
+    /// How long the peer may be silent.
+    patience: Duration,
+    /// Whether its last heartbeat showed that it has saved the members that this node knows.
+    pub(super) same_members: bool,
+}
+
+/// The connected peers, and when earlier ones were last heard.
+///
+/// Invariant: `all` has the keys of `links`.
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    links: BTreeMap<NodeId, Link>,
+    all: Arc<[NodeId]>,
+    contact: BTreeMap<NodeId, Time>,
+    /// The number of links that have ended.
+    ended: u64,
+}
+
+impl Links {
+    fn connect(&mut self, now: Time, peer: NodeId, link: Link) {
+        self.links.insert(peer, link);
+        self.contact.insert(peer, now);
+        self.all = self.links.keys().copied().collect();
+    }
+
+    /// Returns whether it was connected.
+    fn disconnect(&mut self, peer: NodeId) -> bool {
+        let was_connected = self.links.remove(&peer).is_some();
+        if was_connected {
+            self.all = self.links.keys().copied().collect();
+            self.ended += 1;
+        }
+        was_connected
+    }
+
+    pub(super) fn get(&self, peer: NodeId) -> Option<&Link> {
+        self.links.get(&peer)
+    }
+
+    pub(super) fn all(&self) -> &Arc<[NodeId]> {
+        &self.all
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &Link)> {
+        self.links.iter().map(|(peer, link)| (*peer, link))
+    }
+
+    /// The members have changed, and no peer is known to have the change.
+    pub(super) fn doubt_members(&mut self) {
+        self.links.values_mut().for_each(|link| link.same_members = false);
+    }
+
+    /// Forgets peers that are neither connected nor `known`, to limit the memory they take.
+    pub(super) fn forget_all_but(&mut self, known: impl Fn(NodeId) -> bool) {
+        self.contact.retain(|peer, _| self.links.contains_key(peer) || known(*peer));
+    }
+}
+
+impl Membership {
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
+        self.links.get(peer).is_some()
+    }
+
+    /// Where a connected peer can be dialled.
+    pub(crate) fn address_of(&self, peer: NodeId) -> Option<&str> {
+        self.links.get(peer).map(|link| link.address.as_str())
+    }
+
+    /// The connected peers.
+    pub(crate) fn peers(&self) -> &[NodeId] {
+        self.links.all()
+    }
+
+    /// The number of links that have ended. While it stays the same, no peer has left.
+    pub(crate) fn links_ended(&self) -> u64 {
+        self.links.ended
+    }
+
+    /// Records a sign of life of a peer, in whatever mode its message was.
+    pub(crate) fn touch(&mut self, now: Time, peer: NodeId) {
+        self.links.contact.insert(peer, now);
+    }
+
+    /// How long `peer` has been silent.
+    pub(crate) fn silence(&self, now: Time, peer: NodeId) -> Option<Duration> {
+        self.links.contact.get(&peer).map(|last| now.since(*last))
+    }
+
+    /// A peer is connected. First of all it is sent the members: a node that joins must know whom
+    /// to connect to before it syncs. Returns whether the link is kept. Spec: Link.
+    pub(crate) fn on_peer_up(&mut self, now: Time, hello: &Hello) -> bool {
+        let (peer, name) = (hello.node, hello.name.clone());
+        if self.is_name_in_use(hello) {
+            self.observe(Event::NameTaken { id: peer, name });
+            self.actions.push(Action::Disconnect(peer));
+            return false;
+        }
+        self.observe(Event::Link { peer, name, incarnation: hello.incarnation });
+        let link = Link {
+            address: hello.address.clone(),
+            version: hello.protocol_max,
+            patience: hello.patience(self.config.election_timeout),
+            same_members: false,
+        };
+        self.links.connect(now, peer, link);
+        self.tell_version(hello);
+        self.admit(hello.clone());
+        self.send(peer, Gossip::Members(self.members.clone()));
+        true
+    }
+
+    /// A peer was disconnected. Spec: Unlink.
+    pub(crate) fn on_peer_down(&mut self, now: Time, peer: NodeId, reason: &'static str) {
+        if self.links.disconnect(peer) {
+            self.observe(Event::Unlink { peer, reason });
+            self.actions.push(Action::Tell(now, News::Unlinked(peer)));
+        }
+    }
+
+    /// Ends a link.
+    pub(crate) fn close(&mut self, now: Time, peer: NodeId, reason: &'static str) {
+        self.actions.push(Action::Disconnect(peer));
+        self.on_peer_down(now, peer, reason);
+    }
+
+    /// A heartbeat has the hash of the members that its sender knows.
+    pub(crate) fn on_heartbeat(&mut self, from: NodeId, members: u64) {
+        let Some(link) = self.links.links.get_mut(&from) else { return };
+        link.same_members = members == self.members.hash();
+        if !link.same_members {
+            self.send(from, Gossip::Members(self.members.clone()));
+        }
+    }
+
+    pub(crate) fn on_tick(&mut self, now: Time) {
+        if self.beat_due.is_none_or(|due| now < due) {
+            return;
+        }
+        self.beat_due = Some(now.next_beat(self.config.heartbeat_interval));
+        self.close_silent(now);
+        self.consider_rotation();
+        self.actions.push(Action::Tell(now, News::Beat));
+        let waited = now.since(self.sent_at);
+        let patience = self.config.election_timeout * SAVING_TIMEOUTS_MAX;
+        if (self.is_syncing || self.is_unsaved)
+            && (self.config.heartbeat_interval..patience).contains(&waited)
+        {
+            self.actions.push(Action::KeepAlive(self.links.all().clone()));
+        }
+    }
+
+    fn close_silent(&mut self, now: Time) {
+        // If this node was paused, messages that peers sent meanwhile are still unread.
+        let was_stopped = now.since(self.looked_at) > self.config.election_timeout / 2;
+        self.looked_at = now;
+        let is_silent = |(peer, link): &(NodeId, &Link)| {
+            !was_stopped && self.silence(now, *peer).is_some_and(|silence| silence > link.patience)
+        };
+        let dead: Vec<_> = self.links.iter().filter(is_silent).map(|(peer, _)| peer).collect();
+        for peer in dead {
+            self.close(now, peer, "no contact for an election timeout");
+        }
+    }
+}
