@@ -87,7 +87,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Render(render) => render::render(globals, &render, output),
         Command::Top(top) => top::top(globals, &top, output),
         Command::Status(StatusFlags { all: true }) => status::status_of_all(globals, output),
-        Command::Status(_) => status::status_of_one(&mut client()?, output),
+        Command::Status(_) => status::status_of_one(globals, output),
         Command::Member(Member::RotateKey { member, all }) => {
             trust::rotate_keys(&mut client()?, member, all, output)
         }

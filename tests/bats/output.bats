@@ -126,16 +126,23 @@ prepare() {
     done
 }
 
-@test "status on a terminal says first whether all is well" {
+@test "status on a terminal says first whether all is well, and lists all members" {
     shown() { script -qec "stty cols 80 rows 24; $bin/distdbctl $*" /dev/null </dev/null; }
     start_node node2 --join "$(invite node1 --name node2)"
     wait_for node1 members=2
     expect 0 shown status --node node1
     [[ ${lines[0]} == OK:* && ${#lines[@]} == 6 && $output != *state_hash* ]]
+    [[ ${lines[4]} == node1*' up'* && ${lines[5]} == node2*"$(address node2)"*' up'* ]]
+    # With several nodes and none selected, only a terminal gets all of them.
+    DISTDB_NODE='' expect 0 shown status
+    [[ $output == *node1*node2* ]]
+    DISTDB_NODE='' expect 68 ctl status
+    [ "$(ctl --node node1 status | wc -l)" = 2 ]
     kill_node node2
     eventually refute ctl --node node1 health
     expect 7 shown status --node node1 -v
     [[ ${lines[0]} == "DEGRADED: node2 is unreachable"* && $output == *state_hash* ]]
+    [[ ${lines[5]} == node2*' down'* ]]
     expect 7 shown status --all
     [[ ${lines[0]} == DEGRADED:* ]]
 }

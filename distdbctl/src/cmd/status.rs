@@ -1,5 +1,7 @@
 //! `status`, `members` and `nodes`.
 
+mod overview;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,12 +17,11 @@ use crate::term::answer::{Said, Text, or_dash};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::{Code, OwnCode, Problem};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct StatusFlags {
-    /// Show all nodes with a socket in the runtime directory; exit 7 also if they have different
-    /// states at the same index
+    /// Query every node on this machine; also exit 7 if their states differ at the same log index
     #[arg(long)]
     pub(crate) all: bool,
 }
@@ -53,7 +54,7 @@ const STATUS_COLUMNS: [&str; 24] = [
     "held_back_by",
 ];
 
-/// What a terminal shows of them without `-v`.
+/// The columns that `--all` shows on a terminal without `-v`.
 const BRIEF_COLUMNS: [&str; 6] = ["node", "role", "leader", "revision", "keys", "peers_up"];
 
 const NODE_COLUMNS: [&str; 9] = [
@@ -72,8 +73,23 @@ pub(super) fn status() -> Ask {
     Ask::new(Request::Status, |status: Status| told(vec![status]))
 }
 
-pub(super) fn status_of_one(client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
-    show(vec![decode::result(&status().ask(client)?)?], &[], output)
+/// Scripts get the row of one node. A terminal gets the whole cluster, as that node sees it.
+pub(super) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Exit, Problem> {
+    let is_ambiguous = |problem: Problem| problem.code == Code::Own(OwnCode::Ambiguous);
+    if output.is_for_people() && sockets::one(globals).is_err_and(is_ambiguous) {
+        return status_of_all(globals, output);
+    }
+    let mut client = Client::new(globals)?;
+    let found: Status = decode::result(&status().ask(&mut client)?)?;
+    if !output.is_for_people() {
+        return show(vec![found], &[], output);
+    }
+    let MemberList { members, .. } = client.ask(&Request::Members)?;
+    let members: Vec<_> = members.into_iter().map(|it| it.member).collect();
+    output.answer(&Said::new(Text::Prose(verdict(std::slice::from_ref(&found), &[])), ()))?;
+    let overview = Said::new(Text::Plain(overview::text(&found, &members)), ());
+    let exit = output.answer(&overview.if_well(is_whole(&found)))?;
+    if output.is_verbose() { output.answer(&told(vec![found])) } else { Ok(exit) }
 }
 
 /// Of all nodes that have a socket.

@@ -32,6 +32,26 @@ fn a_row_tells_who_lags_and_who_is_down() {
     assert_eq!(row[17..22], ["n9=4", "n9 (connection refused)", "-", "-", "-"]);
 }
 
+#[test]
+fn the_overview_has_a_line_for_each_member() {
+    let member = |name: &str, role: &str, state: &str| {
+        let id = "0".repeat(31) + "1";
+        let fields = serde_json::json!(
+            {"id": id, "name": name, "address": "h:1", "role": role, "state": state}
+        );
+        serde_json::from_value(fields).unwrap()
+    };
+    let members = [member("a", "leader", "up"), member("n9", "observer", "down")];
+    let full = Status { disk_full: true, ..status("a", 7, "x") };
+    assert_eq!(
+        overview::text(&full, &members),
+        "As seen by a: 0 keys, revision 1\n\n\
+         MEMBER  ROLE      ADDRESS  STATE\n\
+         a       leader    h:1      up (disk full)\n\
+         n9      observer  h:1      down (connection refused)\n"
+    );
+}
+
 fn causal(node: &str, state_hash: &str, clock: &str) -> Status {
     let mut status = status(node, 7, state_hash);
     let causal = serde_json::json!({

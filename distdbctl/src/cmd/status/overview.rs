@@ -1,0 +1,35 @@
+//! The list of members that `status` shows on a terminal.
+
+use common::ops::status::{MemberStatus, PeerState, Status};
+
+const HEADER: [&str; 4] = ["MEMBER", "ROLE", "ADDRESS", "STATE"];
+
+/// A summary of the node that was asked, and a line for each member.
+pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
+    let header = HEADER.map(str::to_owned);
+    let rows = members.iter().map(|member| row(status, member));
+    let rows: Vec<_> = [header].into_iter().chain(rows).collect();
+    let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
+    let (names, roles, addresses) = (width(0), width(1), width(2));
+    let lines = rows.iter().map(|[name, role, address, state]| {
+        format!("{name:names$}  {role:roles$}  {address:addresses$}  {state}\n")
+    });
+    let Status { node, keys, revision, .. } = status;
+    let noun = if *keys == 1 { "key" } else { "keys" };
+    let lines: String = lines.collect();
+    format!("As seen by {node}: {keys} {noun}, revision {revision}\n\n{lines}")
+}
+
+fn row(status: &Status, member: &MemberStatus) -> [String; 4] {
+    let peer = status.peers.iter().find(|peer| peer.name == member.name);
+    let is_full = peer.map_or(member.name == status.node && status.disk_full, |it| it.disk_full);
+    let detail = match member.state {
+        PeerState::Down => peer.and_then(|peer| peer.reason.as_deref()),
+        PeerState::Up | PeerState::Syncing => is_full.then_some("disk full"),
+    };
+    let state = member.state.as_str();
+    let state = detail.map_or_else(|| state.to_owned(), |detail| format!("{state} ({detail})"));
+    // Clusters in broadcast mode have no roles.
+    let role = if member.role == "none" { "-" } else { &member.role };
+    [member.name.to_string(), role.to_owned(), member.address.clone(), state]
+}
