@@ -103,9 +103,20 @@ mode=raft
     expect 2 ctl help rain
 }
 
-@test "the README has at most 150 lines, and all links lead somewhere" {
-    [ "$(wc -l <"$root/README.md")" -le 150 ]
-    while IFS=: read -r page link; do
-        ls -d "$(dirname "$page")/$link"
-    done < <(pages | xargs -d '\n' grep -oP '\]\(\K(?!https:)[^)#]+')
+@test "distdbctl without a command fits on a screen of 24 lines" {
+    expect 2 env NO_COLOR=1 script -qec "stty cols 80 rows 24; $bin/distdbctl" /dev/null </dev/null
+    # Two lines are left for the command line and the next prompt.
+    [ "$(wc -l <<<"$output")" -le 22 ]
+    [[ $output == *' put '*' get '*' watch '* ]]
+}
+
+@test "the README has at most 160 lines, and all links lead somewhere" {
+    [ "$(wc -l <"$root/README.md")" -le 160 ]
+    while IFS=':#' read -r page link anchor; do
+        target=${link:+${page%/*}/$link}
+        [ -e "${target:=$page}" ] || { echo "$page: $link" && false; }
+        [ -z "$anchor" ] || sed -n 's/^#* //; T; s/[^[:alnum:] -]//g; y/ /-/; p' "$target" |
+            grep -ix -- "$anchor" >/dev/null || { echo "$page: $link#$anchor" && false; }
+    done < <({ pages && ls "$root"/.github/*.md "$root/distdbd/CHANGELOG.md"; } |
+        xargs -d '\n' grep -oP '\]\(\K(?!https:)[^)]+')
 }

@@ -14,13 +14,18 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 9] = files![
+const TOPICS: [&str; 14] = files![
     "distdb",
     "distdbctl",
     "distdbd",
     "scripts",
     "security",
     "trouble",
+    "restore",
+    "recover",
+    "upgrading",
+    "limits",
+    "glossary",
     "protocol",
     "etcd",
     "etcdctl"
@@ -38,10 +43,10 @@ const GROUPS: [&str; 8] = files![
     "commands/help"
 ];
 
-/// The commands that the short help shows.
-const EVERYDAY: [&str; 17] = [
-    "put", "get", "delete", "list", "watch", "wait", "lock", "txn", "once", "queue", "register",
-    "render", "status", "top", "explain", "member", "mode",
+/// The commands that the short help shows. With more, it would not fit on a screen of 24 lines.
+const EVERYDAY: [&str; 14] = [
+    "put", "get", "delete", "list", "watch", "wait", "lock", "once", "queue", "register", "render",
+    "status", "explain", "member",
 ];
 
 /// All pages: the topics, then the commands.
@@ -61,9 +66,14 @@ pub(crate) fn page(word: &str) -> Option<Page> {
     let root = definition();
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
         "modes" => "distdb",
+        "upgrades" | "downgrade" => "upgrading",
+        "recovery" => "recover",
+        "troubleshooting" => "trouble",
         "exit-codes" => "scripts",
         code if code.parse::<u8>().is_ok() => "scripts",
         "consul" => habits::TOPIC,
+        // It is also a command of other tools, but it has a page here.
+        "restore" => "restore",
         name if habits::is_known(name) && root.find_subcommand(name).is_none() => habits::TOPIC,
         name => name,
     };
@@ -82,8 +92,10 @@ pub(crate) fn short(path: &[String]) -> Vec<Block> {
         blocks.push(usage::arguments(command, false));
         format!("`distdbctl help {name}` has details and examples.")
     } else {
-        blocks.extend(groups(&root, |command| EVERYDAY.contains(&command.get_name())));
-        "`distdbctl --help` lists all commands, their common flags, and the guides. \
+        let commands = EVERYDAY.iter().filter_map(|name| root.find_subcommand(name));
+        let commands = Block::List(commands.map(usage::summary).collect());
+        blocks.extend([Block::heading("Common commands"), commands]);
+        "`distdbctl --help` lists all commands, the global flags and the guides. \
          `distdbctl help COMMAND` describes one command."
             .to_owned()
     };
@@ -113,7 +125,7 @@ fn included(root: &Command, part: &str) -> Option<Vec<Block>> {
         "generated/exit-codes.md" => files!["generated/exit-codes"],
         "generated/distdbd-flags.md" => files!["generated/distdbd-flags"],
         "generated/operations.md" => files!["generated/operations"],
-        "commands" => return Some(groups(root, |_| true)),
+        "commands" => return Some(groups(root)),
         "../src/term/flags.rs" => return Some(vec![usage::common_flags(root)]),
         _ => return None,
     };
@@ -131,16 +143,12 @@ fn group<'a>(root: &'a Command, file: &'a str) -> (&'a str, Vec<(&'a Command, &'
     (title, commands.collect())
 }
 
-fn groups(root: &Command, is_shown: impl Fn(&Command) -> bool) -> Vec<Block> {
-    let mut blocks = Vec::new();
-    for (title, commands) in GROUPS.iter().map(|file| group(root, file)) {
-        let shown = commands.into_iter().map(|(command, _)| command).filter(|it| is_shown(it));
-        let rows: Vec<_> = shown.map(usage::summary).collect();
-        if !rows.is_empty() {
-            blocks.extend([Block::heading(title), Block::List(rows)]);
-        }
-    }
-    blocks
+fn groups(root: &Command) -> Vec<Block> {
+    let blocks = GROUPS.iter().map(|file| group(root, file)).flat_map(|(title, commands)| {
+        let rows = commands.into_iter().map(|(command, _)| usage::summary(command));
+        [Block::heading(title), Block::List(rows.collect())]
+    });
+    blocks.collect()
 }
 
 fn of_command(command: &Command, text: &str) -> Page {
@@ -150,7 +158,7 @@ fn of_command(command: &Command, text: &str) -> Page {
     blocks.push(Block::heading("Description"));
     blocks.extend(parse(description));
     blocks.extend([Block::heading("Options"), usage::arguments(command, true)]);
-    let common = "For `--node`, `--timeout`, `--output` and the other flags of all commands, see \
+    let common = "For `--node`, `--timeout`, `--output` and the other global flags, see \
                   `distdbctl --help`.";
     blocks.push(Block::Paragraph(common.to_owned()));
     for inner in command.get_subcommands() {
@@ -193,6 +201,27 @@ mod tests {
             assert_eq!(page(word).expect(word).name, "distdbctl-delete");
         }
         assert_eq!(page("trouble").expect("a topic").name, "distdb-trouble");
+        for topic in ["recover", "restore", "upgrading", "limits", "glossary"] {
+            assert_eq!(page(topic).expect(topic).name, format!("distdb-{topic}"));
+        }
         assert!(page("rain").is_none());
+    }
+
+    #[test]
+    fn the_table_of_limits_agrees_with_the_code() {
+        use common::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX, RAFT_VALUE_BYTES_MAX};
+
+        let [text] = files!["limits"];
+        let text = text.replace(',', "");
+        for row in [
+            format!("| key | 1 to {KEY_BYTES_MAX} bytes"),
+            format!("| value | {} MiB", (RAFT_VALUE_BYTES_MAX >> 10) as f64 / 1_024.0),
+            format!("| protocol line | {} MiB", LINE_BYTES_MAX >> 20),
+            format!("| open requests | {} ", common::ops::OUTSTANDING_MAX),
+            format!("| access rules | {} ", common::access::RULES_MAX),
+            format!("| prefixes with a mode | {} ", common::modes::MODES_MAX),
+        ] {
+            assert!(text.contains(&row), "{row}");
+        }
     }
 }
