@@ -58,8 +58,7 @@ fn items(body: &str) -> Vec<Item<'_>> {
     let (mut items, mut item) = (Vec::new(), Item::default());
     for line in body.lines().map(str::trim) {
         if let Some(comment) = line.strip_prefix("///") {
-            let comment = comment.replace("`None`", "none");
-            item.comment = (item.comment + &comment).trim().to_owned();
+            item.comment = (item.comment + comment).trim().to_owned();
         } else if line.starts_with("#[") {
             item.attribute = line;
         } else if let Some(line) = line.strip_suffix(',') {
@@ -93,7 +92,9 @@ impl<'a> Reader<'a> {
         let is_its = |need: &&Item<'_>| row.line.rsplit(' ').next() == Some(need.line);
         let need = &needs.iter().find(is_its).expect("its need").comment;
         let example = format!("```json\n{{{}\n```", example.trim_end_matches('`'));
-        format!("\n### {name}\n\n{about} It needs {need} Result: {answer}.\n\n{example}\n{members}")
+        format!(
+            "\n### {name}\n\n{about} Permission: {need} Result: {answer}.\n\n{example}\n{members}"
+        )
     }
 
     /// The rows of a type that stands for several members of a request.
@@ -182,6 +183,8 @@ impl<'a> Reader<'a> {
 }
 
 fn row(field: &str, kind: &str, comment: &str) -> String {
+    // In JSON, `None` is a missing field.
+    let comment = comment.replace("`None`", "omitted");
     format!("| `{field}` | {} |\n", format!("({kind}) {comment}").trim_end())
 }
 

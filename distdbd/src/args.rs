@@ -24,41 +24,40 @@ const EVERYDAY: [&str; 6] = ["node", "listen", "bootstrap", "join", "advertise",
 
 const AFTER_HELP: &str = "\
 --help shows all flags; 'distdbctl help distdbd' is the manual.
-If the majority is gone for good, see 'distdbd recover -h'.";
+If the majority is lost permanently, see 'distdbctl help recover'.";
 
 const AFTER_LONG_HELP: &str = "\
-Memory: keys and history are limited by --quota and --history-size. Deleted keys of broadcast mode \
-are kept as well, and snapshots need up to as much again while they are written. The log takes up \
-to as much as keys and history while a member is away, and during a start. Apart from that, a \
-node takes at most 640 MiB, plus up to 32 KiB per client and 32 MiB per connected peer.
+Memory: --quota limits keys and history in raft mode. Writing a snapshot, or keeping the log for a \
+member that is down, may each need as much again. Buffers take at most 640 MiB, plus 32 KiB per \
+client and 32 MiB per connected peer. 'distdbctl help limits' has the details.
 
-Users: open requests and unread answers take at most 128 MiB each; one uid may have half of that, \
-and as many connections and open requests as --user-limit says. A quarter of everything is kept \
-for root and the daemon's own user.
+Users: open requests and unread responses take at most 128 MiB each. One uid may use half of that, \
+and as many connections and open requests as --user-limit allows. A quarter of each limit is \
+reserved for root and the daemon's user.
 
-Descriptors: the daemon keeps 512 for itself, or up to 1,024 of a high limit, and needs one \
-for each client.
+File descriptors: the daemon keeps 512 for itself, or up to 1,024 if its limit is high, and needs \
+one for each client.
 
-Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 the system is not ready \
-yet, try again; 78 the configuration or the data directory is wrong.
+Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 an address or port is \
+not available yet; 78 invalid configuration or data directory.
 
-'distdbctl help distdbd' is the manual: examples, systemd, members, disks, backups, files.";
+'distdbctl help distdbd' is the manual: examples, systemd, monitoring, members, disks, files.";
 
 /// The daemon of distdb, a replicated key-value store: one per node
 #[derive(Debug, Clone, Parser)]
 #[command(name = "distdbd", version, max_term_width = 100)]
 #[command(after_help = AFTER_HELP, after_long_help = AFTER_LONG_HELP)]
 pub(crate) struct Args {
-    /// The node's name: a letter or digit, then up to 62 letters, digits, '.', '_' or '-'
+    /// The node's name: up to 63 letters, digits, '.', '_' or '-', starting with a letter or digit
     #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
     pub(crate) node: NodeName,
 
-    /// The address to listen on for peers; port 0 takes the previous port or a free one, and writes it
-    /// to RUNTIME/NAME/peer.addr
+    /// The address to listen on for peers; port 0 reuses the previous port or picks a free one, and
+    /// writes it to RUNTIME/NAME/peer.addr
     #[arg(long, env = "DISTDB_LISTEN", value_name = "HOST:PORT", value_parser = address::listen)]
     pub(crate) listen: String,
 
-    /// Found a new cluster of one node, if the data directory is empty
+    /// Create a new cluster of one node, if the data directory is empty
     #[arg(long, env = "DISTDB_BOOTSTRAP", value_parser = switch)]
     pub(crate) bootstrap: bool,
 
@@ -71,21 +70,21 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_JOIN_FILE", value_name = "FILE")]
     pub(crate) join_file: Option<PathBuf>,
 
-    /// Found a new cluster out of a backup, if the data directory is empty: a file, or a directory of
-    /// 'distdbctl backup --follow'
+    /// Create a new cluster from a backup, if the data directory is empty. PATH is a file, or a
+    /// directory written by 'distdbctl backup --follow'
     #[arg(long, env = "DISTDB_RESTORE", value_name = "PATH")]
     pub(crate) restore: Option<PathBuf>,
 
-    /// The moment to restore: a revision, '10 min ago', '2026-01-31 12:00 local', 2026-01-31T12:00:00Z
-    /// or @SECONDS; without a zone, UTC [default: the newest]
+    /// The point in time to restore: a revision, '10 min ago', '2026-01-31 12:00 local',
+    /// 2026-01-31T12:00:00Z or @SECONDS; without a zone, UTC [default: the newest]
     #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", allow_hyphen_values = true, value_parser = moment)]
     pub(crate) at: Option<Moment>,
 
-    /// Exit when the backup is restored, and its hash was compared
+    /// Exit after restoring and verifying the backup
     #[arg(long, env = "DISTDB_RESTORE_ONLY", value_parser = switch)]
     pub(crate) restore_only: bool,
 
-    /// The address that peers connect to, if it is not --listen
+    /// The address that peers connect to, if it differs from --listen
     #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = address::reachable)]
     pub(crate) advertise: Option<String>,
 
@@ -103,15 +102,15 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_RUNTIME_DIR", value_name = "DIR")]
     pub(crate) runtime_dir: Option<PathBuf>,
 
-    /// The default mode of keys in a new cluster; nodes that join use that of their cluster
+    /// The default mode of keys in a new cluster; joining nodes ignore it
     #[arg(long, env = "DISTDB_MODE", value_enum, default_value_t = ModeArg::Raft)]
     pub(crate) mode: ModeArg,
 
-    /// How many members vote in a new cluster; 'distdbctl member seats' changes it later
+    /// The number of voters in a new cluster; 'distdbctl member seats' changes it later
     #[arg(long, env = "DISTDB_SEATS", value_name = "N", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) seats: u8,
 
-    /// A voter that is away for this long loses its seat to an observer. The leader's value counts
+    /// An observer replaces a voter that has been down for this long. The leader's setting applies
     #[arg(long, env = "DISTDB_SEAT_AFTER", value_name = "DURATION", default_value = "10m", value_parser = age)]
     pub(crate) seat_after: Duration,
 
@@ -119,17 +118,17 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms", value_parser = duration)]
     pub(crate) heartbeat_interval: Duration,
 
-    /// How long a peer may be silent before it counts as dead; at least three heartbeat intervals, also
-    /// those of the peer
+    /// How long a peer may be silent before it counts as dead; at least three times the heartbeat
+    /// interval of this node and of its peers
     #[arg(long, env = "DISTDB_ELECTION_TIMEOUT", value_name = "DURATION", default_value = "1s", value_parser = duration)]
     pub(crate) election_timeout: Duration,
 
-    /// Write a snapshot after this many entries of the log, or after 32 MiB. If the state has more than
-    /// 16 MiB, the log must first reach the same size, or 16 times as many entries
+    /// Write a snapshot after this many log entries, or after 32 MiB of log. With more than 16 MiB
+    /// of data, wait until the log is as large as the data, or has 16 times as many entries
     #[arg(long, env = "DISTDB_SNAPSHOT_EVERY", value_name = "N", default_value = "100000", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) snapshot_every: u64,
 
-    /// The size of a log file: 64K to 1G; smaller on disks under 256M
+    /// The size of a log segment: 64K to 1G; smaller on disks under 256M
     #[arg(long, env = "DISTDB_SEGMENT_SIZE", value_name = "SIZE", default_value = "16M", value_parser = segment_size)]
     pub(crate) segment_size: u64,
 
@@ -137,16 +136,16 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", default_value = "1h", value_parser = age)]
     pub(crate) history_age: Duration,
 
-    /// The approximate number of changes in the history
+    /// The approximate maximum number of changes in the history
     #[arg(long, env = "DISTDB_HISTORY_EVENTS", value_name = "N", default_value = "250000", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) history_events: u64,
 
-    /// The approximate memory for the history; at most a sixteenth of the disk
+    /// The approximate maximum size of the history; at most a sixteenth of the disk
     #[arg(long, env = "DISTDB_HISTORY_SIZE", value_name = "SIZE", default_value = "256M", value_parser = size)]
     pub(crate) history_size: u64,
 
-    /// The memory for keys, history, leases and locks in raft mode; at most a quarter of the disk. Above
-    /// it, puts are refused, and deletions go on. Use the same value for all members
+    /// The maximum size of keys, history, leases and locks in raft mode; at most a quarter of the
+    /// disk. Above it, puts fail, but deletes work. Use the same value on all members
     #[arg(long, env = "DISTDB_QUOTA", value_name = "SIZE", default_value = "2G", value_parser = size)]
     pub(crate) quota: u64,
 
@@ -154,7 +153,7 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_FSYNC", value_enum, default_value_t = Fsync::Always)]
     pub(crate) fsync: Fsync,
 
-    /// The file mode of the control socket; without access rules, whoever can write to it can do
+    /// The file mode of the control socket; without access rules, anyone who can write to it can do
     /// everything
     #[arg(long, env = "DISTDB_SOCKET_MODE", value_name = "OCTAL", default_value = "0660", value_parser = octal)]
     pub(crate) socket_mode: u32,
@@ -163,8 +162,8 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_SOCKET_GROUP", value_name = "GROUP")]
     pub(crate) socket_group: Option<String>,
 
-    /// The most connections of one user, and the most open requests, including watches. It doesn't
-    /// limit root and the daemon's own user
+    /// The maximum number of connections per user, and of open requests and watches. Root and the
+    /// daemon's user are exempt
     #[arg(long, env = "DISTDB_USER_LIMIT", value_name = "N", default_value = "4096", value_parser = user_limit)]
     pub(crate) user_limit: usize,
 
@@ -176,7 +175,8 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_LOG_LEVEL", value_name = "LEVEL", default_value = "info", value_parser = level)]
     pub(crate) log_level: tracing::Level,
 
-    /// Log reads and writes that take longer, with the time of each stage; one line a second at most
+    /// Log reads and writes that take longer than this, with the time of each stage; at most one
+    /// line per second
     #[arg(long, env = "DISTDB_SLOW_REQUEST", value_name = "DURATION", default_value = "250ms", value_parser = duration)]
     pub(crate) slow_request: Duration,
 
@@ -193,7 +193,8 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_ENABLE_FAULTS", value_parser = switch)]
     pub(crate) enable_faults: bool,
 
-    /// Only check the settings and the files that they name, change nothing, and exit with 0 or 78
+    /// Check the settings and the files that they name, without changing anything; exit with 0 or
+    /// 78
     #[arg(long)]
     pub(crate) check_config: bool,
 }
@@ -201,11 +202,12 @@ pub(crate) struct Args {
 /// How keys are replicated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ModeArg {
-    /// Stored on this node, and sent to all connected peers without confirmation
+    /// Stored on this node, and sent to all connected peers without acknowledgement
     Broadcast,
-    /// Confirmed when it is on this node's disk, then sent to all others; concurrent writes are kept
+    /// Acknowledged when it is on this node's disk, then sent to all others; concurrent writes are
+    /// kept
     Causal,
-    /// Confirmed when it is on the disks of a majority
+    /// Acknowledged when it is on the disks of a majority
     Raft,
 }
 
@@ -222,18 +224,18 @@ impl From<ModeArg> for Mode {
 /// Whether writes to the log are synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Fsync {
-    /// Before a write is confirmed
+    /// Before a write is acknowledged
     Always,
-    /// Left to the operating system: after a power cut, confirmed writes may be missing
+    /// Left to the operating system: a power failure may lose acknowledged writes
     Never,
 }
 
 /// How logs look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// For people
+    /// Human-readable text
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 

@@ -37,12 +37,12 @@ const PATIENCE: Duration = Duration::from_millis(1_500);
 /// syncs of a very slow disk.
 const FROZEN_AFTER: Duration = Duration::from_secs(15);
 
-/// Continue from one node when the majority is gone for good. Stop the daemons first, and give this
+/// Make one node the only member after losing the majority. Stop the daemons first, and give this
 /// command the node's usual flags
 #[derive(Debug, Parser)]
 #[command(name = "distdbd recover", bin_name = "distdbd recover", max_term_width = 100)]
 #[command(group = ArgGroup::new("step").args(["plan", "apply"]).required(true))]
-#[command(after_help = "'distdbctl help trouble' has the steps.")]
+#[command(after_help = "'distdbctl help recover' has the steps.")]
 pub(crate) struct Recover {
     /// Print this node's log summary. With the summaries of the others, print the plan. Changes
     /// nothing
@@ -51,7 +51,8 @@ pub(crate) struct Recover {
     /// Make this node the only member
     #[arg(long)]
     apply: bool,
-    /// Apply even if waiting is better, a member may still run, or another node has a newer log
+    /// Skip the safety checks: apply even if a majority may be left, a member may still run, or
+    /// another node has a newer log
     #[arg(long, conflicts_with = "plan")]
     force: bool,
     /// The log summaries that --plan has printed on the other remaining machines

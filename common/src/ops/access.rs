@@ -9,11 +9,11 @@ use crate::ops::failure::Failure;
 use crate::ops::members::members;
 
 members! {
-    /// Gives rights to a user or a group.
+    /// Grants permissions to a user or a group.
     Allow(who: String, rights: Vec<Right>) {
         /// Empty for all keys.
         prefix: String = String::new(),
-        /// Confirms the first rule, which shuts out all other users.
+        /// Confirms the first rule, which locks out all other users.
         yes: bool = false,
     }
 }
@@ -40,9 +40,9 @@ pub(super) fn check_who(who: &str) -> Result<(), Failure> {
 members! {
     /// Takes rights out of the rules for a user or a group.
     Disallow(who: String) {
-        /// `None` means all.
+        /// Default: all.
         rights: Option<Vec<Right>> = None,
-        /// Only from the rule with exactly this prefix; `None` means from all.
+        /// Only from the rule with exactly this prefix; default: all rules.
         prefix: Option<String> = None,
         /// Confirms removing the last rule, which lets everybody do everything.
         yes: bool = false,
@@ -72,18 +72,18 @@ pub struct Verdict {
     pub allowed: bool,
     /// The rule that allows it, if one is needed.
     pub rule: Option<AccessRule>,
-    /// One line for people.
+    /// A human-readable line.
     pub reason: String,
 }
 
 /// Who made a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct By {
-    /// The node that was asked for the change. Missing, like `user` and `uid`, if that is not known.
+    /// The node that received the write, if known.
     pub node: String,
-    /// The user who asked, by name if that machine has one.
+    /// The writer's user name, if known.
     pub user: String,
-    /// The user's id on that machine.
+    /// The writer's uid.
     pub uid: u32,
 }
 

@@ -21,13 +21,13 @@ const DELAY_MS_MAX: f64 = 60_000.0;
 const OFFSET_MS_MAX: f64 = 100.0 * 365.25 * 86_400_000.0;
 
 members! {
-    /// Follows changes.
+    /// Watches changes.
     Watch(selection: Selection) {
-        /// The first revision; `None` starts with the next change.
+        /// The first revision; default: the next change.
         from: Option<u64> = None,
-        /// Whether events have the previous value.
+        /// Adds the previous value to events.
         previous: bool = false,
-        /// The longest silence before the watch reports its revision.
+        /// The interval of progress notifications on an idle watch.
         progress as "progress_ms": Option<Duration> = None,
     }
 }
@@ -63,7 +63,7 @@ members! {
     Sync() {
         /// Limits it to keys with this prefix.
         prefix: Option<String> = None,
-        /// Only tells what would change.
+        /// Only reports what would change.
         dry_run: bool = false,
     }
 }
@@ -72,9 +72,9 @@ members! {
     /// Reads the node's recent events.
     #[derive(Default)]
     Recent() {
-        /// How far back in time to go; `None` means everything that is kept.
+        /// How far back in time to go; default: all events.
         last as "last_ms": Option<Duration> = None,
-        /// The most events to return: the newest ones.
+        /// The maximum number of events; the newest are returned.
         limit: Option<usize> = None,
     }
 }
@@ -82,7 +82,7 @@ members! {
 members! {
     /// Removes or promotes a member, given by name or id.
     OfMember(member: String) {
-        /// Only tells what would change.
+        /// Only reports what would change.
         dry_run: bool = false,
     }
 }
@@ -91,20 +91,20 @@ members! {
     /// Sets how many members vote.
     #[derive(Default)]
     Seats() {
-        /// `None` changes nothing.
+        /// Omit it to read the settings.
         seats: Option<usize> = None,
     }
 }
 
 members! {
-    /// Reads what a node tells for a bug report.
+    /// Returns a node's diagnostics.
     #[derive(Default)]
     Inspect() {
-        /// The member's name; `None` means this node.
+        /// The member's name; default: this node.
         member: Option<String> = None,
-        /// Leaves keys and prefixes in it.
+        /// Includes keys and prefixes.
         keys: bool = false,
-        /// Instead: what `distdbctl top` shows, with prefixes and the values of locks.
+        /// Returns the data for `distdbctl top` instead, with prefixes and the values of locks.
         activity: bool = false,
     }
 }
@@ -113,7 +113,7 @@ members! {
     /// Hands leadership over.
     #[derive(Default)]
     TransferLeader() {
-        /// The new leader, by name or id; `None` lets the old one choose the best.
+        /// The new leader, by name or id; by default, the most up-to-date voter.
         member: Option<String> = None,
     }
 }
@@ -127,12 +127,12 @@ members! {
 }
 
 members! {
-    /// Tells why reads or writes work, or why they don't.
+    /// Explains why reads or writes work or fail.
     #[derive(Default)]
     Explain() {
-        /// The key in question; `None` means the default mode.
+        /// The key whose mode is checked; default: the cluster's mode.
         key: Option<Key> = None,
-        /// `None` means both.
+        /// Default: both.
         purpose as "for": Option<Purpose> = None,
     }
 }
@@ -188,7 +188,7 @@ fn rate(bytes: f64) -> u32 {
 ///   `heal`. Without it, the active faults are listed.
 /// - `peers` (list of string): Their names; default: all.
 /// - `direction` (string): `both`, `in` or `out`.
-/// - `amount` (number): A probability for `drop` and `duplicate`, bytes a second for `rate`, else
+/// - `amount` (number): A probability for `drop` and `duplicate`, bytes/s for `rate`, otherwise
 ///   milliseconds.
 impl Group for Option<Fault> {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {

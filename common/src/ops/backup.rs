@@ -11,13 +11,13 @@ members! {
     /// Begins a backup.
     #[derive(Default)]
     Backup() {
-        /// How fresh the keys in raft mode must be.
+        /// The consistency for keys in raft mode.
         read: Option<Read> = None,
-        /// Leaves out old values.
+        /// Omits the history.
         no_history: bool = false,
-        /// Only the changes after this revision; `compacted` if they are not known any more.
+        /// Only the changes after this revision; `compacted` if they are no longer kept.
         since: Option<u64> = None,
-        /// The cluster that `since` is of; any other answers `compacted`.
+        /// The cluster that `since` refers to; any other returns `compacted`.
         cluster: Option<ClusterId> = None,
     }
 }
@@ -33,7 +33,7 @@ members! {
     /// Continues the backup of this connection.
     #[derive(Default)]
     BackupMore() {
-        /// After the last piece of changes: begins a full backup of the same moment.
+        /// After the last chunk of changes: begins a full backup of the same moment.
         full: bool = false,
     }
 }
@@ -43,7 +43,7 @@ members! {
 pub struct BackupPiece {
     /// The next bytes of the file. There are none if nothing has changed since the last backup of this connection.
     pub data_b64: Base64Bytes,
-    /// Whether `backup_more` has another piece.
+    /// Whether `backup_more` has another chunk.
     pub more: bool,
     /// The revision of the backup.
     pub revision: u64,
@@ -52,7 +52,7 @@ pub struct BackupPiece {
 /// A backup was reported as stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackedUp {
-    /// When, by the leader's clock, in milliseconds since 1970.
+    /// When, by the leader's clock, in Unix milliseconds.
     pub unix_ms: u64,
 }
 

@@ -22,18 +22,18 @@ pub struct MemberChanged {
     pub reachable_after: usize,
     /// Whether writes still work after the change.
     pub safe: bool,
-    /// The same in one line, for people.
+    /// A human-readable summary.
     pub summary: String,
 }
 
 /// The settings of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
-    /// How many members should vote.
+    /// The configured number of voters.
     pub seats: usize,
-    /// How many do now. They follow the seats, one at a time.
+    /// The current number of voters.
     pub voters: usize,
-    /// The version that all members know.
+    /// The cluster version.
     pub version: u32,
     /// Whether the request has changed anything.
     pub changed: bool,
@@ -66,11 +66,11 @@ pub struct Modes {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explain {
     pub ok: bool,
-    /// One line for people.
+    /// A human-readable line.
     pub verdict: String,
     /// The reasons, in the order in which to check them.
     pub facts: Vec<Fact>,
-    /// What to do next; `None` if all is well.
+    /// What to do next; `None` if nothing is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
@@ -82,6 +82,6 @@ pub struct Fact {
     pub what: String,
     /// The subject's state, in words.
     pub is: String,
-    /// Whether it is as it should be.
+    /// Whether it is healthy.
     pub ok: bool,
 }

@@ -18,7 +18,7 @@ members! {
         if_revision: Option<u64> = None,
         /// The key's current value.
         if_value: Option<Value> = None,
-        /// A lock's token: the write is refused once somebody has got the lock after it.
+        /// A fencing token: the write fails if the lock has had a later holder.
         fence: Option<u64> = None,
     }
 }

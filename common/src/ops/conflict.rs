@@ -17,11 +17,11 @@ pub struct Sibling {
     /// The value, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<Base64Bytes>,
-    /// The node that took the write.
+    /// The node that accepted the write.
     pub node: NodeId,
-    /// Numbers the writes of that node.
+    /// The write's sequence number on that node.
     pub counter: u64,
-    /// The time of the write, in milliseconds since 1970, by that node's hybrid clock.
+    /// The time of the write, in Unix milliseconds, by that node's hybrid clock.
     pub time_ms: u64,
 }
 
@@ -41,7 +41,7 @@ impl Sibling {
 /// A page of keys with siblings that a client has to resolve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflicts {
-    /// In the order of the keys' bytes.
+    /// In byte order of the keys.
     pub items: Vec<ConflictingKey>,
     /// Whether there may be more after this page.
     pub more: bool,

@@ -73,7 +73,7 @@ pub enum ErrorCode {
     Behind,
     /// The node is about to stop.
     ShuttingDown,
-    /// Leadership was lost while the write was under way.
+    /// Leadership was lost while the write was in flight.
     LeaderLost,
     /// The deadline passed.
     Timeout,
@@ -83,15 +83,15 @@ pub enum ErrorCode {
     Corrupt,
     /// Too many requests are outstanding.
     Overloaded,
-    /// There is no room for more data.
+    /// The quota or the disk is full.
     Quota,
     /// The watcher did not read fast enough.
     SlowConsumer,
     /// This node does not know the operation.
     UnknownOp,
-    /// This node does not speak that version of the protocol.
+    /// The request needs another protocol or cluster version.
     Version,
-    /// Not permitted.
+    /// Permission denied.
     Denied,
     /// The revision does not exist yet. Only `scan` and `transact` have this code.
     Future,
@@ -158,21 +158,21 @@ pub struct Failure {
     /// For every failed write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<Applied>,
-    /// For a write in causal mode that too few nodes have: those that have it.
+    /// For a causal write with too few acknowledgements: the nodes that have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acks: Option<Vec<NodeName>>,
-    /// For a write in causal mode that took effect nevertheless: what its client has seen now.
+    /// For a causal write that took effect despite the error: the client's new context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
     /// For `compacted`: the oldest revision that is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<NonZeroU64>,
-    /// One line for people.
+    /// A human-readable line.
     pub message: String,
     /// When a retry may succeed, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
-    /// What the user can do about it.
+    /// The suggested next step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<Box<str>>,
 }

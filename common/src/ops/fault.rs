@@ -33,7 +33,7 @@ pub enum FaultKind {
     Clock(i64),
     /// Ends all faults, those of disk and clock included.
     Heal,
-    /// Limits what this node sends on each connection to so many bytes a second.
+    /// Limits what this node sends on each connection to so many bytes per second.
     Rate(u32),
 }
 
@@ -66,8 +66,8 @@ pub struct ActiveFault {
     /// The peer's name; `*` for all, and for disk and clock.
     pub peer: String,
     pub direction: Direction,
-    /// A probability, bytes a second, or milliseconds, which may be negative for a clock; `None` for
-    /// a partition.
+    /// A probability, bytes per second, or milliseconds, which may be negative for a clock; `None`
+    /// for a partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amount: Option<f64>,
 }

@@ -18,16 +18,16 @@ members! {
         /// In causal mode: how many members must have it before it is acknowledged.
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// In causal mode: what the client has seen. The write replaces the versions in it; `None`
-        /// replaces all that the node holds.
+        /// In causal mode: the write replaces only the versions in this context. By default, it
+        /// replaces all that the node has.
         #[serde(skip)]
         context: Option<Context> = None,
         conditions: Conditions = Conditions::default(),
-        /// The key is removed when this lease ends.
+        /// The key is deleted when this lease ends.
         lease: Option<LeaseId> = None,
-        /// Gives the key a lease of its own, which lasts this long.
+        /// Attaches the key to a new lease with this TTL.
         ttl_ms: Option<u64> = None,
-        /// Whether the answer has the previous value.
+        /// Returns the previous value.
         previous: bool = false,
     }
 }
@@ -59,13 +59,13 @@ members! {
         context: Option<Context> = None,
         /// With a prefix, only `fence` is allowed.
         conditions: Conditions = Conditions::default(),
-        /// Whether the answer has the previous value; only for one key.
+        /// Returns the previous value; only for one key.
         previous: bool = false,
     }
 }
 
 members! {
-    /// Reads keys with `prefix` that are at least `start` and below `end`, in the order of their bytes.
+    /// Reads keys with `prefix` that are at least `start` and below `end`, in byte order.
     #[derive(Default)]
     Range() {
         /// Empty for all keys.
@@ -74,11 +74,11 @@ members! {
         start: Option<String> = None,
         /// The first key after the range.
         end: Option<String> = None,
-        /// The most items to return; 0 means no limit.
+        /// The maximum number of items; 0 means no limit.
         limit: Option<u64> = None,
-        /// Leaves out the values.
+        /// Omits the values.
         keys_only: bool = false,
-        /// Leaves out the items.
+        /// Omits the items.
         count_only: bool = false,
         #[serde(skip)]
         read: Option<Read> = None,
@@ -129,7 +129,7 @@ members! {
         prefix: String = String::new(),
         /// The first key of the page.
         start: Option<String> = None,
-        /// The most keys to return; 0 means no limit.
+        /// The maximum number of keys; 0 means no limit.
         limit: Option<u64> = None,
         /// Writes that the node must have seen.
         #[serde(skip)]
@@ -141,7 +141,7 @@ members! {
 }
 
 members! {
-    /// Replaces siblings by one value.
+    /// Replaces siblings with one value.
     Resolve(key: Key, value: Value) {
         /// The siblings that the client has seen, as for `put`.
         #[serde(skip)]
@@ -152,9 +152,9 @@ members! {
 members! {
     /// Lists all kept versions of a key.
     History(key: Key) {
-        /// The first revision; `None` starts with the oldest.
+        /// The first revision; default: the oldest.
         from: Option<u64> = None,
-        /// The most versions to return; 0 means no limit.
+        /// The maximum number of versions; 0 means no limit.
         limit: Option<u64> = None,
         read: Option<Read> = None,
     }
@@ -165,11 +165,11 @@ members! {
     Diff(from: u64) {
         /// Empty for all keys.
         prefix: String = String::new(),
-        /// `None` means the latest.
+        /// Default: the latest revision.
         to: Option<u64> = None,
         /// The first key of the page.
         start: Option<String> = None,
-        /// The most keys to return; 0 means no limit.
+        /// The maximum number of keys; 0 means no limit.
         limit: Option<u64> = None,
         read: Option<Read> = None,
         #[serde(skip)]
@@ -236,12 +236,12 @@ impl Member for Selection {
 pub enum Moment {
     /// The state after this revision.
     Revision(u64),
-    /// The state at this time, in milliseconds since 1970, by the leader's clock.
+    /// The state at this time, in Unix milliseconds, by the leader's clock.
     UnixMs(u64),
 }
 
 /// - `revision` (number): In raft mode: reads the state after this revision.
-/// - `at_ms` (number): Or the state at this time, in milliseconds since 1970.
+/// - `at_ms` (number): Reads the state at this time, in Unix milliseconds.
 impl Member for Moment {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("revision")?, from.take("at_ms")?) {

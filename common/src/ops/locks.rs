@@ -18,7 +18,7 @@ const TTL_MS_MAX: u64 = 366 * 24 * 3_600 * 1_000;
 members! {
     /// Creates a lease.
     LeaseGrant(ttl_ms: u64) {
-        /// The lease's id; `None` lets the cluster choose one.
+        /// The lease's id; by default, the cluster chooses one.
         lease: Option<LeaseId> = None,
     }
 }
@@ -50,9 +50,9 @@ members! {
     Lock(name: Key, lease: LeaseId) {
         /// Whether others may hold it at the same time.
         sharing: Sharing = Sharing::Exclusive,
-        /// What others can read about the holder; in an election, about the leader.
+        /// The value that the holder publishes.
         value: Value = Value::default(),
-        /// Gives up rather than wait.
+        /// Fails instead of waiting.
         no_wait: bool = false,
     }
 }
@@ -81,8 +81,8 @@ pub enum Sharing {
     Slots(u32),
 }
 
-/// - `shared` (boolean): Others may hold it at the same time, if they ask for that, too.
-/// - `slots` (number): Or: up to this many may hold it.
+/// - `shared` (boolean): Shares the lock with other shared holders.
+/// - `slots` (number): Allows up to this many holders.
 impl Member for Sharing {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("shared")?.unwrap_or(false), from.take("slots")?) {

@@ -14,25 +14,25 @@ use crate::ops::urls::URLS_RIGHT;
 /// What a user needs for an operation, once there are access rules.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// no right.
+    /// none.
     Nothing,
-    /// `read` for its key.
+    /// `read`.
     Read,
-    /// `read` for some of its keys; it shows only these.
+    /// `read`; other keys are omitted.
     ReadSome,
-    /// `write`; with a condition or `previous`, also `read`.
+    /// `write`, and `read` for conditions or `previous`.
     Write,
     /// `read` and `write`.
     Change,
-    /// `lock` for its name.
+    /// `lock`.
     Lock,
-    /// `lock` or `read` for its name.
+    /// `lock` or `read`.
     Observe,
-    /// `write` or `lock` for any prefix; it concerns only the user's own leases.
+    /// any `write` or `lock`; own leases only.
     Lease,
-    /// what its operations need, and `read` for all keys that it compares or lists.
+    /// those of its operations, and `read` for all keys that it compares or lists.
     Parts,
-    /// `admin`, except about oneself.
+    /// `admin`, except to check oneself.
     Oneself,
     /// `admin`.
     Admin,

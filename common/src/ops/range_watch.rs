@@ -15,11 +15,11 @@ members! {
     /// Follows the changes of a key or a range, in raft mode only.
     #[non_exhaustive]
     WatchRange(span: Span) {
-        /// The first revision; `None` starts with the next change.
+        /// The first revision; default: the next change.
         from: Option<u64> = None,
-        /// Whether events have the key as it was.
+        /// Adds the previous key to events.
         previous: bool = false,
-        /// The longest silence before the watch reports its revision.
+        /// The interval of progress notifications on an idle watch.
         progress as "progress_ms": Option<Duration> = None,
         #[serde(skip)]
         events: Option<EventKinds> = None,
@@ -36,7 +36,7 @@ pub struct KeyMeta {
     pub mod_revision: u64,
     /// The number of writes since it was created.
     pub version: u64,
-    /// The lease that removes it.
+    /// Its lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
 }
@@ -85,7 +85,7 @@ members! {
     #[derive(Default)]
     #[non_exhaustive]
     Progress() {
-        /// Their ids; `None` means all. Those that have ended don't count.
+        /// Their ids; default: all. Ended watches are ignored.
         watches: Option<Vec<Id>> = None,
     }
 }
@@ -98,6 +98,6 @@ pub struct Progressed {
     pub revision: u64,
     /// The node's current revision. It is greater while one of the watches is catching up.
     pub latest: u64,
-    /// Whether the node hears from the cluster. If not, there may be later changes.
+    /// Whether the node is in contact with the cluster. If not, there may be later changes.
     pub fresh: bool,
 }

@@ -79,7 +79,7 @@ pub struct Header {
     /// In raft mode: the node's current term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// In raft mode: the revision of the state that answers; for a write, at least that of the
+    /// In raft mode: the revision of the state that was used; for a write, at least that of the
     /// write. In the other modes: the node's Lamport clock. It never goes back while the node runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
@@ -215,15 +215,15 @@ impl Reply {
 /// A write took effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// The revision of the write; if it removed nothing, the latest.
+    /// The revision of the write; the latest if nothing was deleted.
     pub revision: u64,
-    /// In broadcast mode: the number of peers that it was sent to; they do not confirm it.
+    /// In broadcast mode: the number of peers that it was sent to; they do not acknowledge it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent_to: Option<usize>,
     /// In causal mode: the members that have it on their disks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acks: Option<Vec<NodeName>>,
-    /// In causal mode: what the client has seen with this answer, this write included.
+    /// In causal mode: the client's context, including this write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
     /// The previous value, if it was requested and there was one.
@@ -235,7 +235,7 @@ pub struct Written {
     /// The lease that the key got with `ttl_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
-    /// Whether an earlier request with the same `request` or `once` did it.
+    /// Whether it repeats an earlier `request` or `once`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -279,8 +279,7 @@ pub struct Get {
     /// In causal mode: the values of a conflict or the elements of a set, the winner first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub siblings: Vec<Sibling>,
-    /// In causal mode: what the client has seen with this answer. A write with this context
-    /// replaces the siblings.
+    /// In causal mode: the client's new context. A write with this context replaces the siblings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }
@@ -309,7 +308,7 @@ pub struct Item {
     pub mod_revision: u64,
     /// The number of writes since it was created.
     pub version: u64,
-    /// In raft mode: the lease that removes it.
+    /// In raft mode: its lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
 }
@@ -333,16 +332,16 @@ impl Item {
 /// A page of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
-    /// In the order of the keys' bytes; empty with `count_only`.
+    /// In byte order of the keys; empty with `count_only`.
     pub items: Vec<Item>,
     /// The number of keys on this page, or in the whole range with `count_only`.
     pub count: u64,
-    /// Whether the range goes on after this page.
+    /// Whether another page follows.
     pub more: bool,
     /// The `start` of the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// In causal mode: what the client has seen with this answer.
+    /// In causal mode: the client's new context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }
@@ -359,7 +358,7 @@ pub struct Cancelled {
 pub struct Waited {
     /// The condition that holds.
     pub became: String,
-    /// For a key in causal mode: what the client has seen with this answer.
+    /// For a key in causal mode: the client's new context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }

@@ -188,19 +188,19 @@ operations! {
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
     "put" Put(Put) -> reply::Written: Write needs Write,
-    /// Removes a key, or all keys with a prefix.
+    /// Deletes a key, or all keys with a prefix.
     /// `{"op":"delete","key":"name"}`
     "delete" Delete(Delete) -> reply::Delete: Write needs Write,
     /// Adds to a counter.
     /// `{"op":"incr","key":"visits","delta":5}`
     "incr" Incr(Incr) -> reply::Count: Write needs Change,
-    /// Does several operations at one revision: `put`, `delete`, `get`, `list` and `incr`.
+    /// Runs several operations atomically: `put`, `delete`, `get`, `list` and `incr`.
     /// `{"op":"txn","then":[{"op":"incr","key":"visits"}]}`
     "txn" Txn(Txn) -> reply::TxnDone: Write needs Parts,
     /// Reads a key.
     /// `{"op":"get","key":"name"}`
     "get" Get(Get) -> reply::Get: Read needs Read,
-    /// Reads a page of keys, in the order of their bytes.
+    /// Reads a page of keys, in byte order.
     /// `{"op":"list","prefix":"config/","limit":100}`
     "list" List(Range) -> reply::List: Read needs ReadSome,
     /// Adds an element to a set.
@@ -209,7 +209,7 @@ operations! {
     /// Removes an element from a set.
     /// `{"op":"remove","key":"tags/web1","value":"blue"}`
     "remove" Remove(Element) -> reply::Delete: Write needs Write,
-    /// Replaces siblings by one value.
+    /// Replaces siblings with one value.
     /// `{"op":"resolve","key":"presence/web1","value":"up"}`
     "resolve" Resolve(Resolve) -> reply::Written: Write needs Write,
     /// Removes old history.
@@ -218,10 +218,10 @@ operations! {
     /// Creates a lease.
     /// `{"op":"lease_grant","ttl_ms":600000,"lease":"2b"}`
     "lease_grant" LeaseGrant(LeaseGrant) -> reply::Lease: Write needs Lease,
-    /// Ends a lease, and removes its keys.
+    /// Revokes a lease, and deletes its keys.
     /// `{"op":"lease_revoke","lease":"2b"}`
     "lease_revoke" LeaseRevoke(NamedLease) -> reply::Revoked: Write needs Lease,
-    /// Renews a lease for its whole duration.
+    /// Renews a lease for its full TTL.
     /// `{"op":"lease_keep_alive","lease":"1a"}`
     "lease_keep_alive" LeaseKeepAlive(NamedLease) -> reply::Lease: Write needs Lease,
     /// Claims a lock, and waits until it is free.
@@ -245,45 +245,45 @@ operations! {
     /// Makes a learner a voter.
     /// `{"op":"member_promote","member":"node3","dry_run":true}`
     "member_promote" MemberPromote(OfMember) -> cluster::MemberChanged: Lead needs Admin,
-    /// Hands over the cluster's leadership.
+    /// Transfers the cluster's leadership.
     /// `{"op":"transfer_leader","member":"node2"}`
     "transfer_leader" TransferLeader(TransferLeader) -> cluster::Transferred: Lead needs Admin,
-    /// Makes a token with which a node can join. A repeated request makes another one.
+    /// Creates a join token. A repeated request creates another one.
     /// `{"op":"member_invite","name":"node4","ttl_ms":600000}`
     "member_invite" MemberInvite(Invite) -> trust::Invited: Write needs Admin,
-    /// Closes an invitation.
+    /// Revokes an invitation.
     /// `{"op":"member_withdraw","invitation":"5f0c93e1a7b2d648"}`
     "member_withdraw" MemberWithdraw(Withdraw) -> trust::Withdrawn: Write needs Admin,
-    /// Gives rights to a user or a group.
+    /// Grants permissions to a user or a group.
     /// `{"op":"access_allow","who":"@ops","rights":["admin"],"yes":true}`
     "access_allow" AccessAllow(Allow) -> access::AccessRules: Write needs Admin,
-    /// Takes rights away.
+    /// Revokes permissions.
     /// `{"op":"access_remove","who":"@ops","yes":true}`
     "access_remove" AccessRemove(Disallow) -> access::AccessRules: Write needs Admin,
-    /// Reports that a backup is stored, so that `health` can tell its age.
+    /// Reports that a backup is stored, so that `health` can report its age.
     /// `{"op":"backup_done"}`
     "backup_done" BackupDone -> backup::BackedUp: Write needs Admin,
-    /// Sets how many members vote; the others are observers.
+    /// Sets the number of voters.
     /// `{"op":"member_seats","seats":3}`
     "member_seats" MemberSeats(Seats) -> cluster::Settings: Lead needs Admin,
-    /// Raises the cluster's version to the newest, if all members know it. There is no way back.
+    /// Raises the cluster version, if all members support it. This cannot be undone.
     /// `{"op":"upgrade_finalize"}`
     "upgrade_finalize" UpgradeFinalize -> cluster::Settings: Lead needs Admin,
-    /// Does steps at one revision: `put`, `delete_range`, `scan`, `incr`, and a nested `transact`.
+    /// Runs steps atomically: `put`, `delete_range`, `scan`, `incr`, and a nested `transact`.
     /// `{"op":"transact","then":[{"op":"put","key":"name","keep_value":true}]}`
     "transact" Transact(Transaction) -> transaction::Transacted: Write needs Parts,
-    /// Removes those keys of a range that are in raft mode.
+    /// Deletes a range of keys in raft mode.
     /// `{"op":"delete_range","start":"a","end":"c","previous":true}`
     "delete_range" DeleteRange(DeleteRange) -> scan::RangeDeleted: Write needs Write,
     /// Sets the URLs at which clients reach the gateway beside this node.
     /// `{"op":"member_urls","urls":["http://127.0.0.1:2379"]}`
     "member_urls" MemberUrls(MemberUrls) -> urls::UrlsSet: Write needs Urls,
     // The operations below are never in logs or sent to peers.
-    /// Begins a backup, and reads its first piece.
+    /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`
     #[serde(skip)]
     "backup" Backup(Backup) -> backup::BackupPiece: Read needs Admin,
-    /// Reads the next piece of this connection's backup.
+    /// Reads the next chunk of this connection's backup.
     /// `{"op":"backup_more"}`
     #[serde(skip)]
     "backup_more" BackupMore(BackupMore) -> backup::BackupPiece: Own needs Admin,
@@ -291,7 +291,7 @@ operations! {
     /// `{"op":"access_list"}`
     #[serde(skip)]
     "access_list" AccessList -> access::AccessRules: Read needs Admin,
-    /// Tells whether a user or a group has a right on this node, and by which rule.
+    /// Checks a permission of a user or group on this node.
     /// `{"op":"access_check","who":"deploy","right":"write","key":"name"}`
     #[serde(skip)]
     "access_check" AccessCheck(Inquiry) -> access::Verdict: Own needs Oneself,
@@ -299,11 +299,11 @@ operations! {
     /// `{"op":"invitations"}`
     #[serde(skip)]
     "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
-    /// Tells a member to replace its key.
+    /// Rotates a member's key.
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]
     "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
-    /// Reads and counts those keys of a range that are in raft mode.
+    /// Reads and counts a range of keys in raft mode.
     /// `{"op":"scan","prefix":"n","sort":"mod","descending":true,"limit":10}`
     #[serde(skip)]
     "scan" Scan(Scan) -> scan::Page: Read needs ReadSome,
@@ -331,19 +331,19 @@ operations! {
     /// `{"op":"conflicts","prefix":"presence/"}`
     #[serde(skip)]
     "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read needs ReadSome,
-    /// Follows changes.
+    /// Watches changes.
     /// `{"op":"watch","id":7,"prefix":"config/"}`
     #[serde(skip)]
     "watch" Watch(Watch) -> watching::WatchBegun: Own needs ReadSome,
-    /// Follows those keys of a range that are in raft mode. Each event is a **RangeEvent**.
+    /// Watches a range of keys in raft mode. Each event is a **RangeEvent**.
     /// `{"op":"watch_range","id":7,"start":"a","end":"c"}`
     #[serde(skip)]
     "watch_range" WatchRange(WatchRange) -> watching::WatchBegun: Own needs ReadSome,
-    /// Tells up to which revision this connection's watches have got their events.
+    /// Reports the revision up to which this connection's watches are complete.
     /// `{"op":"progress"}`
     #[serde(skip)]
     "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
-    /// Ends a watch or a waiting request as its timeout would, but no write that is under way.
+    /// Ends a watch or a waiting request, as a timeout would. A write in flight is not cancelled.
     /// `{"op":"cancel","target":7}`
     #[serde(skip)]
     "cancel" Cancel(Cancel) -> reply::Cancelled: Own needs Nothing,
@@ -351,11 +351,11 @@ operations! {
     /// `{"op":"wait","for":"members=3"}`
     #[serde(skip)]
     "wait" Wait(Condition) -> reply::Waited: Own needs Read,
-    /// Tells the node's identity, features and limits.
+    /// Returns the node's identity, features and limits.
     /// `{"op":"hello"}`
     #[serde(skip)]
     "hello" Hello -> status::Hello: Own needs Nothing,
-    /// Tells the state of the node and its peers.
+    /// Returns the state of the node and its peers.
     /// `{"op":"status"}`
     #[serde(skip)]
     "status" Status -> status::Status: Own needs Nothing,
@@ -371,19 +371,19 @@ operations! {
     /// `{"op":"modes"}`
     #[serde(skip)]
     "modes" Modes -> cluster::Modes: Own needs Nothing,
-    /// Tells whether the process works at all.
+    /// Checks that the daemon responds.
     /// `{"op":"live"}`
     #[serde(skip)]
     "live" Live -> status::Check: Own needs Nothing,
-    /// Tells whether the node is ready.
+    /// Checks that the node is ready.
     /// `{"op":"ready"}`
     #[serde(skip)]
     "ready" Ready -> status::Check: Own needs Nothing,
-    /// Tells whether node and cluster are healthy.
+    /// Checks that the node and the cluster are healthy.
     /// `{"op":"health"}`
     #[serde(skip)]
     "health" Health -> status::Health: Own needs Nothing,
-    /// Tells why reads or writes work, or why they don't.
+    /// Explains why reads or writes work or fail.
     /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
     "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
@@ -399,7 +399,7 @@ operations! {
     /// `{"op":"trace","limit":10}`
     #[serde(skip)]
     "trace" Trace(Recent) -> trace::Trace: Own needs Admin,
-    /// Reads what a node tells for a bug report.
+    /// Returns a node's diagnostics.
     /// `{"op":"inspect","member":"node2"}`
     #[serde(skip)]
     "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,

@@ -13,23 +13,23 @@ members! {
     /// Reads a key or a range: first it filters, then it sorts, and then it applies the limit.
     #[non_exhaustive]
     Scan(span: Span) {
-        /// The most items to return; 0 means no limit.
+        /// The maximum number of items; 0 means no limit.
         limit: u64 = 0,
-        /// What to sort by. Keys that are equal in that are in the order of their bytes.
+        /// The sort field. Ties are in byte order.
         sort: Sort = Sort::Key,
-        /// Begins with the greatest.
+        /// Sorts in descending order.
         descending: bool = false,
-        /// Leaves out the values.
+        /// Omits the values.
         keys_only: bool = false,
-        /// Leaves out the items.
+        /// Omits the items.
         count_only: bool = false,
-        /// Leaves out keys that were created before this revision.
+        /// Omits keys that were created before this revision.
         min_create_revision: u64 = 0,
-        /// Leaves out keys that were created after this revision; 0 means no limit.
+        /// Omits keys that were created after this revision; 0 means no limit.
         max_create_revision: u64 = 0,
-        /// Leaves out keys that were last written before this revision.
+        /// Omits keys that were last written before this revision.
         min_mod_revision: u64 = 0,
-        /// Leaves out keys that were last written after this revision; 0 means no limit.
+        /// Omits keys that were last written after this revision; 0 means no limit.
         max_mod_revision: u64 = 0,
         /// Reads the state after this revision.
         revision: Option<u64> = None,
@@ -85,7 +85,8 @@ pub struct Page {
     /// Whether further keys pass the filters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
-    /// Whether the answer was full before the limit was reached. A `scan` at `revision`, `after` the last item, reads the rest.
+    /// Whether the size limit truncated the page. A `scan` at `revision`, `after` the last item,
+    /// reads the rest.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cut: bool,
     /// The revision that was read. In a transaction it is there only with `cut`.
@@ -105,7 +106,7 @@ members! {
     /// Removes a key or a range, at one revision.
     #[non_exhaustive]
     DeleteRange(span: Span) {
-        /// Whether the answer has the keys as they were.
+        /// Returns the deleted keys.
         previous: bool = false,
     }
 }
@@ -119,9 +120,9 @@ pub struct RangeDeleted {
     /// The keys as they were, if that was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Page>,
-    /// The revision of the removal; if it removed nothing, the latest.
+    /// The revision of the removal; the latest if nothing was deleted.
     pub revision: u64,
-    /// Whether an earlier request with the same `request` or `once` did it.
+    /// Whether it repeats an earlier `request` or `once`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

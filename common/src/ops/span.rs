@@ -99,10 +99,10 @@ impl From<Selection> for Span {
     }
 }
 
-/// - `key` (string): One key. This, or any of the next three, is required.
+/// - `key` (string): One key. Required unless a range is given.
 /// - `prefix` (string): The keys that begin with it.
-/// - `start` (string): The keys from this text on.
-/// - `end` (string): The keys below this text.
+/// - `start` (string): The inclusive lower bound.
+/// - `end` (string): The exclusive upper bound.
 impl Member for Span {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let key: Option<Key> = from.take("key")?;

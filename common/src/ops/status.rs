@@ -16,7 +16,7 @@ pub struct Hello {
     /// The version of `distdbd`.
     pub version: String,
     pub node: NodeName,
-    /// `None` until the node has a cluster.
+    /// The cluster id, once the node has one.
     pub cluster: Option<ClusterId>,
     /// The replication modes, and `faults` if these are enabled.
     pub features: Vec<String>,
@@ -28,15 +28,15 @@ pub struct Hello {
 /// The limits of the protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// The longest line.
+    /// The maximum line length.
     pub line_bytes: usize,
     /// The deepest nesting of JSON in a line.
     pub nesting: usize,
-    /// The most unanswered requests of a connection.
+    /// The maximum number of open requests per connection.
     pub outstanding: usize,
-    /// The longest key.
+    /// The maximum key length.
     pub key_bytes: usize,
-    /// The longest value.
+    /// The maximum value length.
     pub value_bytes: usize,
 }
 
@@ -53,14 +53,14 @@ pub struct PeerCredentials {
 pub struct Status {
     pub node: NodeName,
     pub id: NodeId,
-    /// `None` until the node has a cluster.
+    /// The cluster id, once the node has one.
     pub cluster: Option<ClusterId>,
     /// Where its peers reach it, `host:port`.
     pub address: String,
     /// How often it has started with its data directory.
     pub incarnation: u64,
-    /// `leader`, `follower`, `candidate`, `learner` or `observer`; `none` in a cluster founded in broadcast
-    /// mode, which has no roles.
+    /// `leader`, `follower`, `candidate`, `learner` or `observer`; `none` in a broadcast cluster,
+    /// which has no roles.
     pub role: String,
     /// The leader, as far as this node knows; `None` after an election timeout without a message
     /// from it.
@@ -124,9 +124,9 @@ pub struct RaftStatus {
     pub floor: u64,
     /// The number of changes that are kept.
     pub history_events: u64,
-    /// What they take, in bytes, without the current keys.
+    /// Their size in bytes, without the current keys.
     pub history_bytes: u64,
-    /// The most bytes for keys and history together; `None` means no limit.
+    /// The limit for keys and history together, if there is one.
     pub quota_bytes: Option<u64>,
     /// How much of the quota is in use, in bytes.
     #[serde(default)]
@@ -137,19 +137,19 @@ pub struct RaftStatus {
     pub claims: u64,
     /// The number of `once` ids that are remembered.
     pub once_ids: u64,
-    /// The clock that leases use, in milliseconds. It stands still while there are no writes and no
+    /// The clock that leases use, in milliseconds. It stops while there are no writes and no
     /// leases.
     pub log_ms: u64,
-    /// How many members should vote.
+    /// The configured number of voters.
     #[serde(default)]
     pub seats: usize,
-    /// The version that all members know.
+    /// The cluster version.
     #[serde(default)]
     pub cluster_version: u32,
-    /// The newest version that this node knows.
+    /// The newest cluster version that this node supports.
     #[serde(default)]
     pub node_version: u32,
-    /// If some member knows a newer version than the cluster's: those that don't, or are down.
+    /// During an upgrade: the members that are down or not yet upgraded.
     #[serde(default)]
     pub held_back_by: Vec<NodeName>,
 }
@@ -213,9 +213,8 @@ pub struct PeerStatus {
     pub state: PeerState,
     /// Time since its last frame; `None` if there was none since this node started.
     pub last_contact_ms: Option<u64>,
-    /// In broadcast mode: writes of the peer's current incarnation that this node has not got, be
-    /// they on their way or lost; a sync sets it to 0. In raft mode, at the leader: entries that
-    /// the peer does not have yet.
+    /// In broadcast mode: writes of the peer's current incarnation that this node has not received;
+    /// a sync sets it to 0. In raft mode, at the leader: entries that the peer does not have yet.
     pub lag: u64,
     /// Whether its disk is full, by its latest report.
     #[serde(default)]
@@ -248,8 +247,8 @@ pub struct Suspicion {
     /// Time since `suspected` last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// Whether the peer hears this node, by its latest report. If not, the link works only one way,
-    /// or did so before it was given up.
+    /// Whether the peer hears this node, by its latest report. If not, the link works, or last
+    /// worked, in only one direction.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hears_us: Option<bool>,
 }
@@ -271,7 +270,7 @@ pub struct CausalStatus {
     pub log_bytes: u64,
     /// The number of writes that wait for others that they depend on.
     pub waiting: u64,
-    /// The donor whose state is being transferred to this node.
+    /// The peer whose state is being transferred to this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncing: Option<NodeName>,
 }
@@ -312,13 +311,13 @@ pub struct MemberStatus {
     pub name: NodeName,
     /// Where its peers reach it, `host:port`.
     pub address: String,
-    /// `leader`, `follower`, `learner` or `observer`; `none` in a cluster founded in broadcast mode.
+    /// `leader`, `follower`, `learner` or `observer`; `none` in a broadcast cluster.
     pub role: String,
     pub state: PeerState,
     /// Its public key. Nodes of version 0.1 have no keys.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// The key that replaces it once all members have heard of it.
+    /// Its next key, during a rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_key: Option<String>,
 }
@@ -326,9 +325,9 @@ pub struct MemberStatus {
 /// The answer of `health`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
-    /// Whether all is well.
+    /// Whether the check passed.
     pub ok: bool,
-    /// The reason, for people.
+    /// A human-readable reason.
     pub reason: String,
     /// Time since a backup was last stored; `None` if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -338,8 +337,8 @@ pub struct Health {
 /// The answer of `live` and `ready`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
-    /// Whether all is well.
+    /// Whether the check passed.
     pub ok: bool,
-    /// The reason, for people.
+    /// A human-readable reason.
     pub reason: String,
 }

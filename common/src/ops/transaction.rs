@@ -35,10 +35,10 @@ members! {
     Transaction() {
         /// The conditions.
         compares as "if": Vec<Comparison> = Vec::new(),
-        /// Done if all conditions hold.
+        /// Run if all conditions hold.
         #[serde(with = "in_log")]
         then: Vec<Step> = Vec::new(),
-        /// Done if a condition does not hold.
+        /// Run otherwise.
         #[serde(with = "in_log")]
         otherwise as "else": Vec<Step> = Vec::new(),
     }
@@ -71,11 +71,11 @@ members! {
         value: Option<Value> = None,
         /// Keeps the value of the key, which must exist.
         keep_value: bool = false,
-        /// The key is removed when this lease ends.
+        /// The key is deleted when this lease ends.
         lease: Option<LeaseId> = None,
         /// Keeps the lease of the key, which must exist.
         keep_lease: bool = false,
-        /// Whether the result has the key as it was.
+        /// Returns the previous key.
         previous: bool = false,
     }
 }
@@ -90,7 +90,7 @@ pub struct Transacted {
     pub results: Vec<StepDone>,
     /// The revision of all its writes; if it wrote nothing, the latest.
     pub revision: u64,
-    /// Whether an earlier request with the same `request` or `once` did it.
+    /// Whether it repeats an earlier `request` or `once`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

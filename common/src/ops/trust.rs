@@ -17,11 +17,11 @@ members! {
     Invite() {
         /// Only a node of this name may join. It may replace an absent member of this name.
         name: Option<NodeName> = None,
-        /// How many nodes may join. A cluster founded in broadcast mode can't count them.
+        /// How many nodes may join. Not enforced in a broadcast cluster.
         uses: u32 = 1,
         /// How long it is valid.
         ttl_ms: u64 = 3600000,
-        /// Its nodes stay observers, even if a seat is free.
+        /// Its nodes are never promoted to voters.
         observer: bool = false,
         #[doc(hidden)]
         verifier: Verifier = Verifier::default(),
@@ -61,15 +61,15 @@ impl Invite {
 }
 
 members! {
-    /// Closes an invitation.
+    /// Revokes an invitation.
     Withdraw(invitation: InvitationId) {}
 }
 
 members! {
-    /// Tells a member to replace its key.
+    /// Rotates a member's key.
     #[derive(Default)]
     RotateKey() {
-        /// By name or id; `None` means this node.
+        /// By name or id; default: this node.
         member: Option<String> = None,
     }
 }
@@ -79,7 +79,7 @@ members! {
 pub struct Invited {
     /// For `distdbd --join`. The cluster does not keep it.
     pub token: String,
-    /// The invitation's id, which is no secret.
+    /// The invitation's id, which is not secret.
     pub invitation: InvitationId,
     /// The log entry that made it; 0 without a log.
     pub index: u64,
@@ -106,7 +106,7 @@ pub struct OpenInvitation {
     pub name: Option<NodeName>,
     /// How many more nodes may join; `None` if they are not counted.
     pub uses_left: Option<usize>,
-    /// When it expires, in milliseconds since 1970.
+    /// When it expires, in Unix milliseconds.
     pub expires_ms: u64,
 }
 
@@ -130,6 +130,6 @@ impl OpenInvitations {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotating {
     pub member: NodeName,
-    /// Its old key. It is done when `members` shows another one.
+    /// Its old key. The rotation is complete when `members` shows another one.
     pub key: String,
 }

@@ -23,10 +23,10 @@ members! {
     Txn() {
         /// The conditions.
         compares as "if": Vec<Compare> = Vec::new(),
-        /// Done if all conditions hold.
+        /// Run if all conditions hold.
         #[serde(with = "in_log")]
         then: Vec<Request> = Vec::new(),
-        /// Done if a condition does not hold.
+        /// Run otherwise.
         #[serde(with = "in_log")]
         otherwise as "else": Vec<Request> = Vec::new(),
     }

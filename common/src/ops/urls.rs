@@ -49,7 +49,7 @@ fn is_url(text: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UrlsSet {
-    /// Whether they were different before.
+    /// Whether the URLs changed.
     pub changed: bool,
 }
 

@@ -19,19 +19,20 @@ use crate::sizes::CONTENTS_BYTES_MAX;
 /// A watch has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchBegun {
-    /// The watch tells all changes from this revision on.
+    /// The watch reports all changes from this revision on.
     pub from: u64,
     /// Modes without history: the watch first sends each existing key as a put. All but the last of
     /// these lines have `more`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub state: Vec<Mode>,
-    /// The mode that counts these revisions, if it is not raft mode; then each node counts its own.
+    /// The mode of these revisions, unless it is raft. In other modes, revisions are local to each
+    /// node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
     /// The node's current revision.
     #[serde(default)]
     pub revision: Option<u64>,
-    /// `None` until the node has a cluster.
+    /// The cluster id, once the node has one.
     #[serde(default)]
     pub cluster: Option<ClusterId>,
 }

@@ -15,41 +15,41 @@ use crate::term::problem::Problem;
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum Access {
-    /// Give rights to a user or a group, and print the rules
+    /// Grant permissions to a user or a group, and print the rules
     Allow {
         /// A user's name or uid, or @ and a group's name or gid
         who: String,
-        /// The rights, with commas between them
+        /// The permissions, separated by commas
         #[arg(value_enum, value_delimiter = ',', num_args = 1, required = true, action = clap::ArgAction::Set)]
         rights: Vec<RightName>,
         /// Only for keys and locks with this prefix; default: all
         prefix: Option<String>,
-        /// Confirm the first rule, which shuts out all other users
+        /// Confirm the first rule, which locks out all other users
         #[arg(long)]
         yes: bool,
     },
     /// Print the rules
     #[command(visible_alias = "ls")]
     List,
-    /// Take rights away, and print the rules; exit 1 if there were none
+    /// Revoke permissions, and print the rules; exit 1 if there were none
     #[command(visible_alias = "rm")]
     Remove {
         /// The user or group, as the rule names it
         who: String,
-        /// Only these rights; default: all
+        /// Only these permissions; default: all
         #[arg(value_enum, value_delimiter = ',', num_args = 1, action = clap::ArgAction::Set)]
         rights: Option<Vec<RightName>>,
         /// Only from the rule with this prefix; default: from all
         prefix: Option<String>,
-        /// Confirm removing the last rule, which lets everybody do everything
+        /// Confirm removing the last rule, which lets everyone do everything
         #[arg(long)]
         yes: bool,
     },
-    /// Print which rule gives somebody a right on this node; exit 77 if none does
+    /// Print the rule that grants a permission on this node; exit 77 if none does
     Check {
         /// A user or @group
         who: String,
-        /// The right in question
+        /// The permission to check
         #[arg(value_enum)]
         right: RightName,
         /// A key or a prefix; default: all keys
@@ -64,7 +64,7 @@ words! {
         Read,
         /// Put and delete keys
         Write,
-        /// Take locks, and stand in elections
+        /// Take locks, and take part in elections
         Lock,
         /// Everything, including members, modes and these rules
         Admin,

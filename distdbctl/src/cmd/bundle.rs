@@ -20,11 +20,11 @@ use crate::term::replacement::{Replacement, unwritable};
 /// `debug`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Debugging {
-    /// Write what all reachable nodes tell of themselves to a file, for a bug report
+    /// Write the diagnostics of all reachable nodes to a file
     Bundle {
         /// The file, which must not exist; '-' for stdout
         file: PathBuf,
-        /// Leave keys and prefixes in it
+        /// Include keys and prefixes
         #[arg(long)]
         keys: bool,
     },

@@ -64,16 +64,16 @@ pub(crate) enum Command {
     Revert(Revert),
     /// Delete old history
     Compact(Compact),
-    /// Do several operations as one, if a condition holds
+    /// Run a transaction
     Txn(Txn),
-    /// Let keys expire together unless they are renewed
+    /// Manage leases, which make keys expire
     #[command(subcommand)]
     Lease(Lease),
-    /// Write a backup, once or continuously; or check one
+    /// Write a backup, once or continuously, or verify one
     Backup(Backup),
     /// Print keys and values as JSON
     Export(Export),
-    /// Store an export, also of etcd or Consul, or a .env or JSON file
+    /// Import keys from distdb, etcd, Consul, .env or JSON
     Import(Import),
     /// Add elements to a set (causal mode)
     Add(Elements),
@@ -90,29 +90,29 @@ pub(crate) enum Command {
     Elect(Elect),
     /// Print who leads an election, or holds a lock
     Leader(Leader),
-    /// Run a job on one machine, once a period
+    /// Run a job on one machine, once per period
     Once(Once),
-    /// Hand out items to workers
+    /// Distribute work items to workers
     #[command(subcommand)]
     Queue(Queue),
-    /// Run a service, and list it while it is healthy
+    /// Run a service, and register it while it is healthy
     Register(Register),
-    /// Keep a file up to date with keys
+    /// Keep a file up to date from a template
     Render(Render),
     /// Wait for a key, a leader, or the members
     Wait(Wait),
-    /// Is it all right? Start here
+    /// Show the health of the cluster and its members
     Status(StatusFlags),
-    /// What is the cluster doing right now?
+    /// Show the cluster's activity live
     Top(Top),
-    /// Who is in the cluster, and who votes?
+    /// List the members and their roles
     Members,
-    /// How are this node's links to its peers?
+    /// Show this node's links to its peers
     Nodes,
     /// Invite or remove members, move the leader, rotate keys
     #[command(subcommand)]
     Member(Member),
-    /// Choose which users may do what
+    /// Manage the permissions of users and groups
     #[command(subcommand)]
     Access(Access),
     /// Choose how the keys with a prefix are replicated
@@ -121,20 +121,20 @@ pub(crate) enum Command {
     /// Finish an upgrade
     #[command(subcommand)]
     Upgrade(Upgrade),
-    /// Collect facts for a bug report
+    /// Collect diagnostics for a bug report
     #[command(subcommand)]
     Debug(Debugging),
-    /// Why do reads or writes fail, and what can I do?
+    /// Explain why reads or writes fail, and what to do
     Explain(Explain),
-    /// What has happened in the last seconds?
+    /// Print recent events
     Trace(Trace),
-    /// For probes: does the daemon answer?
+    /// Liveness probe: check that the daemon responds
     Live,
-    /// For probes: does this node serve clients?
+    /// Readiness probe: check that this node serves clients
     Ready,
-    /// For alerts: are all members up, with disk space?
+    /// Check that all members are up and have disk space
     Health(Health),
-    /// For Prometheus: print the metrics of this node
+    /// Print this node's Prometheus metrics
     Metrics,
     /// Merge the keys of all peers into this node
     #[command(visible_alias = "repair")]
@@ -146,7 +146,7 @@ pub(crate) enum Command {
     /// Inject faults into a node's links, disk or clock
     #[command(subcommand)]
     Fault(Fault),
-    /// Test whether a live cluster keeps its promises
+    /// Test the consistency guarantees of a running cluster
     #[command(subcommand)]
     Check(Check),
     /// Measure throughput and latency

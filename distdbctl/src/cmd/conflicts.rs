@@ -35,7 +35,7 @@ pub(crate) enum Conflicts {
         /// The key
         key: OsString,
     },
-    /// Replace all concurrent values by one
+    /// Replace all concurrent values with one
     Resolve(Resolve),
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Resolve {
     /// Use the value of this write
     #[arg(long, value_name = "NODE:COUNTER", conflicts_with = "value", value_parser = dot)]
     pub(crate) take: Option<Dot>,
-    /// What was seen before, and is replaced: the `context` of an earlier answer
+    /// Replace only the values in this context, from an earlier response
     #[arg(long, value_name = "TEXT", conflicts_with = "take")]
     pub(crate) context: Option<Context>,
 }

@@ -26,7 +26,7 @@ pub(crate) enum Fault {
         #[command(flatten)]
         ways: Ways,
     },
-    /// Lose messages
+    /// Drop messages
     Drop {
         /// The peer's name, or '*' for all
         peer: String,
@@ -54,11 +54,11 @@ pub(crate) enum Fault {
         #[command(flatten)]
         ways: Ways,
     },
-    /// Limit what the node sends, as a thin link would
+    /// Limit the node's outgoing bandwidth
     Rate {
         /// The peer's name, or '*' for all
         peer: String,
-        /// Bytes a second on each connection, such as 250K; at least 4K
+        /// Bytes per second on each connection, such as 250K; at least 4K
         #[arg(value_name = "SIZE", value_parser = rate)]
         bytes: u32,
     },

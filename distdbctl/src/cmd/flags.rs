@@ -16,10 +16,10 @@ use crate::term::arguments::duration;
 // What every write takes.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct Writing {
-    /// How many nodes must have the write on their disks before it is confirmed (causal mode)
+    /// How many nodes must have the write on disk before it is acknowledged (causal mode)
     #[arg(long, value_name = "N|majority|all")]
     acks: Option<Acks>,
-    /// What was seen before: the `context` of an earlier answer (causal mode)
+    /// The writes that you have seen: the `context` of an earlier response (causal mode)
     #[arg(long, value_name = "TEXT")]
     pub(crate) context: Option<Context>,
     #[command(flatten)]
@@ -49,7 +49,7 @@ pub(crate) struct Guard {
     /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft mode)
     #[arg(long, value_name = "N")]
     pub(crate) if_revision: Option<u64>,
-    /// Only if the lock has had no holder after the one with this token; else exit 3 (raft mode)
+    /// Only if this fencing token is that of the lock's latest holder; else exit 3 (raft mode)
     #[arg(long, value_name = "TOKEN")]
     pub(crate) fence: Option<u64>,
     /// Print the previous value, if there was one (raft mode)
@@ -86,7 +86,7 @@ pub(crate) struct PutGuard {
 // That something is done once.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct Once {
-    /// Do it only once per day for this id, even if it is repeated anywhere (raft mode)
+    /// An idempotency key: a repeat within 24 hours is not applied again (raft mode)
     #[arg(long, value_name = "ID", value_parser = once_id)]
     pub(crate) once: Option<OnceId>,
 }

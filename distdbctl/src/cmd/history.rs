@@ -26,7 +26,7 @@ use crate::term::problem::Problem;
 pub(crate) struct History {
     /// The key
     pub(crate) key: OsString,
-    /// The number of changes, the latest ones
+    /// Print only this many of the latest changes
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
 }

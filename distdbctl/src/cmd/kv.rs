@@ -63,7 +63,7 @@ pub(crate) struct Get {
     /// Print all concurrent values, one per line: value, NODE:COUNTER of its write, time
     #[arg(long)]
     pub(crate) siblings: bool,
-    /// What the node must have seen: the `context` of an earlier answer (causal mode)
+    /// Wait until the node has the writes in this `context`, from an earlier response (causal mode)
     #[arg(long, value_name = "TEXT")]
     pub(crate) context: Option<Context>,
     #[command(flatten)]
@@ -119,7 +119,7 @@ pub(crate) struct List {
     /// Sort by this, before the limit applies (raft mode)
     #[arg(long, value_name = "WHAT", value_enum, conflicts_with_all = ["count", "at"])]
     pub(crate) sort_by: Option<SortBy>,
-    /// Begin with the greatest (raft mode)
+    /// Sort in descending order (raft mode)
     #[arg(long, conflicts_with_all = ["count", "at"])]
     pub(crate) reverse: bool,
     #[command(flatten)]

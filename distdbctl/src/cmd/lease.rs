@@ -26,7 +26,7 @@ use crate::term::problem::{Code, Problem};
 pub(crate) enum Lease {
     /// Create a lease, and print its id
     Grant {
-        /// Its duration without renewal
+        /// Its time to live
         #[arg(value_parser = duration)]
         ttl: Duration,
         /// Its id: up to 16 hexadecimal digits
@@ -35,7 +35,7 @@ pub(crate) enum Lease {
         #[command(flatten)]
         once: Once,
     },
-    /// Show the time and the keys of a lease
+    /// Show the remaining time and the keys of a lease
     Show {
         /// Its id
         id: LeaseId,
@@ -43,7 +43,7 @@ pub(crate) enum Lease {
     /// List all leases
     #[command(visible_alias = "ls")]
     List,
-    /// Renew a lease for its whole duration
+    /// Renew a lease for its full TTL
     Renew {
         /// Its id
         id: LeaseId,
@@ -53,7 +53,7 @@ pub(crate) enum Lease {
         /// Its id
         id: LeaseId,
     },
-    /// End a lease, delete its keys, and print their number
+    /// Revoke a lease, delete its keys, and print their number
     Revoke {
         /// Its id
         id: LeaseId,

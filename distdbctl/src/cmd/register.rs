@@ -52,13 +52,13 @@ pub(crate) struct Register {
     /// The pause between two checks
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration, requires = "check")]
     pub(crate) check_every: Duration,
-    /// A check that takes longer has failed
+    /// The time limit for a check
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration, requires = "check")]
     pub(crate) check_timeout: Duration,
     /// The last part of the key; default: the node's name
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub(crate) instance: Option<String>,
-    /// The maximum time that the entry stays without contact
+    /// Delete the entry after this time if contact is lost
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
     /// The command of the service

@@ -22,29 +22,29 @@ macro_rules! exits {
 }
 
 exits! {
-    DONE = 0, "done";
-    NO = 1, "the answer is no: no such key, nothing deleted";
-    USAGE = 2, "usage: the command line is wrong";
-    CONDITION_FAILED = 3, "condition false, nothing changed";
-    BUSY = 4, "busy: somebody else holds the lock";
+    DONE = 0, "success";
+    NO = 1, "negative result: no such key, or nothing deleted";
+    USAGE = 2, "invalid command line";
+    CONDITION_FAILED = 3, "the condition was false";
+    BUSY = 4, "busy: another client holds the lock";
     CONFLICT = 5, "conflict: the key has concurrent values";
     LEASE_LOST = 6, "the lock or lease was lost while held";
-    FOUND_SOMETHING = 7, "a check found something: degraded, not ready, a promise broken";
-    COMPACTED = 10, "compacted: that history is not kept";
-    BAD_DATA = 65, "bad data, or too large";
+    FOUND_SOMETHING = 7, "a check failed: degraded, not ready, or a guarantee violated";
+    COMPACTED = 10, "compacted: that revision is no longer kept";
+    BAD_DATA = 65, "invalid or oversized data";
     NO_INPUT = 66, "input missing or unreadable";
-    NO_DAEMON = 68, "no daemon, surely not applied";
-    UNAVAILABLE = 69, "unavailable, surely not applied";
-    BROKEN = 70, "a bug, or corruption";
-    NO_OUTPUT = 73, "output can't be written";
-    OUTCOME_UNKNOWN = 74, "outcome unknown: it may have been applied; check before repeating";
-    TRY_LATER = 75, "try later, surely not applied";
-    PROTOCOL = 76, "protocol: the node doesn't know that, or answers what this client can't read";
-    NOT_PERMITTED = 77, "not permitted";
-    CONFIGURATION = 78, "configuration";
+    NO_DAEMON = 68, "no daemon; not applied";
+    UNAVAILABLE = 69, "unavailable; not applied";
+    BROKEN = 70, "internal error or corruption";
+    NO_OUTPUT = 73, "output cannot be written";
+    OUTCOME_UNKNOWN = 74, "outcome unknown: it may have been applied; check before retrying";
+    TRY_LATER = 75, "overloaded or over quota; not applied, try later";
+    PROTOCOL = 76, "version mismatch: unsupported request or unreadable response";
+    NOT_PERMITTED = 77, "permission denied";
+    CONFIGURATION = 78, "invalid configuration";
     TIMED_OUT = 124, "timed out";
-    CANNOT_RUN = 126, "the command can't be run";
-    COMMAND_NOT_FOUND = 127, "the command is not found";
+    CANNOT_RUN = 126, "the command cannot be run";
+    COMMAND_NOT_FOUND = 127, "the command was not found";
     INTERRUPTED = 130, "interrupted";
 }
 

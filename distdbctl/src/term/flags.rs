@@ -15,7 +15,7 @@ use crate::term::logins::Logins;
 // How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
 pub(crate) struct Freshness {
-    /// How fresh the answer must be
+    /// The consistency of the read
     #[arg(long, value_enum, value_name = "HOW")]
     read: Option<ReadLevel>,
     /// What users of other stores try first.
@@ -36,7 +36,7 @@ words! {
         Linearizable,
         /// This node's copy, but not older than what the session has seen; the default with --session
         Session,
-        /// This node's copy, even if it is old or the node is cut off
+        /// This node's copy, even if it is out of date or there is no majority
         Stale,
     }
 }
@@ -62,15 +62,15 @@ pub(crate) struct Globals {
     #[arg(skip)]
     pub(crate) logins: Arc<Logins>,
 
-    /// Trust a socket that this user serves
+    /// Trust a daemon that runs as this user
     #[arg(long, global = true, env = "DISTDB_DAEMON_USER", value_name = "USER")]
     pub(crate) daemon_user: Option<String>,
 
-    /// Store in this file what was seen: later commands with it never see an older state
+    /// A session file: commands that share it never read older data than before
     #[arg(long, global = true, env = "DISTDB_SESSION", value_name = "FILE")]
     pub(crate) session: Option<OsString>,
 
-    /// How long to wait for an answer, including connecting and retries
+    /// How long to wait for a response, including connecting and retries
     #[arg(long, global = true, env = "DISTDB_TIMEOUT", value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(crate) timeout: Duration,
     /// Whether somebody has said that, be it by the variable.
@@ -89,7 +89,7 @@ pub(crate) struct Globals {
     )]
     pub(crate) output: Format,
 
-    /// Print no messages on stderr; only the exit code counts
+    /// Print no messages on stderr
     #[arg(short, long, global = true, env = "DISTDB_QUIET", value_parser = FalseyValueParser::new())]
     pub(crate) quiet: bool,
 

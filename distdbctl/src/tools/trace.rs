@@ -26,7 +26,7 @@ use crate::term::problem::{OwnCode, Problem};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Trace {
-    /// How far back
+    /// Only events within this time
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub(crate) last: Duration,
     /// The maximum number of events; the newest are printed
@@ -35,7 +35,8 @@ pub(crate) struct Trace {
     /// Draw a column for each node, and an arrow for each message
     #[arg(long)]
     pub(crate) diagram: bool,
-    /// Read these files, written by distdbd --trace or trace --output json, and ask no node
+    /// Read these files, written by distdbd --trace or trace --output json, instead of querying
+    /// nodes
     pub(crate) files: Vec<PathBuf>,
 }
 

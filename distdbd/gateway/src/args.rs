@@ -29,9 +29,9 @@ pub(crate) const NO_URL: &str = "none";
 const AFTER_LONG_HELP: &str = "\
 'distdb-etcd migrate --from URL FILE' writes a distdb backup of a running etcd.
 
-Clients act as the user who runs the gateway: 'distdbctl access' limits them.
+Clients act as the user who runs the gateway. Restrict that user with 'distdbctl access'.
 
-The port is open only while the daemon serves, so that clients move to another member.
+The port is open only while the daemon is serving, so that clients fail over to another member.
 
 Limits: keys are UTF-8 without control characters, up to 1,024 bytes. A message has up to 2 MiB \
 (as JSON 4 MiB), a write 1.5 MiB. A transaction has up to 128 operations in a branch, 512 in all, \
@@ -54,15 +54,15 @@ pub struct Args {
     #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
     pub node: Option<NodeName>,
 
-    /// The address to listen on for clients. Beyond loopback it needs --cert, --key and
+    /// The address to listen on for clients. A non-loopback address needs --cert, --key and
     /// --client-ca, or --insecure
     #[arg(long, env = "DISTDB_ETCD_LISTEN", value_name = "HOST:PORT")]
     #[arg(default_value = "127.0.0.1:2379", value_parser = address)]
     pub listen: SocketAddr,
 
     /// Where clients reach this gateway, for the list of members; by default it follows from
-    /// --listen. Several URLs have commas between them. Only one gateway of a node may announce
-    /// itself: give the others 'none'
+    /// --listen. Separate several URLs with commas. If a node has several gateways, give all but
+    /// one 'none'
     #[arg(long, env = "DISTDB_ETCD_ADVERTISE", value_name = "URL")]
     #[arg(value_delimiter = ',', value_parser = url)]
     pub advertise: Vec<String>,
@@ -79,21 +79,22 @@ pub struct Args {
     #[arg(long, env = "DISTDB_ETCD_CLIENT_CA", value_name = "FILE")]
     pub client_ca: Option<PathBuf>,
 
-    /// Listen beyond loopback without client certificates: everybody who reaches the port gets in
+    /// Listen on a non-loopback address without client certificates: anyone who reaches the port
+    /// has access
     #[arg(long, env = "DISTDB_ETCD_INSECURE", value_parser = switch)]
     pub insecure: bool,
 
-    /// Also serve /metrics, /health, /readyz and /livez here, without TLS and without the daemon;
-    /// only on 127.0.0.1, unless an IP address is given
+    /// Also serve /metrics, /health, /readyz and /livez here, without TLS, even while the daemon is
+    /// down; only on 127.0.0.1, unless an IP address is given
     #[arg(long, env = "DISTDB_ETCD_METRICS", value_name = "[IP:]PORT", value_parser = local)]
     pub metrics: Option<SocketAddr>,
 
-    /// How often a quiet watch with progress_notify reports its revision
+    /// The interval of progress notifications on an idle watch with progress_notify
     #[arg(long, env = "DISTDB_ETCD_PROGRESS_INTERVAL", value_name = "DURATION")]
     #[arg(default_value = "5s", value_parser = interval)]
     pub progress_interval: Duration,
 
-    /// The most watches at a time; by default 3,072, or 65,536 as root or as the daemon's user.
+    /// The maximum number of watches; by default 3,072, or 65,536 as root or as the daemon's user.
     /// Keep it 1,024 below distdbd's --user-limit
     #[arg(long, env = "DISTDB_ETCD_MAX_WATCHES", value_name = "N")]
     pub max_watches: Option<NonZeroUsize>,
@@ -102,7 +103,7 @@ pub struct Args {
     #[arg(long, env = "DISTDB_RUNTIME_DIR", value_name = "DIR", hide_short_help = true)]
     pub runtime_dir: Option<PathBuf>,
 
-    /// Trust a socket that this user serves, as for distdbctl
+    /// Trust a daemon that runs as this user, as for distdbctl
     #[arg(long, env = "DISTDB_DAEMON_USER", value_name = "USER", hide_short_help = true)]
     pub daemon_user: Option<String>,
 

@@ -28,7 +28,7 @@ const NOT_PERMITTED: u8 = 77;
 #[derive(Debug, clap::Parser)]
 #[command(name = "distdb-etcd migrate", bin_name = "distdb-etcd migrate")]
 pub struct Migrate {
-    /// A member of etcd; of several with commas between them, the first that accepts a connection
+    /// The URL of an etcd member; with a comma-separated list, the first reachable one is used
     #[arg(
         long,
         value_name = "URL",
@@ -37,7 +37,7 @@ pub struct Migrate {
         value_delimiter = ','
     )]
     from: Vec<String>,
-    /// The authority of etcd's certificate; default: those of the system
+    /// The CA of etcd's certificate; default: the system's CAs
     #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT", alias = "ca")]
     cacert: Option<PathBuf>,
     /// The client certificate

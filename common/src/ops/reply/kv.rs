@@ -39,7 +39,7 @@ pub struct Version {
     pub version: Option<u64>,
     #[serde(flatten)]
     pub by: Option<By>,
-    /// The time of the change, in milliseconds since 1970, by the leader's clock.
+    /// The time of the change, in Unix milliseconds, by the leader's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unix_ms: Option<u64>,
 }
@@ -47,9 +47,9 @@ pub struct Version {
 /// The keys that differ between two revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diff {
-    /// In the order of their bytes.
+    /// In byte order.
     pub items: Vec<Difference>,
-    /// Whether there are more after this page.
+    /// Whether another page follows.
     pub more: bool,
     /// The `start` of the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -92,7 +92,7 @@ pub struct TxnDone {
     pub results: Vec<OpDone>,
     /// The revision of all its writes; if it wrote nothing, the latest.
     pub revision: u64,
-    /// Whether an earlier request with the same `request` or `once` did it.
+    /// Whether it repeats an earlier `request` or `once`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -112,25 +112,25 @@ pub enum OpDone {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub lease: LeaseId,
-    /// How long it lasts after each renewal.
+    /// Its TTL.
     pub ttl_ms: u64,
-    /// How long it lasts from now on, unless it is renewed.
+    /// Its remaining time.
     pub remaining_ms: u64,
-    /// The number of keys that it removes at its end.
+    /// The number of attached keys.
     pub keys_count: u64,
-    /// The user who made it; only for `lease_show` and `lease_list`.
+    /// Its creator; only for `lease_show` and `lease_list`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     /// A page of these keys; only for `lease_show`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<Key>>,
-    /// Whether there are more keys after this page.
+    /// Whether another page follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
     /// The `start` of the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// Whether an earlier request with the same `request` or `once` did it.
+    /// Whether it repeats an earlier `request` or `once`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -140,7 +140,7 @@ pub struct Lease {
 pub struct Leases {
     /// Without their keys.
     pub leases: Vec<Lease>,
-    /// Whether there are more after this page.
+    /// Whether another page follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
     /// The `start` of the next page.
@@ -155,7 +155,7 @@ pub struct Revoked {
     pub deleted: u64,
     /// The revision of their removal; if there were none, the latest.
     pub revision: u64,
-    /// Whether an earlier request with the same `request` or `once` did it.
+    /// Whether it repeats an earlier `request` or `once`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -163,9 +163,9 @@ pub struct Revoked {
 /// The client has the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claimed {
-    /// The revision of the claim. Each holder gets a higher one, which fences its writes.
+    /// The fencing token, which is the revision of the claim.
     pub token: u64,
-    /// The lease that releases the lock at its end.
+    /// The lease that holds the lock.
     pub lease: LeaseId,
 }
 
@@ -174,7 +174,7 @@ pub struct Claimed {
 pub struct Unlocked {
     /// Whether there was such a claim.
     pub released: bool,
-    /// Whether an earlier request with the same `request` or `once` did it.
+    /// Whether it repeats an earlier `request` or `once`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

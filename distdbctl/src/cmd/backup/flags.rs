@@ -18,13 +18,13 @@ pub(crate) struct Backup {
     /// Keep running, and add all changes to this directory
     #[arg(long, value_name = "DIR", conflicts_with = "file")]
     pub(crate) follow: Option<PathBuf>,
-    /// With --follow: up to each AGE, keep the state as of each STEP
+    /// With --follow: the retention policy; keep one state per STEP until it is AGE old
     #[arg(long, value_name = "AGE:STEP,...", default_value = "24h:1h,30d:1d", requires = "follow", value_parser = keep)]
     pub(crate) keep: Keep,
-    /// Leave out old values
+    /// Omit the history
     #[arg(long)]
     pub(crate) no_history: bool,
-    /// From a daemon of version 0.1, which can't list locks: keep this one; may be repeated
+    /// Include this lock in a backup of version 0.1, which cannot list its locks; may be repeated
     #[arg(long, value_name = "NAME", conflicts_with = "follow")]
     pub(crate) lock: Vec<OsString>,
     #[command(flatten)]
@@ -51,15 +51,15 @@ fn keep(text: &str) -> Result<Keep, String> {
 // What is done with a backup that exists. A doc comment would replace the help of `backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Look {
-    /// Print what is in a backup, or which times a directory restores; exit 7 if it is damaged
+    /// Describe a backup, or list the times that a directory can restore; exit 7 if it is damaged
     Show {
         /// A file, a directory of --follow, or '-' for stdin
         path: PathBuf,
-        /// List the spans of time and their gaps, as on a terminal, instead of the full backups
+        /// List time spans and gaps, as on a terminal, instead of the full backups
         #[arg(long)]
         spans: bool,
     },
-    /// Restore a backup in memory, and compare its hash; exit 7 if it is damaged
+    /// Restore a backup in memory, and check its hash; exit 7 if it is damaged
     Verify {
         /// A file, a directory of --follow, or '-' for stdin
         path: PathBuf,

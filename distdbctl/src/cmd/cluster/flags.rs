@@ -15,10 +15,10 @@ use crate::term::flags::words;
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum Member {
-    /// List the members, like the command members; exit 7 if one is not up
+    /// List the members, like distdbctl members; exit 7 if one is not up
     #[command(visible_alias = "ls")]
     List,
-    /// Print a token with which a new node can join
+    /// Create a join token for a new node, and print it
     Invite {
         /// Only for a node of this name; needed to replace a member that has lost its disk
         #[arg(long)]
@@ -29,18 +29,18 @@ pub(crate) enum Member {
         /// How long it is valid
         #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration)]
         ttl: Duration,
-        /// The node stays an observer, even if a seat is free
+        /// The node joins as an observer, and is never promoted
         #[arg(long)]
         observer: bool,
     },
     /// List the open invitations
     Invitations,
-    /// Close an invitation
+    /// Revoke an invitation
     Withdraw {
         /// Its id, or its token
         invitation: String,
     },
-    /// Give members new keys, and print them
+    /// Rotate the TLS keys of members, and print the new public keys
     RotateKey {
         /// The member's name or id; default: this node
         #[arg(value_name = "NAME")]
@@ -54,9 +54,9 @@ pub(crate) enum Member {
     Remove(Change),
     /// Make a learner a voter, and print the new quorum
     Promote(Change),
-    /// Set or print how many members vote; the others are observers
+    /// Set or print the number of voters; other members are observers
     Seats {
-        /// Best an odd number: 3 voters survive the loss of one, 5 that of two
+        /// The number of voters; 3 tolerate one failure, and 5 tolerate two
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
         seats: Option<u8>,
     },
@@ -81,7 +81,7 @@ pub(crate) struct Change {
 /// `upgrade`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Upgrade {
-    /// Raise the cluster's version once all members run the new one; there is no way back
+    /// Raise the cluster version once all members are upgraded; this cannot be undone
     Finalize,
 }
 
@@ -99,7 +99,7 @@ pub(crate) enum Mode {
         /// Their replication mode
         #[arg(value_enum)]
         mode: ModeName,
-        /// What happens to concurrent writes (causal mode; default: siblings)
+        /// How concurrent writes are merged (causal mode; default: siblings)
         #[arg(long, value_enum, value_name = "NAME")]
         resolver: Option<ResolverName>,
         /// Only check whether it is possible
@@ -123,7 +123,7 @@ words! {
 words! {
     /// What `--resolver` takes.
     ResolverName: modes::Resolver {
-        /// The latest wins, and all are kept until somebody resolves the conflict
+        /// The latest wins, and all are kept until a client resolves the conflict
         Siblings,
         /// The latest wins
         Lww,
@@ -140,9 +140,9 @@ words! {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Explain {
-    /// The key; default: keys in the mode that the cluster was founded in
+    /// The key; default: keys in the cluster's default mode
     pub(crate) key: Option<OsString>,
-    /// Only reads, or only writes
+    /// Check only reads, or only writes
     #[arg(long = "for", value_enum, value_name = "WHAT")]
     pub(crate) purpose: Option<PurposeName>,
 }
@@ -166,7 +166,7 @@ pub(crate) struct Wait {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Health {
-    /// Exit 7 also if no backup was stored within this time
+    /// Also exit 7 if the last backup is older than this
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) backup_within: Option<Duration>,
 }

@@ -9,7 +9,7 @@ use crate::term::arguments::{duration_or_zero, ttl};
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Lock {
-    /// The name of the lock, like that of a key
+    /// The name of the lock
     pub(crate) name: OsString,
     /// Share it with other holders that use --shared
     #[arg(short, long, conflicts_with_all = ["exclusive", "slots"])]
@@ -38,7 +38,7 @@ pub(crate) struct Lock {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Elect {
-    /// The name of the election, like that of a key
+    /// The name of the election
     pub(crate) name: OsString,
     /// The value that others see while this command leads
     #[arg(required_unless_present = "observe", allow_negative_numbers = true)]
@@ -62,10 +62,10 @@ pub(crate) struct Claim {
     /// Wait at most this long
     #[arg(short, long, value_name = "DURATION", conflicts_with = "nonblock", value_parser = duration_or_zero)]
     pub(crate) wait: Option<Duration>,
-    /// The exit code if it is not free with -n or within -w
+    /// The exit code if it is busy with -n, or still busy after -w
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 4)]
     pub(crate) conflict_exit_code: u8,
-    /// The maximum time that a holder without contact keeps it
+    /// Release it after this time if the holder loses contact
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
 }

@@ -12,13 +12,13 @@ pub(crate) struct Import {
     /// What to do if a key exists
     #[arg(long, value_enum, default_value_t = OnConflict::Fail)]
     pub(crate) on_conflict: OnConflict,
-    /// Accept an export that is not whole, such as some of its lines
+    /// Accept an incomplete export, and skip etcd or Consul entries that exceed the limits
     #[arg(long)]
     pub(crate) partial: bool,
-    /// The format of the input; default: recognise it
+    /// The format of the input; default: detect it
     #[arg(long, value_enum, value_name = "FORMAT", ignore_case = true)]
     pub(crate) from: Option<Origin>,
-    /// Put this before each key, such as app/
+    /// Prepend this to each key, such as app/
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
 }
@@ -33,7 +33,7 @@ pub(crate) enum Origin {
     /// Lines of NAME=VALUE
     #[value(alias = "dotenv")]
     Env,
-    /// Objects with key and value, or flat ones; nothing is base64 but value_b64
+    /// Objects with key and value, or flat objects; only value_b64 is decoded as base64
     #[value(alias = "ndjson")]
     Json,
     /// Objects in which each field is a key; nested ones are stored as JSON

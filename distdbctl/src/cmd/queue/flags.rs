@@ -41,7 +41,7 @@ pub(crate) struct Take {
     /// Exit 1 instead of waiting if no item is free
     #[arg(short = 'n', long)]
     pub(crate) nonblock: bool,
-    /// Go on with the next item; with -n, until none is free
+    /// Continue with the next item; with -n, until none is free
     #[arg(long = "loop")]
     pub(crate) repeats: bool,
     /// Move an item to NAME.failed after this many tries
@@ -50,7 +50,7 @@ pub(crate) struct Take {
     /// Delay a failed item this long, and twice as long after each further try
     #[arg(long, value_name = "DURATION", value_parser = delay)]
     pub(crate) retry_after: Option<Duration>,
-    /// The maximum time that a worker without contact keeps its item
+    /// Release the item after this time if the worker loses contact
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
     /// The command to run

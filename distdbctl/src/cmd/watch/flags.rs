@@ -40,7 +40,7 @@ pub(crate) struct Watch {
     /// Stop with exit code 69 if the node loses contact with the majority
     #[arg(long)]
     pub(crate) require_quorum: bool,
-    /// Also print up to which revision the output is complete
+    /// Also print progress notifications: the revision up to which the output is complete
     #[arg(long, conflicts_with = "command")]
     pub(crate) progress: bool,
     /// What to do if CMD fails
@@ -59,7 +59,7 @@ words! {
     Kind: EventKind {
         /// It was stored
         Put,
-        /// It was removed
+        /// It was deleted
         Delete,
         /// Its lease has expired
         Expire,
@@ -69,7 +69,7 @@ words! {
 /// What becomes of a watch whose command fails.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnError {
-    /// Repeat it, after longer and longer pauses
+    /// Retry it, with increasing delays
     Retry,
     /// Continue with the next change
     Skip,

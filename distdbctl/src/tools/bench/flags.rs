@@ -31,7 +31,7 @@ pub(crate) struct Bench {
     /// The prefix of the keys; it selects the mode
     #[arg(long, value_name = "PREFIX", default_value = "bench/", value_parser = key_prefix)]
     pub(crate) key_prefix: String,
-    /// How many nodes must have a put on their disks before it is confirmed
+    /// How many nodes must have a put on disk before it is acknowledged
     #[arg(long, value_name = "N|majority|all", default_value_t)]
     pub(crate) acks: Acks,
     /// The number of watches, for --op watch

@@ -12,14 +12,15 @@ use crate::term::flags::Freshness;
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum Check {
-    /// Check whether all answers fit a single order of operations (raft mode)
+    /// Check that all responses are linearizable (raft mode)
     Linearizable {
         #[command(flatten)]
         load: Load,
         #[command(flatten)]
         freshness: Freshness,
     },
-    /// Check that sessions see causes before effects, and that no confirmed write is lost (causal mode)
+    /// Check that sessions see causes before effects, and that no acknowledged write is lost
+    /// (causal mode)
     Causal {
         #[command(flatten)]
         load: Load,
