@@ -2,6 +2,7 @@
 //! table, the types that these name, and their comments. It reads the sources as rustfmt lays them
 //! out, so the programs carry no code for it. `manual.bats` checks the list against a real daemon.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
@@ -34,7 +35,24 @@ fn generated_operations_are_up_to_date() {
     for code in items(reader.body("pub enum ErrorCode {", "\n}").expect("the codes")) {
         page += &format!("| `{}` | {} |\n", snake_case(code.line), code.comment);
     }
-    expect_test::expect_file!["../manual/generated/operations.md"].assert_eq(&page);
+    expect_test::expect_file!["../manual/generated/operations.md"].assert_eq(&shortened(&page));
+}
+
+/// Replaces each long description that is repeated with a reference to its first use.
+fn shortened(page: &str) -> String {
+    let (mut first_uses, mut section) = (BTreeMap::new(), "");
+    let lines = page.lines().map(|line| {
+        section = line.strip_prefix("### ").unwrap_or(section);
+        let first = *first_uses.entry(line).or_insert(section);
+        let is_long = |text: &str| text.split(' ').count() > 7 && !text.contains("equired");
+        match line.split_once(") ") {
+            Some((field, text)) if line.starts_with('|') && first != section && is_long(text) => {
+                format!("{field}) See **{first}**. |\n")
+            }
+            Some(_) | None => format!("{line}\n"),
+        }
+    });
+    lines.collect()
 }
 
 const TABLE: &str = "\n| field | meaning |\n|---|---|\n";
