@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 14] = files![
+const TOPICS: [&str; 15] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -26,6 +26,7 @@ const TOPICS: [&str; 14] = files![
     "upgrading",
     "limits",
     "glossary",
+    "jinja",
     "protocol",
     "etcd",
     "etcdctl"
@@ -67,6 +68,7 @@ pub(crate) fn page(word: &str) -> Option<Page> {
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
         "modes" => "distdb",
         "upgrades" | "downgrade" => "upgrading",
+        "templates" => "jinja",
         "recovery" => "recover",
         "troubleshooting" => "trouble",
         "exit-codes" => "scripts",
