@@ -135,7 +135,7 @@ pub enum HelloError {
     #[error("its address {0:?} is not HOST:PORT")]
     Address(String),
     /// One node is from before a recovery, and the other from after it.
-    #[error("a recovery has split the cluster between these nodes; see distdbctl help trouble")]
+    #[error("a recovery has split the cluster between these nodes; see distdbctl help recover")]
     Split,
 }
 

@@ -88,7 +88,7 @@ pub enum Objection {
     /// These nodes are on the other side of an earlier recovery.
     #[error(
         "an earlier recovery has split the cluster, and the other side is still running: {}. Stop \
-         the side that you don't keep; see distdbctl help trouble",
+         the side that you don't keep; see distdbctl help recover",
         listed(.0)
     )]
     Split(Vec<NodeName>),

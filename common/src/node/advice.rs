@@ -81,7 +81,7 @@ impl<'a> Advice<'a> {
 
     /// The `usual` advice, unless members refuse each other: they stay apart, whatever else is done.
     pub(super) fn about_refusals(&self, usual: Option<String>, has_leader: bool) -> Option<String> {
-        const UNDO: &str = "see \"A recovery was a mistake\" in distdbctl help trouble";
+        const UNDO: &str = "see \"A recovery was a mistake\" in distdbctl help recover";
         let survey = &self.findings.survey;
         let survivors = listed(survey.responding(Response::Recovered).map(|it| &it.name));
         if !survivors.is_empty() {

@@ -63,7 +63,7 @@ impl Driver {
                  on another node. Its data is kept in {}. To undo a recovery, stop the survivor \
                  and the nodes that have joined it since, move their data directories aside, and \
                  start the old members again. That discards all later writes, and revisions and \
-                 fencing tokens go backwards. See distdbctl help trouble",
+                 fencing tokens go backwards. See distdbctl help recover",
                 self.storage.disk().path().display()
             );
         }
