@@ -17,8 +17,10 @@ use crate::peers::handshake::{Channel, HandshakeError};
 use crate::peers::{PeerInput, Shared, View, survey};
 use crate::proof;
 
-/// The pause before asking again.
-const ASK_PAUSE: Duration = Duration::from_millis(20);
+/// The pause before asking again. It grows with the wait: members are admitted one at a time, each
+/// question takes a handshake, and hundreds of nodes may start together.
+const ASK_PAUSE_MIN: Duration = Duration::from_millis(20);
+const ASK_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// How long to ask at one address before trying another one. An admission takes several syncs.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -60,7 +62,8 @@ pub(super) async fn ask(
         let ours = shared.view().with_purpose(Purpose::Join);
         let reception = match apply(address, seeds, &ours).await? {
             Reception::Wait => {
-                tokio::time::sleep(ASK_PAUSE).await;
+                let pause = (begun.elapsed() / 4).clamp(ASK_PAUSE_MIN, ASK_PAUSE_MAX);
+                tokio::time::sleep(pause).await;
                 continue;
             }
             Reception::Refused(Refusal { reason, is_final: true }) => {
