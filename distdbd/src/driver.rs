@@ -5,6 +5,7 @@
 
 mod audit;
 pub(crate) mod backups;
+pub(crate) mod chores;
 mod delivery;
 mod ending;
 mod explaining;
@@ -78,6 +79,7 @@ pub(crate) struct Driver {
     pub(crate) keyring: Keyring,
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
+    pub(crate) chores: chores::Chores,
     pub(crate) loss: loss::Loss,
     pub(crate) snapshotter: Snapshotter,
     pub(crate) written: mpsc::Receiver<Written>,
@@ -174,7 +176,7 @@ impl Driver {
                 self.tell_wall(&mut effects);
                 self.node.step(self.now(), Input::Tick, &mut effects);
             }
-            if self.commit(effects)? || is_due {
+            if self.commit(effects)? || self.chores.is_report_due(Instant::now()) {
                 self.report();
             }
             if self.may_end() {
@@ -187,9 +189,10 @@ impl Driver {
         Time(self.origin.elapsed())
     }
 
-    /// Tells the core the time of the operating system's clock. Between two heartbeats, the core
+    /// Tells the core the time of the operating system's clock. Between two readings, the core
     /// uses the monotonic clock.
     fn tell_wall(&mut self, effects: &mut Effects<Node>) {
+        self.chores.on_wall_read(Instant::now());
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let unix_ms = millis(since_epoch);
         let unix_ms = unix_ms.saturating_add_signed(self.faults.clock_offset_ms());
@@ -305,6 +308,11 @@ impl Driver {
         match input {
             ClientInput::Opened { connection, client } => self.clients.open(connection, client),
             ClientInput::Request { id, mut call, taken } => {
+                let now = Instant::now();
+                self.chores.on_work(now);
+                if self.chores.is_wall_due(now) {
+                    self.tell_wall(effects);
+                }
                 self.must_yield |= taken.time_slice.is_some();
                 let secret = inviting::draw_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
@@ -332,6 +340,7 @@ impl Driver {
 
     /// Tells the tasks of links, and systemd, the new state of the node.
     fn report(&mut self) {
+        self.chores.on_reported(Instant::now());
         self.is_view_behind = !self.node.is_identity_durable();
         if self.node.cluster().is_some()
             && !self.loss.has_happened()

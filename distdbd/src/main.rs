@@ -71,6 +71,7 @@ use crate::disk::keyring::Keyring;
 use crate::disk::queued::QueuedDisk;
 use crate::driver::Driver;
 use crate::driver::backups::Backups;
+use crate::driver::chores::Chores;
 use crate::driver::report;
 use crate::event_sink::EventSink;
 use crate::fault::Faults;
@@ -335,6 +336,7 @@ async fn serve(
         storage,
         synced,
         keyring,
+        chores: Chores::new(Instant::now()),
         full_since: None,
         loss: Default::default(),
         snapshotter,

@@ -126,7 +126,7 @@ impl Supervisor {
         tell(&[NotifyState::Ready]);
     }
 
-    /// Reports the state in one line if it has changed. This is called with each tick, so a report
+    /// Reports the state in one line if it has changed. This is called again and again, so a report
     /// that comes too early is sent a little later.
     pub(crate) fn status(&mut self, summary: String) {
         if self.told_at.is_some_and(|at| at.elapsed() < STATUS_INTERVAL) {

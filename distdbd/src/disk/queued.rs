@@ -19,9 +19,6 @@ use crate::disk::DataDir;
 use crate::disk::spare::{Filling, Spare};
 use crate::disk::writer::{self, Change, Job, Synced};
 
-/// A listing is made again when it is older than this.
-const LISTING_AGE: Duration = Duration::from_millis(50);
-
 /// A data directory whose changes are made in the background.
 pub(crate) struct QueuedDisk {
     path: PathBuf,
@@ -140,8 +137,9 @@ impl QueuedDisk {
         missing
     }
 
-    pub(crate) fn is_listing_due(&self) -> bool {
-        self.coming.is_none() && self.listed_at.elapsed() >= LISTING_AGE
+    /// Whether the last listing has come, and was asked for at least `age` ago.
+    pub(crate) fn is_listing_older(&self, age: Duration) -> bool {
+        self.coming.is_none() && self.listed_at.elapsed() >= age
     }
 
     /// Asks for a listing after the changes so far, which leave the `needed` files.

@@ -30,6 +30,10 @@ impl Driver {
         };
         let is_news = self.deliver(outbox)?;
         self.clients.meter.has_synced = false;
+        // A full disk is watched closely, so that writes resume as soon as it has room.
+        if group.is_some() || was_syncing || self.full_since.is_some() {
+            self.chores.on_work(Instant::now());
+        }
         if !was_syncing {
             self.ask_for_listing();
             self.storage.disk_mut().submit(group, self.faults.disk_delay());

@@ -14,6 +14,7 @@ use common::ops::request::{Kind, Request};
 use common::ops::status::{Check, Health};
 use common::protocol::{Answer, Effects, Input, Protocol};
 use common::storage::Save;
+use tokio::time::Instant;
 
 use crate::driver::Driver;
 
@@ -85,7 +86,8 @@ impl Driver {
 
     /// Asks for the next one, if that is due. It also has the free space.
     pub(super) fn ask_for_listing(&mut self) {
-        if self.storage.disk().is_listing_due() && !self.loss.has_happened() {
+        let age = self.chores.listing_age(Instant::now());
+        if self.storage.disk().is_listing_older(age) && !self.loss.has_happened() {
             let (needed, needs_key) = (self.storage.needed(), self.keyring.is_settled());
             self.storage.disk_mut().list(needed, needs_key);
         }

@@ -10,6 +10,7 @@ use tokio::time::{Instant, Sleep};
 use crate::control::ClientInput;
 use crate::disk::writer::Synced;
 use crate::driver::Driver;
+use crate::driver::chores::SLEEP_MAX;
 use crate::driver::delivery::SPACE_INTERVAL;
 use crate::peers::PeerInput;
 use crate::process::EndSignals;
@@ -64,12 +65,13 @@ pub(super) struct Waiting {
     alarm: Pin<Box<Sleep>>,
     /// The short waits in a row.
     short: u32,
-    /// The longest wait that the watchdog allows.
-    wait_max: Option<Duration>,
+    /// The longest wait that the watchdog and the chores allow.
+    wait_max: Duration,
 }
 
 impl Waiting {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
+        let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
         Self { alarm: Box::pin(tokio::time::sleep(Duration::ZERO)), short: 0, wait_max }
     }
 }
@@ -82,12 +84,11 @@ impl Driver {
         let turn = turn.map(Instant::from_std);
         let (is_hungry, is_writable) = self.hunger();
         let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
-        let round = waiting.wait_max.map(|wait| Instant::now() + wait);
-        let deadline =
-            [deadline, space_check, look, turn, round, self.ending].into_iter().flatten().min();
+        let deadlines = [deadline, space_check, look, turn, self.ending].into_iter().flatten();
+        let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
         let Waiting { alarm, short, .. } = waiting;
         // Setting the alarm may take a system call. If it rings too early, it is just set again.
-        if let Some(deadline) = deadline.filter(|it| *it < alarm.deadline() || alarm.is_elapsed()) {
+        if deadline < alarm.deadline() || alarm.is_elapsed() {
             alarm.as_mut().reset(deadline);
         }
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
@@ -104,7 +105,7 @@ impl Driver {
             Some(outcome) = self.written.recv() => Wake::Written(outcome),
             Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
             Some(input) = self.client_inputs.recv() => Wake::Client(input),
-            () = alarm, if deadline.is_some() => Wake::Deadline,
+            () = alarm => Wake::Deadline,
             () = self.drained.notified(), if !self.held.is_empty() => Wake::Drained,
             // Let the tasks of all connections run before the next part.
             () = tokio::task::yield_now(), if has_work => Wake::Writable,

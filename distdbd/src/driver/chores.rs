@@ -1,0 +1,74 @@
+//! When the loop does its regular chores. None has a timer: each is done in a round that happens
+//! anyway, and rarely while the node is idle.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How old the listing of the data directory may get while the node is busy.
+const LISTING_AGE: Duration = Duration::from_millis(50);
+
+/// How old the view of the links' tasks, and the reading of the wall clock, may get then.
+const BUSY_AGE: Duration = Duration::from_millis(100);
+
+/// How old the listing and the view may get while it is idle.
+const IDLE_AGE: Duration = Duration::from_secs(1);
+
+/// The longest sleep, whatever the heartbeat interval: deleted files and a full disk must be noticed.
+pub(super) const SLEEP_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(crate) struct Chores {
+    /// When the node last saved anything, or had a request.
+    busy: Instant,
+    reported: Instant,
+    wall_read: Instant,
+}
+
+impl Chores {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self { busy: now, reported: now, wall_read: now }
+    }
+
+    pub(super) fn on_work(&mut self, now: Instant) {
+        self.busy = now;
+    }
+
+    pub(super) fn listing_age(&self, now: Instant) -> Duration {
+        if now - self.busy < IDLE_AGE { LISTING_AGE } else { IDLE_AGE }
+    }
+
+    pub(super) fn is_report_due(&self, now: Instant) -> bool {
+        now - self.reported >= if self.busy >= self.reported { BUSY_AGE } else { IDLE_AGE }
+    }
+
+    pub(super) fn on_reported(&mut self, now: Instant) {
+        self.reported = now;
+    }
+
+    pub(super) fn is_wall_due(&self, now: Instant) -> bool {
+        now - self.wall_read >= BUSY_AGE
+    }
+
+    pub(super) fn on_wall_read(&mut self, now: Instant) {
+        self.wall_read = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_makes_the_chores_frequent_until_the_node_is_idle_again() {
+        let begun = Instant::now();
+        let at = |ms| begun + Duration::from_millis(ms);
+        let mut chores = Chores::new(at(0));
+        chores.on_reported(at(5_000));
+        assert!(!chores.is_report_due(at(5_900)) && chores.is_report_due(at(6_000)));
+        assert_eq!(chores.listing_age(at(5_000)), IDLE_AGE);
+        chores.on_work(at(5_050));
+        assert!(!chores.is_report_due(at(5_050)) && chores.is_report_due(at(5_100)));
+        assert_eq!(chores.listing_age(at(5_050)), LISTING_AGE);
+    }
+}
