@@ -55,7 +55,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade compare-etcd etcd-clients mutants bench bench-slow bench-queue measure install deb deb-check static manual clean help
+    check-all compat soak upgrade compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check static manual clean help
 
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
@@ -215,6 +215,10 @@ bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin l
 bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-queue.sh
+
+bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40 members, beside the binaries in BASE=DIR, and run 100; 4 minutes; ONLY=cost|crowd
+	@.ci/tools jq
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-members.sh $(ONLY)
 
 measure: build ## measure failover, a million keys, restarts and requests in raft mode; 10 minutes
 	@.ci/tools jq

@@ -24,7 +24,7 @@ roll() {
         reap "$node"
         [ "$status" = 0 ]
         bin=$1 spawn_node "$node" "${FLAGS[@]}"
-        for each in node1 node2 node3; do wait_for $each members=3; done
+        for each in node1 node2 node3 "$node"; do wait_for "$each" "members=${#pids[@]}"; done
         writers_go_on
     done
 }
@@ -167,6 +167,38 @@ release_is_refused() {
     stop_writers
     no_key_is_lost broadcast
     release_is_refused
+}
+
+# Writes at one node, and reads that at all.
+all_read() {
+    local node
+    ctl --node "$1" put latest "$2"
+    for node in "${!pids[@]}"; do holds "$node" latest "$2"; done
+}
+
+@test "ten members with two seats roll forward under load, finalize, and lose no write" {
+    # One follower is left to feed the observers, and at times none.
+    bin=$released start_node node1 --bootstrap --seats 2 "${FLAGS[@]}"
+    for n in {2..10}; do
+        bin=$released start_node "node$n" --join "$(invite node1)" "${FLAGS[@]}"
+        wait_for "node$n" "members=$n"
+    done
+    set_modes
+    start_writers raft causal broadcast
+    # Each version leads, feeds and observes beside the other.
+    for n in 4 5 1 6 7 3 8 9 2 10; do
+        roll "$today" "node$n"
+        all_read "node$n" "rolled $n"
+    done
+    expect 0 ctl --node node10 upgrade finalize
+    for node in "${!pids[@]}"; do eventually is_finalized "$node"; done
+    roll "$today" node2 node7
+    all_read node9 finalized
+    stop_writers
+    sort -n confirmed-raft-* | cmp - <(seq "$(ctl --node node1 get count)")
+    no_key_is_lost causal
+    no_key_is_lost broadcast
+    eventually have_one_state "${!pids[@]}"
 }
 
 @test "nodes of each version join with an invitation of the other, and get the data" {
