@@ -42,7 +42,8 @@
 //! 8. **Transfer** (`transfer`). A leader brings another member up to date, and asks it to begin an
 //!    election at once (thesis §3.10).
 //! 9. **Observers** (`seats`, `feeding`). The number of voters is limited. The other members get
-//!    committed entries from a follower, and can replace a voter that stays absent.
+//!    committed entries through a tree of followers and observers, and can replace a voter that
+//!    stays absent.
 //!
 //! ```text
 //!          leader                       follower
@@ -75,6 +76,7 @@ pub mod configuration;
 mod contact;
 mod delay;
 mod election;
+mod feeders;
 mod feeding;
 mod free_space;
 pub mod log;
@@ -84,21 +86,25 @@ mod progress;
 mod read;
 pub mod record;
 mod recovery;
+mod relay;
 mod replication;
 mod report;
 mod saving;
 mod seats;
+mod source;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thrift;
 mod trace;
 mod transfer;
+mod tree;
 
 pub use agreement::Machine;
 pub use membership::NotNow;
 pub use read::Round;
 pub use recovery::RecoverError;
 pub(crate) use recovery::Replay;
+pub use tree::FED_MAX;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -116,12 +122,14 @@ use crate::raft::append::Acknowledgement;
 use crate::raft::compaction::Snapshots;
 use crate::raft::configuration::Configurations;
 use crate::raft::delay::OwnDisk;
+use crate::raft::feeders::Feeders;
 use crate::raft::feeding::Feeding;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::read::Rounds;
 use crate::raft::record::Record;
+use crate::raft::relay::Relay;
 use crate::raft::saving::{Saved, Syncing, Unsaved};
 use crate::raft::transfer::Transfer;
 use crate::storage::FreeSpace;
@@ -179,6 +187,7 @@ pub struct Raft {
     /// The last removed member that the other protocols were told of.
     removed_told: Option<NodeId>,
     feeding: Feeding,
+    relay: Relay,
     /// The names of voters that are being replaced, and since when their seats are reserved.
     successors: BTreeMap<NodeName, Time>,
     /// The members that were found to lack entries that they had acknowledged, and when.
@@ -220,6 +229,7 @@ struct Leader {
     /// When the disks last had room for more keys.
     had_space: Time,
     disk: OwnDisk,
+    feeders: Feeders,
 }
 
 /// Whether the node may still serve clients.
@@ -252,7 +262,7 @@ impl Protocol for Raft {
             Input::Start => self.on_start(now, effects),
             Input::Tick => self.on_tick(now, effects),
             Input::PeerUp(hello) => self.on_peer_up(&hello, effects),
-            Input::PeerDown(peer) => self.on_peer_down(now, peer),
+            Input::PeerDown(peer) => self.on_peer_down(now, peer, effects),
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Receiving(from) => self.on_receiving(now, from, effects),
             Input::Durable(_) => self.on_durable(now, effects),
@@ -290,10 +300,12 @@ impl Protocol for Raft {
         let way = Way::after_save(effects.saving);
         self.acknowledge(way, effects);
         self.advance_commit(now, effects, way);
+        self.time_feeder(now);
+        self.plan_heartbeat(now);
     }
 
     fn deadline(&self) -> Option<Time> {
-        self.timers.next()
+        self.timers.next().into_iter().chain(self.feeder_deadline()).min()
     }
 }
 
@@ -333,10 +345,19 @@ impl Raft {
                 Timer::Feed => {} // It is done before each commit.
             }
         }
+        if self.feeder_deadline().is_some_and(|deadline| deadline <= now) {
+            self.complain(now, self.feeder(), effects);
+        }
+    }
+
+    /// A member that does not lead sleeps, unless it has a commit index to save.
+    fn plan_heartbeat(&mut self, now: Time) {
+        if self.leads() || self.unsaved.commit_index < self.commit_index {
+            self.timers.set_first(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
+        }
     }
 
     fn on_heartbeat_due(&mut self, now: Time, effects: &mut Effects) {
-        self.timers.set(Timer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
         self.lead_on(now, effects);
         self.name_feeders(now, effects);
         self.consider_demotion(now, effects);
@@ -356,13 +377,21 @@ impl Raft {
         {
             progress.reconnect();
         }
+        if self.feeder() == Some(node) {
+            self.ask_feeder(effects);
+        }
         self.tell_if_removed(node, effects);
     }
 
-    fn on_peer_down(&mut self, now: Time, peer: NodeId) {
-        if self.peers.remove(&peer).is_some()
-            && matches!(self.role, Role::Follower { leader: Some(leader) } if leader == peer)
-        {
+    fn on_peer_down(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
+        if self.peers.remove(&peer).is_none() {
+            return;
+        }
+        self.feeding.forget(peer);
+        if self.feeder() == Some(peer) {
+            self.complain(now, Some(peer), effects);
+        }
+        if matches!(self.role, Role::Follower { leader: Some(leader) } if leader == peer) {
             self.role = Role::Follower { leader: None };
             // Its process has most likely ended. Nodes that still hear from it refuse pre-votes.
             let soon = self.draw(self.config.heartbeat_interval);
@@ -385,8 +414,11 @@ impl Raft {
             Message::Appended(appended) => self.on_appended(now, from, appended, effects),
             Message::TimeoutNow { term } => self.on_timeout_now(now, from, term, effects),
             Message::Everywhere(index) => self.everywhere = index,
-            Message::FeedFrom(voter) => self.on_feed_from(from, voter, effects),
-            Message::Hungry(after) => self.on_hungry(from, after),
+            Message::FeedFrom(feeder) => self.on_feed_from(now, from, feeder, effects),
+            Message::Hungry(after) => self.on_hungry(now, from, after, effects),
+            Message::Relayed(relayed) => self.on_relayed(now, from, relayed, effects),
+            Message::Sated => self.feeding.forget(from),
+            Message::Unfed(feeder) => self.on_unfed(now, from, feeder, effects),
             Message::Fed(committed) => self.on_fed(now, from, committed, effects),
             Message::Removed => self.on_removed(effects),
             Message::Diverged { index } => self.on_diverged(now, index, effects),

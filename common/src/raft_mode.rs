@@ -65,7 +65,7 @@ use crate::raft::record::Record;
 use crate::raft::{self, Raft, RecoverError, Standing, Way};
 use crate::raft_mode::clients::Clients;
 use crate::raft_mode::leadership::{Leadership, Leading, holds_writes};
-use crate::raft_mode::message::{Message, Newcomer};
+use crate::raft_mode::message::{Answered, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
 use crate::raft_mode::snapshot::Snapshot;
@@ -130,7 +130,6 @@ impl Protocol for RaftMode {
                 self.clients.on_stop(&mut Responder::early(&self.replica, effects));
             }
             Input::Start => {
-                self.plan_maintenance(now);
                 self.step_raft(now, Input::Start, effects);
             }
             Input::Tick => {
@@ -177,6 +176,7 @@ impl Protocol for RaftMode {
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
         self.follow_raft(now, Way::after_save(effects.saving), effects);
         self.replica.take_snapshot(effects);
+        self.plan_maintenance(now);
         self.trace_state(before, effects);
     }
 
@@ -304,6 +304,9 @@ impl RaftMode {
             }
             // It may tell a client that this node was removed, as requested.
             Message::Answer { ask, outcome } => {
+                if let Answered::ReadAt(index) = outcome {
+                    self.replica.raft_mut().expect_commit(index);
+                }
                 self.clients.on_answer(
                     ask,
                     &outcome,
@@ -331,7 +334,6 @@ impl RaftMode {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
                 Timer::Maintenance => {
-                    self.plan_maintenance(now);
                     self.leading(effects).maintain();
                     self.dispatch(now, effects);
                 }
@@ -340,9 +342,14 @@ impl RaftMode {
         }
     }
 
+    /// A node that does not lead sleeps, unless requests or a change of modes wait for another try.
     fn plan_maintenance(&mut self, now: Time) {
-        self.timers
-            .set(Timer::Maintenance, now.next_beat(self.replica.config().heartbeat_interval));
+        let is_waiting =
+            self.clients.deadline().is_some() || self.state().modes.open_change().is_some();
+        if self.raft().leads() || is_waiting {
+            let next = now.next_beat(self.replica.config().heartbeat_interval);
+            self.timers.set_first(Timer::Maintenance, next);
+        }
     }
 
     /// A snapshot has arrived, and is on the disk.

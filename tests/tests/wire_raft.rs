@@ -2,7 +2,6 @@
 //! bytes may change only together with `hello::PROTOCOL` and the file formats.
 
 use bytes::Bytes;
-
 use common::cluster::joining::Refusal;
 use common::identity::{InvitationId, NodeId, NodeName};
 use common::invitation::Ticket;
@@ -14,7 +13,7 @@ use common::ops::failure::{Applied, ErrorCode};
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
-use common::raft::message::{Append, Appended, Message};
+use common::raft::message::{Append, Appended, Message, Relayed};
 use common::raft::record::{Record, Tail};
 use common::raft_mode::message::{Answered, Ask, Message as ModeMessage, Newcomer};
 use common::storage::FreeSpace;
@@ -104,6 +103,16 @@ fn membership_keeps_its_bytes() {
     let fed = Append { term, prev, entries, commit, round: 0, has_room: true };
     assert_message(Message::Fed(fed), "01000a02010400040001");
     assert_message(Message::Everywhere(Index(8)), "01000708");
+}
+
+#[test]
+fn the_tree_of_observers_keeps_its_bytes_of_version_2() {
+    let (term, commit, everywhere) = (Term(2), Index(4), Index(3));
+    let relayed =
+        Relayed { term, round: 9, commit, everywhere, has_room: true, interval_ms: 500, hops: 1 };
+    assert_message(Message::Relayed(relayed), "01000b 02 09 04 03 01 f403 01");
+    assert_message(Message::Sated, "01000c");
+    assert_message(Message::Unfed(Some(NodeId(7))), "01000d0107");
 }
 
 #[test]

@@ -45,7 +45,7 @@ impl Raft {
             return; // Two leaders in a term: the peer is broken (§5.2).
         }
         self.become_follower(now, append.term, Some(from), effects);
-        self.leader_heard = now;
+        (self.leader_heard, self.relay.leader) = (now, Some(from));
         self.await_leader(now);
         let Append { term, prev, entries, commit, round, has_room } = append;
         (self.leader_has_space, self.leader_commit) = (has_room, commit);
@@ -75,13 +75,11 @@ impl Raft {
             self.commit_up_to(now, commit.min(index), Way::Early, effects);
         }
         if count > 0 {
-            self.feeding.feeder = None;
+            self.set_feeder(now, None, effects);
         }
-        // The leader has all that a voter has passed on, since that is committed.
+        // The leader has all that a feeder has passed on, since that is committed.
         let outcome = match outcome {
-            Match::Up(index) if self.feeding.feeder.is_some() => {
-                Match::Up(index.max(self.commit_index))
-            }
+            Match::Up(index) if self.feeder().is_some() => Match::Up(index.max(self.commit_index)),
             Match::Up(_) | Match::Conflict { .. } => outcome,
         };
         let is_urgent = round > self.round || matches!(outcome, Match::Conflict { .. });

@@ -136,10 +136,11 @@ impl Raft {
     fn is_state_shorter(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let bytes = self.machine.saved_bytes;
-        leader.progress.iter().any(|(member, progress)| {
+        let mut full = leader.progress.iter().filter(|(_, progress)| progress.room.is_full());
+        full.any(|(member, progress)| {
             let lacked =
                 self.log.bytes_behind(progress.match_index()).max(self.snapshots.bytes / 2);
-            progress.room.is_full() && self.peers.contains_key(member) && lacked > bytes
+            self.peers.contains_key(member) && lacked > bytes
         })
     }
 
@@ -182,7 +183,9 @@ impl Raft {
         {
             let matched = leader.progress.values().map(Progress::match_index);
             self.everywhere = matched.fold(self.commit_index, Index::min);
-            for member in leader.progress.keys() {
+            // Relayed heartbeats tell the others.
+            let is_direct = |it: &Progress| it.pace != Pace::Fed || !self.has_relay();
+            for (member, _) in leader.progress.iter().filter(|(_, it)| is_direct(it)) {
                 self.tell(*member, Message::Everywhere(self.everywhere), Way::Early, effects);
             }
         }

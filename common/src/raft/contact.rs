@@ -22,6 +22,10 @@ impl Raft {
             let (term, round, room) = (self.term, self.round, self.room);
             let answer = Appended { term, round, outcome: STILL_RECEIVING, checkpoint: None, room };
             self.send_in_term(from, Message::Appended(answer), effects);
+        } else if self.feeder() == Some(from) && self.has_relay() {
+            // Relayed heartbeats wait behind this message.
+            self.relay.restart(now);
+            self.await_leader(now);
         }
     }
 }

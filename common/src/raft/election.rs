@@ -10,6 +10,7 @@ use crate::identity::NodeId;
 use crate::observe::{Event, RaftEvent};
 use crate::protocol::Recipients;
 use crate::raft::delay::OwnDisk;
+use crate::raft::feeders::Feeders;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
@@ -32,6 +33,7 @@ impl Raft {
         if self.may_lead() && self.is_vote_durable() && !self.leaves_it_to_others(now) {
             self.campaign(now, effects);
         } else {
+            self.complain(now, None, effects);
             self.await_leader(now);
         }
     }
@@ -242,6 +244,7 @@ impl Raft {
             since: now,
             had_space: now,
             disk: OwnDisk::default(),
+            feeders: Feeders::default(),
         }));
         self.timers.cancel(Timer::Election);
         self.timers.set(Timer::Heartbeat, now);
@@ -290,7 +293,7 @@ impl Raft {
     /// Restarts the election timer with a new random timeout (§5.2; R24).
     pub(super) fn await_leader(&mut self, now: Time) {
         let timeout = self.patience();
-        let after = timeout + self.draw(timeout / 2);
+        let after = self.relay_patience() + timeout + self.draw(timeout / 2);
         self.timers.set(Timer::Election, now + after);
     }
 

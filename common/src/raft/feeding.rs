@@ -1,15 +1,22 @@
-//! Followers replicate to the observers, so that the leader's work does not grow with their number.
+//! Followers feed observers, and observers feed further ones, so that no member's work grows with
+//! their number.
 //!
 //! ```text
-//!  leader                     observer                  voter
+//!  leader                     observer                  feeder
 //!    │── Append, FeedFrom ──────▶│── Hungry ─────────────▶│
 //!    │◀───────────── Appended ───│◀──────────────── Fed ──│ once more is committed
-//!    │   (at each heartbeat)     │── Hungry ─────────────▶│
+//!    │                           │── Hungry ─────────────▶│
+//!    │── Relayed, through the members above ─────────────▶│
+//!    │                           │◀──────────── Relayed ──│
+//!    │◀──────────────── Unfed ───│ if the feeder fails    │
+//!    │── Append, FeedFrom ──────▶│── Sated ──────────────▶│
 //! ```
 //!
 //! Only committed entries are passed on. These are in the log of every later leader (§5.4.3), so it
-//! does not matter which node sends them. The leader feeds an observer itself until it has caught
-//! up, and again if it makes no progress.
+//! does not matter whom they come from. Writes and linearizable reads go straight to the leader.
+//!
+//! This file moves the entries. The leader names the feeders in [`super::feeders`], with the shape
+//! from [`super::tree`]. [`super::relay`] notices a feeder that fails.
 //!
 //! # Not done
 //!
@@ -21,8 +28,7 @@ use std::time::Duration;
 use crate::identity::NodeId;
 use crate::raft::free_space::APPEND_BYTES_MAX;
 use crate::raft::message::{Append, Message};
-use crate::raft::replication::send;
-use crate::raft::{Effects, Raft, Role, Timer, Way};
+use crate::raft::{Effects, Raft, Timer, Way};
 use crate::term::{Index, Match};
 use crate::time::Time;
 
@@ -32,72 +38,120 @@ const FEED_INTERVAL: Duration = Duration::from_millis(5);
 /// Both ends of feeding.
 #[derive(Debug, Default)]
 pub(super) struct Feeding {
-    /// At an observer: the voter that feeds it.
-    pub(super) feeder: Option<NodeId>,
-    /// At a voter: the observers that wait, each with its last committed entry.
-    hungry: BTreeMap<NodeId, Index>,
+    /// At an observer: the member that feeds it.
+    feeder: Option<NodeId>,
+    /// When that last brought new entries.
+    fed_at: Time,
+    /// At a feeder: its observers. Each one that waits has its last committed entry.
+    hungry: BTreeMap<NodeId, Option<Index>>,
     next: Time,
 }
 
+impl Feeding {
+    pub(super) fn observers(&self) -> impl Iterator<Item = NodeId> {
+        self.hungry.keys().copied()
+    }
+
+    /// An observer has another feeder, or is disconnected.
+    pub(super) fn forget(&mut self, observer: NodeId) {
+        self.hungry.remove(&observer);
+    }
+}
+
 impl Raft {
-    /// At each heartbeat, the leader spreads the observers over the followers that it hears.
-    pub(super) fn name_feeders(&mut self, now: Time, effects: &mut Effects) {
-        let is_fit = |voter: &NodeId| *voter != self.config.node && self.is_heard(now, *voter);
-        let feeders: Vec<NodeId> = self.configuration().voters().filter(is_fit).collect();
-        let (mut feeders, has_room) =
-            (feeders.iter().cycle().peekable(), self.check_disks(now).is_ok());
-        let way = self.way_in_term();
-        let Role::Leader(leader) = &mut self.role else { return };
-        let (term, commit, round) = (self.term, self.commit_index, leader.rounds.last);
-        for (member, progress) in &mut leader.progress {
-            let may_be_fed = feeders.peek().is_some()
-                && self.peers.contains_key(member)
-                && self.configurations.latest().is_observer(*member);
-            if progress.choose_source(may_be_fed, commit)
-                && let Some(feeder) = feeders.next()
-            {
-                let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
-                let beat = Append { term, prev, entries: Vec::new(), commit, round, has_room };
-                send(*member, Message::Append(beat), way, effects);
-                send(*member, Message::FeedFrom(*feeder), way, effects);
-            }
+    /// The member that feeds this observer; `None` if the leader does.
+    pub fn feeder(&self) -> Option<NodeId> {
+        self.feeding.feeder
+    }
+
+    pub(super) fn on_feed_from(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        named: NodeId,
+        effects: &mut Effects,
+    ) {
+        if self.leader() != Some(from) {
+            return;
+        }
+        let mut feeder = Some(named).filter(|_| named != from);
+        if !self.has_relay() && feeder.is_some() && !self.is_connected(named) {
+            // There is no way to complain at version 1.
+            feeder = self.configuration().voters().find(|it| *it != from && self.is_connected(*it));
+        }
+        if self.set_feeder(now, feeder, effects) || !self.has_relay() {
+            self.ask_feeder(effects);
+        } else {
+            self.ask_again(now, effects);
         }
     }
 
-    pub(super) fn on_feed_from(&mut self, from: NodeId, voter: NodeId, effects: &mut Effects) {
-        if self.leader() == Some(from) {
-            let voters = [voter].into_iter().chain(self.configuration().voters());
-            let feeder = { voters }.find(|voter| *voter != from && self.is_connected(*voter));
-            self.feeding.feeder = feeder;
+    /// Returns whether it is another one.
+    pub(super) fn set_feeder(
+        &mut self,
+        now: Time,
+        feeder: Option<NodeId>,
+        effects: &mut Effects,
+    ) -> bool {
+        let before = std::mem::replace(&mut self.feeding.feeder, feeder);
+        if before == feeder {
+            return false;
+        }
+        if let Some(before) = before.filter(|_| self.has_relay()) {
+            self.tell(before, Message::Sated, Way::Early, effects);
+        }
+        self.relay.restart(now);
+        self.await_leader(now);
+        true
+    }
+
+    /// A leaf asks after this commit: what is committed while its disk syncs comes in one message.
+    /// A feeder does not let its disk delay others.
+    pub(super) fn ask_feeder(&self, effects: &mut Effects) {
+        if let Some(feeder) = self.feeding.feeder {
+            let may_wait = self.feeding.hungry.is_empty() || self.is_backlog_full();
+            let way = if may_wait { Way::Late } else { Way::Early };
+            self.tell(feeder, Message::Hungry(self.commit_index), way, effects);
+        }
+    }
+
+    /// If entries are missing and none flow, the question or its answer may have been lost.
+    pub(super) fn ask_again(&self, now: Time, effects: &mut Effects) {
+        let is_idle = now.since(self.feeding.fed_at) >= self.config.heartbeat_interval;
+        if is_idle && self.commit_index < self.leader_commit {
             self.ask_feeder(effects);
         }
     }
 
-    /// After this commit: what is committed while the disk syncs comes in one message.
-    fn ask_feeder(&self, effects: &mut Effects) {
-        if let Some(feeder) = self.feeding.feeder {
-            self.tell(feeder, Message::Hungry(self.commit_index), Way::Late, effects);
-        }
-    }
-
-    pub(super) fn on_hungry(&mut self, from: NodeId, after: Index) {
-        if self.configuration().get(from).is_some() {
-            self.feeding.hungry.insert(from, after);
+    pub(super) fn on_hungry(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        after: Index,
+        effects: &mut Effects,
+    ) {
+        if self.configuration().get(from).is_some()
+            && self.feeding.hungry.insert(from, Some(after)).is_none()
+            && let Some(relayed) = self.relay.recent(now)
+        {
+            self.tell(from, Message::Relayed(relayed), Way::Early, effects);
         }
     }
 
     /// Answers the observers for which there is something new.
     pub(super) fn feed(&mut self, now: Time, effects: &mut Effects) {
         let (term, commit) = (self.term, self.commit_index);
-        if self.feeding.hungry.values().all(|after| *after >= commit) {
+        if self.feeding.hungry.values().flatten().all(|after| *after >= commit) {
             return;
         }
         if now < self.feeding.next {
             return self.timers.set(Timer::Feed, self.feeding.next);
         }
         self.feeding.next = now + FEED_INTERVAL;
-        let due: Vec<_> = self.feeding.hungry.extract_if(.., |_, after| *after < commit).collect();
-        for (observer, after) in due {
+        let due = self.feeding.hungry.iter_mut().filter_map(|(observer, after)| {
+            after.take_if(|after| *after < commit).map(|after| (*observer, after))
+        });
+        for (observer, after) in due.collect::<Vec<_>>() {
             // If the entries were dropped here, the leader has them, or a snapshot.
             let Some(prev) = self.log.id_at(after) else { continue };
             let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
@@ -122,6 +176,8 @@ impl Raft {
             Ok(Match::Conflict { .. }) | Err(_) => {} // The leader will find that, too.
         }
         if self.commit_index > before {
+            self.feeding.fed_at = now;
+            self.relay.on_progress();
             self.ask_feeder(effects);
         }
     }

@@ -78,7 +78,7 @@ impl Raft {
             let progress =
                 leader.progress.entry(member).or_insert_with(|| Progress::new(now, index));
             if progress.pace == Pace::Fed && next.is_voter(member) {
-                progress.probe(progress.match_index().next());
+                progress.set_feeder(None);
             }
         }
         id

@@ -50,12 +50,38 @@ pub enum Message {
     },
     /// All members have the committed entries up to here, so nobody needs them in memory.
     Everywhere(Index),
-    /// The leader tells an observer to get its entries from this voter.
+    /// The leader tells an observer to get its entries from this member, or from the leader itself.
     FeedFrom(NodeId),
     /// An observer asks for the committed entries after this one, as soon as there are any.
     Hungry(Index),
     /// The answer to `Hungry`. All its entries are committed; the term is the sender's.
     Fed(Append),
+    /// The leader's heartbeat on its way down the tree of observers. From version 2 on.
+    Relayed(Relayed),
+    /// The receiver no longer feeds the sender. From version 2 on.
+    Sated,
+    /// An observer tells the leader that it gets nothing from this feeder, or from anybody. From
+    /// version 2 on.
+    Unfed(Option<NodeId>),
+}
+
+/// A heartbeat that feeders pass on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Relayed {
+    /// The leader's.
+    pub term: Term,
+    /// The leader's latest round. It tells heartbeats apart, and is not acknowledged.
+    pub round: u64,
+    /// The leader's commit index.
+    pub commit: Index,
+    /// As in [`Message::Everywhere`].
+    pub everywhere: Index,
+    /// As in [`Append`].
+    pub has_room: bool,
+    /// The time until the next one.
+    pub interval_ms: u32,
+    /// How many members have passed it on.
+    pub hops: u8,
 }
 
 /// The content of AppendEntries.
@@ -110,7 +136,10 @@ impl Message {
             Self::Append(append) | Self::Fed(append) => append.term,
             Self::Appended(appended) => appended.term,
             Self::TimeoutNow { term } => *term,
+            Self::Relayed(relayed) => relayed.term,
             Self::Removed
+            | Self::Sated
+            | Self::Unfed(_)
             | Self::Diverged { .. }
             | Self::Everywhere(_)
             | Self::FeedFrom(_)
@@ -150,7 +179,13 @@ impl Message {
             Self::Diverged { index } | Self::Everywhere(index) | Self::Hungry(index) => {
                 index.0 < NUMBER_MAX
             }
-            Self::Removed | Self::FeedFrom(_) => true,
+            Self::Relayed(Relayed { term, commit, everywhere, interval_ms, .. }) => {
+                term.0 < NUMBER_MAX
+                    && commit.0 < NUMBER_MAX
+                    && everywhere <= commit
+                    && *interval_ms > 0
+            }
+            Self::Removed | Self::FeedFrom(_) | Self::Sated | Self::Unfed(_) => true,
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::VecDeque;
 
+use crate::identity::NodeId;
 use crate::raft::delay::Delay;
+use crate::raft::source::Source;
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
@@ -13,12 +15,6 @@ const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The most messages with entries under way to one member: they count until its disk has them.
 const IN_FLIGHT_MAX: usize = 4_096;
-
-/// After so many heartbeats without progress, the leader feeds an observer itself.
-const STUCK_BEATS: u32 = 10;
-
-/// It does so for this many.
-const DIRECT_BEATS: u32 = 100;
 
 /// The replication state of a member (Raft Figure 2: nextIndex, matchIndex), and how fast it is
 /// sent entries.
@@ -50,11 +46,7 @@ pub(super) struct Progress {
     pub(super) catch_up: CatchUp,
     /// The room on its disk, by its last answer.
     pub(super) room: FreeSpace,
-    /// The leader's commit index and `match_index` at the last heartbeat.
-    marks: (Index, Index),
-    /// For an observer: the heartbeats without progress, and those until a voter may feed it again.
-    stuck_beats: u32,
-    direct_beats: u32,
+    pub(super) source: Source,
 }
 
 /// How fast a member is sent entries.
@@ -69,7 +61,7 @@ pub(super) enum Pace {
     Stream,
     /// It needs entries that were dropped: a snapshot is being sent.
     Snapshot,
-    /// It is an observer, and gets its entries from another voter.
+    /// It is an observer, and gets its entries from another member.
     Fed,
 }
 
@@ -99,9 +91,7 @@ impl Progress {
             messages: 0,
             catch_up: CatchUp { target: last, since: now },
             room: FreeSpace::Free,
-            marks: (last, Index(0)),
-            stuck_beats: 0,
-            direct_beats: 0,
+            source: Source::default(),
         }
     }
 
@@ -136,21 +126,20 @@ impl Progress {
         self.in_flight_bytes = 0;
     }
 
-    /// Decides at a heartbeat whether another voter feeds it from now on.
-    pub(super) fn choose_source(&mut self, may_be_fed: bool, commit: Index) -> bool {
-        let (committed, matched) = std::mem::replace(&mut self.marks, (commit, self.match_index));
-        let is_behind = self.match_index < committed;
-        let is_stuck = is_behind && self.match_index == matched;
-        self.stuck_beats = if is_stuck { self.stuck_beats.saturating_add(1) } else { 0 };
-        self.direct_beats = self.direct_beats.saturating_sub(1);
-        if self.pace == Pace::Fed && (!may_be_fed || self.stuck_beats >= STUCK_BEATS) {
-            self.direct_beats = if may_be_fed { DIRECT_BEATS } else { 0 };
+    /// Lets another member feed it, or else the leader. Returns whether that is a change.
+    pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) -> bool {
+        let was_fed = self.pace == Pace::Fed;
+        if feeder == self.source.feeder && feeder.is_some() == was_fed {
+            return false;
+        }
+        if was_fed || feeder.is_some() {
             self.probe(self.match_index.next());
-        } else if self.pace == Pace::Stream && may_be_fed && !is_behind && self.direct_beats == 0 {
-            self.probe(self.match_index.next());
+        }
+        if feeder.is_some() {
             self.pace = Pace::Fed;
         }
-        self.pace == Pace::Fed
+        self.source.set_feeder(feeder);
+        true
     }
 
     /// Whether more entries may be sent.

@@ -161,6 +161,7 @@ impl Raft {
             is_retiring: false,
             leader_heard: Time::default(),
             removed_told: None,
+            relay: Default::default(),
             feeding: Feeding::default(),
             successors: BTreeMap::new(),
             fell_back: BTreeMap::new(),

@@ -205,6 +205,7 @@ impl Raft {
                 }
             }
         }
+        self.on_position(now, from);
         self.compare_checkpoint(now, from, appended.checkpoint, effects);
         self.consider_promotion(now, from, effects);
         self.hand_over_if_ready(effects);

@@ -7,7 +7,7 @@ use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;
-use crate::raft::progress::Progress;
+use crate::raft::progress::Pace;
 use crate::raft::{Raft, Role, Standing};
 use crate::storage::FreeSpace;
 use crate::term::Index;
@@ -83,8 +83,12 @@ impl Raft {
     /// The entries that a member lacks, as far as this leader knows.
     pub fn lag_of(&self, member: NodeId) -> Option<u64> {
         let Role::Leader(leader) = &self.role else { return None };
-        let matched = leader.progress.get(&member).map(Progress::match_index)?;
-        Some(self.log.last().index.0 - matched.0)
+        let progress = leader.progress.get(&member)?;
+        // An observer has gone on since its last poll, unless it has not answered two in a row.
+        if progress.pace == Pace::Fed && !progress.source.is_silent && self.is_connected(member) {
+            return Some(progress.source.lag);
+        }
+        Some(self.log.last().index.0 - progress.match_index().0)
     }
 
     /// Whether this node, as leader, has lately found that a member had lost entries that it had
@@ -182,6 +186,7 @@ impl Raft {
 
     /// Whether this node hears from a leader: then it is up to date, except for messages under way.
     pub fn is_fresh(&self, now: Time) -> bool {
-        self.leads() || self.leader_silence(now).is_some_and(|silence| silence < self.patience())
+        let patience = self.patience() + self.relay_patience();
+        self.leads() || self.leader_silence(now).is_some_and(|silence| silence < patience)
     }
 }

@@ -25,14 +25,20 @@ use crate::time::Time;
 impl Raft {
     /// Whether this leader may give `node` a vote.
     pub(super) fn has_seat_for(&self, now: Time, node: NodeId) -> bool {
-        let (members, patience) = (self.configuration(), self.seat_patience());
-        let is_away = |voter| self.last_heard(voter).is_some_and(|at| now.since(at) >= patience);
+        let members = self.configuration();
         let (voters, seats) = (members.voters().count(), members.seats());
         let Some(member) = members.get(node) else { return false };
         let reserved = self.successors.keys().filter(|it| self.has_reservation(now, it)).count();
         let is_free =
             voters + reserved < seats || voters < seats && self.has_reservation(now, &member.name);
-        !member.is_observer && (is_free || voters == seats && members.voters().any(is_away))
+        !member.is_observer && (is_free || voters == seats && self.is_seat_open(now))
+    }
+
+    /// Whether a seat is free, or its voter has been away for long.
+    pub(super) fn is_seat_open(&self, now: Time) -> bool {
+        let (members, patience) = (self.configuration(), self.seat_patience());
+        let is_away = |voter| self.last_heard(voter).is_some_and(|at| now.since(at) >= patience);
+        members.voters().count() < members.seats() || members.voters().any(is_away)
     }
 
     fn seat_patience(&self) -> Duration {

@@ -7,6 +7,7 @@ mod disks;
 mod elections;
 mod load;
 mod logs;
+mod observers;
 mod seats;
 
 use std::collections::BTreeMap;

@@ -58,7 +58,10 @@ impl Lane {
                 Raft::RequestVote { .. }
                 | Raft::Vote { .. }
                 | Raft::Appended(_)
-                | Raft::Hungry(_) => Self::Urgent,
+                | Raft::Hungry(_)
+                | Raft::Relayed(_)
+                | Raft::Sated
+                | Raft::Unfed(_) => Self::Urgent,
                 Raft::Append(_)
                 | Raft::Fed(_)
                 | Raft::TimeoutNow { .. }

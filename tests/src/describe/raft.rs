@@ -96,6 +96,12 @@ fn consensus(message: &Message) -> String {
         Message::Diverged { index } => format!("Diverged at {}", index.0),
         Message::FeedFrom(voter) => format!("FeedFrom {voter}"),
         Message::Hungry(index) => format!("Hungry after {}", index.0),
+        Message::Relayed(it) => {
+            format!("Relayed term {}, round {}, commit {}", it.term.0, it.round, it.commit.0)
+        }
+        Message::Sated => "Sated".to_owned(),
+        Message::Unfed(Some(feeder)) => format!("Unfed by {feeder}"),
+        Message::Unfed(None) => "Unfed".to_owned(),
         Message::Fed(append) => format!("Fed {}", told(append)),
     }
 }

@@ -193,6 +193,12 @@ impl Profile {
         self.machines = self.machines.max(dice.pick(&[3, 4, 5]));
     }
 
+    /// Makes more observers than one member may feed, so that observers feed observers.
+    pub(super) fn crowd(&mut self) {
+        self.machines = common::raft::FED_MAX + 5;
+        self.operations = self.operations.max(Duration::from_millis(30));
+    }
+
     /// Leaves time for large requests: they cost as much as thousands of others.
     pub(super) fn take_time(&mut self) {
         self.chaos = self.chaos.min(Duration::from_secs(3));

@@ -1,7 +1,9 @@
 //! The final phase of a run in raft mode: faults stop, and the liveness guarantees are checked.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 
+use common::check::Violation;
 use common::identity::NodeId;
 use common::key::Key;
 use common::node::Node;
@@ -10,16 +12,14 @@ use common::ops::failure::ErrorCode;
 use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Input};
-use common::raft::Raft;
+use common::raft::{FED_MAX, Raft};
 use common::raft_mode::RaftMode;
 use common::time::Time;
 use common::value::Value;
 
-use crate::check::raft::RaftChecks;
-use common::check::Violation;
-
 use super::machine::Machine;
 use super::world::World;
+use crate::check::raft::RaftChecks;
 
 /// For how many election timeouts a cluster without faults may take to be whole: to elect, to
 /// replace members, to catch up with a snapshot.
@@ -205,7 +205,22 @@ impl World {
                 return Some(format!("{name} is at {:?}", place(raft_mode)));
             }
         }
-        None
+        self.trouble_of_tree()
+    }
+
+    /// Why the observers do not form a tree in which no member feeds too many.
+    fn trouble_of_tree(&self) -> Option<String> {
+        let feeder_of = |machine: &Machine| {
+            let feeder = machine.host.node()?.raft()?.feeder().filter(|_| !machine.is_retired)?;
+            Some((machine.host.id(), feeder))
+        };
+        let tree: BTreeMap<NodeId, NodeId> = self.ours().filter_map(feeder_of).collect();
+        let is_wrong = |feeder: &NodeId| {
+            let mut above = std::iter::successors(Some(feeder), |it| tree.get(*it));
+            above.nth(tree.len() + 1).is_some()
+                || tree.values().filter(|it| *it == feeder).count() > FED_MAX
+        };
+        tree.values().any(is_wrong).then(|| format!("the feeders are {tree:?}"))
     }
 
     /// Liveness: a leader is elected, and all that is up belongs to one cluster.

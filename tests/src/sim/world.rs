@@ -119,6 +119,9 @@ impl World {
             profile.shorten(lab);
         } else if seed / 1_000 % 2 == 1 {
             profile.limit_seats(&mut dice);
+            if seed.is_multiple_of(25) && lab == Lab::Raft && !is_storm {
+                profile.crowd();
+            }
         }
         let mut world = Self {
             lab,

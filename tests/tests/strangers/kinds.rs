@@ -9,7 +9,8 @@ use std::sync::Arc;
 use common::broadcast::message::{Heartbeat, Message as Broadcast, SyncChunk};
 use common::broadcast::store::{Entry, Write};
 use common::causal::hybrid::Timestamp;
-use common::causal::message::{self as causal, Ack, Beat, Message as Causal};
+use common::causal::message as causal;
+use common::causal::message::{Ack, Beat, Message as Causal};
 use common::causal::write::Write as CausalWrite;
 use common::clock::version::Version;
 use common::clock::{Dot, VectorClock};
@@ -22,7 +23,7 @@ use common::node::Message;
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry as LogEntry, Payload};
-use common::raft::message::{Append, Appended, Message as Raft};
+use common::raft::message::{Append, Appended, Message as Raft, Relayed};
 use common::raft_mode::message::{Answered, Ask, Message as RaftMode, Newcomer};
 use common::storage::FreeSpace;
 use common::term::{Ballot, EntryId, Index, Match, Term};
@@ -128,7 +129,18 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
             let (prev, commit) = (EntryId::default(), Index(1));
             Raft::Fed(Append { term, prev, entries, commit, round: 1, has_room: true })
         }
-        Raft::Fed(_) => return None,
+        Raft::Fed(_) => Raft::Relayed(Relayed {
+            term,
+            round: HIGH,
+            commit: Index(HIGH),
+            everywhere: Index(HIGH),
+            has_room: false,
+            interval_ms: 1,
+            hops: 0,
+        }),
+        Raft::Relayed(_) => Raft::Sated,
+        Raft::Sated => Raft::Unfed(Some(node)),
+        Raft::Unfed(_) => return None,
     })
 }
 

@@ -31,7 +31,7 @@ fn each_observer_is_fed_by_another_follower_and_not_by_the_leader() {
     cluster.propose(1);
     assert!(observers.iter().all(|node| !has_entries(&cluster.take(1, *node))));
     (0..3).for_each(|_| cluster.beat(1));
-    let feeders: Vec<_> = observers.iter().map(|it| cluster.raft(*it).feeding.feeder).collect();
+    let feeders: Vec<_> = observers.iter().map(|it| cluster.raft(*it).feeder()).collect();
     assert!(feeders[0] != feeders[1] && feeders.iter().all(|it| it.is_some_and(|it| it.0 != 1)));
     for node in observers {
         assert_eq!(cluster.raft(node).commit_index(), cluster.raft(1).log().last().index.0);
@@ -46,7 +46,7 @@ fn an_observer_that_no_follower_reaches_is_fed_by_the_leader() {
         cluster.step(observers[0], Input::PeerDown(NodeId(peer)));
     }
     cluster.propose(1);
-    (0..15).for_each(|_| cluster.beat(1));
+    (0..20).for_each(|_| cluster.beat(1));
     assert_eq!(cluster.log(observers[0]), cluster.log(1));
 }
 

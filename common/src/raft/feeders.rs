@@ -1,0 +1,290 @@
+//! A leader's side of [feeding](super::feeding): it names each observer's feeder, and polls the
+//! observers in rotation.
+//!
+//! The leader feeds a member itself until it has caught up, while it is a candidate for a seat, and
+//! if others can't. Only the leader sends snapshots. The tree is checked at each heartbeat. A member
+//! feeds no others if it is disconnected, leaves a poll unanswered, or lags, or if an observer has
+//! complained of it and it has not answered since.
+//!
+//! A poll is an `Append` without entries. At version 1, each observer gets one at each heartbeat,
+//! since it has no other contact with the leader. From version 2 on, [`super::relay`] is that
+//! contact, and the number of polls does not depend on the number of observers.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::identity::NodeId;
+use crate::raft::message::{Append, Message, Relayed};
+use crate::raft::progress::{Pace, Progress};
+use crate::raft::replication::send;
+use crate::raft::tree::{self, FED_MAX, Observer};
+use crate::raft::{Effects, Raft, Role};
+use crate::storage::FreeSpace;
+use crate::term::Index;
+use crate::time::{Time, millis};
+
+/// A member lags if it lacks what was committed so many heartbeats ago.
+const LAG_BEATS: usize = 10;
+
+/// If no follower can feed, so many observers are the roots: one can fail.
+const ROOTS: usize = 2;
+
+/// So many members compete for a seat that is free, or whose voter is away.
+const CANDIDATES_MAX: usize = 2;
+
+/// The most observers that are polled in turn at a heartbeat while entries flow.
+const POLLS_MAX: usize = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct Feeders {
+    /// The commit index at the last [`LAG_BEATS`] heartbeats, the latest last.
+    commits: VecDeque<Index>,
+    /// The last observer that was polled in turn.
+    polled: Option<NodeId>,
+    /// The number of heartbeats that were sent down the tree, and the time of the last.
+    relayed: (usize, Time),
+    /// Until then, observers may be silent because this leader was late.
+    excused_until: Time,
+}
+
+impl Feeders {
+    /// A member that lacks this entry lags.
+    fn overdue(&self) -> Index {
+        let oldest = self.commits.front().filter(|_| self.commits.len() == LAG_BEATS);
+        oldest.copied().unwrap_or_default()
+    }
+}
+
+impl Raft {
+    /// The leader's work for the observers at each heartbeat.
+    pub(super) fn name_feeders(&mut self, now: Time, effects: &mut Effects) {
+        let members = self.configuration();
+        if !self.leads() || members.len() == members.voters().count() {
+            return;
+        }
+        let committed = self.review_members(now);
+        let roots = self.roots(now);
+        let tree = tree::arrange(&roots, &self.observers(now, &roots, committed));
+        let is_changed = self.assign(&tree, effects);
+        let is_relayed = self.has_relay() && !tree.is_empty() && self.begin_relay(now, is_changed);
+        let polls = self.choose_polls(is_relayed);
+        if is_relayed || !polls.is_empty() {
+            // Only a new round is answered, or relayed.
+            self.begin_due_round();
+            self.poll(now, &polls, effects);
+        }
+        if is_relayed {
+            let feeders = roots.iter().filter(|root| tree.values().any(|it| it == *root));
+            feeders.for_each(|root| self.relay_to(now, *root, effects));
+        }
+    }
+
+    /// Updates what is known of each member. Returns the commit index at the last heartbeat.
+    fn review_members(&mut self, now: Time) -> Index {
+        let Role::Leader(leader) = &mut self.role else { return self.commit_index };
+        let (overdue, timeout) = (leader.feeders.overdue(), self.config.election_timeout);
+        for progress in leader.progress.values_mut() {
+            let matched = progress.match_index();
+            progress.source.forgive(now, |feeder| self.peers.contains_key(feeder));
+            match progress.pace {
+                Pace::Stream => progress.source.on_position(now, matched, overdue, timeout),
+                // It owes no answer, so its silence means nothing.
+                Pace::Fed if !progress.source.is_polled => progress.heard = Some(now),
+                Pace::Fed | Pace::Probe { .. } | Pace::Snapshot => {}
+            }
+        }
+        let commits = &mut leader.feeders.commits;
+        let last = commits.back().copied().unwrap_or(self.commit_index);
+        if commits.len() == LAG_BEATS {
+            commits.pop_front();
+        }
+        commits.push_back(self.commit_index);
+        last
+    }
+
+    fn can_feed(&self, now: Time, member: NodeId, progress: &Progress) -> bool {
+        self.peers.contains_key(&member)
+            && progress.is_active(now, self.config.election_timeout)
+            && progress.pace != Pace::Snapshot
+            && !progress.room.is_full()
+            && !progress.source.lags(now)
+    }
+
+    /// The members at the top of the tree: the followers, or else some observers.
+    fn roots(&self, now: Time) -> Vec<NodeId> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let can_feed =
+            |id: &NodeId| leader.progress.get(id).is_some_and(|it| self.can_feed(now, *id, it));
+        let mut roots: Vec<_> = self.configuration().voters().filter(can_feed).collect();
+        if roots.is_empty() {
+            roots.extend(leader.progress.keys().copied().filter(can_feed));
+            roots.sort_by_key(|id| leader.progress[id].pace == Pace::Fed);
+            roots.truncate(ROOTS);
+        }
+        roots
+    }
+
+    /// The members that others may feed. A new one must have had the entry `committed`.
+    fn observers(&self, now: Time, roots: &[NodeId], committed: Index) -> Vec<Observer<'_>> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        let (members, candidates) = (self.configuration(), self.candidates(now));
+        // While a seat is free, all observers count as learners.
+        let are_many = members.len() - members.voters().count() > FED_MAX;
+        let may_be_fed = |(id, it): &(&NodeId, &Progress)| {
+            (it.pace == Pace::Fed || it.pace == Pace::Stream && it.match_index() >= committed)
+                && (members.is_observer(**id) || are_many && !members.is_voter(**id))
+                && self.peers.contains_key(*id)
+                && !(roots.contains(*id) || candidates.contains(*id) || self.is_losing_vote(**id))
+                && !(it.room.is_full() || it.source.needs_leader(now))
+        };
+        let observers = leader.progress.iter().filter(may_be_fed).map(|(id, it)| Observer {
+            node: *id,
+            feeder: it.source.feeder,
+            is_fit: self.can_feed(now, *id, it),
+            avoided: it.source.avoided(),
+        });
+        observers.collect()
+    }
+
+    /// The members that may be promoted next. Their speed is measured by their answers.
+    fn candidates(&self, now: Time) -> Vec<NodeId> {
+        let Role::Leader(leader) = &self.role else { return Vec::new() };
+        if !self.is_seat_open(now) {
+            return Vec::new();
+        }
+        let is_eligible = |(id, it): &(&NodeId, &Progress)| {
+            !self.configuration().is_voter(**id)
+                && it.room == FreeSpace::Free
+                && self.is_heard(now, **id)
+                && self.has_seat_for(now, **id)
+        };
+        let mut all: Vec<_> = leader.progress.iter().filter(is_eligible).collect();
+        all.sort_by_key(|(_, it)| it.source.lags(now));
+        all.into_iter().take(CANDIDATES_MAX).map(|(id, _)| *id).collect()
+    }
+
+    /// Gives each member its feeder in `tree`, or else this leader. Returns whether any is new.
+    fn assign(&mut self, tree: &BTreeMap<NodeId, NodeId>, effects: &mut Effects) -> bool {
+        let (has_relay, way, own) = (self.has_relay(), self.way_in_term(), self.config.node);
+        let Role::Leader(leader) = &mut self.role else { return false };
+        let mut is_changed = false;
+        for (member, progress) in &mut leader.progress {
+            let feeder = tree.get(member).copied();
+            if progress.set_feeder(feeder) {
+                is_changed = true;
+                if feeder.is_none() && has_relay && self.peers.contains_key(member) {
+                    send(*member, Message::FeedFrom(own), way, effects);
+                }
+            }
+        }
+        is_changed
+    }
+
+    /// Whether this heartbeat goes down the tree. One does in each election timeout.
+    fn begin_relay(&mut self, now: Time, is_changed: bool) -> bool {
+        let (timeout, heartbeat) = (self.config.election_timeout, self.config.heartbeat_interval);
+        let Role::Leader(leader) = &mut self.role else { return false };
+        let (count, last) = leader.feeders.relayed;
+        if !is_changed && now.since(last) + heartbeat / 2 < timeout {
+            return false;
+        }
+        if now.since(last) > timeout + heartbeat * 2 {
+            leader.feeders.excused_until = now + timeout;
+        }
+        leader.feeders.relayed = (count.wrapping_add(1), now);
+        true
+    }
+
+    fn relay_to(&self, now: Time, root: NodeId, effects: &mut Effects) {
+        let Role::Leader(leader) = &self.role else { return };
+        let relayed = Relayed {
+            term: self.term,
+            round: leader.rounds.last,
+            commit: self.commit_index,
+            everywhere: self.everywhere.min(self.commit_index),
+            has_room: self.check_disks(now).is_ok(),
+            interval_ms: millis(self.config.election_timeout).max(1).try_into().unwrap_or(u32::MAX),
+            hops: 0,
+        };
+        self.send_in_term(root, Message::Relayed(relayed), effects);
+    }
+
+    /// The observers to poll: those that are due, and the next ones that may lack entries. With each
+    /// relayed heartbeat, one more is polled whatever it has.
+    fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
+        let (has_relay, commit) = (self.has_relay(), self.commit_index);
+        let Role::Leader(leader) = &mut self.role else { return BTreeSet::new() };
+        let fed: Vec<_> = leader.progress.iter().filter(|(_, it)| it.pace == Pace::Fed).collect();
+        let due = fed.iter().filter(|(_, it)| !has_relay || it.source.is_poll_due);
+        let mut polls: BTreeSet<_> = due.map(|(id, _)| **id).collect();
+        let (before, after) =
+            fed.split_at(fed.partition_point(|(id, _)| Some(**id) <= leader.feeders.polled));
+        let in_turn = after.iter().chain(before);
+        let open = in_turn.filter(|(_, it)| it.source.is_polled || it.match_index() < commit);
+        for (id, _) in open.take(POLLS_MAX) {
+            polls.insert(**id);
+            leader.feeders.polled = Some(**id);
+        }
+        if is_relayed && let Some(next) = leader.feeders.relayed.0.checked_rem(fed.len()) {
+            polls.insert(*fed[next].0);
+        }
+        polls
+    }
+
+    /// Asks observers how far they are, and repeats who feeds them.
+    fn poll(&mut self, now: Time, observers: &BTreeSet<NodeId>, effects: &mut Effects) {
+        let (has_room, way) = (self.check_disks(now).is_ok(), self.way_in_term());
+        let Role::Leader(leader) = &mut self.role else { return };
+        let (term, commit, round) = (self.term, self.commit_index, leader.rounds.last);
+        for member in observers {
+            let Some(progress) = leader.progress.get_mut(member) else { continue };
+            let Some(feeder) = progress.source.feeder else { continue };
+            let source = &mut progress.source;
+            (source.is_silent, source.is_polled) = (source.is_polled, true);
+            source.is_poll_due = false;
+            let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
+            let beat = Append { term, prev, entries: Vec::new(), commit, round, has_room };
+            send(*member, Message::Append(beat), way, effects);
+            send(*member, Message::FeedFrom(feeder), way, effects);
+        }
+    }
+
+    /// A member has answered a poll, or any other `Append`.
+    pub(super) fn on_position(&mut self, now: Time, member: NodeId) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(progress) = leader.progress.get_mut(&member) else { return };
+        let (matched, source) = (progress.match_index(), &mut progress.source);
+        (source.is_polled, source.is_silent) = (false, false);
+        source.lag = self.log.last().index.0 - matched.0;
+        if progress.pace == Pace::Fed {
+            let timeout = self.config.election_timeout;
+            source.on_position(now, matched, leader.feeders.overdue(), timeout);
+        }
+    }
+
+    /// An observer gets nothing from `feeder`, or has lost contact and names nobody.
+    pub(super) fn on_unfed(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        feeder: Option<NodeId>,
+        effects: &mut Effects,
+    ) {
+        let (timeout, heartbeat) = (self.config.election_timeout, self.config.heartbeat_interval);
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(progress) = leader.progress.get_mut(&from) else { return };
+        if progress.pace != Pace::Fed {
+            return self.send_in_term(from, Message::FeedFrom(self.config.node), effects);
+        }
+        progress.source.is_poll_due = true;
+        let is_late = now.since(leader.feeders.relayed.1) > timeout + heartbeat * 2;
+        let is_excused = is_late || now < leader.feeders.excused_until;
+        let Some(feeder) = feeder.filter(|_| feeder == progress.source.feeder && !is_excused)
+        else {
+            return;
+        };
+        progress.source.avoid(now, feeder, timeout);
+        if let Some(blamed) = leader.progress.get_mut(&feeder).filter(|it| it.pace == Pace::Fed) {
+            (blamed.source.is_poll_due, blamed.source.is_polled, blamed.heard) = (true, true, None);
+        }
+    }
+}

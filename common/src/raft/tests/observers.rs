@@ -1,0 +1,212 @@
+//! The tree of observers: its cost, and its repair.
+
+use super::*;
+use crate::raft::FED_MAX;
+
+#[test]
+fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
+    let mut tree = Tree::of(30, 3, PROTOCOL);
+    assert_eq!(tree.all().into_iter().map(|node| tree.depth(node)).max(), Some(2));
+    tree.cluster.propose(1);
+    let sent = tree.run(HEARTBEAT, &[]);
+    tree.assert_current(&[]);
+    let has_entries = |it: &Message| matches!(it, Message::Append(it) if !it.entries.is_empty());
+    assert!(sent.iter().all(|(_, to, message)| *to <= 3 || !has_entries(message)));
+    tree.run(ELECTION * 4, &[]);
+    assert!((2..=30).all(|node| tree.cluster.raft(1).lag_of(NodeId(node)) == Some(0)));
+}
+
+#[test]
+fn the_leaders_messages_do_not_grow_with_the_observers_and_idle_observers_are_silent() {
+    let counts = [5, 30].map(|members| {
+        let mut tree = Tree::of(members, 3, PROTOCOL);
+        let sent = tree.run(ELECTION * 10, &[]);
+        tree.assert_current(&[]);
+        let from = |nodes: std::ops::Range<u64>| {
+            let own = sent.iter().filter(|(from, ..)| nodes.contains(from));
+            own.filter(|(from, _, it)| *from == 1 || !matches!(it, Message::Relayed(_))).count()
+        };
+        (from(1..2), from(4..99))
+    });
+    assert_eq!(counts, [(140, 10); 2], "heartbeats; and in each timeout, two relays and a poll");
+}
+
+#[test]
+fn the_observers_of_a_feeder_that_hangs_get_another_and_keep_their_leader() {
+    for is_follower in [false, true] {
+        let mut tree = Tree::of(30, 3, PROTOCOL);
+        let hung = if is_follower { 2 } else { tree.feeder(tree.deepest()) };
+        tree.cluster.propose(1);
+        for _ in 0..12 {
+            tree.run(HEARTBEAT, &[hung]);
+            assert!(
+                (1..=30).all(|node| node == hung || tree.cluster.raft(node).leader().is_some())
+            );
+        }
+        tree.assert_current(&[hung]);
+        tree.run(ELECTION * 2, &[]);
+        tree.assert_current(&[]);
+    }
+}
+
+#[test]
+fn a_feeder_that_disconnects_is_replaced_at_the_next_heartbeat() {
+    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let (leaf, feeder) = (tree.deepest(), tree.feeder(tree.deepest()));
+    tree.cluster.step(leaf, Input::PeerDown(NodeId(feeder)));
+    tree.cluster.step(feeder, Input::PeerDown(NodeId(leaf)));
+    tree.cluster.propose(1);
+    tree.run(HEARTBEAT * 2, &[]);
+    tree.assert_current(&[]);
+    assert!(tree.depth(leaf) > 0, "the leader need not feed it");
+}
+
+#[test]
+fn a_feeder_that_answers_but_gets_no_entries_loses_its_observers() {
+    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let (leaf, slow) = (tree.deepest(), tree.feeder(tree.deepest()));
+    tree.starved = Some(slow);
+    tree.cluster.propose(1);
+    tree.run(ELECTION * 3, &[]);
+    assert_ne!(tree.feeder(leaf), slow);
+    tree.run(ELECTION * 2, &[]);
+    tree.assert_current(&[]);
+}
+
+#[test]
+fn a_read_that_waits_for_a_hung_feeder_hastens_its_replacement() {
+    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let leaf = tree.deepest();
+    let before = tree.cluster.raft(leaf).feeder_deadline();
+    let raft = tree.cluster.nodes.get_mut(&leaf).expect("it runs");
+    raft.relay.restart(tree.cluster.now);
+    raft.expect_commit(Index(raft.commit_index() + 1));
+    tree.cluster.step_all(leaf, Vec::new());
+    let expected = tree.cluster.now + ELECTION + HEARTBEAT * 2;
+    assert!(before.is_some() && tree.cluster.raft(leaf).feeder_deadline() == Some(expected));
+}
+
+#[test]
+fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
+    let mut tree = Tree::of(30, 3, PROTOCOL);
+    tree.run(ELECTION * 2, &[1]);
+    let leader = tree.cluster.raft(2).leader().filter(|it| *it != NodeId(1)).expect("elected");
+    assert!((2..=30).all(|node| tree.cluster.raft(node).leader() == Some(leader)));
+    tree.run(ELECTION * 4, &[1, 2, 3]);
+    assert!((4..=30).all(|node| tree.cluster.raft(node).leader().is_none()));
+}
+
+#[test]
+fn without_followers_the_leader_feeds_two_observers_and_they_feed_the_rest() {
+    let tree = Tree::of(12, 1, PROTOCOL);
+    tree.assert_current(&[]);
+    assert_eq!((2..=12).filter(|node| tree.depth(*node) == 0).count(), 2);
+}
+
+#[test]
+fn a_free_seat_is_taken_without_the_leader_feeding_all() {
+    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let (now, leader) = (tree.cluster.now, tree.cluster.nodes.get_mut(&1).expect("it runs"));
+    let next = leader.configuration().after(&Change::Seats(4)).expect("a change");
+    leader.propose_configuration(now, next, &mut Effects::default());
+    for _ in 0..10 {
+        tree.run(HEARTBEAT, &[]);
+        assert!((2..=30).filter(|node| tree.depth(*node) == 0).count() <= FED_MAX);
+    }
+    assert_eq!(tree.cluster.raft(30).configuration().voters().count(), 4);
+}
+
+#[test]
+fn at_version_1_the_tree_needs_only_released_messages() {
+    let mut tree = Tree::of(30, 3, 1);
+    let hung = tree.feeder(tree.deepest());
+    tree.cluster.propose(1);
+    let sent = tree.run(ELECTION * 2, &[hung]);
+    tree.assert_current(&[hung]);
+    let is_new =
+        |it: &Message| matches!(it, Message::Relayed(_) | Message::Sated | Message::Unfed(_));
+    assert!(!sent.iter().any(|(_, _, message)| is_new(message)));
+}
+
+/// A cluster whose first members vote. Node 1 leads.
+struct Tree {
+    cluster: Cluster,
+    /// The member that gets no `Fed`.
+    starved: Option<u64>,
+}
+
+impl Tree {
+    fn of(members: u64, seats: u64, version: u32) -> Self {
+        let add = |all: Configuration, node| {
+            let (name, key) = (name(node), Default::default());
+            let add = Change::Add { node: NodeId(node), name, key, is_observer: false };
+            all.after(&add).expect("it is new")
+        };
+        let all = (seats + 1..=members).fold(voters_up_to(seats), add).with_version(version);
+        let all = all.with_seats(usize::try_from(seats).expect("few"));
+        let mut cluster = Cluster::of(usize::try_from(members).expect("few"));
+        for disk in cluster.disks.values_mut() {
+            let first = &mut disk.0[0].tail.as_mut().expect("the members").entries[0];
+            first.payload = Payload::Configuration(Box::new(all.clone()));
+        }
+        (1..=members).for_each(|node| cluster.restart(node));
+        if seats > 1 {
+            cluster.elect(1);
+        }
+        let mut tree = Self { cluster, starved: None };
+        tree.run(ELECTION * 3, &[]);
+        tree
+    }
+
+    fn all(&self) -> Vec<u64> {
+        self.cluster.nodes.keys().copied().collect()
+    }
+
+    /// Lets time pass for all but the `hung`. Returns the messages that were delivered.
+    fn run(&mut self, time: Duration, hung: &[u64]) -> Vec<(u64, u64, Message)> {
+        let (until, mut sent) = (self.cluster.now + time, Vec::new());
+        while self.cluster.now < until {
+            self.cluster.now = self.cluster.now + HEARTBEAT / 5;
+            for node in self.all().into_iter().filter(|node| !hung.contains(node)) {
+                self.cluster.live(node);
+            }
+            while !self.cluster.pool.is_empty() {
+                let (from, to, message) = self.cluster.pool.remove(0);
+                let is_dropped = self.starved == Some(to) && matches!(message, Message::Fed(_));
+                if !hung.contains(&to) && !is_dropped {
+                    sent.push((from, to, message.clone()));
+                    self.cluster.receive(from, to, message);
+                }
+            }
+        }
+        sent
+    }
+
+    fn feeder(&self, node: u64) -> u64 {
+        self.cluster.raft(node).feeder().expect("it has one").0
+    }
+
+    /// The members between it and the leader; 99 in a cycle.
+    fn depth(&self, node: u64) -> usize {
+        let feeder = |node: &NodeId| self.cluster.raft(node.0).feeder();
+        std::iter::successors(feeder(&NodeId(node)), feeder).take(99).count()
+    }
+
+    fn deepest(&self) -> u64 {
+        self.all().into_iter().max_by_key(|node| self.depth(*node)).expect("there are members")
+    }
+
+    /// All but the `hung` have the whole log and know the leader, and the tree is within its limits.
+    #[track_caller]
+    fn assert_current(&self, hung: &[u64]) {
+        let last = self.cluster.raft(1).log().last().index.0;
+        let running: Vec<_> = self.all().into_iter().filter(|it| !hung.contains(it)).collect();
+        for node in &running {
+            let raft = self.cluster.raft(*node);
+            assert_eq!((raft.commit_index(), raft.leader()), (last, Some(NodeId(1))), "{node}");
+            assert!(raft.is_fresh(self.cluster.now) && self.depth(*node) <= 3, "{node}");
+            let is_fed = |it: &&u64| self.cluster.raft(**it).feeder() == Some(NodeId(*node));
+            assert!(running.iter().filter(is_fed).count() <= FED_MAX, "{node}");
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The shape of the tree in which observers get the log: who feeds whom.
+//!
+//! It is built level by level from the roots, which the leader feeds. So it has no cycles, and the
+//! same input gives the same tree. An observer keeps its feeder unless there is a place nearer to the
+//! roots, so a change moves few members.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::identity::NodeId;
+
+/// The most observers that a member feeds. With two followers, 256 members need three levels.
+pub const FED_MAX: usize = 8;
+
+/// An observer that needs a feeder.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Observer<'a> {
+    pub(super) node: NodeId,
+    /// Its feeder so far.
+    pub(super) feeder: Option<NodeId>,
+    /// Whether it answers and keeps up. If not, it feeds others only if nobody else can.
+    pub(super) is_fit: bool,
+    /// The feeders that have failed it.
+    pub(super) avoided: &'a [NodeId],
+}
+
+/// Returns the feeder of each observer. Those that no member can feed are left out.
+pub(super) fn arrange(roots: &[NodeId], observers: &[Observer<'_>]) -> BTreeMap<NodeId, NodeId> {
+    let mut tree =
+        Tree { feeders: BTreeMap::new(), open: roots.iter().map(|it| (*it, 0)).collect() };
+    let (mut fit, unfit): (Vec<&Observer<'_>>, Vec<_>) = observers.iter().partition(|it| it.is_fit);
+    let able: BTreeSet<_> = fit.iter().map(|it| it.node).chain(roots.iter().copied()).collect();
+    // Those that have to move anyway take the free places first.
+    fit.sort_by_cached_key(|it| it.feeder.is_some_and(|feeder| able.contains(&feeder)));
+    for mut waiting in [fit, unfit] {
+        while tree.add_level(&mut waiting) {}
+    }
+    tree.feeders
+}
+
+struct Tree {
+    feeders: BTreeMap<NodeId, NodeId>,
+    /// The members that can feed one more, and how many each feeds.
+    open: BTreeMap<NodeId, usize>,
+}
+
+impl Tree {
+    /// Gives the free places to waiting observers. Returns whether it has placed any.
+    fn add_level(&mut self, waiting: &mut Vec<&Observer<'_>>) -> bool {
+        let mut level: Vec<_> = waiting.extract_if(.., |it| self.place(it, it.feeder)).collect();
+        level.extend(waiting.extract_if(.., |it| self.place(it, self.least_busy(it))));
+        self.open.extend(level.iter().map(|it| (it.node, 0)));
+        !level.is_empty()
+    }
+
+    fn least_busy(&self, observer: &Observer<'_>) -> Option<NodeId> {
+        let usable = self.open.iter().filter(|(feeder, _)| !observer.avoided.contains(feeder));
+        usable.min_by_key(|(_, fed)| **fed).map(|(feeder, _)| *feeder)
+    }
+
+    /// Returns whether `feeder` takes the observer.
+    fn place(&mut self, observer: &Observer<'_>, feeder: Option<NodeId>) -> bool {
+        let Some(feeder) = feeder.filter(|it| !observer.avoided.contains(it)) else { return false };
+        let Some(fed) = self.open.get_mut(&feeder) else { return false };
+        *fed += 1;
+        if *fed == FED_MAX {
+            self.open.remove(&feeder);
+        }
+        self.feeders.insert(observer.node, feeder);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const ROOTS: [NodeId; 2] = [NodeId(1), NodeId(2)];
+
+    #[test]
+    fn the_most_members_need_three_levels_and_a_failure_moves_few() {
+        let fresh = |n| Observer { node: NodeId(n), feeder: None, is_fit: true, avoided: &[] };
+        let mut observers: Vec<_> = (3..256).map(fresh).collect();
+        let before = arrange(&ROOTS, &observers);
+        assert_eq!(observers.iter().map(|it| depth(&before, it.node)).max(), Some(3));
+        observers.iter_mut().for_each(|it| it.feeder = Some(before[&it.node]));
+        observers[0].is_fit = false;
+        let after = arrange(&ROOTS, &observers);
+        assert!(after.values().all(|feeder| *feeder != NodeId(3)));
+        assert!(after.iter().filter(|(node, it)| before[*node] != **it).count() <= 3 * FED_MAX);
+    }
+
+    proptest! {
+        /// The former feeders are arbitrary: they may form cycles, or be gone.
+        #[test]
+        fn any_input_gives_a_tree_within_the_limit_that_then_stays(
+            inputs in prop::collection::vec((0_u64..70, any::<bool>(), 0_u64..200), 0..60),
+        ) {
+            let avoided: Vec<_> = inputs.iter().map(|it| [NodeId(it.2)]).collect();
+            let mut observers: Vec<_> = (3..).zip(&inputs).zip(&avoided)
+                .map(|((node, (feeder, is_fit, _)), avoided)| Observer {
+                    node: NodeId(node),
+                    feeder: Some(NodeId(*feeder)),
+                    is_fit: *is_fit,
+                    avoided,
+                })
+                .collect();
+            let tree = arrange(&ROOTS, &observers);
+            for observer in &mut observers {
+                let feeder = tree[&observer.node];
+                prop_assert!(depth(&tree, observer.node) <= 4 && !observer.avoided.contains(&feeder));
+                prop_assert!(tree.values().filter(|it| **it == feeder).count() <= FED_MAX);
+                observer.feeder = Some(feeder);
+            }
+            prop_assert_eq!(arrange(&ROOTS, &observers), tree);
+        }
+    }
+
+    /// 99 in a cycle.
+    fn depth(tree: &BTreeMap<NodeId, NodeId>, node: NodeId) -> usize {
+        std::iter::successors(tree.get(&node), |it| tree.get(*it)).take(99).count()
+    }
+}
