@@ -60,6 +60,7 @@ use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};
 use crate::storage::snapshot::Kind;
 use crate::storage::{Capacity, FreeSpace};
+use crate::term::EntryId;
 use crate::time::Time;
 
 /// The highest Lamport clock: JSON readers can't represent larger numbers exactly.
@@ -182,6 +183,8 @@ pub struct Node {
     syncing: Syncing,
     /// A change of modes for which this node has no keys, and causal mode's position at that time.
     emptied: Option<(u64, u64)>,
+    /// The configuration whose members causal mode has.
+    members_told: Option<EntryId>,
 }
 
 impl Protocol for Node {
@@ -325,6 +328,7 @@ impl Node {
             capacity: None,
             syncing: Syncing::default(),
             emptied: None,
+            members_told: None,
         };
         node.note_position();
         node

@@ -331,13 +331,14 @@ pub(crate) struct Peers {
     /// The buffers for the message that is being sent, and for the clock.
     frame: Vec<u8>,
     stamp: Vec<u8>,
-    have_backlog: bool,
+    /// The peers whose links had a backlog when messages were last sent.
+    busy: Vec<NodeId>,
 }
 
 impl Peers {
     pub(crate) fn new(shared: Shared) -> Self {
-        let (links, frame, stamp, have_backlog) = Default::default();
-        Self { links, shared, frame, stamp, have_backlog }
+        let (links, frame, stamp, busy) = Default::default();
+        Self { links, shared, frame, stamp, busy }
     }
 
     /// What the tasks around the links share.
@@ -378,7 +379,7 @@ impl Peers {
         sync: Duration,
         messages: Vec<Envelope<Message>>,
     ) {
-        let Self { links, shared, frame, stamp, have_backlog } = self;
+        let Self { links, shared, frame, stamp, busy } = self;
         shared.clock.store(clock, Ordering::Relaxed);
         if messages.is_empty() {
             return;
@@ -404,8 +405,16 @@ impl Peers {
             }
             frame.clear();
         }
-        links.values_mut().for_each(Link::flush);
-        *have_backlog = !links.values().all(Link::is_idle);
+        // Only the links that are used cost time, however many there are.
+        busy.extend(messages.iter().flat_map(|envelope| envelope.to.as_slice()));
+        busy.sort_unstable();
+        busy.dedup();
+        busy.retain(|peer| {
+            links.get_mut(peer).is_some_and(|link| {
+                link.flush();
+                !link.is_idle()
+            })
+        });
         frame.shrink_to(FRAME_KEPT_BYTES);
     }
 
@@ -422,7 +431,7 @@ impl Peers {
     /// Whether anything waited for any link when messages were last sent. Only sending adds to
     /// that.
     pub(crate) fn have_backlog(&self) -> bool {
-        self.have_backlog
+        !self.busy.is_empty()
     }
 
     /// The size of the messages that wait in a lane of the link to `peer`.

@@ -32,7 +32,8 @@ impl Node {
 
     /// Whether another node is a member.
     pub fn is_member(&self, node: NodeId) -> bool {
-        matches!(self.relation(node), Relation::Member(_))
+        self.raft().is_some_and(|raft| raft.configuration().get(node).is_some())
+            || matches!(self.relation(node), Relation::Member(_))
     }
 
     /// Closes the links of removed members, even if they are silent.

@@ -184,6 +184,10 @@ impl Node {
     /// clients.
     pub(super) fn tell_members(&mut self) {
         let (Some(raft_mode), Some(causal)) = (&self.raft_mode, &mut self.causal) else { return };
+        let source = Some(raft_mode.raft().configuration_id());
+        if std::mem::replace(&mut self.members_told, source) == source {
+            return;
+        }
         let members = raft_mode.raft().configuration().members();
         causal.set_members(members.map(|(id, member)| (id, &member.name)));
     }

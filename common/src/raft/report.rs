@@ -10,7 +10,7 @@ use crate::raft::log::Log;
 use crate::raft::progress::Pace;
 use crate::raft::{Raft, Role, Standing};
 use crate::storage::FreeSpace;
-use crate::term::Index;
+use crate::term::{EntryId, Index};
 use crate::time::Time;
 
 /// How long a member's loss of entries is reported: the entries are soon back, but an operator must hear of it.
@@ -20,6 +20,12 @@ impl Raft {
     /// The members, by the latest configuration.
     pub fn configuration(&self) -> &Configuration {
         self.configurations.latest()
+    }
+
+    /// The entry of that configuration; its term is 0 once it was dropped from the log.
+    pub(crate) fn configuration_id(&self) -> EntryId {
+        let index = self.configurations.latest_index();
+        EntryId { term: self.term_of(index), index }
     }
 
     /// The leader, if it is known and connected, or this node itself.
