@@ -15,6 +15,7 @@ use std::time::Duration;
 use crate::client::{Error, Machine, Output, Policy, decode};
 use crate::identity::LeaseId;
 use crate::ops::Id;
+use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::locks::NamedLease;
 use crate::ops::reply::Lease;
 use crate::ops::request::{Call, Request};
@@ -142,4 +143,32 @@ impl Machine for KeepAlive {
     fn wake_at(&self) -> Option<Time> {
         Some(self.pending.map_or(self.next_at, |(_, sent)| sent + self.timeout_of(sent)))
     }
+}
+
+/// What the holder of a lease may believe. Invariant: once the lease is lost, it stays lost.
+#[derive(Debug, Clone)]
+pub struct Validity(Result<Time, Error>);
+
+impl Validity {
+    /// Lasts until the present deadline of `keep_alive`.
+    pub fn of(keep_alive: &KeepAlive) -> Self {
+        Self(Ok(keep_alive.deadline()))
+    }
+
+    /// How long the lease is certainly ours.
+    pub fn remaining(&self, now: Time) -> Result<Duration, Error> {
+        let remaining = self.0.clone()?.since(now);
+        if remaining.is_zero() { Err(not_renewed()) } else { Ok(remaining) }
+    }
+
+    /// Takes the new deadline, or the reason why there is none. Returns whether the lease lasts.
+    pub fn update(&mut self, now: Time, deadline: Result<Time, Error>) -> bool {
+        self.0 = self.remaining(now).and(deadline);
+        self.0.is_ok()
+    }
+}
+
+/// The error of a lease whose deadline has passed.
+pub fn not_renewed() -> Error {
+    Failure::new(ErrorCode::LeaseLost, "the lease could not be renewed in time").into()
 }

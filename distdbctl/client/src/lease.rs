@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use common::client::lease::KeepAlive;
+pub(crate) use common::client::lease::not_renewed;
+use common::client::lease::{KeepAlive, Validity};
 use common::client::lock::Claim;
 use common::client::{Error, Patience, Policy};
 use common::identity::LeaseId;
-use common::ops::failure::ErrorCode;
 use common::ops::locks::{self, LeaseGrant, NamedLease, Sharing};
 use common::ops::request::{Call, Request};
 use common::time::{Time, millis};
 
-use crate::data::{invalid, to_key, to_value};
+use crate::data::{to_key, to_value};
 use crate::raw::Clock;
 
 /// Timers stand still while the machine is suspended, and leases don't. So no wait is longer.
@@ -46,7 +46,7 @@ impl Lock {
         Self { ttl, ..self }
     }
 
-    /// Fails with [`ErrorCode::Busy`] if the lock is not free within this time, which may be zero.
+    /// Fails with [`crate::ErrorCode::Busy`] if the lock is not free within this time, which may be zero.
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait: Some(wait), ..self }
     }
@@ -88,19 +88,18 @@ impl<S: AsRef<str>> From<S> for Lock {
     }
 }
 
-/// What the holder of a lease knows. Invariant: once it is lost, it stays lost.
+/// The validity of a lease, by the clock that counts suspended time.
 #[derive(Debug, Clone)]
-pub(crate) struct Standing(Result<Time, Error>);
+pub(crate) struct Standing(Validity);
 
 impl Standing {
     pub(crate) fn of(keep_alive: &KeepAlive) -> Self {
-        Self(Ok(keep_alive.deadline()))
+        Self(Validity::of(keep_alive))
     }
 
     /// How long the lease is certainly ours.
     pub(crate) fn remaining(&self) -> Result<Duration, Error> {
-        let remaining = self.0.clone()?.since(Clock::Boot.now());
-        if remaining.is_zero() { Err(not_renewed()) } else { Ok(remaining) }
+        self.0.remaining(Clock::Boot.now())
     }
 
     /// How long to wait before looking again.
@@ -110,8 +109,7 @@ impl Standing {
 
     /// Takes the new deadline, or the reason why there is none. Returns whether the lease lasts.
     pub(crate) fn update(&mut self, deadline: Result<Time, Error>) -> bool {
-        self.0 = self.remaining().and(deadline);
-        self.0.is_ok()
+        self.0.update(Clock::Boot.now(), deadline)
     }
 }
 
@@ -133,8 +131,4 @@ pub(crate) fn grant(ttl: Duration) -> Call {
 
 pub(crate) fn revoke(lease: LeaseId) -> Call {
     Call::new(Request::LeaseRevoke(NamedLease::new(lease)))
-}
-
-pub(crate) fn not_renewed() -> Error {
-    invalid(ErrorCode::LeaseLost, "the lease could not be renewed in time")
 }
