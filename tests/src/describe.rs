@@ -312,7 +312,8 @@ fn selected(selection: &Selection) -> String {
     }
 }
 
-fn value(value: &Value) -> String {
+/// The beginning of a value.
+pub(crate) fn value(value: &Value) -> String {
     let bytes = value.as_bytes();
     let shown = String::from_utf8_lossy(&bytes[..bytes.len().min(VALUE_BYTES_SHOWN)]);
     if bytes.len() > VALUE_BYTES_SHOWN {

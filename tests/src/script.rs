@@ -13,9 +13,12 @@
 //! n1 = ok, revision 1, sent to 2       what it answered
 //! ```
 //!
+//! That is the language of `tests/scripts/broadcast`. Raft and causal mode have that of [`durable`].
+//!
 //! After a change that is meant to change what nodes say, write the scripts anew with
 //! `UPDATE_GOLDENFILES=1 cargo test -p tests --test all scripts::`, and read the difference.
 
+pub mod durable;
 mod stage;
 
 use std::error::Error;

@@ -1,0 +1,162 @@
+//! Scripts of the modes that keep their data on disk: `tests/scripts/raft` and `causal`.
+//!
+//! Nothing moves unless the script moves it. A message stays in flight until it is delivered, and
+//! time stands still except in `live` and `timeout`. A sync ends at once unless its disk is stalled.
+//! The checkers of [`crate::check::raft`] and [`crate::check::causal`] judge every step.
+//!
+//! ```text
+//! put n1 color blue
+//! deliver n1 n2
+//! deliver n2 n1
+//! ---
+//! n1: appends 1.1 put color=blue      what a node did
+//! n1 -> n2: entries 1.1               what it sent
+//! ...
+//! n1 = put color blue: ok             what it answered, and to which request
+//! ```
+//!
+//! A log entry is `TERM.INDEX`, counted so that the forming of the cluster ends with 1.0. A write
+//! of causal mode is `COUNTER.WRITER`.
+//!
+//! Heartbeats travel like all messages, but are never shown. Neither are times, or the wording of
+//! errors. Commands that move much at once show only outcomes, and `live` sorts them by node. So a
+//! script does not depend on timers, as long as only one node can win an election during `live`.
+
+mod clients;
+mod narrator;
+mod network;
+mod stage;
+
+use std::error::Error;
+use std::time::Duration;
+
+use common::modes::Mode;
+
+use stage::Stage;
+
+/// The result of a command. An error fails the script.
+type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+
+/// What a script can say.
+#[derive(Debug, goldenscript::Command)]
+pub enum Command {
+    /// `cluster n1 n2 n3`: forms a cluster of voters, led by the first. In causal mode, keys below
+    /// `l/` are last-writer-wins, those below `n/` counters, and those below `s/` sets.
+    Cluster {
+        nodes: Vec<String>,
+        /// Raft takes a snapshot, and drops its log, after so many entries.
+        #[arg(key)]
+        snapshot_every: Option<u64>,
+        /// Causal mode keeps so many bytes of the writes that a member lacks.
+        #[arg(key)]
+        log_bytes: Option<usize>,
+    },
+    /// `crash n1`: cuts the power. What is not synced is lost, and so is what is in flight.
+    Crash(String),
+    /// `start n1`: starts the node from its disk, and connects it.
+    Start(String),
+    /// `stall n1`: its syncs no longer end by themselves.
+    Stall(String),
+    /// `sync n1`: ends the one sync that is running on a stalled disk.
+    Sync(String),
+    /// `resume n1`: ends the stall.
+    Resume(String),
+    /// `disconnect n1 n2`: breaks the connection until `connect` or `heal`. Both ends notice.
+    Disconnect(String, String),
+    /// `isolate n1`: disconnects it from all others.
+    Isolate(String),
+    /// `connect n1 n2`.
+    Connect(String, String),
+    /// `heal`: connects all members that are up.
+    Heal,
+    /// `deliver n1 n2`: all that is in flight from n1 arrives at n2.
+    Deliver(String, String),
+    /// `drop n1 n2`: it is lost instead, and the connection stays.
+    Drop(String, String),
+    /// `copy n1 n2`: a copy of it is kept for `late`.
+    Copy(String, String),
+    /// `delay n1 n2`: it is taken out and kept for `late`.
+    Delay(String, String),
+    /// `late n1 n2`: what was kept arrives.
+    Late(String, String),
+    /// `settle`: all messages arrive, until no more are sent. No time passes.
+    Settle,
+    /// `live 300`: milliseconds pass, and all messages arrive at once.
+    Live(u64),
+    /// `timeout n2`: its election timeout passes. The clocks of the others stand still.
+    Timeout(String),
+    /// `elect n2`: it times out until it wins. Its first entry is then in flight.
+    Elect(String),
+    /// `brief`: from here on, all commands show only outcomes.
+    Brief,
+    /// `logs`: the role, the log and the commit index of each node.
+    Logs,
+    /// `versions`: what each node stores in causal mode.
+    Versions,
+    /// `put n1 color blue acks=2`: a request of the control protocol, to a node. Besides its fields,
+    /// it may have `session=NAME`, `id=NUMBER` for a request id, and `bytes=N` to pad its value.
+    #[command(other)]
+    Request(goldenscript::Command),
+}
+
+impl Command {
+    fn moves_much(&self) -> bool {
+        let connects = matches!(self, Self::Start(_) | Self::Connect(..) | Self::Heal);
+        connects || matches!(self, Self::Settle | Self::Live(_) | Self::Elect(_))
+    }
+}
+
+/// Runs one script.
+#[derive(Debug)]
+pub struct Runner {
+    stage: Stage,
+}
+
+impl Runner {
+    /// For a cluster that is created in `mode`.
+    pub fn new(mode: Mode) -> Self {
+        Self { stage: Stage::new(mode) }
+    }
+}
+
+impl goldenscript::Runner for Runner {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _context: &goldenscript::Context) -> Outcome<String> {
+        let stage = &mut self.stage;
+        match command {
+            Command::Cluster { nodes, snapshot_every, log_bytes } => {
+                stage.form(nodes, *snapshot_every, *log_bytes)?;
+            }
+            Command::Crash(node) => stage.crash(node)?,
+            Command::Start(node) => stage.start(node)?,
+            Command::Stall(node) => stage.stall(node)?,
+            Command::Sync(node) => stage.sync(node)?,
+            Command::Resume(node) => stage.resume(node)?,
+            Command::Disconnect(one, other) => stage.disconnect(one, other)?,
+            Command::Isolate(node) => stage.isolate(node)?,
+            Command::Connect(one, other) => stage.connect(one, other)?,
+            Command::Heal => stage.heal()?,
+            Command::Deliver(from, to) => stage.deliver(from, to)?,
+            Command::Drop(from, to) => drop(stage.network.take(from, to)?),
+            Command::Copy(from, to) => stage.network.copy(from, to)?,
+            Command::Delay(from, to) => stage.network.delay(from, to)?,
+            Command::Late(from, to) => stage.deliver_late(from, to)?,
+            Command::Settle => stage.settle()?,
+            Command::Elect(node) => stage.elect(node)?,
+            Command::Live(millis) => {
+                stage.live(Duration::from_millis(*millis))?;
+                stage.narrator.sort_by_node();
+            }
+            Command::Timeout(node) => stage.time_out(node)?,
+            Command::Brief => stage.narrator.is_brief = true,
+            Command::Logs => return Ok(stage.show(narrator::Narrator::log_of)),
+            Command::Versions => return Ok(stage.show(narrator::Narrator::versions_of)),
+            Command::Request(request) => stage.request(request)?,
+        }
+        if command.moves_much() {
+            stage.narrator.keep_outcomes();
+        }
+        Ok(stage.narrator.take())
+    }
+}

@@ -1,0 +1,282 @@
+//! Puts into words what nodes do. It shows only what it knows by name, so heartbeats and whatever
+//! else depends on timers stay out of the scripts.
+
+use std::collections::BTreeMap;
+
+use common::causal;
+use common::identity::NodeId;
+use common::kv::command::{Command, Proposal};
+use common::modes::Mode;
+use common::node::{Message, Node};
+use common::observe::{Arrival, CausalEvent, Event};
+use common::raft::log::{Log, Payload};
+use common::raft::message::{Append, Appended};
+use common::raft::{self, Raft};
+use common::raft_mode::message::{self as raft_mode, Answered, Ask};
+use common::term::{Ballot, EntryId, Index, Match};
+
+use crate::describe::{self, Names};
+
+#[derive(Debug, Default)]
+pub(super) struct Narrator {
+    pub(super) names: Names,
+    /// Whether all commands show only outcomes.
+    pub(super) is_brief: bool,
+    /// The last entry from the forming of the cluster, which the script calls 1.0.
+    origin: EntryId,
+    /// Scripts of causal mode show nothing of Raft: its elections depend on timers.
+    shows_raft: bool,
+    /// The log of each node after its last step.
+    logs: BTreeMap<NodeId, Vec<EntryId>>,
+    /// The highest term and index that each node has acknowledged; to repeat it is a heartbeat.
+    acknowledged: BTreeMap<NodeId, (u64, u64)>,
+    lines: Vec<Line>,
+}
+
+#[derive(Debug)]
+struct Line {
+    node: NodeId,
+    text: String,
+    is_outcome: bool,
+}
+
+impl Narrator {
+    /// The cluster is formed, and its log ends at `origin`.
+    pub(super) fn begin(&mut self, origin: EntryId, mode: Mode) {
+        (self.origin, self.shows_raft) = (origin, mode == Mode::Raft);
+        self.lines.clear();
+    }
+
+    /// The lines since the last call.
+    pub(super) fn take(&mut self) -> String {
+        if self.is_brief {
+            self.keep_outcomes();
+        }
+        self.lines.drain(..).map(|line| line.text + "\n").collect()
+    }
+
+    pub(super) fn keep_outcomes(&mut self) {
+        self.lines.retain(|line| line.is_outcome);
+    }
+
+    /// The lines of one node keep their order.
+    pub(super) fn sort_by_node(&mut self) {
+        self.lines.sort_by_key(|line| line.node);
+    }
+
+    pub(super) fn on_start(&mut self, id: NodeId, node: &Node) {
+        let Some(raft) = node.raft() else { return };
+        self.logs.insert(id, self.entries(raft.log()));
+    }
+
+    pub(super) fn on_step<'a>(
+        &mut self,
+        id: NodeId,
+        node: &Node,
+        events: impl Iterator<Item = &'a Event>,
+    ) {
+        let is_shown = |event: &&Event| self.shows_raft || matches!(event, Event::Causal(_));
+        let events: Vec<_> = events.filter(is_shown).collect();
+        for event in &events {
+            self.say(id, ":", self.outcome(event), true);
+        }
+        if let Some(raft) = node.raft().filter(|_| self.shows_raft) {
+            self.compare_log(id, raft.log());
+        }
+        for event in events {
+            self.say(id, ":", self.detail(event), false);
+        }
+    }
+
+    pub(super) fn on_message(&mut self, from: NodeId, to: NodeId, message: &Message) {
+        let words = if let Message::Raft(message) = message
+            && self.shows_raft
+        {
+            self.of_raft_mode(from, message)
+        } else if let Message::Causal(causal::message::Message::Writes { writes, .. }) = message {
+            Some(format!("writes {}", join(writes.iter().map(|it| self.names.dot(it.dot)), " ")))
+        } else {
+            None
+        };
+        self.say(from, &format!(" -> {}:", self.names.of(to)), words, false);
+    }
+
+    pub(super) fn on_answer(&mut self, id: NodeId, words: Option<String>) {
+        self.say(id, " =", words, true);
+    }
+
+    fn say(&mut self, node: NodeId, sign: &str, words: Option<String>, is_outcome: bool) {
+        let text = words.map(|words| format!("{}{sign} {words}", self.names.of(node)));
+        self.lines.extend(text.map(|text| Line { node, text, is_outcome }));
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not shown")]
+    fn outcome(&self, event: &Event) -> Option<String> {
+        Some(match event {
+            Event::BecomeLeader { term } => format!("leads term {}", self.term(*term)),
+            Event::LoseQuorum { .. } => "has lost its majority, and steps down".to_owned(),
+            Event::Follow { term, leader } => {
+                format!("follows {} in term {}", self.names.of(*leader), self.term(*term))
+            }
+            Event::SendSnapshot { to } => format!("sends a snapshot to {}", self.names.of(*to)),
+            Event::InstallSnapshot { last } => format!("installs snapshot {}", self.id(*last)),
+            Event::Removed => "is removed".to_owned(),
+            Event::Causal(CausalEvent::ApplyWrite { dot, key, deleted, way }) => {
+                let verb = if *way == Arrival::Own { "writes" } else { "applies" };
+                let what = if *deleted { "a deletion in " } else { "" };
+                format!("{verb} {}, {what}{key}", self.names.dot(*dot))
+            }
+            Event::Causal(CausalEvent::EndStateSync { keys: 1.., .. }) => {
+                "merges the state of a member".to_owned()
+            }
+            _ => return None,
+        })
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not shown")]
+    fn detail(&self, event: &Event) -> Option<String> {
+        Some(match event {
+            Event::AdvanceCommit { index } if *index > self.origin.index.0 => {
+                format!("commits up to {}", self.index(*index))
+            }
+            Event::Causal(CausalEvent::Hold { dot, .. }) => {
+                format!("holds back {}", self.names.dot(*dot))
+            }
+            Event::BeginRead { .. } => "asks whether it still leads".to_owned(),
+            Event::ServeRead { .. } => "is confirmed by a majority".to_owned(),
+            _ => return None,
+        })
+    }
+
+    fn compare_log(&mut self, node: NodeId, log: &Log) {
+        let after = self.entries(log);
+        let before = self.logs.insert(node, after.clone()).unwrap_or_default();
+        for id in before.iter().filter(|id| id.index > log.base().index && !after.contains(id)) {
+            self.say(node, ":", Some(format!("removes {}", self.id(*id))), false);
+        }
+        for id in after.iter().filter(|id| !before.contains(id)) {
+            self.say(node, ":", Some(format!("appends {}", self.entry(log, *id))), false);
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not shown")]
+    fn of_raft_mode(&mut self, from: NodeId, message: &raft_mode::Message) -> Option<String> {
+        let words = match message {
+            raft_mode::Message::Raft(message) => return self.of_raft(from, message),
+            raft_mode::Message::Ask { what: Ask::Read, .. } => "a forwarded read",
+            raft_mode::Message::Ask { .. } => "a forwarded request",
+            raft_mode::Message::Answer { outcome: Answered::NotLeader, .. } => "not the leader",
+            raft_mode::Message::Answer { .. } => "the answer",
+            _ => return None,
+        };
+        Some(words.to_owned())
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are not shown")]
+    fn of_raft(&mut self, from: NodeId, message: &raft::message::Message) -> Option<String> {
+        use raft::message::Message as Of;
+        let kind = |ballot: &Ballot| if *ballot == Ballot::Pre { "pre-vote" } else { "vote" };
+        Some(match message {
+            Of::RequestVote { term, last, ballot } => {
+                format!(
+                    "{} in term {}? last entry {}",
+                    kind(ballot),
+                    self.term(term.0),
+                    self.id(*last)
+                )
+            }
+            Of::Vote { term, ballot, granted } => {
+                let verdict = if *granted { "granted" } else { "refused" };
+                format!("{} {verdict}, term {}", kind(ballot), self.term(term.0))
+            }
+            Of::Append(Append { prev, entries, .. }) if !entries.is_empty() => {
+                let ids = entries.iter().zip(prev.index.0 + 1..);
+                let ids = ids.map(|(it, at)| self.id(EntryId { term: it.term, index: Index(at) }));
+                format!("entries {}", join(ids, " "))
+            }
+            Of::Appended(Appended { outcome: Match::Conflict { prev, .. }, .. }) => {
+                format!("no match at {}", self.index(prev.0))
+            }
+            Of::Appended(Appended { term, outcome: Match::Up(index), .. }) => {
+                let (new, old) = ((term.0, index.0), self.acknowledged.entry(from).or_default());
+                let is_news = new > *old && index.0 > self.origin.index.0;
+                *old = new.max(*old);
+                is_news.then(|| format!("stored up to {}", self.index(index.0)))?
+            }
+            Of::TimeoutNow { .. } => "take over".to_owned(),
+            _ => return None,
+        })
+    }
+
+    /// One line about a node's part in Raft.
+    pub(super) fn log_of(&self, id: NodeId, node: &Node) -> Option<String> {
+        let raft: &Raft = node.raft()?;
+        let (log, role) = (raft.log(), if raft.leads() { "leads" } else { "is in" });
+        let vote =
+            raft.voted_for().filter(|_| raft.leader().is_none() && self.term(raft.term()) > 1);
+        let vote = vote.map(|it| format!(", voted for {}", self.names.of(it))).unwrap_or_default();
+        let snapshot = Some(log.base()).filter(|base| base.index.0 > self.origin.index.0);
+        let snapshot = snapshot.map(|base| format!("snapshot {}", self.id(base)));
+        let entries = self.entries(log).into_iter().map(|id| self.entry(log, id));
+        Some(format!(
+            "{} {role} term {}{vote}, voters {}, commit {}: [{}]",
+            self.names.of(id),
+            self.term(raft.term()),
+            join(raft.configuration().voters().map(|it| self.names.of(it)), " "),
+            self.index(raft.commit_index()),
+            join(snapshot.into_iter().chain(entries), ", "),
+        ))
+    }
+
+    /// One line about a node's data in causal mode.
+    pub(super) fn versions_of(&self, id: NodeId, node: &Node) -> Option<String> {
+        let causal = node.causal()?;
+        let versions = causal.store().iter().flat_map(|(key, versions)| {
+            let of = |it: &causal::version::Version| (it.dot, describe::value(&it.value()));
+            let versions = versions.iter().map(of);
+            versions.map(move |(dot, value)| format!("{key}={value}@{}", self.names.dot(dot)))
+        });
+        let versions = Some(join(versions, " ")).filter(|it| !it.is_empty());
+        let (name, clock) = (self.names.of(id), self.names.clock(causal.clock()));
+        Some(format!("{name} has seen {clock}: {}", versions.as_deref().unwrap_or("no keys")))
+    }
+
+    fn entries(&self, log: &Log) -> Vec<EntryId> {
+        let indices = log.base().index.0.max(self.origin.index.0) + 1..=log.last().index.0;
+        indices.filter_map(|index| log.id_at(Index(index))).collect()
+    }
+
+    fn entry(&self, log: &Log, id: EntryId) -> String {
+        let content = match &log.get(id.index).expect("it was just listed").payload {
+            Payload::Noop => "no-op".to_owned(),
+            Payload::Configuration(it) => {
+                format!("voters {}", join(it.voters().map(|it| self.names.of(it)), " "))
+            }
+            Payload::Written { command, .. } => match Proposal::read(command) {
+                Some(Proposal { command: Command::Asked(request), .. }) => {
+                    let key = request.key().map(|key| format!(" {key}")).unwrap_or_default();
+                    let value = request.value().map(|it| format!("={}", describe::value(it)));
+                    format!("{}{key}{}", request.name(), value.unwrap_or_default())
+                }
+                Some(_) | None => "maintenance".to_owned(),
+            },
+        };
+        format!("{} {content}", self.id(id))
+    }
+
+    fn id(&self, id: EntryId) -> String {
+        format!("{}.{}", self.term(id.term.0), self.index(id.index.0))
+    }
+
+    fn term(&self, term: u64) -> u64 {
+        (term + 1).saturating_sub(self.origin.term.0)
+    }
+
+    fn index(&self, index: u64) -> u64 {
+        index.saturating_sub(self.origin.index.0)
+    }
+}
+
+fn join(words: impl Iterator<Item = String>, separator: &str) -> String {
+    words.collect::<Vec<_>>().join(separator)
+}
