@@ -46,6 +46,7 @@ mod data;
 pub mod dice;
 mod followers;
 mod healing;
+mod holders;
 mod judge;
 pub mod lab;
 mod machine;

@@ -105,5 +105,6 @@ fn has_every_kind_of_fault(lab: Lab, all: &Statistics) -> bool {
     let happened = |counts: &[u64]| counts.iter().all(|count| *count > 0);
     happened(&counts)
         && happened(&of_raft) == (lab != Lab::Broadcast)
+        && happened(&[all.locks_held, all.leases_lost]) == (lab == Lab::Raft)
         && happened(&of_causal) == (lab == Lab::Causal)
 }

@@ -9,6 +9,7 @@ mod buffers;
 mod ledger;
 mod origins;
 mod replicas;
+pub mod sessions;
 mod views;
 
 use common::clock::VectorClock;

@@ -8,6 +8,7 @@ mod answers;
 pub mod clients;
 mod completeness;
 mod elections;
+pub mod leases;
 mod ledger;
 mod matching;
 mod past;
@@ -121,6 +122,15 @@ impl RaftChecks {
         self.ledger.forget(node);
         self.persistence.on_crash(node);
         self.answers.forget(node);
+    }
+
+    /// Judges what a client believes at this moment.
+    ///
+    /// # Errors
+    ///
+    /// The cluster has ended its lease or its lock.
+    pub fn judge_belief(&self, belief: &leases::Belief) -> Result<(), Violation> {
+        named("leases outlast their holders' deadlines", leases::judge(self.ledger.state(), belief))
     }
 
     /// A request that has not been answered, if there is one.

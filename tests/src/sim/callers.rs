@@ -26,7 +26,7 @@ use crate::check::raft::clients::{Ask, Heard, Said};
 pub(super) const CALLERS: usize = 5;
 
 /// How long a write of the library may take.
-const TIMEOUT: Duration = Duration::from_secs(6);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// All clients of raft.
 #[derive(Debug, Default)]
@@ -231,10 +231,9 @@ impl World {
             return Ok(());
         }
         if self.lab == Lab::Causal {
-            self.on_causal_answer(index, id, answer);
-            return Ok(());
+            return self.on_causal_answer(index, id, &answer);
         }
-        if self.follow(index, id, &answer) {
+        if self.follow(index, id, &answer) || self.answer_holder(id, &answer) {
             return Ok(());
         }
         let life = self.machines[index].life;
@@ -245,7 +244,8 @@ impl World {
         let mut open = self.callers.all[caller].open.take().expect("it was found");
         open.place = None;
         let ids = self.callers.ids(caller);
-        let step = open.attempts.as_mut().map(|it| it.on_line(self.now, &line_of(&answer), ids));
+        let step =
+            open.attempts.as_mut().map(|it| it.on_line(self.now, &line_of(None, &answer), ids));
         let is_done = matches!(step, None | Some(Step::Done(_)));
         match answer {
             Answer::Reply(header, Ok(reply)) if is_done => {
@@ -276,17 +276,18 @@ pub(super) fn policy(seed: u64) -> Policy {
 }
 
 /// An answer as the control socket has it.
-pub(super) fn line_of(answer: &Answer) -> Vec<u8> {
+pub(super) fn line_of(id: Option<Id>, answer: &Answer) -> Vec<u8> {
     let mut line = Vec::new();
     match answer.clone() {
         Answer::Reply(header, outcome) => {
-            ReplyLine::new(None, header, outcome).append_to(&mut line);
+            ReplyLine::new(id, header, outcome).append_to(&mut line);
         }
         Answer::Watch(it) => it.append_to(&mut line),
     }
     line
 }
 
-fn lost(applied: Applied) -> Error {
+/// The error of a connection that gives no answer.
+pub(super) fn lost(applied: Applied) -> Error {
     Error::new(ErrorKind::Disconnected, "no answer").with_applied(applied)
 }

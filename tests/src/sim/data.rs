@@ -24,7 +24,7 @@ use crate::check::raft::clients::Ask;
 use super::world::World;
 
 /// The names of leases; all clients use them.
-const LEASES: usize = 4;
+pub(super) const LEASES: usize = 4;
 
 /// About how long they last.
 const TTL: Duration = Duration::from_millis(600);

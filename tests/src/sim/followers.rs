@@ -165,7 +165,7 @@ impl World {
         let place = Some(Place { machine: index, life: self.machines[index].life, id });
         let found = self.followers.all.iter().position(|follower| follower.place == place);
         let Some(follower) = found else { return false };
-        let (now, line) = (self.now, line_of(answer));
+        let (now, line) = (self.now, line_of(None, answer));
         self.followers.all[follower].step(|watches| watches.on_line(now, &line));
         true
     }

@@ -29,7 +29,7 @@ impl Clock {
     }
 
     /// When it shows `time`, or more.
-    fn when(&self, time: Time) -> Time {
+    pub(super) fn when(&self, time: Time) -> Time {
         let shown = time.0.saturating_sub(self.offset) * 1_000;
         let mut when = shown / self.permille;
         while when * self.permille < shown {

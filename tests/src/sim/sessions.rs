@@ -1,31 +1,33 @@
-//! The clients of causal mode. Each sends one request at a time, to any node, and most use a
-//! session.
+//! The clients of causal mode. Each sends one request at a time, to any node.
 //!
-//! A write with a request id and an unknown outcome is retried at the same node, possibly after a
-//! restart. [`crate::check::causal`] checks the requests and answers.
+//! Most requests belong to a session of the client library, `common::client::session`. Some writes
+//! use its retries, which stay at the same node, possibly across a restart.
+//! [`crate::check::causal`] checks the requests and answers.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use common::clock::context::Context;
+use common::check::Violation;
+use common::client::Policy;
+use common::client::retry::{Attempts, RequestIds, Step};
+use common::client::session::{self, Seen};
 use common::modes::{Resolver, Rule};
 use common::ops::Id;
 use common::ops::acks::Acks;
 use common::ops::admin::{Explain, ModeSet, Sync, Watch};
 use common::ops::condition::Condition;
-use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::failure::{Applied, ErrorCode};
 use common::ops::keys::{Conflicts, Delete, Element, Get, Incr, Put, Range, Resolve, Selection};
 use common::ops::reply::Reply;
-use common::ops::request::{Call, Request, RequestTag};
+use common::ops::request::{Call, Request};
 use common::protocol::{Answer, Input, RequestId};
 use common::value::Value;
+use serde::de::IgnoredAny;
 
-use super::callers::CALLERS;
+use super::callers::{CALLERS, TIMEOUT, line_of, lost};
 use super::world::{Happening, World};
-
-/// How often a tagged write is tried, at most.
-const TRIES_MAX: u32 = 6;
+use crate::check::causal::sessions::SessionCheck;
 
 /// The rules of the prefixes below which clients write.
 const RULES: [(&str, Resolver); 3] =
@@ -44,10 +46,10 @@ pub(super) struct Sessions {
 struct Session {
     /// When it does something; what was planned before does not count.
     turn: common::time::Time,
-    /// Of its tags.
-    seq: u64,
-    /// What it has seen.
-    seen: Context,
+    /// Made for its first write.
+    ids: Option<RequestIds>,
+    seen: Seen,
+    check: SessionCheck,
     open: Option<Open>,
 }
 
@@ -55,10 +57,14 @@ struct Session {
 #[derive(Debug)]
 struct Open {
     call: Call,
-    tries: u32,
+    /// Only for a write that the library repeats.
+    attempts: Option<Attempts>,
+    is_of_session: bool,
     machine: usize,
     /// In which life of the machine, and under which id; none between two tries.
     place: Option<(u64, RequestId)>,
+    /// Whether the answer that is awaited will never come.
+    is_cut_off: bool,
 }
 
 impl Sessions {
@@ -66,9 +72,30 @@ impl Sessions {
     pub(super) fn on_crash(&mut self, machine: usize) {
         for open in self.all.iter_mut().filter_map(|session| session.open.as_mut()) {
             if open.machine == machine {
-                open.place = None;
+                open.is_cut_off |= open.place.take().is_some();
             }
         }
+    }
+
+    fn ids(&mut self, session: usize) -> &mut RequestIds {
+        self.all[session].ids.get_or_insert_with(|| RequestIds::new(session as u128 + 1))
+    }
+}
+
+impl Session {
+    /// Takes the last answer to a request of the session.
+    fn note(&mut self, answer: &Answer, line: &[u8]) -> Result<(), Violation> {
+        let Answer::Reply(_, outcome) = answer else { return Ok(()) };
+        self.seen.merge(&Seen::of(line).expect("a node's line can be read"));
+        match outcome {
+            Ok(reply) => return self.check.on_reply(reply),
+            // What a disk has lost will never come: the user begins a new session.
+            Err(failure) if matches!(failure.code, ErrorCode::Behind | ErrorCode::BadRequest) => {
+                (self.seen, self.check) = Default::default();
+            }
+            Err(_) => {}
+        }
+        Ok(())
     }
 }
 
@@ -112,53 +139,61 @@ impl World {
                 let open = self.draw_causal_open(session);
                 self.try_at(session, open);
             }
-            Some(mut open) => match open.place.take() {
-                Some((_, id)) => {
+            Some(mut open) => {
+                if let Some((_, id)) = open.place.take() {
                     self.give(open.machine, Input::Abandoned(id));
-                    self.try_again_or_not(session, open);
+                    self.on_causal_loss(session, open, Applied::Unknown);
+                } else if std::mem::take(&mut open.is_cut_off) {
+                    self.on_causal_loss(session, open, Applied::Unknown);
+                } else {
+                    self.try_at(session, open);
                 }
-                None if open.call.tag.is_some() => self.try_at(session, open),
-                None => self.try_again_or_not(session, open), // Its node has crashed.
-            },
+            }
         }
     }
 
     fn draw_causal_open(&mut self, session: usize) -> Open {
+        let (id, machine) = (Some(Id::Unsigned(1)), self.draw_machine());
+        let (attempts, is_of_session, place, is_cut_off) = (None, false, None, false);
         if self.is_storm
             && self.dice.chance(0.3)
             && let Some(call) = self.draw_at_bound()
         {
-            let call = Call { id: Some(Id::Unsigned(1)), ..call };
-            let machine = self.draw_machine();
-            return Open { call, tries: 0, machine, place: None };
+            let call = Call { id, ..call };
+            return Open { call, attempts, is_of_session, machine, place, is_cut_off };
         }
-        let context = self.sessions.all[session].seen.clone();
-        // One client knows nothing of sessions, and others forget theirs now and then.
-        let context = (session > 0 && self.dice.chance(0.9)).then_some(context);
-        let request = self.draw_causal_request(context);
-        let is_tagged = request.is_write() && self.dice.chance(self.profile.tagged);
-        let state = &mut self.sessions.all[session];
-        state.seq += u64::from(is_tagged);
-        let tag = is_tagged
-            .then(|| RequestTag { client: format!("{:032x}", session + 1), seq: state.seq });
+        let mut request = self.draw_causal_request();
+        // One client knows nothing of sessions, and others do without theirs now and then.
+        let is_of_session = session > 0 && self.dice.chance(0.9) && session::concerns(&mut request);
+        if is_of_session {
+            self.sessions.all[session].seen.tell(&mut request);
+        }
+        let is_repeated = request.is_write() && self.dice.chance(self.profile.tagged);
         let timeout = self.dice.chance(0.7).then(|| self.dice.about(Duration::from_secs(1)));
-        let call = Call { id: Some(Id::Unsigned(1)), timeout, tag, ..Call::new(request) };
+        let call = Call { id, timeout, ..Call::new(request) };
+        let attempts = is_repeated.then(|| {
+            let (policy, ids) = (Policy::new(TIMEOUT, session as u64), self.sessions.ids(session));
+            Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
+        });
         self.statistics.operations += 1;
-        Open { call, tries: 0, machine: self.draw_machine(), place: None }
+        Open { call, attempts, is_of_session, machine, place, is_cut_off }
     }
 
     fn try_at(&mut self, session: usize, mut open: Open) {
         let machine = &self.machines[open.machine];
-        open.tries += 1;
         if !machine.is_up() || !machine.has_begun() {
-            self.try_again_or_not(session, open); // Nobody listens there.
-            return;
+            return self.on_causal_loss(session, open, Applied::No); // Nobody listens there.
         }
-        let life = machine.life;
+        let mut call = open.call.clone();
+        if let Some(attempts) = &mut open.attempts {
+            // The nodes are to see requests with any timeout, and with none.
+            let next = attempts.next_call(self.now, call.id).0.clone();
+            call = Call { timeout: call.timeout, ..next };
+        }
         let id = self.callers.connect();
-        open.place = Some((life, id));
+        open.place = Some((machine.life, id));
         self.count_late(&open);
-        self.give(open.machine, Input::Request { id, call: open.call.clone() });
+        self.give(open.machine, Input::Request { id, call });
         self.sessions.all[session].open = Some(open);
         let patience = self.dice.about(Duration::from_millis(1_500));
         self.plan_causal_turn(session, patience);
@@ -173,99 +208,102 @@ impl World {
         }
     }
 
-    fn try_again_or_not(&mut self, session: usize, open: Open) {
-        let goes_on = open.call.tag.is_some() && open.tries < TRIES_MAX && self.dice.chance(0.9);
-        let pause = self.dice.about(self.profile.operations);
-        if goes_on {
-            self.sessions.all[session].open = Some(open);
+    /// No answer comes. A request without retries ends without an outcome.
+    fn on_causal_loss(&mut self, session: usize, mut open: Open, applied: Applied) {
+        let ids = self.sessions.ids(session);
+        let step = open.attempts.as_mut().map(|it| it.on_error(self.now, lost(applied), ids));
+        self.follow_causal_step(session, open, step);
+    }
+
+    /// Does what the library says, unless the client is stopped.
+    fn follow_causal_step(&mut self, session: usize, open: Open, step: Option<Step<IgnoredAny>>) {
+        let mut pause = self.dice.about(self.profile.operations);
+        match step {
+            Some(Step::Retry(after)) if self.dice.chance(0.9) => {
+                (self.sessions.all[session].open, pause) = (Some(open), after);
+            }
+            Some(Step::Continue) => self.sessions.all[session].open = Some(open),
+            Some(Step::Retry(_) | Step::Done(_) | Step::Failed(_)) | None => {}
         }
         self.plan_causal_turn(session, pause);
     }
 
     /// A node has answered, perhaps a client that listens.
-    pub(super) fn on_causal_answer(&mut self, index: usize, id: RequestId, answer: Answer) {
+    pub(super) fn on_causal_answer(
+        &mut self,
+        index: usize,
+        id: RequestId,
+        answer: &Answer,
+    ) -> Result<(), Violation> {
         let life = self.machines[index].life;
         let is_it = |open: &Open| open.machine == index && open.place == Some((life, id));
         let mut all = self.sessions.all.iter();
         let found = all.position(|session| session.open.as_ref().is_some_and(is_it));
-        let (Some(session), Answer::Reply(_, outcome)) = (found, answer) else { return };
+        let (Some(session), Answer::Reply(_, outcome)) = (found, answer) else { return Ok(()) };
         let mut open = self.sessions.all[session].open.take().expect("it was found");
         open.place = None;
-        match outcome {
-            Ok(reply) => {
-                if let Some(context) = context_of(&reply) {
-                    let context: Context = context.parse().expect("an answer has a context");
-                    self.sessions.all[session].seen.merge(&context);
-                }
-                if let Reply::Get(get) = &reply {
-                    self.statistics.siblings += u64::from(get.conflict);
-                }
-                let pause = self.dice.about(self.profile.operations);
-                self.plan_causal_turn(session, pause);
-            }
-            Err(failure) if is_lost(&failure) => {
-                // What its disk has lost will never come: the session begins anew.
-                self.sessions.all[session].seen = Context::default();
-                let pause = self.dice.about(self.profile.operations);
-                self.plan_causal_turn(session, pause);
-            }
-            Err(failure) if failure.applied == Some(Applied::No) => {
-                let pause = self.dice.about(self.profile.operations);
-                self.plan_causal_turn(session, pause);
-            }
-            Err(_) => self.try_again_or_not(session, open),
+        if let Ok(Reply::Get(get)) = outcome {
+            self.statistics.siblings += u64::from(get.conflict);
         }
+        let (line, ids) = (line_of(None, answer), self.sessions.ids(session));
+        let step = open.attempts.as_mut().map(|it| it.on_line(self.now, &line, ids));
+        let is_last = !matches!(step, Some(Step::Retry(_) | Step::Continue));
+        if is_last && open.is_of_session && !matches!(outcome, Ok(Reply::Status(_))) {
+            self.sessions.all[session].note(answer, &line)?;
+        }
+        self.follow_causal_step(session, open, step);
+        Ok(())
     }
 
-    fn draw_causal_request(&mut self, context: Option<Context>) -> Request {
+    fn draw_causal_request(&mut self) -> Request {
         let acks = self.draw_acks();
         match self.dice.below(100) {
             0..26 => {
                 let (key, value) = (self.draw_key_below("k"), self.draw_value());
-                Request::Put(Put { acks, context, ..Put::new(key, value) })
+                Request::Put(Put { acks, ..Put::new(key, value) })
             }
             26..34 => {
                 let (key, value) = (self.draw_key_below("l"), self.draw_value());
-                Request::Put(Put { acks, context, ..Put::new(key, value) })
+                Request::Put(Put { acks, ..Put::new(key, value) })
             }
             34..46 => {
                 let delta = self.dice.below(14) as i64 - 3;
-                Request::Incr(Incr { key: self.draw_key_below("n"), delta, acks, context })
+                Request::Incr(Incr { key: self.draw_key_below("n"), delta, acks, context: None })
             }
             46..53 => {
                 let (key, value) = (self.draw_key_below("s"), self.draw_element());
-                Request::Add(Element { key, value, acks, context })
+                Request::Add(Element { key, value, acks, context: None })
             }
             53..57 => {
                 let (key, value) = (self.draw_key_below("s"), self.draw_element());
-                Request::Remove(Element { key, value, acks, context })
+                Request::Remove(Element { key, value, acks, context: None })
             }
             57..64 => {
                 let folder = self.dice.pick(&["k", "k", "l", "s"]);
                 let selection = Selection::Key(self.draw_key_below(folder));
-                Request::Delete(Delete { acks, context, ..Delete::new(selection) })
+                Request::Delete(Delete { acks, ..Delete::new(selection) })
             }
             64 => {
                 let prefix = self.dice.pick(&["k/", "l/", "s/"]).to_owned();
                 let selection = Selection::Prefix(prefix);
-                Request::Delete(Delete { acks, context, ..Delete::new(selection) })
+                Request::Delete(Delete { acks, ..Delete::new(selection) })
             }
             65..68 => {
                 let (key, value) = (self.draw_key_below("k"), self.draw_value());
-                Request::Resolve(Resolve { key, value, context })
+                Request::Resolve(Resolve { key, value, context: None })
             }
             68..90 => {
                 let folder = self.dice.pick(&["k", "k", "l", "n", "s"]);
                 let key = self.draw_key_below(folder);
-                Request::Get(Get { context, ..Get::new(key) })
+                Request::Get(Get::new(key))
             }
             90..94 => {
                 let prefix = self.dice.pick(&["k/", "l/", "n/", "s/"]).to_owned();
-                Request::List(Range { prefix, context, ..Range::new() })
+                Request::List(Range { prefix, ..Range::new() })
             }
             94 => {
                 let prefix = "k/".to_owned();
-                Request::Conflicts(Conflicts { prefix, context, ..Conflicts::new() })
+                Request::Conflicts(Conflicts { prefix, ..Conflicts::new() })
             }
             _ => self.draw_other_of_causal(),
         }
@@ -295,18 +333,4 @@ impl World {
         let element = format!("e{}", self.dice.below(6));
         Value::try_from(Bytes::from(element.into_bytes())).expect("a short text")
     }
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others answer writes, or tell of no keys")]
-fn context_of(reply: &Reply) -> Option<&String> {
-    match reply {
-        Reply::Get(get) => get.context.as_ref(),
-        Reply::List(list) => list.context.as_ref(),
-        Reply::Conflicts(conflicts) => conflicts.context.as_ref(),
-        other => other.written()?.context.as_ref(),
-    }
-}
-
-fn is_lost(failure: &Failure) -> bool {
-    failure.code == ErrorCode::Behind
 }

@@ -58,6 +58,10 @@ pub struct Statistics {
     pub parked: u64,
     /// Answers with values side by side.
     pub siblings: u64,
+    /// Locks that the client library gave to its user.
+    pub locks_held: u64,
+    /// Leases that it reported as lost.
+    pub leases_lost: u64,
 }
 
 impl AddAssign for Statistics {
@@ -88,6 +92,8 @@ impl AddAssign for Statistics {
         self.suspicions += other.suspicions;
         self.parked += other.parked;
         self.siblings += other.siblings;
+        self.locks_held += other.locks_held;
+        self.leases_lost += other.leases_lost;
     }
 }
 
@@ -105,6 +111,9 @@ impl fmt::Display for Statistics {
         }
         write!(f, ", {} snapshots sent, {} removed, ", self.snapshots_sent, self.retired)?;
         write!(f, "{} full disks, {} ended in order", self.full_disks, self.retirements)?;
+        if self.locks_held + self.leases_lost > 0 {
+            write!(f, ", {} locks held, {} leases lost", self.locks_held, self.leases_lost)?;
+        }
         if self.writes == 0 {
             return Ok(());
         }

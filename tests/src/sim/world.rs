@@ -17,6 +17,7 @@ use super::clients::Clients;
 use super::connect::Dial;
 use super::dice::Dice;
 use super::followers::Followers;
+use super::holders::Holders;
 use super::judge::Judge;
 use super::lab::Lab;
 use super::machine::{Clock, Machine};
@@ -52,6 +53,7 @@ pub(super) struct World {
     /// Those of raft.
     pub(super) callers: Callers,
     pub(super) followers: Followers,
+    pub(super) holders: Holders,
     /// Those of causal mode.
     pub(super) sessions: Sessions,
     pub(super) trust: Trust,
@@ -98,6 +100,8 @@ pub(super) enum Happening {
     Turn(usize),
     /// A client that follows keys looks after its watch.
     Follow(usize),
+    /// A client that holds leases and locks wakes.
+    Hold(usize),
     /// Somebody sets the rules of prefixes that have none.
     Rules,
     Mischief(Mischief),
@@ -134,6 +138,7 @@ impl World {
             clients: Clients::default(),
             callers: Callers::default(),
             followers: Followers::default(),
+            holders: Holders::default(),
             sessions: Sessions::default(),
             trust: Trust::default(),
             is_chaos: true,
@@ -169,6 +174,7 @@ impl World {
             Lab::Raft => {
                 self.plan_turns();
                 self.plan_followers();
+                self.plan_holders();
             }
         }
         self.plan_mischief();
@@ -254,6 +260,7 @@ impl World {
             Happening::Turn(caller) if self.lab == Lab::Causal => self.take_causal_turn(caller),
             Happening::Turn(caller) => self.take_turn(caller),
             Happening::Follow(follower) => self.look_after_watch(follower),
+            Happening::Hold(holder) => self.wake_holder(holder)?,
             Happening::Rules => self.set_rules(),
             Happening::Mischief(mischief) => self.make_mischief(mischief),
         }

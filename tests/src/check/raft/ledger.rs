@@ -125,6 +125,11 @@ impl Ledger {
         self.entries.get(usize::try_from(index).ok()?.checked_sub(1)?)
     }
 
+    /// The state after all that is committed.
+    pub(super) fn state(&self) -> &State {
+        &self.state
+    }
+
     /// The revision of the state.
     pub(super) fn revision(&self) -> u64 {
         self.state.revision

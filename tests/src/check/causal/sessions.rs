@@ -1,0 +1,46 @@
+//! Sessions, as their users see them: a read shows all that the session has written or read before.
+//!
+//! `answers` holds a node to the context of a request. This holds the client library to carrying
+//! that context from one request to the next.
+//!
+//! Source: Terry et al. 1994; pitfall X5. It catches the mutant `a_session_forgets_its_context`.
+
+use std::collections::BTreeSet;
+
+use common::check::Violation;
+use common::clock::Dot;
+use common::clock::context::Context;
+use common::ops::reply::Reply;
+
+/// The writes that the answers of one session have named.
+#[derive(Debug, Default)]
+pub struct SessionCheck {
+    named: BTreeSet<Dot>,
+}
+
+impl SessionCheck {
+    /// The session has got an answer.
+    ///
+    /// # Errors
+    ///
+    /// It is a read that lacks something.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are writes, or of no key")]
+    pub fn on_reply(&mut self, reply: &Reply) -> Result<(), Violation> {
+        let context = match reply {
+            Reply::Get(get) => get.context.as_ref(),
+            Reply::List(list) => list.context.as_ref(),
+            Reply::Conflicts(conflicts) => conflicts.context.as_ref(),
+            other => other.written().and_then(|written| written.context.as_ref()),
+        };
+        let Some(context) = context else { return Ok(()) };
+        let context: Context = context.parse().expect("a node writes a valid context");
+        if reply.written().is_none()
+            && let Some(lacking) = self.named.iter().find(|dot| !context.contains(**dot))
+        {
+            let what = format!("the session has seen {lacking}, and is answered {reply:?}");
+            return Err(Violation { property: "a session never goes back", what });
+        }
+        self.named.extend(context.iter());
+        Ok(())
+    }
+}

@@ -1,0 +1,319 @@
+//! Clients that hold leases and locks with the logic of the client library: `Attempts` gets the
+//! lease, `KeepAlive` renews it, `Claim` waits for the lock, and `Validity` says how long both may be
+//! relied on. The steps are those of `lease` and `lock` in `distdb-client`.
+//!
+//! A holder's answers come late, its process is paused or killed, and its clock is as slow as the
+//! library allows. [`crate::check::raft::leases`] judges what it believes: whenever it wakes, and
+//! at the last instant of its deadline.
+
+mod link;
+
+use std::time::Duration;
+
+use common::check::Violation;
+use common::client::lease::{KeepAlive, Validity};
+use common::client::lock::Claim;
+use common::client::retry::{Attempts, RequestIds, Step};
+use common::client::{Error, Machine, Patience};
+use common::key::Key;
+use common::ops::failure::Applied;
+use common::ops::locks::{LeaseGrant, Lock, NamedLease};
+use common::ops::reply::Lease;
+use common::ops::request::{Call, Request};
+use common::protocol::{Answer, RequestId};
+use common::time::{Time, millis};
+
+use super::callers::{CALLERS, lost, policy};
+use super::data::LEASES;
+use super::machine::Clock;
+use super::world::{Happening, World};
+use crate::check::raft::leases::Belief;
+use link::Link;
+
+const HOLDERS: usize = 3;
+
+/// The lock that they compete for. No other client releases it.
+const LOCK: &str = "h/0";
+
+/// The TTLs are between half and twice this. Much longer ones would not end within a run.
+const TTL: Duration = Duration::from_millis(600);
+
+/// How often an answer to each holder is late by a good part of a TTL.
+const LATE_ANSWERS: [f64; HOLDERS] = [0.9, 0.2, 0.0];
+
+/// How often a holder is paused after a step, often until its lease is over.
+const PAUSES: f64 = 0.02;
+
+/// The same after a step that has given it a new deadline: only a pause tests that.
+const PAUSES_AT_A_DEADLINE: f64 = 0.3;
+
+/// All of them.
+#[derive(Debug, Default)]
+pub(super) struct Holders {
+    /// `None` while it acts, and after the faults have ended.
+    all: [Option<Holder>; HOLDERS],
+}
+
+#[derive(Debug)]
+struct Holder {
+    seed: u64,
+    clock: Clock,
+    ids: RequestIds,
+    lease_link: Link,
+    claim_link: Link,
+    phase: Phase,
+    /// By the world's clock, as is the next.
+    paused_until: Time,
+    wake_at: Time,
+}
+
+/// Times are by the holder's clock.
+#[derive(Debug)]
+enum Phase {
+    Idle { until: Time },
+    Granting(Box<Granting>),
+    Keeping(Box<Keeping>),
+}
+
+#[derive(Debug)]
+struct Granting {
+    attempts: Attempts,
+    first_sent: Time,
+    /// When the next attempt is due, or the open one has timed out.
+    due: Time,
+    is_open: bool,
+}
+
+#[derive(Debug)]
+struct Keeping {
+    keep_alive: KeepAlive,
+    /// Until the lock is granted.
+    claim: Option<Claim>,
+    /// Those of `keep_alive` that the claim has followed.
+    reconnects: u64,
+    token: Option<u64>,
+    /// From when the user has the lease or the lock.
+    validity: Option<Validity>,
+    /// When the user's work is done.
+    done_at: Option<Time>,
+}
+
+impl World {
+    pub(super) fn plan_holders(&mut self) {
+        if self.recorder.is_tracing() {
+            return; // The specification has no leases, and their entries would only slow TLC.
+        }
+        // A leader's clock may be a tenth faster than a holder's.
+        let fastest = self.profile.clock_rates.iter().copied().max().unwrap_or(1_000);
+        let clock = Clock { offset: Duration::ZERO, permille: (fastest * 10).div_ceil(11) };
+        for index in 0..HOLDERS {
+            let seed = (CALLERS + 1 + index) as u64;
+            self.holders.all[index] = Some(Holder {
+                seed,
+                clock,
+                ids: RequestIds::new(seed.into()),
+                lease_link: Link::default(),
+                claim_link: Link::default(),
+                phase: Phase::Idle { until: Time(self.dice.about(TTL / 2)) },
+                paused_until: self.now,
+                wake_at: self.now,
+            });
+            self.agenda.put(self.now, Happening::Hold(index));
+        }
+    }
+
+    pub(super) fn wake_holder(&mut self, index: usize) -> Result<(), Violation> {
+        let is_due = |holder: &mut Holder| holder.wake_at == self.now;
+        let Some(mut holder) = self.holders.all[index].take_if(is_due) else { return Ok(()) };
+        self.judge_holder(&holder)?;
+        if !self.is_chaos {
+            holder.stop(self);
+            return Ok(());
+        }
+        if self.now >= holder.paused_until {
+            let before = holder.belief(self.now).map(|(_, end)| end);
+            holder.act(self);
+            self.judge_holder(&holder)?;
+            let is_new = holder.belief(self.now).map(|(_, end)| end) > before;
+            if self.dice.chance(if is_new { PAUSES_AT_A_DEADLINE } else { PAUSES }) {
+                holder.paused_until = self.now + self.dice.between(Duration::ZERO, TTL * 3);
+            }
+        }
+        holder.wake_at = holder.next_wake(self.now);
+        self.agenda.put(holder.wake_at, Happening::Hold(index));
+        self.holders.all[index] = Some(holder);
+        Ok(())
+    }
+
+    fn judge_holder(&self, holder: &Holder) -> Result<(), Violation> {
+        let checks = self.judge.of_raft().expect("only raft mode has leases");
+        holder.belief(self.now).map_or(Ok(()), |(belief, _)| checks.judge_belief(&belief))
+    }
+
+    /// Returns whether the answer is for a holder.
+    pub(super) fn answer_holder(&mut self, id: RequestId, answer: &Answer) -> bool {
+        for (index, holder) in self.holders.all.iter_mut().enumerate() {
+            let Some(holder) = holder else { continue };
+            let links = [&mut holder.lease_link, &mut holder.claim_link];
+            let Some(link) = links.into_iter().find(|link| link.awaits(id)) else { continue };
+            let longest = if self.dice.chance(LATE_ANSWERS[index]) { TTL / 3 } else { TTL / 100 };
+            let at = self.now + self.dice.between(Duration::ZERO, longest);
+            link.on_answer(answer, at);
+            if at < holder.wake_at {
+                holder.wake_at = at;
+                self.agenda.put(at, Happening::Hold(index));
+            }
+            return true;
+        }
+        false
+    }
+}
+
+impl Holder {
+    /// What the library would tell its user at the world's time `now`, even during a pause; and
+    /// when that ends, by the world's clock.
+    fn belief(&self, now: Time) -> Option<(Belief, Time)> {
+        let Phase::Keeping(keeping) = &self.phase else { return None };
+        let now = self.clock.read(now);
+        let remaining = keeping.validity.as_ref()?.remaining(now).ok()?;
+        let lock = keeping.token.map(|token| (lock_name(), token));
+        let belief = Belief { lease: keeping.keep_alive.lease(), lock };
+        Some((belief, self.clock.when(now + remaining)))
+    }
+
+    fn next_wake(&self, now: Time) -> Time {
+        let timers = match &self.phase {
+            Phase::Idle { until } => [Some(*until), None, None],
+            Phase::Granting(granting) => [Some(granting.due), None, None],
+            Phase::Keeping(it) => {
+                [it.keep_alive.wake_at(), it.claim.as_ref().and_then(Claim::wake_at), it.done_at]
+            }
+        };
+        let timers = timers.into_iter().flatten().map(|at| self.clock.when(at));
+        let arrivals = [self.lease_link.arrives_at(), self.claim_link.arrives_at()];
+        let next = timers.chain(arrivals.into_iter().flatten()).min().expect("a timer runs");
+        let next = next.max(self.paused_until).max(now);
+        let last_instant = self.belief(now).map(|(_, end)| Time(end.0 - Duration::from_nanos(1)));
+        last_instant.filter(|at| *at > now).map_or(next, |at| at.min(next))
+    }
+
+    fn act(&mut self, world: &mut World) {
+        let now = self.clock.read(world.now);
+        let idle = Phase::Idle { until: now + world.dice.about(TTL / 4) };
+        let next = match std::mem::replace(&mut self.phase, idle) {
+            Phase::Idle { until } if now < until => Some(Phase::Idle { until }),
+            Phase::Idle { .. } => Some(self.begin(now, world)),
+            Phase::Granting(granting) => self.grant(granting, now, world),
+            Phase::Keeping(keeping) => self.keep(keeping, now, world),
+        };
+        match next {
+            Some(phase) => self.phase = phase,
+            None => self.stop(world),
+        }
+    }
+
+    fn stop(&mut self, world: &mut World) {
+        self.lease_link.close(world);
+        self.claim_link.close(world);
+    }
+
+    fn begin(&mut self, now: Time, world: &mut World) -> Phase {
+        let ttl_ms = millis(world.dice.between(TTL / 2, TTL * 2));
+        let call = Call::new(Request::LeaseGrant(LeaseGrant::new(ttl_ms)));
+        let policy = policy(self.seed);
+        let attempts = Attempts::new(now, call, now + policy.timeout, policy, &mut self.ids);
+        let attempts = attempts.with_patience(Patience::Lasting);
+        Phase::Granting(Box::new(Granting { attempts, first_sent: now, due: now, is_open: false }))
+    }
+
+    /// Returns `None` if there is no lease to keep.
+    fn grant(&mut self, mut it: Box<Granting>, now: Time, world: &mut World) -> Option<Phase> {
+        let mut sent = Ok(());
+        if !it.is_open && now >= it.due {
+            let (call, due) = it.attempts.next_call(now, None);
+            sent = self.lease_link.send(call.clone(), world);
+            (it.due, it.is_open) = (due, true);
+        }
+        let step = match sent.and_then(|()| self.lease_link.receive(world)) {
+            Ok(Some(line)) => it.attempts.on_line::<Lease>(now, &line, &mut self.ids),
+            Ok(None) if now < it.due => return Some(Phase::Granting(it)),
+            Ok(None) => it.attempts.on_error(now, lost(Applied::Unknown), &mut self.ids),
+            Err(error) => it.attempts.on_error(now, error, &mut self.ids),
+        };
+        match step {
+            Step::Done(reply) => {
+                // Other clients revoke the leases with small ids; no deadline can foresee that.
+                let granted = reply.result.filter(|granted| granted.lease.0 > LEASES as u64)?;
+                let keep_alive = KeepAlive::new(it.first_sent, &granted, policy(self.seed));
+                let claim = world.dice.chance(0.7).then(|| self.claim(&granted, now, world));
+                let (reconnects, token, validity, done_at) = Default::default();
+                let keeping = Keeping { keep_alive, claim, reconnects, token, validity, done_at };
+                return self.keep(Box::new(keeping), now, world);
+            }
+            Step::Continue => it.due = now,
+            Step::Retry(pause) => {
+                self.lease_link.close(world);
+                it.due = now + pause;
+            }
+            Step::Failed(_) => return None,
+        }
+        it.is_open = false;
+        Some(Phase::Granting(it))
+    }
+
+    fn claim(&mut self, granted: &Lease, now: Time, world: &mut World) -> Claim {
+        self.claim_link.follow(&self.lease_link, world);
+        let no_wait = world.dice.chance(0.2);
+        let give_up_at = (no_wait || world.dice.chance(0.3)).then(|| now + world.dice.about(TTL));
+        let request = Request::Lock(Lock { no_wait, ..Lock::new(lock_name(), granted.lease) });
+        Claim::new(now, request, give_up_at, policy(self.seed))
+    }
+
+    /// Returns `None` if the holder has lost its lease, or no longer wants it.
+    fn keep(&mut self, mut it: Box<Keeping>, now: Time, world: &mut World) -> Option<Phase> {
+        let deadline = self.renew(&mut it, now, world);
+        let lasts = match &mut it.validity {
+            Some(validity) => validity.update(now, deadline),
+            None => deadline.and_then(|_| self.acquire(&mut it, now, world)).is_ok(),
+        };
+        world.statistics.leases_lost += u64::from(!lasts && it.validity.is_some());
+        if lasts && it.done_at.is_none_or(|at| now < at) {
+            return Some(Phase::Keeping(it));
+        }
+        // Unless the process is killed, it revokes the lease. If that fails, the lease expires.
+        self.stop(world);
+        if world.dice.chance(0.7) {
+            let revoke = Request::LeaseRevoke(NamedLease::new(it.keep_alive.lease()));
+            let _ = Link::default().send(Call::new(revoke), world);
+        }
+        None
+    }
+
+    fn renew(&mut self, it: &mut Keeping, now: Time, world: &mut World) -> Result<Time, Error> {
+        while self.lease_link.turn(&mut it.keep_alive, now, world)?.is_some() {}
+        Ok(it.keep_alive.deadline())
+    }
+
+    /// Waits for the lock, if one is wanted, and then until enough of the lease is left.
+    fn acquire(&mut self, it: &mut Keeping, now: Time, world: &mut World) -> Result<(), Error> {
+        if let Some(claim) = &mut it.claim {
+            if it.reconnects != it.keep_alive.reconnects() {
+                it.reconnects = it.keep_alive.reconnects();
+                self.claim_link.follow(&self.lease_link, world);
+                claim.on_moved(now);
+            }
+            let Some(claimed) = self.claim_link.turn(claim, now, world)? else { return Ok(()) };
+            (it.claim, it.token) = (None, Some(claimed.token));
+        }
+        if it.keep_alive.is_fresh(now) {
+            it.validity = Some(Validity::of(&it.keep_alive));
+            it.done_at = Some(now + world.dice.about(TTL * 2));
+            world.statistics.locks_held += u64::from(it.token.is_some());
+        }
+        Ok(())
+    }
+}
+
+fn lock_name() -> Key {
+    Key::try_from(LOCK).expect("a short text")
+}
