@@ -51,6 +51,8 @@ needs_root() {
     gives '{{ keys("web/").values() | join(",") }} {{ "a:b".split(":")[1] }}' '2,3 b'
     gives '{% set j = key("json") | from_json %}{{ j.n }} {{ j.list | to_json }} {{ j.text }}' \
         "1.5 [7, true] <\"it's\">"
+    gives '{{ [1, none] }}{{ 2 if false }} {{ "%s:%03d" | format("a", 7) }} {{ 3 | string }}' \
+        '[1, None] a:007 3'
     gives '{{ "a b" | quote }}' "'a b'"
     gives '{{ node }} {{ hostname }} {{ env("DISTDB_NODE") }} {{ env("NOT_SET", 1) }}' \
         "node1 $(uname -n) node1 1"
@@ -69,6 +71,10 @@ needs_root() {
     fails 65 '{{ "{" | from_json }}' 'not JSON'
     fails 65 '{{ {"x": keys("web/").z} | to_json }}' undefined
     fails 65 '{{ ["x", keys("web/").z] | join(":") }}' undefined
+    for written in '[port]' '{"a": [1, port]}' '[port] | string' '[port] | quote' 'port | pprint' \
+        '"%s" | format([port])'; do
+        fails 65 "{{ $written }}" undefined
+    done
     fails 65 '{{ env("NOT_SET") }}' 'NOT_SET is not set'
     fails 65 '{% for i in range(9999) %}{% set x = "x" * 1000000 %}{% endfor %}' steps
     fails 65 '{% for i in range(1001) %}{{ key("k" ~ i, "") }}{% endfor %}' 'more than 1000'

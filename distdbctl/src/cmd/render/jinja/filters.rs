@@ -1,6 +1,6 @@
 //! JSON and quoting, and the methods that users of Ansible expect.
 
-use minijinja::value::{Kwargs, StringInput, ValueKind};
+use minijinja::value::{Kwargs, Rest, StringInput, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State, Value};
 use serde_json::Value as Json;
 
@@ -12,9 +12,28 @@ pub(super) fn add(to: &mut Environment<'_>) {
         to.add_filter(reader, from_json);
         to.add_filter(writer, to_json);
     }
-    to.add_filter("quote", |it: StringInput<'_>| shell_words::quote(it.as_str()).into_owned());
     to.add_filter("join", join);
+    let quote = |it: StringInput<'_>| shell_words::quote(it.as_str()).into_owned();
+    add_writer(to, "quote", Value::from_function(quote));
+    add_writer(to, "string", Value::from_function(minijinja::filters::string));
+    add_writer(to, "format", Value::from_function(minijinja::filters::format));
+    to.add_filter("pprint", |state: &State<'_, '_>, value: &Value| {
+        check_defined(state, value, 0).map(|()| minijinja::filters::pprint(value))
+    });
+    to.set_formatter(|output, state, value| {
+        check_items(state, value)?;
+        minijinja::escape_formatter(output, state, value)
+    });
     to.set_unknown_method_callback(method);
+}
+
+/// Adds a filter that turns its arguments into text.
+fn add_writer(to: &mut Environment<'_>, name: &'static str, filter: Value) {
+    to.add_filter(name, move |state: &mut State<'_, '_>, arguments: Rest<ValueOrKwargs>| {
+        let arguments = arguments.into_values();
+        arguments.iter().try_for_each(|it| check_items(state, it))?;
+        filter.call(state, &arguments)
+    });
 }
 
 fn from_json(text: &str) -> Result<Value, Error> {
@@ -58,6 +77,12 @@ fn join(
 ) -> Result<Value, Error> {
     check_defined(state, value, 0)?;
     minijinja::filters::join(state, value, joiner, attribute, named)
+}
+
+/// In a list or a map, the library would write a misspelt field as `undefined`. Other values it
+/// judges by itself: that of an `if` without `else` is undefined, but may be written.
+fn check_items(state: &State<'_, '_>, value: &Value) -> Result<(), Error> {
+    if value.as_object().is_some() { check_defined(state, value, 0) } else { Ok(()) }
 }
 
 fn check_defined(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
