@@ -19,7 +19,7 @@ use std::process::ExitCode;
 use crate::client::connection;
 use crate::cmd::guess::Guesses;
 use crate::cmd::{args, help};
-use crate::process::stage;
+use crate::process::{signals, stage};
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode};
 
@@ -28,6 +28,7 @@ fn main() -> ExitCode {
     if let Some(exit) = stage::run(&words) {
         return exit.into();
     }
+    signals::note_inherited();
     let mut args = match args::read_or_translate(&mut words) {
         Ok(args) => args,
         Err(_) if words.len() == 1 && !args::wants_json(&words) => {
@@ -48,14 +49,15 @@ fn main() -> ExitCode {
         guesses.warn_after(exit, &output);
         logins.give_up();
     }
-    match outcome {
-        Ok(exit) => exit.into(),
+    let exit = match outcome {
+        Ok(exit) => exit,
         Err(problem) => {
             let exit = output.fail(&problem);
             if problem.code == Code::Own(OwnCode::Interrupted) {
                 connection::die_of_interrupt();
             }
-            exit.into()
+            exit
         }
-    }
+    };
+    signals::conclude(exit).into()
 }

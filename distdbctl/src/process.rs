@@ -2,6 +2,8 @@
 
 pub(crate) mod boottime;
 pub(crate) mod child;
+pub(crate) mod forward;
 pub(crate) mod signals;
 pub(crate) mod stage;
+pub(crate) mod terminal;
 pub(crate) mod waiting;

@@ -47,8 +47,9 @@ load locks
     expect 2 ctl lock l -c true -- true
 }
 
-@test "the command gets token and lease, stdin and stdout, in a group of its own" {
-    expect 0 ctl lock l -- sh -c 'echo "$DISTDB_TOKEN $DISTDB_LEASE $(cat)"; ps -o pgid= -p $$; echo $$' <<<in
+@test "the command gets token and lease, stdin and stdout, without a terminal in its own group" {
+    expect 0 setsid --wait "$bin/distdbctl" lock l -- \
+        sh -c 'echo "$DISTDB_TOKEN $DISTDB_LEASE $(cat)"; ps -o pgid= -p $$; echo $$' <<<in
     [[ ${lines[0]} =~ ^[0-9]+\ [0-9a-f]{16}\ in$ ]]
     [ "${lines[1]// /}" = "${lines[2]}" ]
 }

@@ -27,6 +27,7 @@ mod wire;
 mod wire_causal;
 mod wire_kv;
 mod wire_raft;
+mod wrappers;
 
 use std::fs;
 use std::path::Path;

@@ -90,15 +90,33 @@ impl Changes {
         }
     }
 
+    /// Waits for a change, through outages of any length. For a thread that handles no signals.
+    pub(super) fn wait_silently(&mut self) -> Result<(), Problem> {
+        loop {
+            match self.turn() {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                Err(problem) => self.rest_after(&problem)?,
+            }
+            let wake_at = self.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
+            waiting::until_readable_by(self.client.as_fd(), wake_at);
+        }
+    }
+
     /// Begins anew after a pause if the problem may pass, be it ours or that of a read.
     pub(super) fn bear(&mut self, problem: Problem, output: &Output) -> Result<(), Problem> {
+        self.rest_after(&problem)?;
+        self.outage.bear(problem, "to resume", &self.client.globals, output)
+    }
+
+    fn rest_after(&mut self, problem: &Problem) -> Result<(), Problem> {
         let is_passing =
             matches!(problem.code, Code::Node(ErrorCode::Quota | ErrorCode::Compacted));
-        if !is_passing && !self.client.may_pass(&problem, Patience::Lasting) {
-            return Err(problem);
+        if !is_passing && !self.client.may_pass(problem, Patience::Lasting) {
+            return Err(problem.clone());
         }
-        self.rest(self.client.pause_after(&problem));
-        self.outage.bear(problem, "to resume", &self.client.globals, output)
+        self.rest(self.client.pause_after(problem));
+        Ok(())
     }
 
     /// Ends the watches. The next wait takes this long.

@@ -117,7 +117,7 @@ impl Wanted {
 pub(super) struct Held {
     pub(super) tenure: Tenure,
     pub(super) token: u64,
-    pub(super) signals: Signals,
+    pub(super) signals: &'static Signals,
 }
 
 impl Held {
@@ -126,8 +126,7 @@ impl Held {
         let Self { tenure, token, signals } = self;
         let variables =
             [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", tenure.lease.to_string())];
-        Charge::begin(command, &variables, None, tenure.deadlines(), voice)?
-            .attend(Some(tenure), signals)
+        Charge::begin(command, &variables, None, tenure.deadlines(), voice)?.attend(tenure, signals)
     }
 
     /// Lets others have it.
@@ -180,19 +179,19 @@ pub(super) fn get(
     let signals = Signals::catch()?;
     loop {
         let lock = wanted.claim(tenure.lease, no_wait);
-        let outcome = Claim::new(lock, no_wait, give_up_at, &mut tenure, &signals).wait(output);
+        let outcome = Claim::new(lock, no_wait, give_up_at, &mut tenure, signals).wait(output);
         match outcome {
             Ok(Outcome::Held(token)) => return Ok(Ok(Held { tenure, token, signals })),
             Ok(Outcome::Lapsed) => {
                 output.note("the lease ended while waiting; rejoining the queue");
                 let client = tenure.another_client();
-                tenure =
-                    match Tenure::begin_patiently(client, claim.ttl, give_up_at, Some(&signals)) {
-                        Ok(tenure) => tenure,
-                        Err(problem) => {
-                            return signals.ending().map(signals::die_of).map(Err).ok_or(problem);
-                        }
-                    };
+                tenure = match Tenure::begin_patiently(client, claim.ttl, give_up_at, Some(signals))
+                {
+                    Ok(tenure) => tenure,
+                    Err(problem) => {
+                        return signals.ending().map(signals::die_of).map(Err).ok_or(problem);
+                    }
+                };
             }
             Ok(Outcome::Interrupted(signal)) => {
                 give_back(tenure, None, output);
@@ -254,7 +253,7 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
         if let Some(signal) = signals.ending() {
             return Ok(Stay::Interrupted(signal));
         }
-        if charge::has_stdin_ended(stdin.as_fd()) {
+        if waiting::has_ended(stdin.as_fd()) {
             return Ok(Stay::Over);
         }
         let _ = alarm.set(kill_at.min(tenure.wake_at()));

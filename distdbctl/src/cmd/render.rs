@@ -113,11 +113,11 @@ impl Keeper<'_> {
     fn wait(&mut self, output: &Output) -> Result<Woke, Problem> {
         let look_at = Instant::now() + LOOK_PAUSE;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
-        let woke = self.changes.wait(Some(until), &self.runner.signals, output)?;
+        let woke = self.changes.wait(Some(until), self.runner.signals, output)?;
         let latest = Instant::now() + self.asked.settle * 10;
         while !self.is_first && woke == Woke::Changed && Instant::now() < latest {
             let until = latest.min(Instant::now() + self.asked.settle);
-            match self.changes.wait(Some(until), &self.runner.signals, output)? {
+            match self.changes.wait(Some(until), self.runner.signals, output)? {
                 Woke::Changed => {}
                 Woke::Due => break,
                 interrupted @ Woke::Interrupted(_) => return Ok(interrupted),

@@ -1,18 +1,17 @@
 //! The commands that are run for users.
 
-use std::env;
 use std::ffi::{OsStr, OsString};
-use std::fs;
-use std::io::Write;
-use std::process::{Child, Stdio};
-use std::thread;
+use std::io::{self, Write};
+use std::process::Stdio;
+use std::{env, fs, thread};
 
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::{AccessFlags, Pid, access};
+use nix::sys::signal::Signal;
+use nix::unistd::{AccessFlags, access};
 
-use crate::process::signals::{self, Signals};
-use crate::process::stage::{Launch, not_run};
+use crate::process::forward::Forward;
+use crate::process::signals::Signals;
+use crate::process::stage::{Launch, Launched, Setup, not_run, offspring};
 use crate::process::waiting;
 use crate::term::exit::Exit;
 use crate::term::output::Voice;
@@ -54,7 +53,7 @@ pub(crate) fn shell(line: &str) -> [OsString; 3] {
 pub(crate) struct Runner<'a> {
     words: &'a [OsString],
     voice: Voice,
-    pub(crate) signals: Signals,
+    pub(crate) signals: &'static Signals,
 }
 
 impl<'a> Runner<'a> {
@@ -79,32 +78,36 @@ impl<'a> Runner<'a> {
         input: Vec<u8>,
     ) -> Result<Exit, Problem> {
         // Its next run may come soon: two at the same time are one too many.
-        let launch = Launch::new(Signal::SIGTERM, false, self.voice);
-        let mut command = launch.command(words);
-        command.envs(variables.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| not_run(&words[0], &error))?;
-        if let Some(mut stdin) = child.stdin.take() {
+        let launched = Launch::spawn(Setup::new(self.voice), Signal::SIGTERM, words, |command| {
+            command.envs(variables.iter().map(|(name, value)| (name, value))).stdin(Stdio::piped());
+        });
+        let mut launched = launched.map_err(|error| not_run(&words[0], &error))?;
+        if let Some(mut stdin) = launched.process.stdin.take() {
             // A command that does not care for the value closes its stdin; that is no failure. Nor
             // is it waited for: what it has left behind may hold its stdin open.
             thread::spawn(move || stdin.write_all(&input));
         }
-        self.attend(&mut child)
+        let exit = self.attend(launched).map_err(|error| not_run(&words[0], &error));
+        if std::process::id() == 1 {
+            // In a container, what the runs leave behind becomes our children.
+            offspring::reap();
+        }
+        exit
     }
 
-    fn attend(&self, child: &mut Child) -> Result<Exit, Problem> {
-        let group = i32::try_from(child.id()).map(Pid::from_raw).expect("it is a process id");
+    fn attend(&self, mut launched: Launched) -> io::Result<Exit> {
         loop {
-            if let Some(status) =
-                child.try_wait().map_err(|error| not_run(&self.words[0], &error))?
-            {
+            let running = launched.gate.is_none().then_some(launched.pid);
+            while let Some(received) = self.signals.next() {
+                if let Some(forward) = Forward::of(received, running) {
+                    forward.send(launched.pid);
+                }
+            }
+            launched.gate = None;
+            if let Some(status) = launched.process.try_wait()? {
                 return Ok(Exit::of_child(status));
             }
             waiting::until_readable([self.signals.as_fd()]);
-            while let Some(next) = self.signals.next() {
-                for signal in signals::forwarded(next) {
-                    let _ = killpg(group, signal);
-                }
-            }
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Signals that are blocked and read from a descriptor, so that we choose when to handle them.
 
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
 
 use nix::errno::Errno;
+use nix::libc::SI_KERNEL;
+use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
@@ -12,98 +13,123 @@ use crate::term::exit::Exit;
 use crate::term::problem::Problem;
 
 /// The terminating signals.
-const ENDING: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
+pub(super) const ENDING: &[Signal] =
+    &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// Forwarded to a running command, in addition to the terminating signals.
-const HANDED_ON: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2];
+/// Also caught. The signals of job control are not: they stop us together with the command.
+const OTHERS: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];
 
-/// Also caught while a command runs. Blocking `SIGTTOU` lets a background process set the
-/// terminal's foreground group.
-const CAUGHT: &[Signal] = &[Signal::SIGCHLD, Signal::SIGTTOU];
+/// A process has one signal mask, and so one reader.
+static SIGNALS: OnceLock<Signals> = OnceLock::new();
+
+/// The signals that were blocked when this process started.
+static INHERITED: LazyLock<SigSet> =
+    LazyLock::new(|| SigSet::thread_get_mask().unwrap_or_else(|_| SigSet::empty()));
 
 /// Signals that wait to be read.
 #[derive(Debug)]
 pub(crate) struct Signals {
     fd: SignalFd,
-    /// The first terminating signal that was read.
-    ending: OnceLock<Signal>,
+    /// Those that our caller has ignored or blocked, as nohup(1) does. They don't end us.
+    muted: SigSet,
+    seen: Mutex<Seen>,
+}
+
+/// What has been read.
+#[derive(Debug, Default)]
+struct Seen {
+    /// The terminating signals, each once, in the order of their arrival.
+    ending: Vec<Signal>,
+    /// The first of them that the terminal has sent.
+    from_terminal: Option<Signal>,
     /// Once hangups are kept: whether one has come.
-    hangup: OnceLock<AtomicBool>,
+    hangup: Option<bool>,
+}
+
+/// A signal that has come.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Received {
+    pub(crate) signal: Signal,
+    /// Whether it is a key such as Ctrl-C, or a hangup of the terminal, and not from a process.
+    pub(crate) is_from_terminal: bool,
+    /// Whether it asks us to end.
+    pub(crate) is_ending: bool,
 }
 
 impl Signals {
     /// Starts catching the signals needed to run commands. Call it before spawning any thread.
-    pub(crate) fn catch() -> Result<Self, Problem> {
+    pub(crate) fn catch() -> Result<&'static Self, Problem> {
         // If our caller ignores SIGCHLD, so do we, and the kernel discards our children's exit
         // codes. Any handler ends that. As with flock(1), commands start with the default action.
         signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default()).map_err(|error| {
             Problem::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
         })?;
+        let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let fd = caught().thread_block().and_then(|()| SignalFd::with_flags(&caught(), flags));
-        Ok(Self {
-            fd: fd.map_err(|errno| Problem::broken(errno, "signals"))?,
-            ending: OnceLock::new(),
-            hangup: OnceLock::new(),
-        })
+        let fd = fd.map_err(|errno| Problem::broken(errno, "signals"))?;
+        Ok(SIGNALS.get_or_init(|| Self { fd, muted, seen: Mutex::default() }))
     }
 
     /// The next that has come.
-    pub(crate) fn next(&self) -> Option<Signal> {
-        let info = self.fd.read_signal().ok().flatten()?;
-        let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
-        if let (Signal::SIGHUP, Some(hangup)) = (signal, self.hangup.get()) {
-            hangup.store(true, Ordering::Relaxed);
-            return self.next();
+    pub(crate) fn next(&self) -> Option<Received> {
+        loop {
+            let info = self.fd.read_signal().ok().flatten()?;
+            let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
+            let (is_from_terminal, mut seen) = (info.ssi_code == SI_KERNEL, self.seen());
+            if signal == Signal::SIGHUP && !is_from_terminal && seen.hangup.is_some() {
+                seen.hangup = Some(true);
+                continue;
+            }
+            let is_ending = ENDING.contains(&signal) && !self.muted.contains(signal);
+            if is_ending && !seen.ending.contains(&signal) {
+                seen.ending.push(signal);
+            }
+            if is_ending && is_from_terminal {
+                seen.from_terminal.get_or_insert(signal);
+            }
+            return Some(Received { signal, is_from_terminal, is_ending });
         }
-        if ENDING.contains(&signal) && !(signal == Signal::SIGHUP && ignores_hangup()) {
-            self.ending.get_or_init(|| signal);
-        }
-        Some(signal)
     }
 
     /// A terminating signal, if one has ever come. Other signals that wait are discarded.
     pub(crate) fn ending(&self) -> Option<Signal> {
         while self.next().is_some() {}
-        self.ending.get().copied()
+        self.seen().ending.first().copied()
     }
 
-    /// From now on, SIGHUP neither terminates nor is forwarded. It asks to read a file again.
+    /// From now on, SIGHUP from a process neither terminates nor is forwarded. It asks to read a
+    /// file again.
     pub(crate) fn keep_hangups(&self) {
-        self.hangup.get_or_init(AtomicBool::default);
+        self.seen().hangup.get_or_insert(false);
     }
 
     /// Whether a hangup was kept, and not taken yet.
     pub(crate) fn has_hangup(&self) -> bool {
-        self.hangup.get().is_some_and(|it| it.load(Ordering::Relaxed))
+        self.seen().hangup == Some(true)
     }
 
     pub(crate) fn take_hangup(&self) -> bool {
-        self.hangup.get().is_some_and(|it| it.swap(false, Ordering::Relaxed))
+        self.seen().hangup.as_mut().is_some_and(std::mem::take)
     }
 
     pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
         self.fd.as_fd()
     }
+
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().expect("no holder panics")
+    }
 }
 
-/// Unblocks the signals before an exec.
-pub(crate) fn release() {
-    let _ = caught().thread_unblock();
+/// Notes which signals our caller has blocked. Call it before anything blocks more.
+pub(crate) fn note_inherited() {
+    LazyLock::force(&INHERITED);
 }
 
-/// What a running command gets for a signal of ours. It may be stopped, as by a read of the terminal.
-pub(crate) fn forwarded(signal: Signal) -> impl Iterator<Item = Signal> {
-    let is_ending = ENDING.contains(&signal);
-    let own = (is_ending || HANDED_ON.contains(&signal)).then_some(signal);
-    own.into_iter().chain(is_ending.then_some(Signal::SIGCONT))
-}
-
-/// Whether we were started by nohup(1): a blocked signal arrives even if it is ignored.
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|it| it & 1 == 1)
+/// The signals that only we have blocked, and not our caller. A command starts without them.
+pub(super) fn blocked_by_us() -> Vec<i32> {
+    caught().iter().filter(|it| !INHERITED.contains(*it)).map(|it| it as i32).collect()
 }
 
 /// How we are to end.
@@ -122,16 +148,40 @@ impl End {
     }
 }
 
+/// The last step, when all is released: dies of a signal that was put off, or returns `exit`.
+///
+/// A shell goes on with its script after Ctrl-C unless its child dies of the signal. So, like
+/// flock(1), we die of what the terminal has sent, whatever the command has made of it. A signal
+/// from a process is the command's to answer; we die of it if the command did.
+pub(crate) fn conclude(exit: Exit) -> Exit {
+    let Some(signals) = SIGNALS.get() else { return exit };
+    // No command is left that could answer these.
+    let mut late = std::iter::from_fn(|| signals.next());
+    let interrupt = late.find(|it| it.is_ending && it.signal == Signal::SIGINT);
+    let seen = signals.seen();
+    let fatal = seen.ending.iter().copied().find(|it| Exit::of_signal(*it as i32) == exit);
+    seen.from_terminal.or(fatal).or(interrupt.map(|it| it.signal)).map_or(exit, die_of)
+}
+
 /// Ends by a signal that was caught before, so that whoever started us sees just that.
 pub(crate) fn die_of(signal: Signal) -> Exit {
-    let mut signals = SigSet::empty();
-    signals.add(signal);
-    let _ = signals.thread_unblock();
+    // After SIGQUIT, our core file would replace that of the command.
+    let _ = prctl::set_dumpable(false);
+    let _ = SigSet::from(signal).thread_unblock();
     let _ = raise(signal);
-    // Where it is ignored we live on, and end with the exit code for it.
+    // Process 1 of a container lives on, and ends with the exit code for it.
     Exit::of_signal(signal as i32)
 }
 
 fn caught() -> SigSet {
-    [ENDING, HANDED_ON, CAUGHT].into_iter().flatten().copied().collect()
+    [ENDING, OTHERS].into_iter().flatten().copied().collect()
+}
+
+/// A blocked signal arrives even if it is ignored, so we have to know them.
+fn ignored() -> SigSet {
+    let status = std::fs::read("/proc/self/status").unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    ENDING.iter().copied().filter(|it| mask & (1 << (*it as i32 - 1)) != 0).collect()
 }

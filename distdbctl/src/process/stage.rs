@@ -8,18 +8,21 @@ pub(crate) mod guard;
 pub(crate) mod offspring;
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, ErrorKind};
+use std::fs::{File, OpenOptions};
+use std::io::{self, ErrorKind, PipeWriter, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
+use std::process::{Child, Command};
 
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
-use nix::sys::signal::Signal;
-use nix::unistd::{Pid, getpid, getppid, tcsetpgrp};
+use nix::sys::signal::{SigSet, Signal};
+use nix::unistd::{Pid, getpid, getppid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::process::signals;
+use crate::process::{signals, terminal};
 use crate::term::exit::Exit;
 use crate::term::output::{Output, Voice};
 use crate::term::problem::{OwnCode, Problem};
@@ -27,62 +30,116 @@ use crate::term::problem::{OwnCode, Problem};
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";
 
+/// What a command gets from the process that the user has started.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Setup {
+    /// Whether it stays in that process's group, instead of leading its own.
+    shares_group: bool,
+    /// The signals to unblock for it.
+    unblocked: Vec<i32>,
+    /// How to say that there is no such command.
+    voice: Voice,
+}
+
+impl Setup {
+    /// For a command that may use the terminal, if there is one.
+    pub(crate) fn new(voice: Voice) -> Self {
+        Self { shares_group: terminal::exists(), ..Self::apart(voice) }
+    }
+
+    /// For a command that the terminal does not concern.
+    pub(crate) fn apart(voice: Voice) -> Self {
+        Self { shares_group: false, unblocked: signals::blocked_by_us(), voice }
+    }
+
+    /// A command that runs this program as the helper `name`.
+    fn stage(&self, name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
+        // Whatever has become of the file that we were started from.
+        let mut command = Command::new("/proc/self/exe");
+        let settings = serde_json::to_string(settings).expect("numbers serialize");
+        command.arg0("distdbctl").arg(name).arg(settings).args(words);
+        if !self.shares_group {
+            command.process_group(0);
+        }
+        command
+    }
+}
+
 /// How a command is started.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Launch {
     /// Who starts it. The command does not outlive it.
     parent: i32,
     /// What the command gets at the parent's death.
     on_orphaned: i32,
-    /// Whether it is to be in the foreground of the terminal.
-    takes_terminal: bool,
-    /// How to say that there is no such command.
-    voice: Voice,
+    /// The descriptor whose end lets the command begin.
+    gate: Option<i32>,
+    setup: Setup,
+}
+
+/// A child that was started for a command.
+#[derive(Debug)]
+pub(crate) struct Launched {
+    pub(crate) process: Child,
+    pub(crate) pid: Pid,
+    /// In a shared group, the child waits with its signals blocked until this is dropped. A Ctrl-C
+    /// from before then can be forwarded: if the child has got it, too, the two merge into one.
+    pub(crate) gate: Option<PipeWriter>,
 }
 
 impl Launch {
-    /// As a child of this process.
-    pub(crate) fn new(on_orphaned: Signal, takes_terminal: bool, voice: Voice) -> Self {
-        let parent = getpid().as_raw();
-        Self { parent, on_orphaned: on_orphaned as i32, takes_terminal, voice }
-    }
-
-    /// The command, to be spawned by the first thread, in a process group of its own.
-    pub(crate) fn command(&self, words: &[OsString]) -> Command {
-        stage(LAUNCH, self, words)
+    /// Only for the first thread, while no other starts a process.
+    pub(crate) fn spawn(
+        setup: Setup,
+        on_orphaned: Signal,
+        words: &[OsString],
+        configure: impl FnOnce(&mut Command),
+    ) -> io::Result<Launched> {
+        let (theirs, gate) = setup.shares_group.then(io::pipe).transpose()?.unzip();
+        if let Some(theirs) = &theirs {
+            fcntl(theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        }
+        let (parent, on_orphaned) = (getpid().as_raw(), on_orphaned as i32);
+        let launch =
+            Self { parent, on_orphaned, gate: theirs.as_ref().map(AsRawFd::as_raw_fd), setup };
+        let mut command = launch.setup.stage(LAUNCH, &launch, words);
+        configure(&mut command);
+        let process = command.spawn()?;
+        Ok(Launched { pid: pid_of(&process), process, gate })
     }
 
     fn run(self, words: &[OsString]) -> Exit {
         let [program, arguments @ ..] = words else { return Exit::USAGE };
-        let outcome = self.prepare().map_err(io::Error::from);
-        let error = match outcome {
+        let error = match self.prepare() {
             Ok(()) => Command::new(program).args(arguments).exec(),
             Err(error) => error,
         };
-        Output::speaking(self.voice).fail(&not_run(program, &error))
+        Output::speaking(self.setup.voice).fail(&not_run(program, &error))
     }
 
-    fn prepare(&self) -> Result<(), Errno> {
+    fn prepare(&self) -> io::Result<()> {
         prctl::set_pdeathsig(Signal::try_from(self.on_orphaned)?)?;
+        if let Some(gate) = self.gate {
+            take_over(gate, OpenOptions::new().read(true))?.read_to_end(&mut Vec::new())?;
+        }
         if getppid() != Pid::from_raw(self.parent) {
             // It died before it could be told.
-            return Err(Errno::ESRCH);
+            return Err(Errno::ESRCH.into());
         }
-        if self.takes_terminal {
-            tcsetpgrp(io::stdin(), getpid())?;
-        }
-        signals::release();
-        Ok(())
+        let unblocked = self.setup.unblocked.iter().map(|number| Signal::try_from(*number));
+        Ok(unblocked.collect::<Result<SigSet, _>>()?.thread_unblock()?)
     }
 }
 
-/// A command that runs this program as the helper `name`.
-fn stage(name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
-    // Whatever has become of the file that we were started from.
-    let mut command = Command::new("/proc/self/exe");
-    let settings = serde_json::to_string(settings).expect("numbers serialize");
-    command.arg0("distdbctl").arg(name).arg(settings).args(words).process_group(0);
-    command
+pub(crate) fn pid_of(child: &Child) -> Pid {
+    Pid::from_raw(i32::try_from(child.id()).expect("it is a process id"))
+}
+
+/// A pipe that was left open for us, as a file that the command does not get.
+fn take_over(number: i32, options: &OpenOptions) -> io::Result<File> {
+    let file = options.open(format!("/proc/self/fd/{number}"))?;
+    nix::unistd::close(number)?;
+    Ok(file)
 }
 
 /// Runs as a helper process, if we were started as one.

@@ -5,7 +5,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Instant;
 
 use distdb_client::raw::poll_timeout;
-use nix::poll::{PollFd, PollFlags, poll};
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::term::problem::{OwnCode, Problem};
 
@@ -38,6 +39,25 @@ pub(crate) fn for_reader(fds: &[BorrowedFd<'_>], deadline: Option<Instant>) -> R
         return Err(Problem::new(OwnCode::ClosedPipe, "stdout was closed"));
     }
     Ok(())
+}
+
+/// Whether `input` has ended. What comes before its end is dropped.
+pub(crate) fn has_ended(input: BorrowedFd<'_>) -> bool {
+    let mut buffer = [0; 4096];
+    loop {
+        let mut watched = [PollFd::new(input, PollFlags::POLLIN)];
+        match poll(&mut watched, PollTimeout::ZERO) {
+            Ok(0) => return false,
+            Ok(_) => {}
+            Err(Errno::EINTR) => continue,
+            Err(_) => return true,
+        }
+        match nix::unistd::read(input, &mut buffer) {
+            Ok(read) if read > 0 => {}
+            Err(Errno::EINTR | Errno::EAGAIN) => return false,
+            Ok(_) | Err(_) => return true,
+        }
+    }
 }
 
 fn readable(fd: BorrowedFd<'_>) -> PollFd<'_> {

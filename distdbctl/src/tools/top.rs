@@ -67,7 +67,7 @@ pub(crate) fn top(globals: &Globals, top: &Top, output: &mut Output) -> Result<E
             thread::sleep(interval);
         }
     });
-    live(first, &updates, interval, &signals, output).map(End::reach)
+    live(first, &updates, interval, signals, output).map(End::reach)
 }
 
 fn live(

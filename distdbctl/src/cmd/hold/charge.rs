@@ -1,31 +1,29 @@
-//! A command that runs under a lock, or until we die. We send its guard the lock's deadlines, and the signals to
-//! forward.
+//! A command that runs under a lock, or until we die. We send its guard the lock's deadlines, and
+//! the signals to forward.
 
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
-use std::os::unix::process::CommandExt as _;
 use std::process::Child;
 use std::time::Duration;
 
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
-use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, OFlag, fcntl};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::prctl;
-use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use crate::cmd::hold::tenure::{self, Tenure};
 use crate::process::boottime::{Alarm, BootTime};
-use crate::process::signals::{self, Signals};
+use crate::process::forward::Forward;
+use crate::process::signals::{Received, Signals};
 use crate::process::stage::guard::{Deadlines, Order, Report, Settings};
-use crate::process::stage::{not_run, offspring};
-use crate::process::waiting;
+use crate::process::stage::{Setup, not_run, offspring, pid_of};
+use crate::process::{terminal, waiting};
 use crate::term::exit::Exit;
 use crate::term::output::Voice;
 use crate::term::problem::Problem;
@@ -40,11 +38,12 @@ pub(crate) struct Charge {
     reports: PipeReader,
     /// The beginning of a report whose end has not come.
     line: Vec<u8>,
-    /// The command's process group, once it is known.
-    group: Option<Pid>,
-    takes_terminal: bool,
+    /// The command's process, once it is known.
+    command: Option<Pid>,
     /// What the guard was told.
     deadlines: Deadlines,
+    /// Why the lease has ended, if it has.
+    lost: Option<String>,
 }
 
 /// How it went.
@@ -94,7 +93,6 @@ impl Charge {
     ) -> io::Result<Self> {
         // Should the guard be killed, its children become ours.
         prctl::set_child_subreaper(true)?;
-        let takes_terminal = input.is_none() && is_in_foreground();
         let (theirs, orders) = io::pipe()?;
         let (reports, their_reports) = io::pipe()?;
         for fd in [theirs.as_fd(), their_reports.as_fd()] {
@@ -104,9 +102,8 @@ impl Charge {
             fcntl(fd, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         }
         let pipes = (theirs.as_fd(), their_reports.as_fd());
-        let mut command = Settings::new(pipes, deadlines, takes_terminal, voice).command(words);
-        // Out of the way of what is sent to our own group.
-        command.envs(variables.iter().map(|(name, value)| (name, value))).process_group(0);
+        let mut command = Settings::new(pipes, deadlines, Setup::new(voice)).command(words);
+        command.envs(variables.iter().map(|(name, value)| (name, value)));
         if let Some(input) = input {
             // Unlike a pipe, it is whole even if we die.
             let file = File::from(memfd_create("item", MFdFlags::MFD_CLOEXEC)?);
@@ -114,45 +111,63 @@ impl Charge {
             command.stdin(file);
         }
         let guard = command.spawn()?;
-        let (line, group) = (Vec::new(), None);
-        Ok(Self { guard, orders, reports, line, group, takes_terminal, deadlines })
+        Ok(Self { guard, orders, reports, line: Vec::new(), command: None, deadlines, lost: None })
     }
 
-    /// Keeps the lease, if there is one, until the command has ended, one way or the other.
+    /// Keeps the lease until the command has ended, one way or the other.
     pub(crate) fn attend(
         mut self,
-        mut tenure: Option<&mut Tenure>,
+        tenure: &mut Tenure,
         signals: &Signals,
     ) -> Result<Ending, Problem> {
         let alarm = Alarm::new()?;
-        let mut lost = None;
-        let ending = loop {
+        loop {
             // Before anything else: we may have been stopped for long.
             self.heed_the_time();
-            if let Some(tenure) = tenure.as_deref_mut().filter(|_| lost.is_none()) {
+            if self.lost.is_none() {
                 match tenure.turn() {
                     Ok(true) => self.extend(tenure.deadlines()),
                     Ok(false) => {}
                     Err(problem) => {
                         let (term_at, kill_at) = (BootTime::now(), BootTime::now());
                         self.extend(Deadlines { term_at, kill_at });
-                        lost = Some(problem.message);
+                        self.lost = Some(problem.message);
                     }
                 }
             }
-            while let Some(signal) = signals.next() {
-                for signal in signals::forwarded(signal) {
-                    self.order(&Order::Signal(signal as i32));
-                }
+            if let Some(ending) = self.turn(|| signals.next()) {
+                return Ok(ending);
             }
-            if let Some(ending) = self.read_reports(&mut lost) {
-                break ending;
+            self.sleep(&alarm, self.lost.is_none().then_some(&*tenure), signals);
+        }
+    }
+
+    /// Reads the guard's reports, and forwards the signals that `next` gives.
+    pub(crate) fn turn(&mut self, mut next: impl FnMut() -> Option<Received>) -> Option<Ending> {
+        let running = self.command;
+        let ending = self.read_reports();
+        while let Some(received) = next() {
+            if let Some(forward) = Forward::of(received, running) {
+                self.order(&Order::Signal(forward));
             }
-            self.sleep(&alarm, tenure.as_deref().filter(|_| lost.is_none()), signals);
-        };
-        let _ = self.guard.wait();
-        self.take_terminal(getpgrp());
-        Ok(ending)
+        }
+        match (running, self.command, &ending) {
+            (_, _, Some(Ending::Ended(_))) => _ = self.guard.wait(),
+            (_, _, Some(Ending::Lost(_) | Ending::Unguarded)) => {
+                let _ = self.guard.wait();
+                terminal::reclaim();
+            }
+            (None, Some(_), None) => self.order(&Order::Begin),
+            // If it was stopped with our group just as it left, nobody else resumes it.
+            (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
+            (Some(_), _, None) => {}
+        }
+        ending
+    }
+
+    /// Readable once the guard has something to report.
+    pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
+        self.reports.as_fd()
     }
 
     fn sleep(&self, alarm: &Alarm, tenure: Option<&Tenure>, signals: &Signals) {
@@ -172,8 +187,8 @@ impl Charge {
         if now < self.deadlines.kill_at {
             return;
         }
-        if let Some(group) = self.group {
-            let _ = killpg(group, Signal::SIGKILL);
+        for pid in offspring::of(pid_of(&self.guard)) {
+            let _ = kill(pid, Signal::SIGKILL);
         }
         if now >= self.deadlines.kill_at + GUARD_LATE {
             // Then what it guards is ours to end.
@@ -193,8 +208,8 @@ impl Charge {
         let _ = self.orders.write_all(&line);
     }
 
-    /// Takes note of what the guard says. `lost` is why the lease has ended, if it has.
-    fn read_reports(&mut self, lost: &mut Option<String>) -> Option<Ending> {
+    /// Takes note of what the guard says.
+    fn read_reports(&mut self) -> Option<Ending> {
         let mut buffer = [0; 1024];
         let is_over = loop {
             match self.reports.read(&mut buffer) {
@@ -207,11 +222,10 @@ impl Charge {
         while let Some(end) = memchr::memchr(b'\n', &self.line) {
             let line: Vec<_> = self.line.drain(..=end).collect();
             match serde_json::from_slice(&line) {
-                Ok(Report::Started(group)) => self.group = Some(Pid::from_raw(group)),
-                Ok(Report::Stopped) => self.suspend(),
+                Ok(Report::Started(pid)) => self.command = Some(Pid::from_raw(pid)),
                 Ok(Report::Ended { is_late: true, .. }) => {
                     let why = "the lease could not be renewed in time; the command was terminated";
-                    return Some(Ending::Lost(lost.take().unwrap_or_else(|| why.to_owned())));
+                    return Some(Ending::Lost(self.lost.take().unwrap_or_else(|| why.to_owned())));
                 }
                 Ok(Report::Ended { code, .. }) => {
                     return Some(Ending::Ended(Exit::of_code(Some(code.into()))));
@@ -219,60 +233,19 @@ impl Charge {
                 Err(_) => {}
             }
         }
-        is_over.then(|| self.bury_guard(lost))
+        is_over.then(|| self.bury_guard())
     }
 
     /// The guard has ended without a report: it was killed, or could not begin.
-    fn bury_guard(&mut self, lost: &mut Option<String>) -> Ending {
+    fn bury_guard(&mut self) -> Ending {
         let status = self.guard.wait();
         offspring::end(BootTime::now());
         let is_late = BootTime::now() >= self.deadlines.kill_at;
-        match (self.group, status, lost.take()) {
+        match (self.command, status, self.lost.take()) {
             (None, Ok(status), None) if !is_late => Ending::Ended(Exit::of_child(status)),
             (_, _, Some(why)) => Ending::Lost(why),
             (_, _, None) if is_late => Ending::Lost("its lease expired".to_owned()),
             (_, _, None) => Ending::Unguarded,
-        }
-    }
-
-    /// The command was stopped at the terminal: so are we, until the shell lets us go on. Nobody
-    /// keeps the lease then, and after its time the guard ends the command.
-    fn suspend(&mut self) {
-        self.take_terminal(getpgrp());
-        let _ = kill(Pid::from_raw(0), Signal::SIGSTOP);
-        if let Some(group) = self.group.filter(|_| is_in_foreground()) {
-            self.take_terminal(group);
-        }
-        self.order(&Order::Signal(Signal::SIGCONT as i32));
-    }
-
-    fn take_terminal(&self, group: Pid) {
-        if self.takes_terminal {
-            // We may be in the background; SIGTTOU is blocked.
-            let _: Result<(), Errno> = tcsetpgrp(io::stdin(), group);
-        }
-    }
-}
-
-fn is_in_foreground() -> bool {
-    tcgetpgrp(io::stdin()).is_ok_and(|group| group == getpgrp())
-}
-
-/// Whether `stdin` has ended; what comes before its end is not for us.
-pub(super) fn has_stdin_ended(stdin: BorrowedFd<'_>) -> bool {
-    let mut buffer = [0; 4096];
-    loop {
-        let mut watched = [PollFd::new(stdin, PollFlags::POLLIN)];
-        match poll(&mut watched, PollTimeout::ZERO) {
-            Ok(0) => return false,
-            Ok(_) => {}
-            Err(Errno::EINTR) => continue,
-            Err(_) => return true,
-        }
-        match nix::unistd::read(stdin, &mut buffer) {
-            Ok(read) if read > 0 => {}
-            Err(Errno::EINTR | Errno::EAGAIN) => return false,
-            Ok(_) | Err(_) => return true,
         }
     }
 }

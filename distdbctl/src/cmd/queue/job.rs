@@ -116,7 +116,7 @@ impl<'a> Job<'a> {
         let (deadlines, voice) = (tenure.deadlines(), output.voice());
         let charge =
             Charge::begin(&self.take.command, &variables, Some(&self.value), deadlines, voice)?;
-        charge.attend(Some(tenure), signals)?.exit(&self.key("items/"))
+        charge.attend(tenure, signals)?.exit(&self.key("items/"))
     }
 
     fn on_failed(&self, exit: Exit, tenure: &Tenure, output: &Output) -> Result<(), Problem> {

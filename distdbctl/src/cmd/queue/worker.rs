@@ -46,7 +46,7 @@ struct Worker<'a> {
     client: Client,
     queue: Queue,
     take: &'a Take,
-    signals: Signals,
+    signals: &'static Signals,
     output: &'a Output,
     idle: Idle,
     /// The lease of its ticket or item.
@@ -85,7 +85,7 @@ impl<'a> Worker<'a> {
                 Err(problem) if take.nonblock => return Err(problem),
                 Err(problem) => self.idle.bear(problem, output)?,
             }
-            if let Woke::Interrupted(signal) = self.idle.wait(&self.signals, output)? {
+            if let Woke::Interrupted(signal) = self.idle.wait(self.signals, output)? {
                 return Ok(End::By(signal));
             }
         }
@@ -167,7 +167,7 @@ impl<'a> Worker<'a> {
 
     fn work(&mut self, job: &Job<'_>) -> Result<Exit, Problem> {
         let tenure = self.tenure.as_mut().expect("an item is claimed under a lease");
-        let outcome = job.work(tenure, &self.signals, self.output);
+        let outcome = job.work(tenure, self.signals, self.output);
         if outcome == Ok(Exit::DONE) {
             return outcome;
         }

@@ -81,7 +81,7 @@ impl<'a> Hand<'a> {
 
     /// The signals that are caught because a command is run.
     pub(super) fn signals(&self) -> Option<&Signals> {
-        self.runner.as_ref().map(|runner| &runner.signals)
+        self.runner.as_ref().map(|runner| runner.signals)
     }
 
     /// Whether no more is wanted.

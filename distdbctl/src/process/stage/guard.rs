@@ -8,9 +8,11 @@
 //! ```text
 //!  holder                     guard                      command
 //!    | starts, with deadlines   |                           |
-//!    |------------------------->| starts, in its own group  |
+//!    |------------------------->| starts                    |
 //!    | started                  |-------------------------->|
 //!    |<-------------------------|                           |
+//!    | begin                    | lets it begin             |
+//!    |------------------------->|-------------------------->|
 //!    | later deadlines, signals | signals                   |
 //!    |------------------------->|-------------------------->|
 //!    |                          | a deadline passes: TERM, then KILL to all that descend
@@ -20,26 +22,31 @@
 //! ```
 //!
 //! The holder's death ends the command at once, as does the guard's.
+//!
+//! The guard is never in the process group of a running command, or of the holder: whoever stops or
+//! kills a whole job does not reach it.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::OpenOptionsExt;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
 use common::ops::failure::{ErrorCode, Failure};
 use nix::errno::Errno;
+use nix::libc::O_NONBLOCK;
 use nix::sys::prctl;
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
+use nix::unistd::setsid;
 use serde::{Deserialize, Serialize};
 
 use crate::process::boottime::{Alarm, BootTime};
+use crate::process::forward::Forward;
 use crate::process::signals::Signals;
-use crate::process::stage::{self, GUARD, Launch, offspring};
+use crate::process::stage::{self, GUARD, Launch, Launched, Setup, offspring, take_over};
 use crate::process::waiting;
 use crate::term::exit::Exit;
 use crate::term::output::{Output, Voice};
@@ -63,25 +70,23 @@ pub(crate) struct Settings {
     orders: i32,
     /// The descriptor that reports go to.
     reports: i32,
-    pub(crate) deadlines: Deadlines,
-    pub(crate) takes_terminal: bool,
-    pub(crate) voice: Voice,
+    deadlines: Deadlines,
+    setup: Setup,
 }
 
 impl Settings {
     pub(crate) fn new(
         (orders, reports): (BorrowedFd<'_>, BorrowedFd<'_>),
         deadlines: Deadlines,
-        takes_terminal: bool,
-        voice: Voice,
+        setup: Setup,
     ) -> Self {
         let (orders, reports) = (orders.as_raw_fd(), reports.as_raw_fd());
-        Self { orders, reports, deadlines, takes_terminal, voice }
+        Self { orders, reports, deadlines, setup }
     }
 
     /// The guard of a command, to be spawned.
     pub(crate) fn command(&self, words: &[OsString]) -> Command {
-        stage::stage(GUARD, self, words)
+        self.setup.stage(GUARD, self, words)
     }
 }
 
@@ -91,18 +96,17 @@ impl Settings {
 pub(crate) enum Order {
     /// The lock is safe for longer.
     Until(Deadlines),
-    /// For the command and its group.
-    Signal(i32),
+    Signal(Forward),
+    /// The signals from before the report of the start are forwarded; the command may begin.
+    Begin,
 }
 
 /// What the guard says, a line each.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Report {
-    /// The command runs, in the group of this number.
+    /// The process of the command exists, with this pid.
     Started(i32),
-    /// It was stopped, at the terminal or by a signal.
-    Stopped,
     /// It has ended, and all that descend from it.
     Ended {
         /// Its exit code.
@@ -122,7 +126,7 @@ pub(crate) fn run(settings: &Settings, words: &[OsString]) -> Exit {
         Ok(guard) => guard.watch(),
         Err(error) => {
             let program = words.first().cloned().unwrap_or_default();
-            Output::speaking(settings.voice).fail(&stage::not_run(&program, &error))
+            Output::speaking(settings.setup.voice).fail(&stage::not_run(&program, &error))
         }
     }
 }
@@ -132,13 +136,11 @@ struct Guard {
     /// The beginning of an order whose end has not come.
     line: Vec<u8>,
     reports: File,
-    signals: Signals,
+    signals: &'static Signals,
     alarm: Alarm,
     deadlines: Deadlines,
-    takes_terminal: bool,
-    /// The command, which is also the first of its group.
-    child: Pid,
-    process: Child,
+    command: Launched,
+    may_begin: bool,
     voice: Voice,
     /// Whether the command was asked to end because its time was over.
     is_late: bool,
@@ -146,31 +148,32 @@ struct Guard {
 
 impl Guard {
     fn begin(settings: &Settings, words: &[OsString]) -> io::Result<Self> {
-        let orders = take_over(settings.orders, OpenOptions::new().read(true))?;
-        let reports = take_over(settings.reports, OpenOptions::new().write(true))?;
+        let (mut reading, mut writing) = (OpenOptions::new(), OpenOptions::new());
+        let orders = take_over(settings.orders, reading.read(true).custom_flags(O_NONBLOCK))?;
+        let reports = take_over(settings.reports, writing.write(true).custom_flags(O_NONBLOCK))?;
         prctl::set_child_subreaper(true)?;
         let (signals, alarm) = (Signals::catch(), Alarm::new());
         let (signals, alarm) =
             (signals.map_err(io::Error::other)?, alarm.map_err(io::Error::other)?);
-        let Settings { deadlines, takes_terminal, voice, .. } = *settings;
-        let launch = Launch::new(Signal::SIGKILL, takes_terminal, voice);
-        let process = launch.command(words).spawn()?;
-        let child = Pid::from_raw(i32::try_from(process.id()).map_err(io::Error::other)?);
-        let line = Vec::new();
+        let command = Launch::spawn(settings.setup.clone(), Signal::SIGKILL, words, |_| {})?;
+        if settings.setup.shares_group {
+            // Not just a new group: a parent in another group of the same session would keep the
+            // job from ever being orphaned, and Ctrl-Z would stop it where no shell can resume it.
+            setsid()?;
+        }
         let mut guard = Self {
             orders,
-            line,
+            line: Vec::new(),
             reports,
             signals,
             alarm,
-            deadlines,
-            takes_terminal,
-            child,
-            process,
-            voice,
+            deadlines: settings.deadlines,
+            command,
+            may_begin: false,
+            voice: settings.setup.voice,
             is_late: false,
         };
-        guard.report(&Report::Started(child.as_raw()));
+        guard.report(&Report::Started(guard.command.pid.as_raw()));
         Ok(guard)
     }
 
@@ -181,6 +184,9 @@ impl Guard {
                 return Exit::BROKEN;
             }
             self.heed_the_time();
+            if self.may_begin && !self.is_late {
+                self.command.gate = None;
+            }
             if let Some(exit) = self.reap() {
                 break exit;
             }
@@ -226,7 +232,8 @@ impl Guard {
                 Ok(Order::Until(Deadlines { kill_at, .. })) => {
                     self.deadlines.kill_at = self.deadlines.kill_at.min(kill_at);
                 }
-                Ok(Order::Signal(signal)) => self.signal(Signal::try_from(signal).ok()),
+                Ok(Order::Signal(forward)) => forward.send(self.command.pid),
+                Ok(Order::Begin) => self.may_begin = true,
                 Err(_) => return false,
             }
         }
@@ -237,23 +244,21 @@ impl Guard {
         let now = BootTime::now();
         if now >= self.deadlines.kill_at {
             self.is_late = true;
-            self.signal(Some(Signal::SIGKILL));
+            self.signal(Signal::SIGKILL);
             offspring::signal(Signal::SIGKILL);
         } else if now >= self.deadlines.term_at && !self.is_late {
             self.is_late = true;
-            self.signal(Some(Signal::SIGTERM));
-            // It may be stopped.
-            self.signal(Some(Signal::SIGCONT));
+            self.signal(Signal::SIGTERM);
         }
     }
 
-    fn signal(&self, signal: Option<Signal>) {
-        let _ = killpg(self.child, signal);
+    fn signal(&self, signal: Signal) {
+        Forward::to_group(signal).send(self.command.pid);
     }
 
     /// Kills the command and all its descendants.
     fn kill(&self) {
-        self.signal(Some(Signal::SIGKILL));
+        self.signal(Signal::SIGKILL);
         offspring::end(BootTime::now());
     }
 
@@ -261,21 +266,17 @@ impl Guard {
     fn reap(&mut self) -> Option<Exit> {
         loop {
             // nix can't say who has died of a real-time signal: it reaps it, and reports EINVAL.
-            match self.process.try_wait() {
+            match self.command.process.try_wait() {
                 Ok(Some(status)) => return Some(Exit::of_child(status)),
                 Ok(None) => {}
                 Err(error) => return Some(self.unknown_exit(&error)),
             }
-            let flags = WaitPidFlag::WNOHANG | WaitPidFlag::WUNTRACED;
-            match waitpid(None, Some(flags)) {
-                Ok(WaitStatus::Exited(pid, code)) if pid == self.child => {
+            match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+                Ok(WaitStatus::Exited(pid, code)) if pid == self.command.pid => {
                     return Some(Exit::of_code(Some(code)));
                 }
-                Ok(WaitStatus::Signaled(pid, signal, _)) if pid == self.child => {
+                Ok(WaitStatus::Signaled(pid, signal, _)) if pid == self.command.pid => {
                     return Some(Exit::of_signal(signal as i32));
-                }
-                Ok(WaitStatus::Stopped(pid, _)) if pid == self.child && self.takes_terminal => {
-                    self.report(&Report::Stopped);
                 }
                 Ok(WaitStatus::StillAlive) => return None,
                 Err(Errno::EINTR | Errno::EINVAL) | Ok(_) => {}
@@ -297,14 +298,6 @@ impl Guard {
     }
 }
 
-/// A pipe that was left open for us, as a file that the command does not get.
-fn take_over(number: i32, options: &mut OpenOptions) -> io::Result<File> {
-    let path = format!("/proc/self/fd/{number}");
-    let file = options.custom_flags(nix::libc::O_NONBLOCK).open(path)?;
-    nix::unistd::close(number)?;
-    Ok(file)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -313,12 +306,12 @@ mod tests {
     fn orders_and_reports_are_read_as_they_were_written() {
         let now = BootTime::now();
         let until = Order::Until(Deadlines { term_at: now, kill_at: now });
-        for order in [until, Order::Signal(15)] {
+        for order in [until, Order::Signal(Forward::to_group(Signal::SIGTERM)), Order::Begin] {
             let line = serde_json::to_vec(&order).unwrap();
             assert_eq!(serde_json::from_slice::<Order>(&line).unwrap(), order);
         }
         let ended = Report::Ended { code: 3, is_late: true };
-        for report in [Report::Started(7), Report::Stopped, ended] {
+        for report in [Report::Started(7), ended] {
             let line = serde_json::to_vec(&report).unwrap();
             assert_eq!(serde_json::from_slice::<Report>(&line).unwrap(), report);
         }

@@ -20,11 +20,16 @@ const KILL_MAX: Duration = Duration::from_secs(2);
 
 /// Ends all of them: with SIGTERM until `kill_at`, and then with SIGKILL. Whether none is left.
 pub(crate) fn end(kill_at: BootTime) -> bool {
+    if reap() {
+        return true;
+    }
     let give_up_at = kill_at.max(BootTime::now()) + KILL_MAX;
     if kill_at > BootTime::now() {
         signal(Signal::SIGTERM);
+        // A stopped process could not end.
+        signal(Signal::SIGCONT);
     }
-    while !are_reaped() {
+    while !reap() {
         let now = BootTime::now();
         if now >= give_up_at {
             return false;
@@ -39,13 +44,26 @@ pub(crate) fn end(kill_at: BootTime) -> bool {
 
 /// Sends a signal to each of them.
 pub(crate) fn signal(signal: Signal) {
-    for pid in descendants(getpid(), &parents()) {
+    for pid in of(getpid()) {
         let _ = kill(pid, signal);
     }
 }
 
+/// The descendants of `ancestor`, which is this process or one of its descendants.
+pub(crate) fn of(ancestor: Pid) -> Vec<Pid> {
+    // In a PID namespace without its own /proc, the numbers there are not those of kill(2).
+    let (parents, own) = (parents(), numbers("self"));
+    let Some(depth) = own.len().checked_sub(1).filter(|depth| *depth > 0) else {
+        return descendants(ancestor, &parents);
+    };
+    let local = |pid: &Pid| numbers(&pid.to_string()).get(depth).copied();
+    let mut ours = [own[0]].into_iter().chain(descendants(own[0], &parents));
+    let ancestor = ours.find(|pid| local(pid) == Some(ancestor));
+    ancestor.iter().flat_map(|it| descendants(*it, &parents)).filter_map(|it| local(&it)).collect()
+}
+
 /// Reaps exited processes. Returns whether none is left.
-fn are_reaped() -> bool {
+pub(crate) fn reap() -> bool {
     loop {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
             // nix reports a death by a real-time signal as EINVAL.
@@ -61,8 +79,20 @@ fn are_reaped() -> bool {
 fn parents() -> BTreeMap<Pid, Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    let parent = |pid| parent(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?);
+    let parent = |pid| parent(&read(&format!("/proc/{pid}/stat")));
     pids.filter_map(|pid| Some((Pid::from_raw(pid), parent(pid)?))).collect()
+}
+
+/// The pids of a process, from the namespace of /proc down to its own.
+fn numbers(process: &str) -> Vec<Pid> {
+    let status = read(&format!("/proc/{process}/status"));
+    let line = status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
+    line.split_whitespace().filter_map(|it| it.parse().ok()).map(Pid::from_raw).collect()
+}
+
+/// Empty if the process is gone. Its name is cut after 15 bytes, so it need not be UTF-8.
+fn read(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 /// The fourth field of proc_pid_stat(5). The second is a name in parentheses, which may have

@@ -282,7 +282,7 @@ impl<'a> Pace<'a> {
 /// Ctrl-C and its like, which must not end a run before it has healed what it broke.
 #[derive(Debug)]
 pub(super) struct Stop {
-    signals: Signals,
+    signals: &'static Signals,
     is_over: AtomicBool,
 }
 

@@ -1,0 +1,111 @@
+#!/usr/bin/env bats
+# register: two processes for one key, the way out, and a check that fails now and then.
+# register_render.bats has the faults.
+
+load common
+load locks
+load jobs
+
+start_nodes() {
+    start_single
+    export DISTDB_NODE=node1 DISTDB_TOKEN=none
+}
+
+key=services/web/node1
+
+# The kinds and values of all changes of the key, in one line.
+changes() {
+    ctl put services/web/zzz end
+    background "$bin/distdbctl" watch services/web/ --prefix --from 1 >changes
+    eventually grep -q zzz changes
+    grep -v zzz changes | cut -f 1,3 | paste -sd ' ' | tr '\t' =
+}
+
+@test "a second one that fails at once never removes the entry of the first" {
+    job register web first --ttl 1h -- ./work first
+    eventually holds_lock first
+    expect 3 ctl register web second --ttl 1h -- sh -c 'exit 3'
+    expect 3 ctl register web second --ttl 1h --check false -- sh -c 'exit 3'
+    expect 3 ctl register web second --ttl 1h --check true -- sh -c 'exit 3'
+    holds node1 $key first
+    changes >all
+    # On a slow machine, a second one may outlast its trial period.
+    [[ $(<all) =~ ^put=first( put=second put=first)*$ ]]
+}
+
+@test "a second one that lasts takes over, and hands the entry back when it ends" {
+    job register web first --ttl 1h -- ./work first
+    eventually holds_lock first
+    job register web second --ttl 1h -- tail -f never
+    eventually holds node1 $key second
+    kill "$helper"
+    end_of "$helper"
+    changes >all
+    [ "$(<all)" = 'put=first put=second put=first' ]
+}
+
+@test "an entry that somebody else removes is back long before the next renewal" {
+    job register web a --ttl 1h -- ./work service
+    eventually holds_lock service
+    ctl delete $key
+    eventually holds node1 $key a
+}
+
+@test "on TERM the entry goes first, and the service gets the signal after --drain" {
+    cat >service <<EOF
+trap '"$bin/distdbctl" list services/ --count >listed; exit 5' TERM
+touch up
+tail -f never & wait
+EOF
+    for drain in 0 1; do
+        rm -f up listed
+        job register web a --ttl 1h --drain $drain -- sh service
+        eventually test -e up
+        began=$(now_ms)
+        kill "$helper"
+        end_of "$helper"
+        [[ $code = 5 && $(<listed) = 0 ]]
+        has_passed "$began" $((drain * 990))
+    done
+}
+
+@test "while it drains, a second TERM changes nothing, HUP is forwarded, and QUIT ends the wait" {
+    background env --default-signal "$bin/distdbctl" register web a --drain 1h -- bash -c '
+        for s in TERM HUP; do trap "echo $s >>got" $s; done; trap "exit 5" QUIT
+        touch up; while :; do read -rt 0.05 <>never; done'
+    eventually test -e up
+    kill "$helper"
+    eventually lacks node1 $key
+    kill "$helper"
+    kill -HUP "$helper"
+    eventually test -s got
+    kill -QUIT "$helper"
+    end_of "$helper"
+    [[ $code = 5 && $(<got) = HUP ]]
+}
+
+@test "a service is stopped also if its entry can't be removed" {
+    job register web a --ttl 1s -- ./work service
+    eventually holds_lock service
+    strike node_stopped
+    kill "$helper"
+    end_of "$helper"
+    [ "$code" = 143 ]
+}
+
+@test "--failures counts failures in a row, and lists nothing that has never passed" {
+    mkfifo verdicts
+    exec 8<>verdicts
+    job register web a --ttl 1h --failures 3 --check-every 1ms --check-timeout 1h \
+        --check 'echo >>checks; read code <verdicts; exit $code' -- ./work service
+    printf '%s\n' 1 >&8
+    eventually has_lines checks 2
+    lacks node1 $key
+    printf '%s\n' 0 1 1 0 1 1 >&8
+    eventually has_lines checks 8
+    eventually holds node1 $key a
+    [ "$(grep -c 'check fails' said)" = 1 ]
+    echo 1 >&8
+    eventually lacks node1 $key
+    expect 2 ctl register web a --failures 3 -- true
+}
