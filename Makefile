@@ -55,7 +55,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check static manual clean help
+    check-all compat soak upgrade nginx compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check static manual clean help
 
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
@@ -181,6 +181,11 @@ upgrade: ## roll three nodes to a patched next version and back, under load
 	patch -sp1 -d $(BUILT)/next/tree <tests/next-version.patch
 	cargo build --locked --bin distdbd --manifest-path $(BUILT)/next/tree/Cargo.toml --target-dir $(BUILT)/next
 	DISTDB_BIN=$(BUILT)/debug DISTDB_NEXT=$(BUILT)/next/debug bats tests/upgrade.bats
+
+nginx: ## let a real nginx, configured by register and render, serve through a restart of its backends
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl nginx
+	$(if $(DISTDB_BIN),,$(BUILD_DEV))
+	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats
 
 compare-etcd: ## ask distdb, through its gateway and its socket, and a real etcd the same OPS=20000 random things, from SEED=1 on, and show where they differ
 	@.ci/tools cargo cc
