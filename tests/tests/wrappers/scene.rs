@@ -107,7 +107,8 @@ impl Scene {
                 terminal.write_all(keys.as_bytes()).expect("it is open");
             }
             Step::HangUp => self.terminal = None,
-            Step::Send(signal) => kill(self.wrapper(), *signal).expect("the wrapper runs"),
+            // flock may have died of Ctrl-C before a SIGSTOP has taken effect.
+            Step::Send(signal) => _ = kill(self.wrapper(), *signal),
             Step::Settle => eventually("the wrapper has read its signals", || {
                 let status = fs::read_to_string(format!("/proc/{}/status", self.wrapper()));
                 let is_idle = |it: &str| it.contains("ShdPnd:\t0000000000000000");
