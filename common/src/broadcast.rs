@@ -11,24 +11,24 @@
 //!
 //! 1. **Write.** A write gets a version: a clock above every clock that this node has seen (Lamport
 //!    1978), the node, and its incarnation. It is stored, numbered, and sent to each connected
-//!    peer, ready or not. The reply tells to how many.
+//!    peer, ready or not. The reply reports the number of those peers.
 //! 2. **Deliver.** A peer's write is accepted if its number is above the last one of that peer and
 //!    incarnation. So nothing is applied twice or out of order, whatever happens to connections.
 //!    Skipped numbers count as missed. The write is merged by version: the later write of a key
-//!    wins on every node. It is never passed on.
+//!    wins on every node. It is never relayed.
 //! 3. **Delete.** A deletion is a write without a value. It is remembered and synced like any
 //!    other.
 //! 4. **Sync.** A node that has started does not serve clients yet. It connects to all members that
-//!    it can reach. The first heartbeat of each tells from which number on its writes will arrive.
-//!    Then the node asks a ready peer, the donor, for its state, in chunks in the order of keys.
-//!    The first chunk tells how many writes of each node the donor had heard of. If these end
-//!    before the writes that the node gets directly, or the donor is connected with a peer that the
-//!    node is not, writes in between would be lost: the donor is asked again a little later. All
-//!    chunks are merged by version. After the last one the node is ready. If the donor fails, its
-//!    chunks are dropped, and another donor is asked.
-//! 5. **Found.** If all members are connected with each other and none is ready (all have
-//!    restarted), the one with the lowest id becomes ready with the state it has. Heartbeats tell
-//!    who is connected with whom, so no node does this while another may still finish its sync. If
+//!    it can reach. The first heartbeat of each announces the first write number that this node
+//!    will receive from it. Then the node asks a ready peer, the donor, for its state, in chunks in
+//!    key order. The first chunk reports how many writes of each node the donor had seen. If these
+//!    end before the writes that the node gets directly, or the donor is connected with a peer that
+//!    the node is not, writes in between would be lost: the donor is asked again a little later.
+//!    All chunks are merged by version. After the last one the node is ready. If the donor fails,
+//!    its chunks are dropped, and another donor is asked.
+//! 5. **Bootstrap.** If all members are connected with each other and none is ready (all have
+//!    restarted), the one with the lowest id becomes ready with the state it has. Heartbeats report
+//!    each node's connections, so no node does this while another may still finish its sync. If
 //!    some members can't be reached, and no ready one is found within [`FOUND_PATIENCE`] election
 //!    timeouts, the connected one with the lowest id becomes ready in doubt. As soon as it meets a
 //!    ready member, it merges that one's state ([`doubt`]).
@@ -54,8 +54,8 @@
 //!
 //! # Not done
 //!
-//! - Lost writes are not sent again, and only the members are durable, no keys. Use causal or raft
-//!   mode where that matters.
+//! - Lost writes are not sent again, and only the membership is durable, not the keys. Use causal
+//!   or raft mode where that matters.
 //! - Deletions are remembered until all nodes have been down at the same time.
 
 mod deletion;

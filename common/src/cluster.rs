@@ -1,5 +1,5 @@
-//! The cluster, independent of the replication modes: its members and their addresses, how they
-//! greet each other, which of them seem to have failed, and what is left if the majority has.
+//! The cluster, independent of the replication modes: its members and their addresses, the
+//! handshake, failure detection, and recovery after the loss of a majority.
 
 pub mod capacity;
 pub mod detector;

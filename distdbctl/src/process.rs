@@ -1,4 +1,4 @@
-//! Runs and guards users' commands, and waits for signals and timers.
+//! Runs and supervises users' commands, and waits for signals and timers.
 
 pub(crate) mod boottime;
 pub(crate) mod child;

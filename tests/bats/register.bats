@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# register: two processes for one key, the way out, and a check that fails now and then.
+# register: two processes for one key, shutdown, and a check that fails intermittently.
 # register_render.bats has the faults.
 
 load common

@@ -1,9 +1,9 @@
 //! Golden scripts: scenarios that step nodes by hand, one file each in `tests/scripts`.
 //!
-//! A script says in words what happens to whom, and below each `---` stands what the nodes did and
-//! said. `n1`, `n2` and so on are hosts; a smaller number is a smaller node id. Nothing moves but
-//! what the script moves: a message lies in flight until it is delivered or dropped, and time
-//! stands until it is advanced. The checkers of [`crate::check`] look on.
+//! A script is a list of commands, and each `---` is followed by the nodes' expected output. `n1`,
+//! `n2` and so on are hosts; a smaller number is a smaller node id. Nothing happens unless the
+//! script causes it: a message stays in flight until it is delivered or dropped, and time stands
+//! still until it is advanced. The checkers of [`crate::check`] verify every step.
 //!
 //! ```text
 //! put n1 color blue
@@ -13,10 +13,11 @@
 //! n1 = ok, revision 1, sent to 2       what it answered
 //! ```
 //!
-//! That is the language of `tests/scripts/broadcast`. Raft and causal mode have that of [`durable`].
+//! That is the format of `tests/scripts/broadcast`. [`durable`] describes the one for raft and
+//! causal mode.
 //!
-//! After a change that is meant to change what nodes say, write the scripts anew with
-//! `UPDATE_GOLDENFILES=1 cargo test -p tests --test all scripts::`, and read the difference.
+//! After an intended change of behaviour, regenerate the scripts with `UPDATE_GOLDENFILES=1 cargo
+//! test -p tests --test all scripts::`, and review the diff.
 
 pub mod durable;
 mod stage;

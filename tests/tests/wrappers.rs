@@ -1,8 +1,8 @@
 //! A command under a wrapper behaves as it does under flock(1).
 //!
 //! Each row of [`ROWS`] is a line of bash in which `./w` runs the script `./job` under the wrapper.
-//! Both note what happens with `say`. Every wrapper must give the notes that flock gives. The rows
-//! without flock are promises that it does not make.
+//! Both record what happens with `say`. Every wrapper must produce the same record as flock. The
+//! rows without flock test guarantees that flock does not give.
 
 mod rows;
 mod scene;

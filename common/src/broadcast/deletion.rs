@@ -1,5 +1,5 @@
 //! Deletion of all keys with a prefix, in several steps. In a single step, a node with a million
-//! such keys would be silent for so long that its peers take it for dead.
+//! such keys would be silent for so long that its peers would consider it dead.
 
 use std::collections::VecDeque;
 

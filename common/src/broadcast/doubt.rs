@@ -1,9 +1,10 @@
-//! Doubts: they mark nodes that began to serve while a member was away that may have had all keys.
+//! A *doubt* marks a node that began to serve while another member, which may have had all keys,
+//! was absent.
 //!
-//! 1. A doubt is named after the node, and its start, in which it began. The node tells it in its
-//!    heartbeats. A node that syncs from it gets the same doubt.
+//! 1. A doubt is identified by the node and the incarnation in which it began. The node reports it
+//!    in its heartbeats. A node that syncs from it inherits the doubt.
 //! 2. A node in doubt merges the state of each ready peer that has a different doubt, or none. From
-//!    then on it has the smaller doubt of both; no doubt is the smallest.
+//!    then on it has the smaller of the two doubts; having none counts as the smallest.
 //!
 //! So a doubt ends only by a merge with a node that has none, however many nodes share it. If all
 //! nodes have one, it stays, and costs nothing: all connected nodes share the same.

@@ -1,4 +1,4 @@
-//! Reads of this node's own copy.
+//! Reads from the local replica.
 
 use crate::broadcast::Replica;
 use crate::broadcast::store::Entry;

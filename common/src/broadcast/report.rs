@@ -1,4 +1,4 @@
-//! What a node tells operators about itself and its peers.
+//! The status that a node reports to operators about itself and its peers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tells the survivor of a recovery from the members that it has left behind.
+//! Distinguishes the survivor of a recovery from the members that it has left behind.
 //!
 //! Both sides keep the cluster's id, but their logs have diverged, so they must never be linked.
 //! The survivor refuses the members that it knew as removed. Those that it had never heard of look

@@ -1,10 +1,10 @@
-//! Who the members are, and which of them are connected. All three modes build on this.
+//! Tracks who the members are, and which of them are connected. All three modes build on this.
 //!
-//! Members tell each other of members, addresses, keys and removals; these lists merge in any
-//! order. Where Raft runs, it alone decides on joins and removals, and this layer follows.
+//! Members exchange lists of members, addresses, keys and removals; these lists merge in any order.
+//! Where Raft runs, it alone decides on joins and removals, and this layer follows.
 //!
-//! `Membership` does no IO, and knows no mode. Its owner calls the `on_*` methods, asks its
-//! questions, and carries out the `Action`s that it has collected.
+//! `Membership` does no IO, and knows no mode. Its owner calls the `on_*` methods, queries it, and
+//! carries out the `Action`s that it has collected.
 //!
 //! | file | what it decides |
 //! |---|---|

@@ -1,11 +1,12 @@
 //! Decides whether a cluster should continue from one node, and from which.
 //!
-//! The inputs are the node's own [`Knowledge`], a [`Survey`] of the members that run, and the
+//! The inputs are the node's own [`Knowledge`], a [`Survey`] of the running members, and the
 //! [`LogSummary`] of each stopped one, which the operator passes on.
 //!
 //! 1. If a majority of the newest configuration is left, it can elect a leader without a loss.
-//! 2. A member that runs must give a log summary. A voter's counts only if the operator passes it:
-//!    its log may grow until it is stopped. One that accepts connections may run, however slow.
+//! 2. A running member must provide a log summary. A voter's summary counts only if the operator
+//!    passes it, because its log may grow until it is stopped. A member that accepts connections
+//!    may be running, however slow it is.
 //! 3. The survivor is the node whose log would win an election (Raft §5.4.1), voter or not. Among
 //!    equal summaries the first name wins, so that all machines come to the same plan.
 

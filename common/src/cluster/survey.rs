@@ -2,7 +2,7 @@
 //!
 //! A node that was down may have missed joins, removals and changes of the voters. So `explain` and
 //! `distdbd recover` ask every member that the node knows, then every member that those name, and
-//! go by the configuration in the newest log (Raft §5.4.1). The daemon makes the connections:
+//! use the configuration in the newest log (Raft §5.4.1). The daemon makes the connections:
 //!
 //! ```text
 //!  Survey::take_unasked ──▶ dial, check the key ──▶ Survey::record ──▶ more members to ask
@@ -10,8 +10,8 @@
 //!
 //! # Invariants
 //!
-//! - Only addresses and keys that a member has named are dialled and believed. A stranger's claim
-//!   can hold back a recovery, and nothing more.
+//! - Only addresses and keys that a member has named are dialled and trusted. A claim by a
+//!   non-member can at most block a recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 

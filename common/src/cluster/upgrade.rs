@@ -1,4 +1,5 @@
-//! Whether a cluster can go on to a later version: all members must be connected, and know it.
+//! Decides whether a cluster can move to a later version: all members must be connected, and
+//! support it.
 
 use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeName;

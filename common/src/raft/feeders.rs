@@ -1,10 +1,10 @@
 //! A leader's side of [feeding](super::feeding): it names each observer's feeder, and polls the
 //! observers in rotation.
 //!
-//! The leader feeds a member itself until it has caught up, while it is a candidate for a seat, and
-//! if others can't. Only the leader sends snapshots. The tree is checked at each heartbeat. A member
-//! feeds no others if it is disconnected, leaves a poll unanswered, or lags, or if an observer has
-//! complained of it and it has not answered since.
+//! The leader feeds a member itself until it has caught up, while it is a candidate for promotion,
+//! and if others can't. Only the leader sends snapshots. The tree is checked at each heartbeat. A
+//! member feeds no others if it is disconnected, leaves a poll unanswered, or lags, or if an
+//! observer has complained about it and it has not answered since.
 //!
 //! A poll is an `Append` without entries. At version 1, each observer gets one at each heartbeat,
 //! since it has no other contact with the leader. From version 2 on, [`super::relay`] is that

@@ -1,14 +1,14 @@
 //! How an observer stays in contact with the leader through its feeder, from cluster version 2 on.
 //!
-//! Once in each election timeout, the leader sends a heartbeat to the roots of the tree. Each member
-//! passes it on once, when it arrives, and nobody answers. So a feeder needs no timer for it, and it
-//! can't go round in a circle. A member that lags does not pass it on.
+//! Once in each election timeout, the leader sends a heartbeat to the roots of the tree. Each
+//! member passes it on once, when it arrives, and nobody answers. So a feeder needs no timer for
+//! it, and it cannot loop. A member that lags does not pass it on.
 //!
-//! An observer complains to the leader if its feeder disconnects, passes on no heartbeat, or does not
-//! send entries that are known to be committed. Deeper observers wait a little longer, so that the
-//! one below the fault complains first. Only if the leader does not answer within an election timeout
-//! does the observer take it for lost. A new leader sends to all members at once, so a failover does
-//! not wait for any of this.
+//! An observer complains to the leader if its feeder disconnects, passes on no heartbeat, or does
+//! not send entries that are known to be committed. Deeper observers wait a little longer, so that
+//! the one below the fault complains first. Only if the leader does not answer within an election
+//! timeout does the observer consider the leader lost. A new leader sends to all members at once,
+//! so a failover does not wait for any of this.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a leader knows of one member's place in the tree of observers.
+//! What a leader knows of one member's position in the tree of observers.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! The shape of the tree in which observers get the log: who feeds whom.
+//! The shape of the tree through which observers get the log: which member feeds which.
 //!
 //! It is built level by level from the roots, which the leader feeds. So it has no cycles, and the
-//! same input gives the same tree. An observer keeps its feeder unless there is a place nearer to the
-//! roots, so a change moves few members.
+//! same input gives the same tree. An observer keeps its feeder unless there is a free position
+//! nearer to the roots, so a change moves few members.
 
 use std::collections::{BTreeMap, BTreeSet};
 

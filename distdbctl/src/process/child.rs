@@ -1,4 +1,4 @@
-//! The commands that are run for users.
+//! Runs users' commands.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Write};

@@ -1,5 +1,5 @@
-//! The audit log: it records who requests changes. Administrative requests are always logged, and
-//! other writes at debug level. Values are never logged.
+//! The audit log: it records who requests changes. Permitted administrative requests are always
+//! logged; denied ones and other writes only at debug level. Values are never logged.
 
 use common::node::Node;
 use common::ops::keys::Selection;

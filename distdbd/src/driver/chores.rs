@@ -1,5 +1,5 @@
-//! When the loop does its regular chores. None has a timer: each is done in a round that happens
-//! anyway, and rarely while the node is idle.
+//! Schedules the event loop's periodic maintenance. No task has a timer: each runs in a round that
+//! happens anyway, and rarely while the node is idle.
 
 use std::time::Duration;
 

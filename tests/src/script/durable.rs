@@ -1,8 +1,8 @@
 //! Scripts of the modes that keep their data on disk: `tests/scripts/raft` and `causal`.
 //!
 //! Nothing moves unless the script moves it. A message stays in flight until it is delivered, and
-//! time stands still except in `live` and `timeout`. A sync ends at once unless its disk is stalled.
-//! The checkers of [`crate::check::raft`] and [`crate::check::causal`] judge every step.
+//! time stands still except in `live` and `timeout`. A sync ends at once unless its disk is
+//! stalled. The checkers of [`crate::check::raft`] and [`crate::check::causal`] verify every step.
 //!
 //! ```text
 //! put n1 color blue
@@ -15,8 +15,8 @@
 //! n1 = put color blue: ok             what it answered, and to which request
 //! ```
 //!
-//! A log entry is `TERM.INDEX`, counted so that the forming of the cluster ends with 1.0. A write
-//! of causal mode is `COUNTER.WRITER`.
+//! A log entry is `TERM.INDEX`, counted so that the cluster's bootstrap ends with 1.0. A write of
+//! causal mode is `COUNTER.WRITER`.
 //!
 //! Heartbeats travel like all messages, but are never shown. Neither are times, or the wording of
 //! errors. Commands that move much at once show only outcomes, and `live` sorts them by node. So a

@@ -1,4 +1,4 @@
-//! Where a script plays: hosts, and what is in flight between them.
+//! The environment of a script: its hosts, and the messages in flight between them.
 
 mod link;
 mod look;

@@ -1,9 +1,9 @@
 //! Clients that hold leases and locks with the logic of the client library: `Attempts` gets the
-//! lease, `KeepAlive` renews it, `Claim` waits for the lock, and `Validity` says how long both may be
-//! relied on. The steps are those of `lease` and `lock` in `distdb-client`.
+//! lease, `KeepAlive` renews it, `Claim` waits for the lock, and `Validity` says how long both may
+//! be relied on. The steps are those of `lease` and `lock` in `distdb-client`.
 //!
 //! A holder's answers come late, its process is paused or killed, and its clock is as slow as the
-//! library allows. [`crate::check::raft::leases`] judges what it believes: whenever it wakes, and
+//! library allows. [`crate::check::raft::leases`] checks what it believes, whenever it wakes, and
 //! at the last instant of its deadline.
 
 mod link;

@@ -1,7 +1,7 @@
 //! Clients of etcd's API during a round. Their history through the gateways must be linearizable.
 //!
-//! An error counts as "not applied" if etcd's clients would take it so and repeat the write. So a
-//! gateway that makes an unknown outcome look safe to retry breaks the history.
+//! An error counts as "not applied" if etcd's clients would interpret it that way and retry the
+//! write. So a gateway that makes an unknown outcome look safe to retry breaks the history.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};

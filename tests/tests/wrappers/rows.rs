@@ -1,5 +1,5 @@
-//! The lines, and what must come of them. A read of the named pipe `gate` waits until somebody
-//! writes to it, and one of `never` for ever.
+//! The shell lines, and their expected results. A read of the named pipe `gate` blocks until it is
+//! written to, and a read of `never` blocks forever.
 
 use nix::sys::signal::Signal::{self, SIGCONT, SIGHUP, SIGSTOP, SIGTERM, SIGUSR1, SIGUSR2};
 

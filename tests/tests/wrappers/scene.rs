@@ -1,4 +1,4 @@
-//! Plays one row with one wrapper, in a session and a directory of its own.
+//! Runs one row with one wrapper, in its own session and directory.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! How nodes become members, and how they tell each other of members.
+//! How nodes become members, and how the other members learn of them.
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Welcome;

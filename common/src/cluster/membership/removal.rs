@@ -1,9 +1,9 @@
 //! How members leave for good: a client removes them, or a node with a new data directory takes
 //! their name.
 //!
-//! Where Raft runs, it decides on removals. If not, any member does, and gossip tells the others. A
-//! removed node stops as soon as it hears of it, by gossip or from the first member that it dials.
-//! Its id is never used again.
+//! Where Raft runs, it decides on removals. If not, any member does, and gossip informs the others.
+//! A removed node stops as soon as it hears of it, by gossip or from the first member that it
+//! dials. Its id is never used again.
 
 use std::collections::BTreeSet;
 

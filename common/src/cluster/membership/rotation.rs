@@ -1,4 +1,4 @@
-//! How a member replaces its key, without a pause.
+//! How a member replaces its key without downtime.
 //!
 //! 1. The daemon stores a new key. The node adds it to its entry, beside the old one.
 //! 2. Once all members' heartbeats show that they have saved this entry, the node uses the new key,

@@ -1,10 +1,10 @@
 //! The version of a cluster without a log.
 //!
-//! 1. The node that is asked to finalize checks that all members are connected to it, and know the
-//!    new version. It saves the version, and then tells them.
-//! 2. A member that hears of a later version saves it, and tells its own peers.
-//! 3. A hello has the sender's version as the oldest that it speaks. So a member that has missed the
-//!    change, or has just joined, is told when it connects, and an older program is refused.
+//! 1. The node that is asked to finalize checks that all members are connected to it, and support
+//!    the new version. It saves the version, and then announces it.
+//! 2. A member that hears of a later version saves it, and announces it to its own peers.
+//! 3. A hello has the sender's version as the oldest that it speaks. So a member that has missed
+//!    the change, or has just joined, is told when it connects, and an older program is refused.
 //!
 //! The version only grows, so no agreement is needed. Where Raft runs, its log has the version.
 

@@ -1,5 +1,5 @@
-//! A command that runs under a lock, or until we die. We send its guard the lock's deadlines, and
-//! the signals to forward.
+//! A command that runs under a lock, or until this process dies. Its guard is sent the lock's
+//! deadlines, and the signals to forward.
 
 use std::ffi::OsString;
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! The lease of a command: it is kept alive in the command's own loop, and ended afterwards.
+//! Keeps the lease of a command alive from the command's own loop, and revokes it afterwards.
 
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};

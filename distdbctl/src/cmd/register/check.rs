@@ -1,4 +1,4 @@
-//! The command that tells whether the service is healthy.
+//! The health check command of a service.
 
 use std::os::fd::AsFd;
 use std::process::Stdio;

@@ -1,4 +1,5 @@
-//! Holds back the signal that stops a service, until its entry is gone and its clients know that.
+//! Delays the signal that stops a service until its entry is removed and its clients have had time
+//! to notice.
 
 use std::io::PipeReader;
 use std::os::fd::AsFd;

@@ -1,8 +1,8 @@
-//! The key of a service, which stands under a lease while the service is healthy.
+//! The key of a service, which exists under a lease while the service is healthy.
 //!
 //! Two processes may want the same key. The newer one replaces the other's entry once; after that,
-//! each only fills the key if it is free. What a killed process has left is replaced at once. The
-//! entry of a running one is replaced after a trial period, and put back when the newer one goes.
+//! each only fills the key if it is free. The entry of a killed process is replaced at once. The
+//! entry of a running one is replaced after a trial period, and restored when the newer one exits.
 
 use std::io::PipeWriter;
 use std::sync::mpsc::{Receiver, Sender};

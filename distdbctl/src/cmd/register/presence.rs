@@ -1,4 +1,5 @@
-//! Tells the lease of a `register` that runs on this machine from that of one that was killed.
+//! Distinguishes the lease of a `register` that runs on this machine from that of one that was
+//! killed.
 //!
 //! The cluster can't tell them apart before the TTL is over. The kernel can: an abstract socket
 //! exists exactly as long as its process. It is not seen from another network namespace.

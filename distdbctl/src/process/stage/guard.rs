@@ -1,9 +1,9 @@
-//! The guard of a command that runs under a lock: a process that outlives whatever happens to the
-//! holder of the lock, and ends the command before another can get the lock.
+//! The guard of a command that runs under a lock. It is a separate process that survives the lock
+//! holder, and terminates the command before another client can acquire the lock.
 //!
-//! The holder may be stopped, or be killed with a signal that it can't catch; so the command is
-//! the guard's child, not the holder's. What the guard knows of time it has from the holder: until
-//! when the lock is safe. Without later news it ends the command by then.
+//! The holder may be stopped, or be killed with a signal that it can't catch; so the command is the
+//! guard's child, not the holder's. The holder sends the guard the deadline until which the lock is
+//! safe. Unless a later deadline arrives, the guard terminates the command by then.
 //!
 //! ```text
 //!  holder                     guard                      command
@@ -15,16 +15,16 @@
 //!    |------------------------->|-------------------------->|
 //!    | later deadlines, signals | signals                   |
 //!    |------------------------->|-------------------------->|
-//!    |                          | a deadline passes: TERM, then KILL to all that descend
+//!    |                          | a deadline passes: TERM, then KILL to all descendants
 //!    |                          |-------------------------->|
-//!    | ended                    | it ends, and all its kin  |
+//!    | ended                    | it and its children end   |
 //!    |<-------------------------|<--------------------------|
 //! ```
 //!
-//! The holder's death ends the command at once, as does the guard's.
+//! If the holder or the guard dies, the command is terminated at once.
 //!
-//! The guard is never in the process group of a running command, or of the holder: whoever stops or
-//! kills a whole job does not reach it.
+//! The guard is never in the process group of a running command, or of the holder: a signal that
+//! stops or kills a whole job does not reach it.
 
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions};

@@ -1,5 +1,5 @@
-//! The processes that descend from this one, whatever groups and sessions they have put themselves
-//! into. As their subreaper we are the parent of all whose own parents are gone.
+//! The descendants of this process, whichever process groups and sessions they have joined. As a
+//! subreaper, this process becomes the parent of all orphans among them.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,7 +1,7 @@
 //! Sessions, as their users see them: a read shows all that the session has written or read before.
 //!
-//! `answers` holds a node to the context of a request. This holds the client library to carrying
-//! that context from one request to the next.
+//! `answers` checks that a node honours the context of a request. This checker verifies that the
+//! client library carries that context from one request to the next.
 //!
 //! Source: Terry et al. 1994; pitfall X5. It catches the mutant `a_session_forgets_its_context`.
 

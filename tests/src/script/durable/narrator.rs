@@ -1,5 +1,5 @@
-//! Puts into words what nodes do. It shows only what it knows by name, so heartbeats and whatever
-//! else depends on timers stay out of the scripts.
+//! Describes the nodes' actions as text. It shows only what it knows by name, so heartbeats and
+//! whatever else depends on timers stay out of the scripts.
 
 use std::collections::BTreeMap;
 

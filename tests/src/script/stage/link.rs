@@ -1,4 +1,4 @@
-//! How hosts are connected, and are not.
+//! Connects and disconnects hosts.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! What a script looks at.
+//! The commands with which a script inspects the hosts.
 
 use super::*;
 

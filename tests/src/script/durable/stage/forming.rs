@@ -1,4 +1,5 @@
-//! Forms the cluster of a script, with invitations as an operator would. Nothing of it is shown.
+//! Bootstraps the cluster of a script, with invitations as an operator would. These steps are not
+//! shown.
 
 use std::time::Duration;
 
