@@ -2,8 +2,26 @@
 //! answers.
 //!
 //! `requests` generates requests in distdb's protocol. `translation` converts them for etcd, and
-//! converts etcd's answers back. `spec/PROPERTIES.md` lists the intended differences ("Differences
-//! from etcd").
+//! converts etcd's answers back.
+//!
+//! # Intended differences of the control socket
+//!
+//! The requests avoid these, or the translation adjusts etcd's answer.
+//!
+//! - **Revision 0 cannot be read,** because it means "no revision". In etcd it also means the
+//!   latest revision.
+//! - **A transaction may put and delete the same key.** etcd rejects that. In distdb each operation
+//!   sees the effects of the previous ones, so the result is unambiguous.
+//! - **Every write of a transaction reports the transaction's revision,** even a delete that
+//!   removes nothing. For such a delete, etcd reports the previous revision.
+//! - **Compacting an already compacted revision succeeds,** so a retry is harmless.
+//! - **A watch may start at the compaction revision,** and misses none of its changes. etcd accepts
+//!   such a watch too, but may have dropped that revision's deletes. Both may have dropped the
+//!   previous values.
+//! - **`count` is the number of keys in the page.** etcd counts the rest of the range too, so a
+//!   short page costs as much as a long one. Use `count_only` for the total.
+//! - **Renewing an expired lease is an error** (`lease_lost`). etcd answers with a TTL of 0, which
+//!   is easy to overlook.
 
 mod requests;
 mod server;

@@ -4,6 +4,10 @@
 //! and for one time slice of each other lane. Frames can't be interrupted: a time slice has at
 //! least one frame, however long it is.
 //!
+//! The kernel buffers at most 32 KiB of unsent data, so the rest waits here. The senders limit it:
+//! a member may have 8 MiB of Raft entries unacknowledged, and 1 MiB from each causal writer.
+//! `driver/holding.rs` delays broadcast and forwarded writes. A forwarded request has one answer.
+//!
 //! No protocol relies on the order of messages in different lanes. Within a lane, it does:
 //!
 //! | lane | what would go wrong if one overtook another |

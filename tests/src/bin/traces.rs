@@ -9,6 +9,28 @@
 //! traces --lab raft --seed 7 --corrupted    falsify single lines; all must be rejected
 //! traces --lab raft --recorded FOLDER       the files raft-*.ndjson; only raft-good may pass
 //! ```
+//!
+//! # Reading a rejection
+//!
+//! Compare the rejected step with the guards of its action; `n` is the step's node. If a `State` or
+//! `RaftState` step is rejected, an earlier step of that node, since its last such report, had a
+//! different effect in the model than in the implementation.
+//!
+//! | mode | rejected step | where to look in TLC's state |
+//! |---|---|---|
+//! | broadcast | `State` | `clock[n]`, `seen[n]`, `linked[n]`, `session[n]` |
+//! | | `Deliver` | the head of `channel[from][n]`; `store[n]`, for the field `won` |
+//! | | `Hear` | `past[from]` must contain the state that the heartbeat reports |
+//! | | `MergeChunk`, `DonorBehind` | `given` must contain the chunk; `required[n]`, `session[n]` |
+//! | causal | `State` | `mem[n]`, for `held` and `log`; `written[i]` is the write numbered `i` |
+//! | | `Deliver`, `HandleAck` | `sent` and the sender's disk: its `Sync` is missing or late |
+//! | raft | `RaftState` | the field that differs |
+//! | | `HandleRequestVote` | `voted`, `log` |
+//! | | `HandleAppend` | `mail`, and the sender's `saved` |
+//! | | `SendAppended` | `owed`, `durable` |
+//! | | `AdvanceCommit` | `match`, `durable` |
+//! | | `ServeRead` | `waiting` |
+//! | | `Crash` | `saved`, `syncing` |
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 
