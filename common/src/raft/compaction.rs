@@ -270,6 +270,7 @@ impl Raft {
         if progress.pace == Pace::Snapshot {
             let next = index.map_or(progress.next_index(), Index::next);
             progress.probe(next);
+            progress.snapshot_in = index.map(|_| leader.rounds.last);
         }
     }
 }

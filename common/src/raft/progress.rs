@@ -32,6 +32,8 @@ pub(super) struct Progress {
     pub(super) delay: Delay,
     /// The leader's round when `match_index` last grew.
     pub(super) matched_in: u64,
+    /// The leader's round when it last confirmed a snapshot.
+    pub(super) snapshot_in: Option<u64>,
     /// When it last answered anything.
     pub(super) heard: Option<Time>,
     /// The highest round of reads that it acknowledged.
@@ -84,6 +86,7 @@ impl Progress {
             in_flight_bytes: 0,
             delay: Delay::default(),
             matched_in: 0,
+            snapshot_in: None,
             heard: None,
             round: 0,
             round_sent: 0,
@@ -217,6 +220,12 @@ impl Progress {
             Pace::Stream | Pace::Fed => prev > self.match_index,
             Pace::Snapshot => false,
         }
+    }
+
+    /// Whether an answer in `round` may be older than the member's last snapshot, which is confirmed
+    /// on another connection. If the refusal is true, the next heartbeat gets it again.
+    pub(super) fn may_precede_snapshot(&self, round: u64) -> bool {
+        self.snapshot_in.is_some_and(|confirmed| round <= confirmed)
     }
 
     /// Whether it was heard recently.

@@ -193,7 +193,7 @@ impl Raft {
                     self.fell_back.insert(from, now);
                     progress.forget_match(prev.next());
                 }
-                if progress.concerns(prev) {
+                if progress.concerns(prev) && !progress.may_precede_snapshot(appended.round) {
                     // The hint skips a whole conflicting term at once (§5.3).
                     let index =
                         hint.index.min(prev.previous()).min(progress.next_index().previous());

@@ -71,6 +71,38 @@ fn a_read_is_served_from_a_snapshot() {
 /// continues after it (R19).
 #[test]
 fn who_is_too_far_behind_is_sent_a_snapshot() {
+    let (mut cluster, snapshot) = sending();
+    assert_eq!(snapshots_sent(&cluster), 1);
+    transfer(&mut cluster, snapshot);
+    cluster.beat(1);
+    assert_eq!(cluster.node(2).state_hash(), cluster.node(1).state_hash());
+    assert_eq!(cluster.raft(2).log().last(), cluster.raft(1).log().last());
+}
+
+/// The follower refuses each heartbeat until it has the snapshot. Its confirmation uses another
+/// connection, and may overtake the last refusal.
+#[test]
+fn a_refusal_from_before_a_snapshot_does_not_cause_a_second_one() {
+    let (mut cluster, snapshot) = sending();
+    cluster.now = cluster.now + HEARTBEAT;
+    cluster.tick(1);
+    cluster.take(1, 2).into_iter().for_each(|message| cluster.receive(1, 2, message));
+    transfer(&mut cluster, snapshot);
+    cluster.beat(1);
+    assert_eq!(snapshots_sent(&cluster), 1);
+    assert_eq!(cluster.raft(1).lag_of(NodeId(2)), Some(0));
+}
+
+#[test]
+fn a_snapshot_that_was_confirmed_but_not_installed_is_sent_again() {
+    let (mut cluster, snapshot) = sending();
+    cluster.step(1, Input::SnapshotSent { to: NodeId(2), index: Some(snapshot.last.index.0) });
+    (0..2).for_each(|_| cluster.beat(1));
+    assert_eq!(snapshots_sent(&cluster), 2);
+}
+
+/// A cluster whose leader is sending this snapshot to node 2.
+fn sending() -> (Cluster, Box<Snapshot>) {
     let mut cluster = Cluster::led(3);
     for _ in 0..3 {
         cluster.put(1, "v", None);
@@ -88,18 +120,20 @@ fn who_is_too_far_behind_is_sent_a_snapshot() {
     };
     let written = cluster.tasks.iter().rposition(is_it).expect("one is taken");
     let (_, Task::WriteSnapshot(snapshot)) = cluster.tasks.remove(written) else { unreachable!() };
-    let index = snapshot.last.index;
-    cluster.step(1, Input::SnapshotWritten(index.0));
+    cluster.step(1, Input::SnapshotWritten(snapshot.last.index.0));
     cluster.beat(1);
     cluster.beat(1);
-    let is_sent =
-        |(_, task): &&(u64, Task<Box<Snapshot>>)| matches!(task, Task::SendSnapshot(NodeId(2)));
-    assert_eq!(cluster.tasks.iter().filter(is_sent).count(), 1);
+    (cluster, snapshot)
+}
+
+fn transfer(cluster: &mut Cluster, snapshot: Box<Snapshot>) {
+    let index = Some(snapshot.last.index.0);
     cluster.step(2, Input::SnapshotReceived(snapshot));
-    cluster.step(1, Input::SnapshotSent { to: NodeId(2), index: Some(index.0) });
-    cluster.beat(1);
-    assert_eq!(cluster.node(2).state_hash(), cluster.node(1).state_hash());
-    assert_eq!(cluster.raft(2).log().last(), cluster.raft(1).log().last());
+    cluster.step(1, Input::SnapshotSent { to: NodeId(2), index });
+}
+
+fn snapshots_sent(cluster: &Cluster) -> usize {
+    cluster.tasks.iter().filter(|(_, task)| matches!(task, Task::SendSnapshot(NodeId(2)))).count()
 }
 
 /// The last change of its log that a node has saved: the entry before it, and the number of
