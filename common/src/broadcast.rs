@@ -117,6 +117,8 @@ pub(crate) struct Replica {
     sync: Sync,
     deletions: Deletions,
     timers: Timers<Timer>,
+    /// See [`message::Heartbeat::mesh`].
+    mesh: u64,
     /// Only reported to peers; this mode does not need the disk for writes.
     disk_full: bool,
 }
@@ -151,6 +153,7 @@ impl Replica {
             deletions: Deletions::default(),
             timers: Timers::default(),
             disk_full: false,
+            mesh: 0,
         }
     }
 
@@ -205,7 +208,7 @@ impl Replica {
 
     fn on_peer_up(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
         self.links.connect(hello.node, Link::new(hello.name.clone(), hello.incarnation));
-        self.send_heartbeat(effects);
+        self.on_relinked(Some(hello.node), effects);
         self.consider_sync(now, effects);
     }
 
@@ -215,12 +218,14 @@ impl Replica {
             News::Learned => self.consider_sync(now, effects),
             News::Unlinked(peer) => {
                 self.links.disconnect(peer);
-                self.send_heartbeat(effects);
+                self.on_relinked(None, effects);
                 self.on_donor_gone(now, peer, effects);
                 self.consider_sync(now, effects);
             }
             News::Beat => {
-                self.send_heartbeat(effects);
+                if !self.roster.is_probed {
+                    self.send_heartbeat(effects);
+                }
                 self.consider_doubt(now, effects);
             }
         }

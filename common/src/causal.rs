@@ -76,6 +76,7 @@ mod outgoing;
 mod parked;
 pub mod patch;
 mod peer;
+mod probed;
 mod read;
 pub mod record;
 mod recovery;
@@ -112,6 +113,7 @@ use crate::causal::log::Log;
 use crate::causal::message::Message;
 use crate::causal::parked::Parked;
 use crate::causal::peer::Peer;
+use crate::causal::probed::Probed;
 use crate::causal::record::{Record, Step};
 use crate::causal::saving::{Snapshots, Steps};
 use crate::causal::store::Store;
@@ -195,6 +197,8 @@ pub struct Causal {
     beats: u64,
     /// The last one that has left. Like acknowledgements, they wait for the disk.
     beats_sent: u64,
+    /// `None` while heartbeats go to all peers at each interval.
+    probed: Option<Probed>,
     /// When writes were last sent.
     pumped: Time,
     /// Whether there may be writes to send.
@@ -256,6 +260,7 @@ impl Protocol for Causal {
             | Input::SnapshotSent { .. }
             | Input::Verified { .. }
             | Input::Newcomer(..)
+            | Input::Knocked(_)
             | Input::KeyMade(_)
             | Input::Reception(_)
             | Input::Removed
@@ -320,6 +325,15 @@ impl Causal {
 
     fn on_beat_due(&mut self, now: Time, effects: &mut Effects) {
         self.timers.set(Timer::Beat, now.next_beat(self.config.heartbeat_interval));
+        self.look_at_peers(now, effects);
+        let to: Vec<NodeId> = self.peers.keys().copied().collect();
+        self.beats += 1;
+        effects.send_each(&to.into(), self.beat(now, self.heard()));
+        self.peers.values_mut().for_each(|peer| peer.mark(self.beats));
+        self.maintain(now, effects);
+    }
+
+    fn look_at_peers(&mut self, now: Time, effects: &mut Effects) {
         let interval = self.config.heartbeat_interval;
         for id in self.members.keys().filter(|id| **id != self.config.node) {
             // A member that was never heard is suspected as well, after the same time.
@@ -330,19 +344,17 @@ impl Causal {
                 effects.observe(CausalEvent::Suspect { peer: *id });
             }
         }
-        let to: Vec<NodeId> = self.peers.keys().copied().collect();
-        self.beats += 1;
-        effects.send_each(&to.into(), self.beat(now));
-        for peer in self.peers.values_mut() {
-            peer.mark(self.beats);
-            // A heartbeat is also an acknowledgement.
-            (peer.unacknowledged, peer.unacknowledged_bytes) = (0, 0);
-        }
+    }
+
+    /// The periodic work.
+    fn maintain(&mut self, now: Time, effects: &mut Effects) {
         self.want(effects);
         self.consider_founding(effects);
         self.look_at_donor(now, effects);
         self.drop_old_gifts(now);
-        self.release_log(effects);
+        if self.probed.is_none() || self.log.len() > 0 {
+            self.release_log(effects);
+        }
     }
 
     /// The peer's heartbeats, and its answers in a state transfer, wait behind a long message.
@@ -358,7 +370,9 @@ impl Causal {
     }
 
     pub(crate) fn hear_from(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
-        let detector = self.detectors.get_mut(&peer);
+        // The gaps between probes say nothing; a suspected peer is probed at each interval.
+        let counts = |detector: &&mut Detector| self.probed.is_none() || detector.is_suspected();
+        let detector = self.detectors.get_mut(&peer).filter(counts);
         if detector.and_then(|detector| detector.hear(now)) == Some(Transition::Trust) {
             effects.observe(CausalEvent::Trust { peer });
         }

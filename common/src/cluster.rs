@@ -9,6 +9,7 @@ pub mod hello;
 pub mod joining;
 pub mod members;
 pub mod membership;
+pub mod probing;
 pub mod recovery;
 pub mod survey;
 pub(crate) mod upgrade;

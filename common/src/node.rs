@@ -23,6 +23,7 @@ mod knowledge;
 mod mismatch;
 mod mixed;
 mod nested;
+mod probing;
 mod replay;
 mod report;
 mod routing;
@@ -49,6 +50,7 @@ use crate::kv::watch::Watches;
 use crate::modes::Mode;
 use crate::node::guard::Guard;
 use crate::node::mixed::Mixed;
+use crate::node::probing::Probing;
 use crate::node::syncing::Syncing;
 use crate::node::wait::Waits;
 use crate::ops::backup::LastBackup;
@@ -72,6 +74,8 @@ pub enum Message {
     Broadcast(broadcast::message::Message),
     Raft(raft_mode::message::Message),
     Causal(causal::message::Message),
+    /// From cluster version 2 on.
+    Probe(cluster::probing::Probe),
 }
 
 /// What a restart reads back. `Identity` replaces the previous one, the others add to theirs.
@@ -157,6 +161,8 @@ pub struct Node {
     config: Config,
     founder: bool,
     membership: Membership,
+    /// `None` while all pairs exchange heartbeats.
+    probing: Option<Probing>,
     broadcast: Replica,
     /// `None` in a cluster founded in broadcast mode, or before the node has joined one.
     raft_mode: Option<RaftMode>,
@@ -203,12 +209,14 @@ impl Protocol for Node {
     fn flush(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.tick_clock(&Input::Tick, effects);
         effects.needing(Needs::Visible, |effects| {
+            self.send_probes(now, effects);
             // The node's identity must precede its log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
             self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
             self.tell_members();
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));
             self.lacked = effects.allowance.lacked;
+            self.note_state(now);
             self.answer_waits(now, effects);
             self.censor(effects);
         });
@@ -219,10 +227,8 @@ impl Protocol for Node {
         let causal = self.causal.as_ref().and_then(Causal::deadline);
         let own =
             [self.watches.deadline(), self.waits.deadline(), self.syncing.gathering.deadline()];
-        own.into_iter()
-            .chain([raft_mode, causal, self.membership.deadline(), self.broadcast.deadline()])
-            .flatten()
-            .min()
+        let links = self.probing.as_ref().map(Probing::deadline).or(self.membership.deadline());
+        own.into_iter().chain([raft_mode, causal, links, self.broadcast.deadline()]).flatten().min()
     }
 }
 
@@ -259,8 +265,12 @@ impl Node {
                 self.step_all(now, &input, effects);
             }
             Input::Receiving(peer) if !self.is_connected(peer) => {}
+            Input::Receiving(peer) => {
+                self.hear_traffic(now, peer, cluster::probing::Traffic::Bulk);
+                self.step_all(now, &input, effects);
+            }
+            Input::Knocked(peer) => self.on_knocked(now, peer),
             Input::Start
-            | Input::Receiving(_)
             | Input::PeerDown(_)
             | Input::KeyMade(_)
             | Input::Disk(_)
@@ -312,6 +322,7 @@ impl Node {
             config,
             founder,
             membership,
+            probing: None,
             broadcast,
             raft_mode,
             causal,
@@ -425,6 +436,7 @@ impl Node {
     fn on_tick(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.drop_removed(now, effects);
         self.expel_unknown(now, effects);
+        self.probe_if_due(now, effects);
         self.step_broadcast(now, protocol::Input::Tick, effects);
         self.step_raft_mode(now, protocol::Input::Tick, effects);
         self.answer_change(effects);
@@ -446,6 +458,7 @@ impl Node {
         }
         self.step_broadcast(now, protocol::Input::PeerUp(hello.clone()), effects);
         if self.is_connected(peer) {
+            self.probe_new(now, &hello);
             self.step_raft_mode(now, protocol::Input::PeerUp(hello.clone()), effects);
             self.step_causal(now, protocol::Input::PeerUp(hello), effects);
         }

@@ -281,6 +281,7 @@ impl Protocol for Raft {
             | Input::Room { .. }
             | Input::Wall(_)
             | Input::Newcomer(..)
+            | Input::Knocked(_)
             | Input::KeyMade(_)
             | Input::Verified { .. }
             | Input::Reception(_)

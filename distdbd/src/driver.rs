@@ -250,6 +250,7 @@ impl Driver {
                 // Keys can be copied, so a link that is still heard is kept. If it has ended, that
                 // is noticed within an election timeout, and its node tries again until then.
                 if self.node.is_connected(hello.node) || self.loss.has_happened() {
+                    self.node.step(now, Input::Knocked(hello.node), effects);
                     return Ok(());
                 }
                 // Messages for the previous link must not be sent on this one.
@@ -272,6 +273,7 @@ impl Driver {
                     self.node.step(now, Input::Receiving(from), effects);
                 }
             }
+            PeerInput::Knocked(peer) => self.node.step(now, Input::Knocked(peer), effects),
             PeerInput::Down { from, serial } => {
                 if self.peers.is_current(from, serial) {
                     self.peers.disconnect(from);

@@ -75,6 +75,8 @@ pub(crate) enum PeerInput {
     Messages { from: NodeId, serial: u64, messages: Stamped, bytes: usize },
     /// A long message, or a snapshot, is still arriving.
     Receiving { from: NodeId, serial: u64 },
+    /// It has dialled this node, so it has no link at its end.
+    Knocked(NodeId),
     /// Its connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
@@ -118,6 +120,7 @@ impl PeerInput {
             Self::Messages { bytes, .. } => *bytes,
             Self::Up { .. }
             | Self::Receiving { .. }
+            | Self::Knocked(_)
             | Self::Down { .. }
             | Self::Newcomer { .. }
             | Self::Reception(_)

@@ -10,6 +10,7 @@ use common::broadcast::message::{self, Heartbeat, SyncChunk};
 use common::broadcast::store::{Entry, Write};
 use common::clock::version::Version;
 use common::cluster::joining::Reception;
+use common::cluster::probing::{Probe, Rumor};
 use common::identity::{Incarnation, NodeId, NodeName};
 use common::node::{Message, Snapshot};
 use common::observe::Event;
@@ -64,6 +65,7 @@ impl Names {
             Input::Tick => "tick".to_owned(),
             Input::PeerUp(hello) => format!("{} is connected", self.of(hello.node)),
             Input::Receiving(peer) => format!("{} is still sending", self.of(*peer)),
+            Input::Knocked(peer) => format!("{} has dialled again", self.of(*peer)),
             Input::PeerDown(peer) => format!("{} is not connected", self.of(*peer)),
             Input::Message { from, message } => {
                 format!("from {}: {}", self.of(*from), self.message(message))
@@ -112,6 +114,7 @@ impl Names {
             Message::Broadcast(message) => message,
             Message::Raft(message) => return raft::message(message),
             Message::Causal(message) => return self.causal_message(message),
+            Message::Probe(probe) => return self.probe(probe),
         };
         match message {
             message::Message::Write { number, write } => {
@@ -137,6 +140,17 @@ impl Names {
             message::Message::Version(version) => format!("Version {version}"),
             message::Message::SyncRefused { session } => format!("SyncRefused {session}"),
         }
+    }
+
+    fn probe(&self, probe: &Probe) -> String {
+        let Probe { number, answers, is_deaf, rumors, .. } = probe;
+        let rumors = rumors.iter().map(|rumor| match rumor {
+            Rumor::Overdue { node, .. } => format!(", {} is overdue", self.of(*node)),
+            Rumor::Silent(node) => format!(", {} is silent", self.of(*node)),
+            Rumor::MissedBy(node) => format!(", missed by {}", self.of(*node)),
+        });
+        let deaf = if *is_deaf { ", hears nothing" } else { "" };
+        format!("Probe #{number}, answers #{answers}{deaf}{}", rumors.collect::<String>())
     }
 
     fn chunk(&self, chunk: &SyncChunk) -> String {

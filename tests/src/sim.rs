@@ -42,6 +42,7 @@ mod causal_statistics;
 mod clients;
 mod commit;
 mod connect;
+pub mod crowd;
 mod data;
 pub mod dice;
 mod followers;

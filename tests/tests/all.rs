@@ -15,6 +15,7 @@ mod cluster_partitions;
 mod cluster_raft;
 mod cluster_replication;
 mod cluster_sessions;
+mod crowd;
 mod linearizability;
 mod mutants;
 mod properties;

@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proptest::prelude::*;
-
 use common::broadcast::doubt::Doubt;
 use common::broadcast::message::{self, Heard, Heartbeat, SyncChunk};
 use common::broadcast::store::{Entry, Write};
 use common::clock::version::Version;
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::members::{Member, Members};
+use common::cluster::probing::{Probe, Rumor};
 use common::identity::{ClusterId, Incarnation, NodeId};
 use common::key::Key;
 use common::modes::Mode;
@@ -21,6 +20,7 @@ use common::node::Message;
 use common::peer::frame::{self, FrameError, Kind};
 use common::sizes::FRAME_BYTES_MAX;
 use common::value::Value;
+use proptest::prelude::*;
 
 /// The message's frame is these bytes, and these bytes are its frame.
 fn assert_wire(message: message::Message, hex: &str) {
@@ -63,6 +63,20 @@ fn a_put_keeps_its_bytes() {
         message::Message::Write { number: 5, write: write(Some(b"v")) },
         "15000000 a8b94f86 0102 0000 05 016b ac0207 02 ab02 03 010176",
     );
+}
+
+/// From cluster version 2 on.
+#[test]
+fn a_probe_has_these_bytes() {
+    let rumors = vec![
+        Rumor::Overdue { node: NodeId(7), silent_ms: 300 },
+        Rumor::Silent(NodeId(8)),
+        Rumor::MissedBy(NodeId(9)),
+    ];
+    let probe = Message::Probe(Probe { number: 2, answers: 1, state: 5, is_deaf: true, rumors });
+    let bytes = [3, 2, 1, 5, 1, 3, 0, 7, 0xac, 2, 1, 8, 2, 9];
+    assert_eq!(postcard::to_stdvec(&probe).expect("no unsized part"), bytes);
+    assert_eq!(postcard::from_bytes(&bytes), Ok(probe));
 }
 
 #[test]

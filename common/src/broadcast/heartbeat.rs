@@ -1,6 +1,12 @@
 //! Heartbeats: they tell peers in which state a node is.
+//!
+//! With [probes](crate::cluster::probing), a peer gets one when it connects, with each probe and
+//! answer, and at each interval until its probes show that it has the current state. The clock and
+//! the mesh are not part of that state, or each write and each lost link would make all pairs talk.
+//! Only a node that is not ready needs the mesh, and it keeps probing all its peers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::broadcast::message::{Heartbeat, Message};
 use crate::broadcast::{Effects, Replica};
@@ -8,20 +14,58 @@ use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
 
 impl Replica {
-    /// Sends a heartbeat to all connected peers: at regular intervals, and when this node's state
-    /// changes.
+    /// Sends a heartbeat to all connected peers.
     pub(super) fn send_heartbeat(&self, effects: &mut Effects) {
-        let (number, clock, ready) = (self.number, self.clock, self.ready);
-        let (members, mesh) = (self.roster.hash, self.mesh());
-        let (disk_full, doubt) = (self.disk_full, self.sync.doubt);
-        let beat = Heartbeat { number, clock, ready, members, mesh, disk_full, doubt };
-        effects.send_each(self.links.all(), Message::Heartbeat(beat));
+        self.send_heartbeat_to(self.links.all(), effects);
     }
 
-    pub(super) fn mesh(&self) -> u64 {
+    pub(super) fn send_heartbeat_to(&self, to: &Arc<[NodeId]>, effects: &mut Effects) {
+        effects.send_each(to, Message::Heartbeat(self.heartbeat()));
+    }
+
+    fn heartbeat(&self) -> Heartbeat {
+        let (number, clock, ready) = (self.number, self.clock, self.ready);
+        let (members, mesh) = (self.roster.hash, self.mesh);
+        let (disk_full, doubt) = (self.disk_full, self.sync.doubt);
+        Heartbeat { number, clock, ready, members, mesh, disk_full, doubt }
+    }
+
+    /// A link has ended, or this one is `new`: its first heartbeat must precede all writes.
+    pub(super) fn on_relinked(&mut self, new: Option<NodeId>, effects: &mut Effects) {
         let mut mesh = self.links.connected();
         mesh.insert(self.config.node, self.incarnation);
-        mesh_of(&mesh)
+        self.mesh = mesh_of(&mesh);
+        if self.roster.is_probed {
+            self.send_heartbeat_to(&new.into_iter().collect(), effects);
+        } else {
+            self.send_heartbeat(effects);
+        }
+    }
+
+    /// The digest of this node's state, and the hash of its members. It changes if peers must hear.
+    pub(crate) fn state(&self) -> (u64, u64) {
+        (digest(&self.heartbeat()), self.roster.hash)
+    }
+
+    /// The digest of the last heartbeat of `peer`.
+    pub(crate) fn state_of(&self, peer: NodeId) -> u64 {
+        self.links.get(peer).map_or(0, |link| link.digest)
+    }
+
+    /// The last heartbeat that `peer` has received had this digest.
+    pub(crate) fn on_acknowledged(&mut self, peer: NodeId, digest: u64) {
+        if let Some(link) = self.links.get_mut(peer) {
+            link.acknowledged = digest;
+        }
+    }
+
+    /// Tells of each peer whether both are ready, and it has this node's state.
+    pub(crate) fn settled(&self) -> impl Fn(NodeId) -> bool {
+        let (digest, _) = self.state();
+        move |peer| {
+            self.ready
+                && self.links.get(peer).is_some_and(|it| it.ready && it.acknowledged == digest)
+        }
     }
 
     pub(super) fn on_heartbeat(
@@ -45,6 +89,7 @@ impl Replica {
             || link.doubt != beat.doubt;
         link.subscribed_at.get_or_insert(beat.number);
         link.ready = beat.ready;
+        link.digest = digest(beat);
         link.same_members = same_members;
         link.mesh = beat.mesh;
         link.disk_full = beat.disk_full;
@@ -57,6 +102,14 @@ impl Replica {
             self.consider_sync(now, effects);
         }
     }
+}
+
+/// A hash of what a peer must acknowledge of a heartbeat.
+fn digest(beat: &Heartbeat) -> u64 {
+    let flags = u64::from(beat.ready) | u64::from(beat.disk_full) << 1;
+    let (node, incarnation) = beat.doubt.map_or((0, 0), |it| (it.node.0, it.incarnation.0));
+    let bytes = [beat.number, flags, node, incarnation].map(u64::to_le_bytes);
+    xxhash_rust::xxh3::xxh3_64(bytes.as_flattened())
 }
 
 /// A hash of a node and the peers that it is connected with: the `mesh` of its heartbeats.

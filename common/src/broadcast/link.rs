@@ -24,6 +24,9 @@ pub(super) struct Link {
     pub(super) doubt: Option<Doubt>,
     /// Whether this node has merged the peer's state since the peer reported `doubt`.
     pub(super) is_merged: bool,
+    /// The digests of its last heartbeat, and of the last one of this node that it has received.
+    pub(super) digest: u64,
+    pub(super) acknowledged: u64,
 }
 
 impl Link {
@@ -39,6 +42,8 @@ impl Link {
             disk_full: false,
             doubt: None,
             is_merged: false,
+            digest: 0,
+            acknowledged: 0,
         }
     }
 }

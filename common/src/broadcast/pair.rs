@@ -2,6 +2,7 @@
 //! version 1 have one enum for both, and one heartbeat.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use crate::broadcast::message::Message;
 use crate::broadcast::{Effects, Replica};
@@ -63,6 +64,7 @@ impl Pair<'_> {
             Input::Verified { node, outcome } => self.membership.on_verified(node, outcome),
             // The state is only in memory, and there is no leader.
             Input::Newcomer(..)
+            | Input::Knocked(_)
             | Input::Reception(_)
             | Input::SnapshotWritten(_)
             | Input::CausalWritten(_)
@@ -88,6 +90,11 @@ impl Pair<'_> {
         {
             effects.persist(record);
         }
+    }
+
+    pub(crate) fn send_heartbeat_to(&mut self, to: &Arc<[NodeId]>, effects: &mut Effects) {
+        self.carry_out(effects);
+        self.replica.send_heartbeat_to(to, effects);
     }
 
     /// Lets the membership do something, and carries out what follows from that.

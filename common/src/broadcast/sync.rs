@@ -130,7 +130,7 @@ impl Replica {
                 .get(*peer)
                 .is_some_and(|link| link.subscribed_at.is_some() && link.same_members)
         });
-        let mesh = self.mesh();
+        let mesh = self.mesh;
         if let Some(donor) = self.choose_donor() {
             if gathered || now >= self.sync.gather_until {
                 self.begin_session(now, donor, effects);

@@ -72,14 +72,15 @@ impl Causal {
         Ack { clock: self.clock.clone(), beyond }
     }
 
-    pub(super) fn beat(&self, now: Time) -> Message {
+    /// A heartbeat that names these peers as heard.
+    pub(super) fn beat(&self, now: Time, heard: impl Iterator<Item = NodeId>) -> Message {
         let last = |id: NodeId| (id, self.peers.get(&id).map_or(0, |peer| peer.beat));
         Message::Beat(Beat {
             ack: self.ack(),
             wall_ms: self.hybrid.wall_ms(now),
             ready: self.ready,
             number: self.beats,
-            hears: self.heard().map(last).collect(),
+            hears: heard.map(last).collect(),
             hash: self.store.hash(),
             disk_full: self.free_space.is_full(),
         })
@@ -92,13 +93,14 @@ impl Causal {
     }
 
     /// The connected members that are not suspected.
-    fn heard(&self) -> impl Iterator<Item = NodeId> + '_ {
+    pub(super) fn heard(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.peers.keys().copied().filter(|peer| !self.is_suspected(*peer))
     }
 
     pub(super) fn on_beat(&mut self, now: Time, from: NodeId, beat: Beat, effects: &mut Effects) {
         let Beat { ack, wall_ms, ready, number, hears, hash, disk_full } = beat;
         let is_same = ack.clock == self.clock && hash != self.store.hash();
+        let is_equal = ack.clock == self.clock && !is_same && ready && self.ready;
         let peer = self.peers.get_mut(&from).expect("it is connected");
         peer.greeted = true;
         self.deaf.remove(&from);
@@ -107,7 +109,9 @@ impl Causal {
         peer.beat = number;
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
-        peer.note_heard(own, self.beats_sent);
+        // With probes, a peer gets only some of the heartbeats; the prober finds one-way links.
+        peer.note_heard(own, if self.probed.is_some() { 0 } else { self.beats_sent });
+        peer.is_level = is_equal && self.probed.as_ref().is_some_and(|it| it.is_told_by(own));
         let before = std::mem::replace(&mut peer.beats_heard, hears);
         peer.differs = if is_same { peer.differs + 1 } else { 0 };
         let differs = peer.differs % DIFFERS_PERIOD == DIFFERS_BEATS;

@@ -69,6 +69,8 @@ pub(super) struct Peer {
     pub(super) told_behind: Option<Time>,
     /// For how many heartbeats its state has differed, although it has seen the same writes.
     pub(super) differs: u32,
+    /// With probes: whether both are ready, have the same state, and it has acknowledged that.
+    pub(super) is_level: bool,
 }
 
 /// When to send lost writes again: exponential back-off with jitter.
@@ -105,6 +107,8 @@ impl Retry {
 impl Peer {
     /// Heartbeat `number` is being sent, after everything sent so far.
     pub(super) fn mark(&mut self, number: u64) {
+        // A heartbeat is also an acknowledgement.
+        (self.unacknowledged, self.unacknowledged_bytes) = (0, 0);
         self.marks.push_back((number, self.sent.clone()));
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_front();
@@ -154,7 +158,12 @@ impl Causal {
         self.known.remove(&id);
         let interval = self.config.heartbeat_interval;
         self.detectors.entry(id).or_insert_with(|| Detector::new(now, interval));
-        effects.send(id, self.beat(now));
+        let beat = if self.probed.is_some() {
+            self.beat_for(now, id)
+        } else {
+            self.beat(now, self.heard())
+        };
+        effects.send(id, beat);
     }
 
     pub(super) fn on_peer_down(&mut self, now: Time, id: NodeId, effects: &mut Effects) {

@@ -158,6 +158,7 @@ impl Causal {
             refusals: Default::default(),
             beats: 0,
             beats_sent: 0,
+            probed: None,
             pumped: Time::default(),
             is_pump_due: false,
             are_acks_due: false,

@@ -63,6 +63,11 @@ impl Causal {
         })
     }
 
+    /// Whether a member did not hear this node when its link ended.
+    pub(crate) fn was_deaf(&self, member: NodeId) -> bool {
+        self.deaf.contains(&member)
+    }
+
     /// Whether a member is suspected, connected or not.
     pub fn is_suspected(&self, member: NodeId) -> bool {
         self.detectors.get(&member).is_some_and(Detector::is_suspected)

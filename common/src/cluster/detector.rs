@@ -87,7 +87,7 @@ pub enum Transition {
 
 /// The state of the detector for one peer.
 ///
-/// Invariants: `heard` and `looked` only grow; there is at least one gap.
+/// Invariants: `looked` only grows; there is at least one gap.
 #[derive(Debug, Clone)]
 pub struct Detector {
     interval: Duration,
@@ -148,6 +148,11 @@ impl Detector {
     /// Whether a heartbeat is half an interval late.
     pub(crate) fn is_overdue(&self, now: Time) -> bool {
         now.since(self.heard) > self.interval * 3 / 2
+    }
+
+    /// For a peer that sends only when it is asked: the prober knows how much silence counts.
+    pub(crate) fn set_silence(&mut self, now: Time, silence: Duration) {
+        (self.heard, self.looked) = (Time(now.0.saturating_sub(silence)), now);
     }
 
     /// Checks whether the peer has been silent for too long. Call it once per interval: between two

@@ -76,6 +76,8 @@ pub(crate) struct Membership {
     /// When the next heartbeat is due, and when the peers' silence was last checked.
     beat_due: Option<Time>,
     looked_at: Time,
+    /// Whether [`crate::cluster::probing`] has taken over from the heartbeats.
+    is_probed: bool,
     actions: Vec<Action>,
 }
 
@@ -123,6 +125,8 @@ pub(crate) struct Roster {
     /// Why this node was refused as a member.
     pub(crate) refusal: Option<String>,
     pub(crate) is_removed: bool,
+    /// Whether heartbeats go only with probes and their answers.
+    pub(crate) is_probed: bool,
     /// All members but this node, in the order of their names.
     pub(crate) others: Vec<(NodeId, NodeName)>,
     /// See [`Members::hash`].
@@ -150,6 +154,7 @@ impl Membership {
             newcomer: None,
             beat_due: None,
             looked_at: Time::default(),
+            is_probed: false,
             actions: Vec::new(),
         }
     }
@@ -183,6 +188,7 @@ impl Membership {
             has_joined: self.cluster.is_some(),
             refusal: self.refusal.clone(),
             is_removed: self.is_removed(),
+            is_probed: self.is_probed,
             others: self.other_members().map(|it| (it.id, it.name.clone())).collect(),
             hash: self.members.hash(),
         }

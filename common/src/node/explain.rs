@@ -114,13 +114,9 @@ fn causal_peer_health(peer: &PeerStatus) -> (String, bool) {
         is = format!("{is}; suspected to have failed (phi {level:.1})");
         ok = false;
     }
-    if peer.suspicion.as_ref().is_some_and(|suspicion| suspicion.hears_us == Some(false)) {
-        is = match peer.state {
-            PeerState::Down => format!("{is}; it last reported that it does not hear this node"),
-            PeerState::Up | PeerState::Syncing => {
-                format!("{is}; one-way link: this node hears it, but it does not hear this node")
-            }
-        };
+    let is_deaf = peer.suspicion.as_ref().is_some_and(|it| it.hears_us == Some(false));
+    if is_deaf && peer.state != PeerState::Down {
+        is = format!("{is}; one-way link: this node hears it, but it does not hear this node");
         ok = false;
     }
     if let Some(unacked @ 1..) = peer.unacked {
@@ -196,7 +192,10 @@ fn peer_health(peer: &PeerStatus) -> (String, bool) {
         None => "no contact since this node started".to_owned(),
     };
     let disk = if peer.disk_full { "; its disk is full" } else { "" };
-    let is = format!("{} at {}, {contact}{disk}", peer.state.as_str(), peer.address);
+    let mut is = format!("{} at {}, {contact}{disk}", peer.state.as_str(), peer.address);
+    if peer.is_one_way() {
+        is += "; one-way link: it last reported that it does not hear this node";
+    }
     (is, peer.state == PeerState::Up && !peer.disk_full)
 }
 

@@ -8,7 +8,7 @@ use crate::cluster::membership::Membership;
 use crate::identity::NodeId;
 use crate::kv::watch::newest::Holder;
 use crate::modes::Mode;
-use crate::node::{Identity, Message, Node, Record, Snapshot};
+use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
 use crate::protocol::held::Needs;
 use crate::protocol::{Change, Effects, Input, Protocol};
 use crate::raft_mode::{self, RaftMode};
@@ -32,13 +32,14 @@ impl Node {
             return;
         }
         self.membership.touch(now, from);
+        self.hear_traffic(now, from, probing::traffic_of(&message));
+        if matches!(message, Message::Broadcast(_) | Message::Probe(_))
+            && self.causal.as_ref().is_some_and(|causal| causal.is_beat_overdue(now, from))
+        {
+            self.with_causal(effects, |causal, inner| causal.hear_from(now, from, inner));
+        }
         match message {
             Message::Broadcast(message) => {
-                if let Some(causal) = &self.causal
-                    && causal.is_beat_overdue(now, from)
-                {
-                    self.with_causal(effects, |causal, inner| causal.hear_from(now, from, inner));
-                }
                 self.step_broadcast(now, Input::Message { from, message }, effects);
             }
             Message::Raft(message)
@@ -49,7 +50,8 @@ impl Node {
             Message::Causal(message) if message.is_plausible() => {
                 self.step_causal(now, Input::Message { from, message }, effects);
             }
-            Message::Raft(_) | Message::Causal(_) => {
+            Message::Probe(probe) if probe.is_plausible() => self.on_probe(now, from, &probe),
+            Message::Raft(_) | Message::Causal(_) | Message::Probe(_) => {
                 effects.disconnect(from);
                 self.step_broadcast(now, Input::PeerDown(from), effects);
             }
@@ -73,8 +75,9 @@ impl Node {
         }
     }
 
-    /// Tells the other modes of the links that have ended.
+    /// Tells the prober and the other modes of the links that have ended.
     pub(super) fn tell_unlinked(&mut self, now: Time, effects: &mut Effects<Self>) {
+        self.forget_links(now);
         let gone = self.raft_mode.as_ref().map_or(Vec::new(), |raft_mode| {
             raft_mode.raft().peers().filter(|peer| !self.membership.is_connected(*peer)).collect()
         });

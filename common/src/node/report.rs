@@ -11,7 +11,7 @@ use crate::ops::admin::Explain;
 use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
 use crate::ops::status::{
-    Check, Health, Hello, Limits, Members, PeerCredentials, PeerState, Status,
+    Check, Health, Hello, Limits, Members, PeerCredentials, PeerState, Status, Suspicion,
 };
 use crate::ops::urls::{ListedMember, MemberList};
 use crate::ops::{self, line};
@@ -84,6 +84,17 @@ impl Node {
 
     /// The status as far as the core knows it.
     pub fn status(&self, now: Time) -> Status {
+        let mut status = self.status_of_modes(now);
+        let deaf =
+            self.other_members().zip(&mut status.peers).filter(|(it, _)| self.is_deaf(it.id));
+        for (_, peer) in deaf {
+            let calm = Suspicion { level: 0.0, suspected: false, since_ms: None, hears_us: None };
+            peer.suspicion.get_or_insert(calm).hears_us = Some(false);
+        }
+        status
+    }
+
+    fn status_of_modes(&self, now: Time) -> Status {
         let mut status = self.broadcast.status(now, &self.membership);
         let Some(raft_mode) = &self.raft_mode else {
             if let Some(advice) = self.membership.upgrade_advice() {
@@ -130,17 +141,20 @@ impl Node {
         members
     }
 
-    /// The answer to `members`. Without client URLs, it keeps the released variant.
+    /// The answer to `members`. Without client URLs and one-way links, it keeps the released variant.
     pub(super) fn member_list(&self) -> Reply {
         let urls = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().client_urls);
-        let Some(urls) = urls.filter(|urls| !urls.is_empty()) else {
-            return Reply::Members(self.members());
-        };
-        let members = self.members().members.into_iter().map(|member| {
-            let client_urls = urls.get(&member.id).cloned().unwrap_or_default();
-            ListedMember { member, client_urls }
+        let listed = self.members().members.into_iter().map(|member| {
+            let client_urls = urls.and_then(|it| it.get(&member.id)).cloned().unwrap_or_default();
+            let was_deaf = self.causal.as_ref().is_some_and(|causal| causal.was_deaf(member.id));
+            let one_way = member.state == PeerState::Down && (was_deaf || self.is_deaf(member.id));
+            ListedMember { member, client_urls, one_way }
         });
-        Reply::MemberList(MemberList { members: members.collect() })
+        let members: Vec<ListedMember> = listed.collect();
+        if members.iter().any(|it| it.one_way || !it.client_urls.is_empty()) {
+            return Reply::MemberList(MemberList { members });
+        }
+        Reply::Members(Members { members: members.into_iter().map(|it| it.member).collect() })
     }
 
     /// The state of another member where Raft runs: it is ready once it is no learner.

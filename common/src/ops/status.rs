@@ -231,6 +231,12 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
+    /// Whether its link was given up after it had reported that it does not hear this node.
+    pub fn is_one_way(&self) -> bool {
+        let is_deaf = self.suspicion.as_ref().is_some_and(|it| it.hears_us == Some(false));
+        is_deaf && self.state == PeerState::Down
+    }
+
     /// The writes that it lacks in all modes. Of one that is down, a new leader can't know that.
     pub fn behind(&self) -> Option<u64> {
         (self.state != PeerState::Down).then(|| self.lag + self.unacked.unwrap_or(0))

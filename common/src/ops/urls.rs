@@ -70,4 +70,7 @@ pub struct ListedMember {
     /// Where clients reach its gateway, as set with `member_urls`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub client_urls: Vec<String>,
+    /// Whether it is down because its link works in one direction only: it does not hear this node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub one_way: bool,
 }

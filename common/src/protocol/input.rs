@@ -66,6 +66,8 @@ pub enum Input<M, S> {
     Retire,
     /// The node stops: all waiting clients are told.
     Stop,
+    /// A peer that counts as connected has dialled again, so its link may have ended unnoticed.
+    Knocked(NodeId),
 }
 
 impl<M, S> Input<M, S> {
@@ -96,6 +98,7 @@ impl<M, S> Input<M, S> {
             Self::Verified { node, outcome } => Input::Verified { node, outcome },
             Self::Retire => Input::Retire,
             Self::Stop => Input::Stop,
+            Self::Knocked(peer) => Input::Knocked(peer),
         })
     }
 

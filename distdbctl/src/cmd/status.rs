@@ -254,14 +254,20 @@ fn own_state(status: &Status) -> PeerState {
 
 pub(super) fn members() -> Ask {
     Ask::new(Request::Members, |MemberList { members, .. }: MemberList| {
-        const COLUMNS: &[&str] = &["name", "id", "address", "role", "state", "client_urls"];
-        // Clusters without gateways keep the released columns.
+        const WITH_URLS: &[&str] =
+            &["name", "id", "address", "role", "state", "client_urls", "link"];
+        const WITHOUT_URLS: &[&str] = &["name", "id", "address", "role", "state", "link"];
+        // Clusters without gateways and one-way links keep the released columns.
         let has_urls = members.iter().any(|it| !it.client_urls.is_empty());
+        let has_one_way = members.iter().any(|it| it.one_way);
         let row = |it: &ListedMember| {
             let urls = Some(it.client_urls.join(",")).filter(|urls| !urls.is_empty());
-            member_row(&it.member).into_iter().chain(has_urls.then(|| or_dash(urls))).collect()
+            let link = has_one_way.then(|| or_dash(it.one_way.then_some("one-way")));
+            let row = member_row(&it.member).into_iter();
+            row.chain(has_urls.then(|| or_dash(urls))).chain(link).collect()
         };
-        let columns = &COLUMNS[..COLUMNS.len() - usize::from(!has_urls)];
+        let columns = if has_urls { WITH_URLS } else { WITHOUT_URLS };
+        let columns = &columns[..columns.len() - usize::from(!has_one_way)];
         let is_well = members.iter().all(|it| it.member.state == PeerState::Up);
         Said::each(Text::Table(columns, members.iter().map(row).collect()), members)
             .if_well(is_well)

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::peers::dial::DialEvent;
 use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{Shared, join, link, member_of, report, snapshot};
+use crate::peers::{PeerInput, Shared, join, link, member_of, report, snapshot};
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -103,6 +103,11 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
             return channel.refuse(HelloError::Split).await;
         }
         shared.strangers.note(member_of(&theirs));
+    }
+    let is_linked = ours.members.get(&theirs.node).is_some_and(|it| it.linked_at.is_some());
+    if is_linked && theirs.purpose == Purpose::Messages && ours.knows(theirs.node, channel.peer) {
+        // An idle link can end unnoticed. If the driver is that busy, the peer's next try will do.
+        let _ = shared.inputs.try_send(PeerInput::Knocked(theirs.node));
     }
     if let Err(error) = ours.check(&theirs) {
         // A new member is dialled by others before it has heard of them.

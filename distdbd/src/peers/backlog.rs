@@ -38,7 +38,7 @@ const PARCEL_BYTES: usize = 96;
 /// A kind of messages that stay in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Short messages of consensus. They begin every turn.
+    /// Short messages of consensus, and probes. They begin every turn.
     Urgent,
     Log,
     Asks,
@@ -54,6 +54,7 @@ impl Lane {
         match message {
             Message::Broadcast(_) => Self::Broadcast,
             Message::Causal(_) => Self::Causal,
+            Message::Probe(_) => Self::Urgent,
             Message::Raft(RaftMode::Ask { .. }) => Self::Asks,
             Message::Raft(
                 RaftMode::Answer { .. } | RaftMode::Join(_) | RaftMode::JoinRefused(..),

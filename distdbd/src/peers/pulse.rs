@@ -1,6 +1,6 @@
 //! Measures the round trip of a link, and learns how slow the peer's disk is.
 //!
-//! Twice a second, a pulse is added to the messages for a peer. It has the sender's time, and
+//! At most twice a second, a pulse is added to a heartbeat. It has the sender's time, and
 //! echoes the receiver's last one, with the time that the sender has held it. No clocks are
 //! compared.
 

@@ -279,6 +279,7 @@ fn deliver(outbox: Outbox<Node>) -> Vec<Task> {
             Message::Broadcast(message) => message.is_plausible(),
             Message::Raft(message) => message.is_plausible(),
             Message::Causal(message) => message.is_plausible(),
+            Message::Probe(probe) => probe.is_plausible(),
         };
         assert!(is_plausible, "a sound node sends {:?}", envelope.message);
         // It has room in a frame, or this panics.

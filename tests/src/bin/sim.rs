@@ -1,5 +1,7 @@
 //! Runs the simulator: `sim --seed N` prints one run, and `sim --seeds COUNT` tries many.
 //! `--lab broadcast|causal|raft|all` selects the modes.
+//!
+//! `sim --members N` measures failure detection in a cluster of that size instead.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program for a terminal")]
 
@@ -28,17 +30,20 @@ struct Arguments {
     labs: Vec<Lab>,
     seed: Option<u64>,
     seeds: Option<u64>,
+    members: Option<usize>,
 }
 
 fn main() -> ExitCode {
-    let Some(Arguments { labs, seed, seeds }) = arguments() else {
+    let Some(Arguments { labs, seed, seeds, members }) = arguments() else {
         eprintln!("usage: sim [--lab broadcast|causal|raft|all] [--seed N] [--seeds COUNT]");
+        eprintln!("       sim [--lab broadcast|causal|raft|all] [--seed N] --members 4..256");
         return ExitCode::from(2);
     };
     tell_seed_on_panic();
-    let run = |lab: &Lab| match (seed, seeds) {
-        (Some(seed), None) => show(*lab, seed),
-        (seed, seeds) => try_many(*lab, seed.unwrap_or(1), seeds.unwrap_or(SEEDS)),
+    let run = |lab: &Lab| match (seed, seeds, members) {
+        (seed, _, Some(members)) => measure(*lab, members, seed.unwrap_or(1)),
+        (Some(seed), None, None) => show(*lab, seed),
+        (seed, seeds, None) => try_many(*lab, seed.unwrap_or(1), seeds.unwrap_or(SEEDS)),
     };
     let is_well = labs.iter().all(run);
     if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -46,7 +51,7 @@ fn main() -> ExitCode {
 
 /// None if the command line says anything else.
 fn arguments() -> Option<Arguments> {
-    let (mut labs, mut seed, mut seeds) = (Lab::ALL.to_vec(), None, None);
+    let (mut labs, mut seed, mut seeds, mut members) = (Lab::ALL.to_vec(), None, None, None);
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
         let value = arguments.next()?;
@@ -55,10 +60,23 @@ fn arguments() -> Option<Arguments> {
             "--lab" => labs = vec![value.parse().ok()?],
             "--seed" => seed = Some(value.parse().ok()?),
             "--seeds" => seeds = Some(value.parse().ok()?),
+            "--members" => members = Some(value.parse().ok().filter(|it| (4..=256).contains(it))?),
             _ => return None,
         }
     }
-    Some(Arguments { labs, seed, seeds })
+    Some(Arguments { labs, seed, seeds, members })
+}
+
+/// Prints the figures of a large cluster. Returns whether all failures were detected.
+fn measure(lab: Lab, members: usize, seed: u64) -> bool {
+    RUNNING.set(seed);
+    println!("{lab}, {members} members, seed {seed}");
+    let outcome = sim::crowd::run(lab, members, seed);
+    match &outcome {
+        Ok(figures) => println!("{figures}"),
+        Err(violation) => println!("{}: {}", violation.property, violation.what),
+    }
+    outcome.is_ok()
 }
 
 fn tell_seed_on_panic() {

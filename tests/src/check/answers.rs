@@ -79,6 +79,7 @@ impl AnsweredOnce {
             | Input::CausalWritten(_)
             | Input::SnapshotLacking(_)
             | Input::Receiving(_)
+            | Input::Knocked(_)
             | Input::SnapshotReceived(_) => {}
             Input::Newcomer(..) | Input::KeyMade(_) | Input::Reception(_) | Input::Removed => {}
             Input::SnapshotSent { .. } | Input::Verified { .. } | Input::Room { .. } => {}

@@ -36,7 +36,10 @@ impl World {
                     statistics.relayed += relayed.count() as u64;
                 }
                 Message::Causal(Causal::Behind) => statistics.overflows += 1,
-                Message::Causal(_) | Message::Broadcast(_) | Message::Raft(_) => {}
+                Message::Causal(_)
+                | Message::Broadcast(_)
+                | Message::Raft(_)
+                | Message::Probe(_) => {}
             }
         }
     }

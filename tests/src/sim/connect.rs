@@ -146,6 +146,7 @@ impl World {
         let connection = self.machines[index].connections.get(&theirs.node);
         let connection = connection.and_then(|id| self.network.get(*id));
         if connection.is_some_and(|c| c.end(Side::Acceptor).life == life) {
+            self.give(index, Input::Knocked(theirs.node));
             return;
         }
         let target = self.machine_at(&theirs.address).expect("simulated nodes tell their address");

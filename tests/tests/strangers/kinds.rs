@@ -15,6 +15,7 @@ use common::causal::write::Write as CausalWrite;
 use common::clock::version::Version;
 use common::clock::{Dot, VectorClock};
 use common::cluster::members::{Member, Members};
+use common::cluster::probing::{Probe, Rumor};
 use common::identity::{Incarnation, InvitationId, NodeId};
 use common::invitation::{Denial, Ticket};
 use common::key::Key;
@@ -44,7 +45,8 @@ pub(crate) fn all() -> Vec<Message> {
     let raft = successors(Some(RaftMode::Raft(Raft::Removed)), after_raft_mode);
     let causal = successors(Some(Causal::Behind), after_causal);
     let all = broadcast.map(Message::Broadcast).chain(raft.map(Message::Raft));
-    all.chain(causal.map(Message::Causal)).collect()
+    let probe = Probe { number: 1, rumors: vec![Rumor::Silent(STRANGER)], ..Probe::default() };
+    all.chain(causal.map(Message::Causal)).chain([Message::Probe(probe)]).collect()
 }
 
 fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {

@@ -66,6 +66,17 @@ impl Membership {
 
     /// Makes a node a member.
     pub(crate) fn admit(&mut self, hello: Hello) {
+        self.learn_of(self.record_of(hello));
+    }
+
+    /// A member has connected. Its hello may have a later entry, which it brings to all itself.
+    pub(super) fn greet(&mut self, hello: Hello) {
+        if self.merge_member(&self.record_of(hello)) {
+            self.pass_on_members();
+        }
+    }
+
+    fn record_of(&self, hello: Hello) -> Member {
         let after_holder = match self.members.named(&hello.name) {
             Some(known) if known.id != hello.node => known.epoch + 1,
             // It has restarted elsewhere before it heard that it had joined.
@@ -75,8 +86,7 @@ impl Membership {
             Some(_) | None => 1,
         };
         let Hello { node: id, name, address, epoch, keys, .. } = hello;
-        let member = Member { id, name, address, epoch: epoch.max(after_holder), keys };
-        self.learn_of(member);
+        Member { id, name, address, epoch: epoch.max(after_holder), keys }
     }
 
     pub(crate) fn on_members(&mut self, now: Time, members: &Members) {
@@ -95,7 +105,7 @@ impl Membership {
             is_news |= self.merge_member(member);
         }
         if is_news {
-            self.tell_members();
+            self.pass_on_members();
         }
         is_news
     }
@@ -115,9 +125,23 @@ impl Membership {
         is_news
     }
 
+    /// Saves a change that another node has made. With probes, that node sees to it that all get
+    /// it, and each probe compares the members. Without, each receiver sends it to all again.
+    fn pass_on_members(&mut self) {
+        if self.is_probed {
+            self.note_members();
+            self.end_if_removed();
+        } else {
+            self.tell_members();
+        }
+    }
+
     /// Saves a change of the members, and sends it to all connected peers.
     pub(super) fn tell_members(&mut self) {
         self.note_members();
+        if self.is_probed {
+            self.links.doubt_members();
+        }
         let members = Gossip::Members(self.members.clone());
         self.actions.push(Action::SendEach(self.links.all().clone(), members));
         self.end_if_removed();

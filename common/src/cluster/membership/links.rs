@@ -1,4 +1,4 @@
-//! The connected peers, and the heartbeats that keep them connected.
+//! The connected peers, and the heartbeats that keep them connected until probes take over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::cluster::hello::Hello;
 use crate::cluster::membership::{Action, Gossip, Membership, News};
+use crate::cluster::probing::Pace;
 use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::time::Time;
@@ -20,8 +21,7 @@ pub(super) struct Link {
     address: String,
     /// The newest version that the peer knows.
     pub(super) version: u32,
-    /// How long the peer may be silent.
-    patience: Duration,
+    pace: Pace,
     /// Whether its last heartbeat showed that it has saved the members that this node knows.
     pub(super) same_members: bool,
 }
@@ -121,12 +121,12 @@ impl Membership {
         let link = Link {
             address: hello.address.clone(),
             version: hello.protocol_max,
-            patience: hello.patience(self.config.election_timeout),
+            pace: self.pace_of(hello),
             same_members: false,
         };
         self.links.connect(now, peer, link);
         self.tell_version(hello);
-        self.admit(hello.clone());
+        self.greet(hello.clone());
         self.send(peer, Gossip::Members(self.members.clone()));
         true
     }
@@ -160,15 +160,47 @@ impl Membership {
         }
         self.beat_due = Some(now.next_beat(self.config.heartbeat_interval));
         self.close_silent(now);
-        self.consider_rotation();
-        self.actions.push(Action::Tell(now, News::Beat));
+        self.on_round(now);
         let waited = now.since(self.sent_at);
-        let patience = self.config.election_timeout * SAVING_TIMEOUTS_MAX;
         if (self.is_syncing || self.is_unsaved)
-            && (self.config.heartbeat_interval..patience).contains(&waited)
+            && waited >= self.config.heartbeat_interval
+            && !self.is_stalled(now)
         {
             self.actions.push(Action::KeepAlive(self.links.all().clone()));
         }
+    }
+
+    /// The periodic work, at each heartbeat or at each round of the prober.
+    pub(crate) fn on_round(&mut self, now: Time) {
+        self.consider_rotation();
+        self.actions.push(Action::Tell(now, News::Beat));
+    }
+
+    /// Whether its messages have waited for the disk for so long that peers should give it up.
+    pub(crate) fn is_stalled(&self, now: Time) -> bool {
+        (self.is_syncing || self.is_unsaved)
+            && now.since(self.sent_at) >= self.config.election_timeout * SAVING_TIMEOUTS_MAX
+    }
+
+    /// Ends the heartbeats for good. Returns the connected peers.
+    pub(crate) fn begin_probing(&mut self) -> Vec<(NodeId, Pace)> {
+        (self.is_probed, self.is_roster_due, self.beat_due) = (true, true, None);
+        self.links.iter().map(|(peer, link)| (peer, link.pace)).collect()
+    }
+
+    pub(crate) fn pace_of(&self, hello: &Hello) -> Pace {
+        let patience = hello.patience(self.config.election_timeout);
+        Pace { interval: hello.heartbeat.min(patience), patience }
+    }
+
+    /// Whether a connected peer is known to have the members that this node has.
+    pub(crate) fn is_settled(&self, peer: NodeId) -> bool {
+        self.links.get(peer).is_some_and(|link| link.same_members)
+    }
+
+    /// Whether the program of a connected peer knows this version.
+    pub(crate) fn knows_version(&self, peer: NodeId, version: u32) -> bool {
+        self.links.get(peer).is_some_and(|link| link.version >= version)
     }
 
     fn close_silent(&mut self, now: Time) {
@@ -176,11 +208,17 @@ impl Membership {
         let was_stopped = now.since(self.looked_at) > self.config.election_timeout / 2;
         self.looked_at = now;
         let is_silent = |(peer, link): &(NodeId, &Link)| {
-            !was_stopped && self.silence(now, *peer).is_some_and(|silence| silence > link.patience)
+            !was_stopped
+                && self.silence(now, *peer).is_some_and(|silence| silence > link.pace.patience)
         };
         let dead: Vec<_> = self.links.iter().filter(is_silent).map(|(peer, _)| peer).collect();
-        for peer in dead {
-            self.close(now, peer, "no contact for an election timeout");
+        self.give_up(now, &dead);
+    }
+
+    /// Ends the links of peers that have been silent for too long.
+    pub(crate) fn give_up(&mut self, now: Time, silent: &[NodeId]) {
+        for peer in silent {
+            self.close(now, *peer, "no contact for an election timeout");
         }
     }
 }

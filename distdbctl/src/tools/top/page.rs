@@ -30,6 +30,9 @@ pub(super) struct Row {
     role: String,
     state: &'static str,
     suspected_by: Vec<NodeName>,
+    /// The members that heard this one, although it did not hear them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    does_not_hear: Vec<NodeName>,
     writes: Option<Rate>,
     reads: Option<Rate>,
     lag: Option<u64>,
@@ -69,6 +72,8 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
         peer.state == PeerState::Down || peer.suspicion.as_ref().is_some_and(|it| it.suspected)
     });
     let suspected_by: Vec<_> = suspecting.map(|(name, _)| name.clone()).collect();
+    let unheard = views.clone().filter(|(_, peer)| peer.is_one_way());
+    let does_not_hear = unheard.map(|(name, _)| name.clone()).collect();
     let state = match (member.state, report) {
         (PeerState::Up, None) => "silent",
         (PeerState::Up, Some(_)) if !suspected_by.is_empty() => "suspect",
@@ -80,6 +85,7 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
         role: member.role.clone(),
         state,
         suspected_by,
+        does_not_hear,
         writes: rate(|activity| activity.writes),
         reads: rate(|activity| activity.reads),
         lag: views.filter_map(|(_, peer)| peer.behind()).max(),
@@ -137,6 +143,10 @@ fn members(rows: &[Row], width: usize) -> Vec<String> {
     lines.extend(rows.iter().filter(|row| !row.suspected_by.is_empty()).map(|row| {
         let names: Vec<_> = row.suspected_by.iter().map(NodeName::as_str).collect();
         format!("! {} is suspected by {}", row.node, names.join(", "))
+    }));
+    lines.extend(rows.iter().filter(|row| !row.does_not_hear.is_empty()).map(|row| {
+        let names: Vec<_> = row.does_not_hear.iter().map(NodeName::as_str).collect();
+        format!("! one-way link: {} does not hear {}", row.node, names.join(", "))
     }));
     lines
 }

@@ -1,0 +1,178 @@
+//! Drives the [prober](crate::cluster::probing), and sends the modes' heartbeats with its probes.
+//!
+//! A node begins to probe when its cluster has the version and the size for it, or when a peer has.
+//! It never goes back to heartbeats. Until a peer has answered, it is probed at each interval, so
+//! one that still expects heartbeats misses none.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::causal::Causal;
+use crate::cluster::hello::Hello;
+use crate::cluster::probing::{HEARTBEAT_MEMBERS_MAX, Outgoing, Probe, Prober, Traffic, VERSION};
+use crate::identity::NodeId;
+use crate::node::{Message, Node};
+use crate::protocol::{Effects, Recipients};
+use crate::time::Time;
+use crate::{broadcast, causal};
+
+/// Peers learn the time of this node's syncs from its probes. They all do so at once when it crosses
+/// this line, from which on `explain` names a slow disk, but at most once in so many timeouts.
+const SLOW_SYNC: Duration = Duration::from_millis(100);
+const SLOW_NEWS_TIMEOUTS: u32 = 3;
+
+#[derive(Debug)]
+pub(super) struct Probing {
+    prober: Prober,
+    /// The modes' states at the last flush.
+    state: Option<State>,
+    /// Whether peers were last told of a slow disk, and when they may be told again.
+    slow: (bool, Time),
+}
+
+/// Those of broadcast mode and of causal mode, and whether a client of causal mode waits.
+#[derive(Debug, PartialEq, Eq)]
+struct State {
+    broadcast: (u64, u64),
+    causal: Option<(u64, bool)>,
+    is_waiting: bool,
+}
+
+impl Probing {
+    pub(super) fn deadline(&self) -> Time {
+        self.prober.deadline()
+    }
+}
+
+impl Node {
+    fn begin_probing(&mut self, now: Time) -> &mut Prober {
+        let probing = self.probing.get_or_insert_with(|| {
+            let mut prober = Prober::new(now, &self.config);
+            for (peer, pace) in self.membership.begin_probing() {
+                prober.on_peer_up(now, peer, pace);
+            }
+            self.causal.iter_mut().for_each(Causal::begin_probing);
+            Probing { prober, state: None, slow: (false, now) }
+        });
+        &mut probing.prober
+    }
+
+    pub(super) fn probe_new(&mut self, now: Time, hello: &Hello) {
+        if let Some(Probing { prober, .. }) = &mut self.probing {
+            prober.on_peer_up(now, hello.node, self.membership.pace_of(hello));
+        }
+    }
+
+    pub(super) fn forget_links(&mut self, now: Time) {
+        if let Some(Probing { prober, .. }) = &mut self.probing {
+            let membership = &self.membership;
+            prober.retain(|it| membership.is_connected(it), |it| membership.member(it).is_some());
+            prober.hurry(now);
+        }
+    }
+
+    pub(super) fn hear_traffic(&mut self, now: Time, from: NodeId, traffic: Traffic) {
+        if let Some(Probing { prober, .. }) = &mut self.probing {
+            prober.hear(now, from, traffic);
+        }
+    }
+
+    pub(super) fn on_knocked(&mut self, now: Time, peer: NodeId) {
+        if let Some(Probing { prober, .. }) = &mut self.probing {
+            prober.check(now, peer);
+        }
+    }
+
+    pub(super) fn on_probe(&mut self, now: Time, from: NodeId, probe: &Probe) {
+        self.begin_probing(now).on_probe(now, from, probe);
+        self.broadcast.on_acknowledged(from, probe.state);
+    }
+
+    /// Whether a member has said that it does not hear this node.
+    pub(super) fn is_deaf(&self, member: NodeId) -> bool {
+        self.probing.as_ref().is_some_and(|it| it.prober.is_deaf(member))
+    }
+
+    pub(super) fn probe_if_due(&mut self, now: Time, effects: &mut Effects<Self>) {
+        // The steps below need the whole node, and none of them ends a link.
+        let Some(mut probing) = self.probing.take_if(|it| it.deadline() <= now) else { return };
+        self.with_membership(effects, |it| it.on_round(now));
+        let prober = &mut probing.prober;
+        let lost = {
+            if let Some(causal) = &mut self.causal {
+                causal.note_state();
+            }
+            let (in_broadcast, causal) = (self.broadcast.settled(), self.causal.as_ref());
+            prober.on_round(now, |peer| {
+                !(self.membership.is_settled(peer)
+                    && in_broadcast(peer)
+                    && causal.is_none_or(|causal| causal.is_settled(peer)))
+            })
+        };
+        let silence = |peer| prober.silence(now, peer);
+        self.with_causal(effects, |causal, inner| causal.on_round(now, silence, inner));
+        if self.causal.as_ref().is_some_and(Causal::is_busy) {
+            prober.hurry(now);
+        }
+        let is_slow = self.sync_time(now) >= SLOW_SYNC;
+        if is_slow != probing.slow.0 && now >= probing.slow.1 {
+            probing.slow = (is_slow, now + self.config.election_timeout * SLOW_NEWS_TIMEOUTS);
+            prober.check_all(now);
+        }
+        self.probing = Some(probing);
+        if !lost.is_empty() {
+            self.with_membership(effects, |it| it.give_up(now, &lost));
+            self.tell_unlinked(now, effects);
+        }
+    }
+
+    /// Probes and answers do not wait for the disk; the heartbeats that go with them do.
+    pub(super) fn send_probes(&mut self, now: Time, effects: &mut Effects<Self>) {
+        let has_heartbeats = self.membership.deadline().is_some();
+        if has_heartbeats
+            && self.membership.members().len() > HEARTBEAT_MEMBERS_MAX
+            && self.cluster_version() >= VERSION
+        {
+            self.begin_probing(now);
+        }
+        let Some(Probing { prober, .. }) = &mut self.probing else { return };
+        let mut with_state = Vec::new();
+        for Outgoing { to, probe, has_state } in prober.take_outgoing(now) {
+            // After a finalization that was not committed, an older program may connect again.
+            if self.membership.knows_version(to, VERSION) && !self.membership.is_stalled(now) {
+                let probe = Probe { state: self.broadcast.state_of(to), ..probe };
+                effects.send_early(Recipients::One(to), Message::Probe(probe));
+            }
+            with_state.extend(has_state.then_some(to));
+        }
+        if !with_state.is_empty() {
+            let to: Arc<[NodeId]> = with_state.into();
+            self.with_broadcast(effects, |pair, inner| pair.send_heartbeat_to(&to, inner));
+            self.with_causal(effects, |causal, inner| causal.send_beat_to(now, &to, inner));
+        }
+    }
+
+    /// Plans a round if peers have to hear of a change.
+    pub(super) fn note_state(&mut self, now: Time) {
+        let Some(probing) = &mut self.probing else { return };
+        let state = Some(State {
+            broadcast: self.broadcast.state(),
+            causal: self.causal.as_ref().map(Causal::state),
+            is_waiting: self.causal.as_ref().is_some_and(Causal::is_waiting),
+        });
+        if probing.state != state {
+            probing.state = state;
+            probing.prober.hurry(now);
+        }
+    }
+}
+
+pub(super) fn traffic_of(message: &Message) -> Traffic {
+    match message {
+        Message::Probe(_)
+        | Message::Broadcast(broadcast::message::Message::Heartbeat(_))
+        | Message::Causal(causal::message::Message::Beat(_)) => Traffic::Control,
+        Message::Raft(_) => Traffic::Answered,
+        Message::Broadcast(_) | Message::Causal(_) => Traffic::Bulk,
+    }
+}

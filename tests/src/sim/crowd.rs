@@ -1,0 +1,225 @@
+//! Failure detection in large clusters: what an idle member sends, how soon all know of a failure,
+//! and how often a healthy member is suspected.
+//!
+//! These are real nodes with the daemon's default timeouts, but without disks, clients and the
+//! checkers of the other runs, whose cost grows with the square of the members.
+
+mod network;
+mod seed;
+
+use std::fmt;
+use std::time::Duration;
+
+use common::check::Violation;
+
+use super::lab::Lab;
+use network::{Counts, Crowd, id_of};
+
+/// How long each of the scenes lasts that count messages or mistakes.
+const SCENE: Duration = Duration::from_secs(10);
+
+/// Every member must know of a failure within this time.
+pub const DETECTION_MAX: Duration = Duration::from_secs(5);
+
+/// A rotation of probes takes less than this for each member.
+const ROTATION_STEP: Duration = Duration::from_millis(500);
+
+/// How long the links may take to come back.
+const HEALING_MAX: Duration = Duration::from_secs(20);
+
+/// The share of messages that a lossy network drops. Nothing sends them again, as TCP would.
+const LOSS: f64 = 0.05;
+
+/// A pause that must close no link.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The results of a run. Each time is that until the last member has closed its link.
+#[derive(Debug, Clone)]
+pub struct Figures {
+    /// Messages that a member sends in a second: the median, and the most.
+    pub idle: (f64, f64),
+    /// The last member hangs: an observer, if there are any.
+    pub hung: Duration,
+    /// The leader hangs, or the first member of a cluster without one.
+    pub hung_leader: Duration,
+    /// Up to ten neighbours hang together.
+    pub hung_group: Duration,
+    /// A tenth of the members is cut off; the time is that on both sides.
+    pub partition: Duration,
+    /// The time until a member names a link that has begun to work in one direction only.
+    pub one_way: Duration,
+    /// The mistakes while messages are lost, and the median of messages in a second.
+    pub lossy: (Mistakes, f64),
+    /// The mistakes while one member after another pauses.
+    pub paused: Mistakes,
+}
+
+/// What members have concluded of healthy ones.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Mistakes {
+    /// The questions, repetitions included.
+    pub probes: u64,
+    /// How often a member was shown as suspected. Only clusters with a log show that.
+    pub suspicions: u64,
+    /// The ends of links that were closed.
+    pub closed: u64,
+}
+
+/// Plays all scenes with at least four members.
+///
+/// # Errors
+///
+/// A failure was not detected in time, or the cluster did not heal.
+pub fn run(lab: Lab, members: usize, seed: u64) -> Result<Figures, Violation> {
+    let mut crowd = Crowd::new(seed::nodes(lab, members, seed), seed);
+    crowd.connect_all();
+    heal(&mut crowd)?;
+    crowd.take_counts();
+    crowd.pass(SCENE);
+    let counts = crowd.take_counts();
+    if mistakes(&counts).suspicions + counts.closed > 0 {
+        return Err(Violation { property: "an idle cluster is calm", what: format!("{counts:?}") });
+    }
+    let last = members - 1;
+    let group: Vec<usize> = (members - (members / 4).min(10)..members).collect();
+    let (hung, leader) = (hang(&mut crowd, &[last])?, crowd.leader());
+    Ok(Figures {
+        idle: rates(&counts),
+        hung,
+        hung_leader: hang(&mut crowd, &[leader])?,
+        hung_group: hang(&mut crowd, &group)?,
+        partition: partition(&mut crowd, members - members.div_ceil(10))?,
+        one_way: one_way(&mut crowd, last, members / 2)?,
+        lossy: lose(&mut crowd)?,
+        paused: pause(&mut crowd),
+    })
+}
+
+fn hang(crowd: &mut Crowd, victims: &[usize]) -> Result<Duration, Violation> {
+    victims.iter().for_each(|victim| crowd.pause(*victim));
+    let took = wait(crowd, DETECTION_MAX, "a hung member is given up by all", |crowd| {
+        let mut others = (0..crowd.len()).filter(|at| !victims.contains(at));
+        others.all(|at| victims.iter().all(|victim| !crowd.is_linked(at, *victim)))
+    })?;
+    victims.iter().for_each(|victim| crowd.resume(*victim));
+    heal(crowd).map(|()| took)
+}
+
+/// Cuts off the members from `first` on.
+fn partition(crowd: &mut Crowd, first: usize) -> Result<Duration, Violation> {
+    let members = crowd.len();
+    let across = (0..first).flat_map(|one| (first..members).map(move |other| (one, other)));
+    let ends: Vec<_> = across.flat_map(|(one, other)| [(one, other), (other, one)]).collect();
+    crowd.blocked.extend(&ends);
+    let took = wait(crowd, DETECTION_MAX, "both sides see a partition", |crowd| {
+        ends.iter().all(|(at, peer)| !crowd.is_linked(*at, *peer))
+    })?;
+    heal(crowd).map(|()| took)
+}
+
+fn one_way(crowd: &mut Crowd, from: usize, to: usize) -> Result<Duration, Violation> {
+    crowd.blocked.insert((from, to));
+    let rotation = ROTATION_STEP * u32::try_from(crowd.len()).expect("a few hundred");
+    let name = crowd.node(to).hello().name;
+    let took = wait(crowd, rotation, "a one-way link is named", |crowd| {
+        // It is named before it is closed, but a status is too dear to ask for all the time.
+        !crowd.is_linked(to, from)
+    })?;
+    let peers = crowd.status(from).peers;
+    let suspicion = peers.into_iter().find(|peer| peer.name == name).and_then(|it| it.suspicion);
+    if suspicion.as_ref().is_none_or(|suspicion| suspicion.hears_us != Some(false)) {
+        let what = format!("{} shows {suspicion:?} for {name}", id_of(from));
+        return Err(Violation { property: "a one-way link is named", what });
+    }
+    heal(crowd).map(|()| took)
+}
+
+fn lose(crowd: &mut Crowd) -> Result<(Mistakes, f64), Violation> {
+    crowd.take_counts();
+    crowd.loss = LOSS;
+    crowd.pass(SCENE);
+    let counts = crowd.take_counts();
+    heal(crowd).map(|()| (mistakes(&counts), rates(&counts).0))
+}
+
+fn pause(crowd: &mut Crowd) -> Mistakes {
+    crowd.take_counts();
+    for _ in 0..SCENE.as_millis() / (2 * PAUSE.as_millis()) {
+        let victim = crowd.draw_member();
+        crowd.pause(victim);
+        crowd.pass(PAUSE);
+        crowd.resume(victim);
+        crowd.pass(PAUSE);
+    }
+    mistakes(&crowd.take_counts())
+}
+
+/// Ends all faults, and lets the suspicions fade.
+fn heal(crowd: &mut Crowd) -> Result<(), Violation> {
+    crowd.blocked.clear();
+    crowd.loss = 0.0;
+    wait(crowd, HEALING_MAX, "the cluster heals", Crowd::is_whole)?;
+    crowd.pass(DETECTION_MAX / 2);
+    let phase = crowd.draw_time(PAUSE * 2);
+    crowd.pass(phase);
+    Ok(())
+}
+
+/// Returns how long it takes until `is_over`.
+fn wait(
+    crowd: &mut Crowd,
+    most: Duration,
+    property: &'static str,
+    is_over: impl Fn(&Crowd) -> bool,
+) -> Result<Duration, Violation> {
+    const STEP: Duration = Duration::from_millis(50);
+    let mut waited = Duration::ZERO;
+    while !is_over(crowd) {
+        if waited >= most {
+            return Err(Violation { property, what: format!("not within {most:?}") });
+        }
+        crowd.pass(STEP);
+        waited += STEP;
+    }
+    Ok(waited)
+}
+
+/// The median and the maximum of the members' messages in a second.
+fn rates(counts: &Counts) -> (f64, f64) {
+    let mut sent = counts.sent.clone();
+    sent.sort_unstable();
+    let rate = |at: usize| sent[at] as f64 / SCENE.as_secs_f64();
+    (rate(sent.len() / 2), rate(sent.len() - 1))
+}
+
+fn mistakes(counts: &Counts) -> Mistakes {
+    Mistakes { probes: counts.probes, suspicions: counts.suspicions, closed: counts.closed }
+}
+
+impl fmt::Display for Figures {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { idle: (median, most), lossy: (lossy, rate), paused, .. } = self;
+        writeln!(
+            f,
+            "idle: {median:.1} messages a second from the median member, {most:.1} at most"
+        )?;
+        for (what, took) in [
+            ("a hung member is down everywhere", self.hung),
+            ("a hung leader is down everywhere", self.hung_leader),
+            ("a hung group is down everywhere", self.hung_group),
+            ("both sides see a partition", self.partition),
+            ("a one-way link is named and closed", self.one_way),
+        ] {
+            writeln!(f, "{what} after {:.2} s", took.as_secs_f64())?;
+        }
+        writeln!(f, "{:.0} % loss: {lossy}; {rate:.1} messages a second", LOSS * 100.0)?;
+        write!(f, "pauses of {PAUSE:?}: {paused}")
+    }
+}
+
+impl fmt::Display for Mistakes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { probes, suspicions, closed } = self;
+        write!(f, "{probes} probes, {suspicions} false suspicions, {closed} link ends closed")
+    }
+}
