@@ -151,6 +151,7 @@ trace-quick: ## the same of simulated clusters and recorded traces only
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	$(BUILD_KIT)
 	"$(KIT)/traces" --lab $(LAB) $(DRAWN)
+	"$(KIT)/traces" --lab $(LAB) --seed 1001 --seeds 3
 	"$(KIT)/traces" --lab $(LAB) --recorded spec/traces
 	"$(KIT)/traces" --lab $(LAB) --seed $(or $(SEED),4) --corrupted
 

@@ -48,6 +48,8 @@
 (*   snapshot is a prefix of the committed log. A node writes its own      *)
 (*   snapshots in the background; one that never reached the disk counts   *)
 (*   as not taken.                                                         *)
+(* - HandleFed: an observer takes committed entries from any member, and   *)
+(*   may acknowledge them to the leader, whose log has them all.           *)
 (* - A node that asked to join but never became a member may be removed    *)
 (*   for good. That changes no majority.                                   *)
 (*                                                                         *)
@@ -220,15 +222,42 @@ TraceHandleAppend ==
     /\ Taken(Step)
     /\ UNCHANGED states
 
+CommittedUpTo(last) == [i \in 1..last |-> committed[i].entry] \o <<>>
+
+\* An observer takes entries from its feeder.  They must be committed, and it
+\* must not stay in a term before theirs.
+TraceHandleFed ==
+    LET n == Step.n
+        mine == log[n]
+        theirs == CommittedUpTo(Len(committed))
+        last == Step.last
+        conflict == \E i \in 1..Min(last, Len(mine)) : mine[i].term # theirs[i].term
+        written == IF conflict \/ last > Len(mine) THEN Prefix(theirs, last) ELSE mine
+        same == IF conflict THEN Common(mine, written) ELSE Len(mine)
+    IN
+    /\ Is("HandleFed")
+    /\ up[n] /\ n \notin VotersAt(n) /\ term[n] >= Step.term
+    /\ Carries(theirs, Step) /\ Fits(n, [log |-> theirs], Step.prev)
+    /\ last <= Max(Step.prev + Len(Step.entries), commit[n])
+    /\ last > 0 => committed[last].by <= term[n]
+    /\ log' = [log EXCEPT ![n] = written]
+    /\ durable' = [durable EXCEPT ![n] = Min(@, same)]
+    /\ KeepOnly(n, same)
+    /\ commit' = [commit EXCEPT ![n] = Max(@, last)]
+    /\ UNCHANGED <<term, voted, base, saved, owed, up, applied, role, match, read,
+                   messages, crashes, ghosts>>
+    /\ UNCHANGED aux
+
 TraceSendAppended ==
     LET n == Step.n
         o == owed[n]
         m == [src |-> n, dst |-> Step.to, term |-> Step.term, ok |-> Step.ok,
               match |-> Step.index, round |-> Step.round]
+        certain == IF Step.fed THEN commit[n] ELSE Min(base[n], commit[n])
     IN
     /\ Is("SendAppended")
     /\ MayAnswer(n) /\ o.term = Step.term /\ o.to = Step.to /\ Step.round <= o.round
-    /\ IF Step.ok THEN Step.index <= Min(Max(o.match, Min(base[n], commit[n])), durable[n])
+    /\ IF Step.ok THEN Step.index <= Min(Max(o.match, certain), durable[n])
        ELSE o.refused
     /\ owed' = [owed EXCEPT ![n].refused = @ /\ Step.ok]
     /\ IF Step.message = 0 THEN UNCHANGED mail ELSE Post(Step.message, m)
@@ -310,8 +339,6 @@ TraceTakeSnapshot ==
     /\ Is("TakeSnapshot")
     /\ TakeSnapshot(Step.n) /\ base'[Step.n] = Step.index
     /\ UNCHANGED aux
-
-CommittedUpTo(last) == [i \in 1..last |-> committed[i].entry] \o <<>>
 
 TraceInstallSnapshot ==
     LET n == Step.n
@@ -402,7 +429,7 @@ Done == l > Len(Traces[tr]) /\ UNCHANGED <<vars, aux, tr, l>>
 TraceNext ==
     \/ /\ \/ TraceUpdateTerm \/ TraceStepDown \/ TraceBecomeCandidate
           \/ TraceHandleRequestVote \/ TraceHandleVote \/ TraceBecomeLeader
-          \/ TracePropose \/ TraceSendAppend \/ TraceHandleAppend
+          \/ TracePropose \/ TraceSendAppend \/ TraceHandleAppend \/ TraceHandleFed
           \/ TraceSendAppended \/ TraceHandleAppended \/ TraceAdvanceCommit
           \/ TraceApply \/ TraceReplay \/ TraceBeginRead \/ TraceServeRead
           \/ TraceTakeSnapshot \/ TraceInstallSnapshot \/ TraceProposeConfiguration
@@ -424,7 +451,7 @@ Before == Traces[tr][l - 1]
 Was(names) == l > 1 /\ Before.ev \in names
 Moved == IF l > 1 THEN {Before.n} ELSE {}
 
-Writes == {"HandleAppend", "Propose", "BecomeLeader", "ProposeConfiguration",
+Writes == {"HandleAppend", "HandleFed", "Propose", "BecomeLeader", "ProposeConfiguration",
            "InstallSnapshot", "Crash"}
 
 TraceElectionSafety == Was({"BecomeLeader"}) => ElectionSafety
@@ -445,14 +472,14 @@ TraceStateMachineSafety ==
 
 \* By LogMatching, a disk with the last committed entry has all of them.
 TraceAckedDurable ==
-    Was({"AdvanceCommit", "HandleAppend", "InstallSnapshot", "Crash"}) =>
+    Was({"AdvanceCommit", "HandleAppend", "HandleFed", "InstallSnapshot", "Crash"}) =>
         IsSafe(Len(committed), Agreed.voters)
 
 TraceConfigQuorumsOverlap ==
     Was({"BecomeLeader", "ProposeConfiguration"}) => ConfigQuorumsOverlap
 
 TraceOneUncommittedConfigChange ==
-    Was({"ProposeConfiguration", "HandleAppend"}) => OneUncommittedConfigChange
+    Was({"ProposeConfiguration", "HandleAppend", "HandleFed"}) => OneUncommittedConfigChange
 
 \* For traces with a wrong line, many in one run (TraceRaftCorrupted.cfg): each
 \* must end early, or break an invariant.

@@ -85,6 +85,17 @@ pub enum RaftEvent {
     },
     /// Term, vote and log are given to the log writer. [`Self::Sync`] follows when they are durable.
     BeginSync,
+    /// An observer has taken committed entries from its feeder.
+    HandleFed {
+        from: NodeId,
+        /// The feeder's.
+        term: u64,
+        /// The entry before the first one.
+        prev: EntryId,
+        entries: Vec<Held>,
+        /// The index up to which its log is now committed; a full disk takes fewer than have come.
+        last: u64,
+    },
 }
 
 impl From<RaftEvent> for Event {

@@ -18,9 +18,7 @@
 //! This file moves the entries. The leader names the feeders in [`super::feeders`], with the shape
 //! from [`super::tree`]. [`super::relay`] notices a feeder that fails.
 //!
-//! # Not done
-//!
-//! - `Raft.tla` has no action for this, so traces of clusters with observers can't be checked.
+//! Spec: TraceHandleFed in `TraceRaft.tla`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -171,8 +169,12 @@ impl Raft {
             self.become_follower(now, fed.term, None, effects);
         }
         let before = self.commit_index;
+        let traced = self.traced_fed(from, &fed);
         match self.take(fed.prev, fed.entries, fed.has_room) {
-            Ok(Match::Up(index)) => self.commit_up_to(now, index, Way::Early, effects),
+            Ok(Match::Up(index)) => {
+                traced.into_iter().for_each(|event| effects.observe(event(index)));
+                self.commit_up_to(now, index, Way::Early, effects);
+            }
             Ok(Match::Conflict { .. }) | Err(_) => {} // The leader will find that, too.
         }
         if self.commit_index > before {

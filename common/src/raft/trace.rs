@@ -54,6 +54,17 @@ impl Raft {
         });
     }
 
+    /// What a trace needs of entries from a feeder; `None` if the node is not traced.
+    pub(super) fn traced_fed(
+        &self,
+        from: NodeId,
+        fed: &Append,
+    ) -> Option<impl FnOnce(Index) -> RaftEvent + use<>> {
+        let entries = self.config.is_traced.then(|| fed.entries.iter().map(held).collect())?;
+        let (term, prev) = (fed.term.0, fed.prev);
+        Some(move |Index(last)| RaftEvent::HandleFed { from, term, prev, entries, last })
+    }
+
     pub(super) fn trace_appended(&self, to: NodeId, appended: &Appended, effects: &mut Effects) {
         self.trace(effects, |_| {
             let (ok, Index(index)) = match appended.outcome {

@@ -186,7 +186,7 @@ impl Profile {
         }
     }
 
-    /// Makes observers, which soon take the seats of absent voters. Traces can't have any.
+    /// Makes observers, which soon take the seats of absent voters.
     pub(super) fn limit_seats(&mut self, dice: &mut Dice) {
         let seat_after = self.pace.election_timeout * dice.pick(&[1, 2, 100]);
         self.seating = Seating { seats: dice.pick(&[1, 2, 3, 3]), seat_after };

@@ -119,9 +119,12 @@ impl World {
         if is_storm {
             profile.take_time();
         }
-        if recording == Recording::Trace {
+        let has_observers = seed / 1_000 % 2 == 1;
+        if recording == Recording::Trace && has_observers {
+            profile.shorten_with_observers(lab, &mut dice);
+        } else if recording == Recording::Trace {
             profile.shorten(lab);
-        } else if seed / 1_000 % 2 == 1 {
+        } else if has_observers {
             profile.limit_seats(&mut dice);
             if seed.is_multiple_of(25) && lab == Lab::Raft && !is_storm {
                 profile.crowd();

@@ -64,6 +64,8 @@ struct Steps<'a> {
     states: BTreeMap<String, Value>,
     /// Who has been started.
     started: BTreeSet<String>,
+    /// The nodes that have got entries from a feeder.
+    fed: BTreeSet<String>,
     made: Vec<Value>,
 }
 
@@ -79,6 +81,7 @@ impl<'a> Steps<'a> {
             hashes: BTreeMap::new(),
             states: BTreeMap::new(),
             started: BTreeSet::new(),
+            fed: BTreeSet::new(),
             made: Vec::new(),
         }
     }
@@ -90,6 +93,7 @@ impl<'a> Steps<'a> {
             "UpdateTerm" | "StepDown" | "Removed" | "BecomeCandidate" | "HandleRequestVote"
             | "HandleVote" | "BecomeLeader" => self.election(at),
             "SendAppend" | "HandleAppend" | "SendAppended" | "HandleAppended" => self.message(at),
+            "HandleFed" => self.fed(line),
             "Propose"
             | "ProposeConfiguration"
             | "AdvanceCommit"
@@ -220,7 +224,18 @@ impl<'a> Steps<'a> {
     }
 
     fn follows_append(&self, at: usize) -> bool {
-        self.step_of(at).0.any(|line| line.ev == "HandleAppend")
+        self.step_of(at).0.any(|line| matches!(line.ev.as_str(), "HandleAppend" | "HandleFed"))
+    }
+
+    fn fed(&mut self, line: &Line) -> Result<(), String> {
+        self.fed.insert(line.id().to_owned());
+        let prev = line.place("prev")?;
+        let entries = self.told(prev.index, &line.entries()?);
+        let members = json!({
+            "from": self.from(line)?, "term": line.number("term")?, "prev": prev.index,
+            "prev_term": prev.term, "entries": entries, "last": line.number("last")?,
+        });
+        self.make(line, members)
     }
 
     fn message(&mut self, at: usize) -> Result<(), String> {
@@ -247,7 +262,8 @@ impl<'a> Steps<'a> {
             _ => {
                 let (term, index) = (line.number("term")?, line.number("index")?);
                 let (ok, round) = (line.truth("ok")?, line.number("round")?);
-                json!({"term": term, "index": index, "ok": ok, "round": round})
+                let fed = self.fed.contains(line.id());
+                json!({"term": term, "index": index, "ok": ok, "round": round, "fed": fed})
             }
         };
         members["message"] = json!(number);

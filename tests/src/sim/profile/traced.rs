@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::super::dice::Dice;
 use super::super::lab::Lab;
 use super::Profile;
 
@@ -16,6 +17,14 @@ impl Profile {
             Lab::Causal => self.shorten_causal(),
             Lab::Raft => self.shorten_raft(),
         }
+    }
+
+    /// The same with observers, and enough members for probes.
+    pub(in super::super) fn shorten_with_observers(&mut self, lab: Lab, dice: &mut Dice) {
+        self.shorten(lab);
+        self.limit_seats(dice);
+        self.seating.seats = self.seating.seats.min(2);
+        self.machines = 4;
     }
 
     fn shorten_broadcast(&mut self) {

@@ -57,6 +57,12 @@ const WAYS: &[Way] = &[
     way("entries that fit are refused", "HandleAppend", has_entries, |lines, at| {
         lines[at].fields["outcome"] = json!({"Conflict": {"prev": 0}});
     }),
+    way("an observer is fed other entries", "HandleFed", always, |lines, at| {
+        lines[at].fields["entries"][0]["term"] = json!(1_000_000);
+    }),
+    way("an observer takes more than it is fed", "HandleFed", always, |lines, at| {
+        lines[at].fields["last"] = json!(1_000_000);
+    }),
     way("more is acknowledged than is there", "SendAppended", is_ok, |lines, at| {
         add(lines, at, "index");
     }),
