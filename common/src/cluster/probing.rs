@@ -17,7 +17,9 @@
 //!    the suspicion also rides on all probes and answers. Each receiver probes for itself.
 //! 6. **Local health.** The time in which a node was paused does not count as silence. A node that
 //!    was paused, or has suspected wrongly, waits longer before it involves others.
-//! 7. **Each overdue answer causes more probes,** so a node that is cut off soon knows it of all.
+//! 7. **A witness also probes the next few members after the suspect,** since that one was watching
+//!    them. So a failed group is found in a logarithmic time, and so is the rest of the cluster by a
+//!    node that is cut off.
 //! 8. **State rides along.** The modes' heartbeats go with each probe and each answer. A mode whose
 //!    state a peer has not acknowledged has that peer probed at each interval.
 //!
@@ -71,7 +73,7 @@ const TURN_INTERVALS: u32 = 3;
 /// The number of helpers. Among seven members, these are all others.
 const HELPERS_MAX: usize = 5;
 
-/// The further probes that an overdue answer causes.
+/// The members after a suspect that its witness probes.
 const PROBES_PER_DOUBT: usize = 3;
 
 /// The most suspicions that ride on a probe, and for how many election timeouts each does.
@@ -294,7 +296,7 @@ impl Prober {
         }
     }
 
-    /// Opens a question between two rounds, unless one is open.
+    /// Opens a question, unless one is open.
     fn ask(&mut self, now: Time, peer: NodeId) -> Option<&mut Link> {
         if !self.links.get(&peer)?.is_asked() {
             self.hurry(now);
@@ -323,8 +325,12 @@ impl Prober {
                 link.ask(now);
             }
         }
-        let turns = if now >= self.next_turn { self.take_turn(now) } else { 0 };
-        self.rotate(now, turns + doubts * PROBES_PER_DOUBT);
+        for suspect in doubts {
+            self.look_behind(now, suspect);
+        }
+        if now >= self.next_turn {
+            self.take_turn(now);
+        }
         self.plan(now);
         lost
     }
@@ -340,21 +346,22 @@ impl Prober {
         }
     }
 
-    /// Tells others of overdue answers. Returns how many of these are this node's own findings.
-    fn spread(&mut self, now: Time) -> usize {
-        let (mut to_helpers, mut to_all) = (Vec::new(), Vec::new());
+    /// Tells others of overdue answers. Returns the peers that this node is the first to miss.
+    fn spread(&mut self, now: Time) -> Vec<NodeId> {
+        let (mut found, mut to_helpers, mut to_all) = (Vec::new(), Vec::new(), Vec::new());
         for (node, link) in &mut self.links {
             match link.escalate(now, self.unhealthy) {
                 Some(Spread::Helpers) => {
                     let silent_ms = millis(link.silence(now));
                     to_helpers.push(Rumor::Overdue { node: *node, silent_ms });
+                    found.push(*node);
                 }
                 Some(Spread::All) => to_all.push(*node),
                 Some(Spread::Nobody | Spread::Known) | None => {}
             }
         }
         if to_helpers.is_empty() && to_all.is_empty() {
-            return 0;
+            return found;
         }
         to_all.iter().for_each(|node| self.carry(now, *node));
         let mut told: Vec<_> = self.links.values_mut().filter(|it| !it.is_doubted()).collect();
@@ -364,7 +371,7 @@ impl Prober {
             let alarms = to_all.iter().map(|node| Rumor::Silent(*node));
             requests.chain(alarms).for_each(|rumor| link.tell(rumor));
         }
-        to_helpers.len()
+        found
     }
 
     fn carry(&mut self, now: Time, suspect: NodeId) {
@@ -375,31 +382,37 @@ impl Prober {
         self.carried.push_back((now + self.timeout * CARRIED_TIMEOUTS, suspect));
     }
 
-    /// The peers in the order of their ids, beginning after this node.
-    fn ring(&self) -> impl Iterator<Item = (&NodeId, &Link)> {
-        self.links.range(self.node..).chain(self.links.range(..self.node))
+    /// The peers in the order of their ids, beginning at `from`.
+    fn ring(&self, from: NodeId) -> impl Iterator<Item = (NodeId, &Link)> {
+        let ring = self.links.range(from..).chain(self.links.range(..from));
+        ring.map(|(peer, link)| (*peer, link))
     }
 
-    /// Watches the successor. Returns how many probes are left for the rotation.
-    fn take_turn(&mut self, now: Time) -> usize {
+    fn look_behind(&mut self, now: Time, suspect: NodeId) {
+        let unasked = self.ring(suspect).filter(|(_, link)| !link.is_asked());
+        let next: Vec<NodeId> = unasked.map(|(peer, _)| peer).take(PROBES_PER_DOUBT).collect();
+        for peer in next {
+            self.ask(now, peer);
+        }
+    }
+
+    /// Probes the successor if that is due, or else the peer that has waited longest. Without a log,
+    /// it probes both.
+    fn take_turn(&mut self, now: Time) {
         let turn = self.interval * TURN_INTERVALS;
         self.next_turn = now.next_beat(turn);
         let wait = if self.has_log { self.timeout.saturating_sub(turn / 2) } else { self.interval };
-        let successor = self.ring().find(|(_, link)| !link.is_doubted());
+        let successor = self.ring(self.node).find(|(_, link)| !link.is_doubted());
         let is_due = |link: &Link| !link.is_asked() && now.since(link.heard()) >= wait;
-        let successor = successor.filter(|(_, link)| is_due(link)).map(|(peer, _)| *peer);
-        let Some(link) = successor.and_then(|peer| self.links.get_mut(&peer)) else { return 1 };
-        link.ask(now);
-        usize::from(!self.has_log)
-    }
-
-    /// Probes so many of the peers that have waited longest.
-    fn rotate(&mut self, now: Time, probes: usize) {
-        for _ in 0..probes {
-            let waiting = self.ring().filter(|(_, link)| link.may_take_turn(now));
-            let next = waiting.min_by_key(|(_, link)| link.exchanged()).map(|(peer, _)| *peer);
-            let Some(link) = next.and_then(|peer| self.links.get_mut(&peer)) else { return };
-            link.ask(now);
+        if let Some(peer) = successor.filter(|(_, link)| is_due(link)).map(|(peer, _)| peer) {
+            self.ask(now, peer);
+            if self.has_log {
+                return;
+            }
+        }
+        let waiting = self.ring(self.node).filter(|(_, link)| link.may_take_turn(now));
+        if let Some(peer) = waiting.min_by_key(|(_, link)| link.exchanged()).map(|(peer, _)| peer) {
+            self.ask(now, peer);
         }
     }
 

@@ -58,6 +58,14 @@ fn a_hung_successor_is_found_long_before_its_turn() {
 }
 
 #[test]
+fn a_hung_group_is_found_almost_as_soon_as_its_first_member() {
+    let mut rig = Rig::of(200, Duration::ZERO);
+    rig.hung.extend(1..=30);
+    rig.pass(TIMEOUT * 3);
+    assert_eq!(rig.lost.len(), 30);
+}
+
+#[test]
 fn one_witness_asks_only_helpers_and_a_second_one_tells_all() {
     let mut rig = Rig::of(50, Duration::ZERO);
     rig.hung.insert(30);
