@@ -64,102 +64,127 @@ impl Broadcast {
 /// The released methods. Each is that of the same name of one part.
 #[doc(hidden)]
 impl Broadcast {
+    /// How this node introduces itself to a peer.
     pub fn hello(&self) -> Hello {
         self.membership.hello()
     }
 
+    /// `None` until the node has a cluster.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.membership.cluster()
     }
 
+    /// Whether `peer` is connected.
     pub fn is_connected(&self, peer: NodeId) -> bool {
         self.membership.is_connected(peer)
     }
 
+    /// Where a connected peer can be dialled.
     pub fn address_of(&self, peer: NodeId) -> Option<&str> {
         self.membership.address_of(peer)
     }
 
+    /// The connected peers.
     pub fn peers(&self) -> &[NodeId] {
         self.membership.peers()
     }
 
+    /// The entry of `node`, if this node has heard of it.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.membership.member(node)
     }
 
+    /// The invitations of a cluster without a log.
     pub fn invitations(&self) -> &Invitations {
         self.membership.invitations()
     }
 
+    /// The entry of this node.
     pub fn own_record(&self) -> Option<&Member> {
         self.membership.own_record()
     }
 
+    /// All members but this node.
     pub fn other_members(&self) -> impl Iterator<Item = &Member> {
         self.membership.other_members()
     }
 
+    /// Whether a different, connected member has this name.
     pub fn is_name_in_use(&self, hello: &Hello) -> bool {
         self.membership.is_name_in_use(hello)
     }
 
+    /// Whether `node` was removed.
     pub fn has_removed(&self, node: NodeId) -> bool {
         self.membership.has_removed(node)
     }
 
+    /// The ids of former members.
     pub fn removed(&self) -> impl Iterator<Item = NodeId> {
         self.membership.removed()
     }
 
+    /// The keys of this node.
     pub fn keys(&self) -> Keys {
         self.membership.keys()
     }
 
+    /// Records a sign of life of a peer.
     pub fn touch(&mut self, now: Time, peer: NodeId) {
         self.membership.touch(now, peer);
     }
 
+    /// Raft has removed these members.
     pub fn retire(&mut self, removed: &BTreeSet<NodeId>) {
         self.pair().act(&mut Effects::default(), |it| it.retire(removed));
     }
 
+    /// Sets the reason why this node was refused. Returns whether it is new.
     pub fn set_refusal(&mut self, reason: &str) -> bool {
         self.pair().act(&mut Effects::default(), |it| it.set_refusal(reason))
     }
 
+    /// Tells all members of an invitation, or of its withdrawal.
     pub fn spread(&mut self, invitation: Invitation, effects: &mut Effects) {
         self.pair().act(effects, |it| it.spread(invitation));
     }
 
+    /// Another member has confirmed that this node is a member.
     pub fn join(&mut self, now: Time, welcome: Welcome, effects: &mut Effects) {
         self.pair().act(effects, |it| it.join(now, welcome));
     }
 
+    /// Makes a node a member.
     pub fn admit(&mut self, hello: Hello, effects: &mut Effects) {
         self.pair().act(effects, |it| it.admit(hello));
     }
 
+    /// Whether a newcomer has to wait for its name, or why it may not have it.
     pub fn look_at(&mut self, hello: &Hello, effects: &mut Effects) -> Result<bool, String> {
         self.pair().act(effects, |it| it.look_at(hello))
     }
 
+    /// Whether the node serves clients.
     pub fn is_ready(&self) -> bool {
         self.replica.is_ready()
     }
 
+    /// The Lamport clock, which serves as the revision.
     pub fn revision(&self) -> u64 {
         self.replica.revision()
     }
 
+    /// The keys.
     pub fn store(&self) -> &Store {
         self.replica.store()
     }
 
+    /// The header of an answer about keys.
     pub fn header(&self) -> Header {
         self.replica.header()
     }
 
+    /// The first page of a range, with only those keys that pass the filter.
     pub fn list_where(
         &self,
         range: &Range,
@@ -168,30 +193,37 @@ impl Broadcast {
         self.replica.list_where(range, counts)
     }
 
+    /// The state of this node and its peers.
     pub fn status(&self, now: Time) -> Status {
         self.replica.status(now, &self.membership)
     }
 
+    /// The members with full disks, this node first.
     pub fn full_disks(&self) -> Vec<&str> {
         self.replica.full_disks()
     }
 
+    /// All members, this node included.
     pub fn members(&self) -> Members {
         self.replica.members(&self.membership)
     }
 
+    /// The number of ready members, this node included.
     pub fn members_up(&self) -> usize {
         self.replica.members_up()
     }
 
+    /// Whether the node is ready, and why.
     pub fn readiness(&self) -> Check {
         self.replica.readiness()
     }
 
+    /// Fails until the node is ready.
     pub fn check_ready(&self) -> Result<(), Failure> {
         self.replica.check_ready()
     }
 
+    /// Whether a peer is connected and ready.
     pub fn is_peer_ready(&self, peer: NodeId) -> bool {
         self.replica.is_peer_ready(peer)
     }

@@ -17,7 +17,7 @@ use crate::raft::message::{Append, Message, Relayed};
 use crate::raft::progress::{Pace, Progress};
 use crate::raft::replication::send;
 use crate::raft::tree::{self, FED_MAX, Observer};
-use crate::raft::{Effects, Raft, Role};
+use crate::raft::{Effects, Raft, Role, trace};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::{Time, millis};
@@ -243,6 +243,9 @@ impl Raft {
             source.is_poll_due = false;
             let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
             let beat = Append { term, prev, entries: Vec::new(), commit, round, has_room };
+            if self.config.is_traced {
+                effects.observe(trace::sent(*member, &beat));
+            }
             send(*member, Message::Append(beat), way, effects);
             send(*member, Message::FeedFrom(feeder), way, effects);
         }

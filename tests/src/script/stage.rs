@@ -282,8 +282,8 @@ impl Stage {
         if host.node().is_none() {
             return Err(format!("{name} is down").into());
         }
-        let (_, effects) = host.step(self.now, inputs.clone())?;
-        let outbox = host.commit(effects)?;
+        let (mut outbox, effects) = host.step(self.now, inputs.clone())?;
+        outbox.append(host.commit(effects)?);
         let node = host.node().expect("it has just run");
         let judged = self.checks.on_batch(host.id(), &inputs, &outbox, node);
         judged.map_err(|violation| violation.to_string())?;
