@@ -277,6 +277,11 @@ impl RaftMode {
         }
     }
 
+    /// The leader that has yet to answer a forwarded request.
+    pub(crate) fn awaited_leader(&self) -> Option<NodeId> {
+        self.clients.awaited_leader()
+    }
+
     /// The former members, if there are new ones since the last call.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         self.replica.raft_mut().take_removed()

@@ -23,3 +23,11 @@ fn an_idle_member_sends_no_more_among_many_and_all_failures_are_found() {
         assert!(few.hung.max(few.hung_leader) <= AS_WITH_HEARTBEATS, "{lab}: {few}");
     }
 }
+
+/// An observer still hears of the leader through its feeder. If it waited for that link's turn, its
+/// clients' requests would time out, and their leases expire.
+#[test]
+fn an_unanswered_request_finds_a_dead_link_to_the_leader() {
+    let took = crowd::forward_over_dead_links(24, 1).unwrap_or_else(|it| panic!("{it:?}"));
+    assert!(took <= Duration::from_millis(1_600), "{took:?}");
+}

@@ -289,6 +289,13 @@ impl Prober {
         self.ask(now, peer);
     }
 
+    /// Probes a peer that owes this node an answer, unless it was just heard.
+    pub(crate) fn check_if_silent(&mut self, now: Time, peer: NodeId) {
+        if self.links.get(&peer).is_some_and(|link| !link.is_fresh(now)) {
+            self.ask(now, peer);
+        }
+    }
+
     /// Probes all peers, so that they get this node's state.
     pub(crate) fn check_all(&mut self, now: Time) {
         for peer in self.links.keys().copied().collect::<Vec<_>>() {

@@ -13,6 +13,7 @@ use crate::cluster::probing::{HEARTBEAT_MEMBERS_MAX, Outgoing, Probe, Prober, Tr
 use crate::identity::NodeId;
 use crate::node::{Message, Node};
 use crate::protocol::{Effects, Recipients};
+use crate::raft_mode::RaftMode;
 use crate::time::Time;
 use crate::{broadcast, causal};
 
@@ -98,6 +99,10 @@ impl Node {
         let Some(mut probing) = self.probing.take_if(|it| it.deadline() <= now) else { return };
         self.with_membership(effects, |it| it.on_round(now));
         let prober = &mut probing.prober;
+        // An observer hears of the leader through its feeder, even if its own link to it is dead.
+        if let Some(leader) = self.raft_mode.as_ref().and_then(RaftMode::awaited_leader) {
+            prober.check_if_silent(now, leader);
+        }
         let lost = {
             if let Some(causal) = &mut self.causal {
                 causal.note_state();

@@ -236,6 +236,10 @@ impl Clients {
         self.forwarding.ask(leader, Vec::new(), Ask::Propose(command), out);
     }
 
+    pub(super) fn awaited_leader(&self) -> Option<NodeId> {
+        self.forwarding.awaited()
+    }
+
     /// Another node has answered a question.
     pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut Responder<'_>) {
         for id in self.forwarding.on_answer(ask) {

@@ -11,6 +11,8 @@ use std::fmt;
 use std::time::Duration;
 
 use common::check::Violation;
+use common::key::Key;
+use common::ops::request::Request;
 
 use super::lab::Lab;
 use network::{Counts, Crowd, id_of};
@@ -93,6 +95,30 @@ pub fn run(lab: Lab, members: usize, seed: u64) -> Result<Figures, Violation> {
         lossy: lose(&mut crowd)?,
         paused: pause(&mut crowd),
     })
+}
+
+/// In turn, three observers lose all packets to and from the leader, and then get a read. Returns the
+/// longest time until one has closed that link, so that it can dial again.
+///
+/// # Errors
+///
+/// One kept its link for a whole rotation of probes, or the cluster did not heal.
+pub fn forward_over_dead_links(members: usize, seed: u64) -> Result<Duration, Violation> {
+    let mut crowd = Crowd::new(seed::nodes(Lab::Raft, members, seed), seed);
+    crowd.connect_all();
+    let rotation = ROTATION_STEP * u32::try_from(members).expect("a few hundred");
+    let mut longest = Duration::ZERO;
+    for observer in members - 3..members {
+        heal(&mut crowd)?;
+        let leader = crowd.leader();
+        crowd.blocked.extend([(observer, leader), (leader, observer)]);
+        crowd.request(observer, Request::get(Key::try_from("a").expect("a key"), None));
+        let took = wait(&mut crowd, rotation, "a dead link to the leader is closed", |crowd| {
+            !crowd.is_linked(observer, leader)
+        })?;
+        longest = longest.max(took);
+    }
+    Ok(longest)
 }
 
 fn hang(crowd: &mut Crowd, victims: &[usize]) -> Result<Duration, Violation> {

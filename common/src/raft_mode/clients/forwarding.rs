@@ -66,6 +66,11 @@ impl Forwarding {
         out.send(node, Message::Ask { ask, term, what });
     }
 
+    /// The node that has the latest open question.
+    pub(super) fn awaited(&self) -> Option<NodeId> {
+        self.open.values().next_back().map(|asked| asked.node)
+    }
+
     /// Closes a question that was answered, and returns its requests.
     pub(super) fn on_answer(&mut self, ask: u64) -> Vec<RequestId> {
         self.open.remove(&ask).map(|asked| asked.requests).unwrap_or_default()

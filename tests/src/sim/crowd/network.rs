@@ -7,8 +7,9 @@ use std::time::Duration;
 use common::identity::NodeId;
 use common::node::{Input, Message, Node, Record};
 use common::observe::{CausalEvent, Event};
+use common::ops::request::{Call, Request};
 use common::ops::status::Status;
-use common::protocol::{Effects, Outbox, Protocol};
+use common::protocol::{Effects, Outbox, Protocol, RequestId};
 use common::raft::Raft;
 use common::storage::Save;
 use common::time::Time;
@@ -159,6 +160,12 @@ impl Crowd {
     pub(super) fn take_counts(&mut self) -> Counts {
         let fresh = Counts { sent: vec![0; self.len()], ..Counts::default() };
         std::mem::replace(&mut self.counts, fresh)
+    }
+
+    /// A member gets its only request. Nobody reads the answer.
+    pub(super) fn request(&mut self, at: usize, request: Request) {
+        let id = RequestId { connection: 1, sequence: 1 };
+        self.give(at, [Input::Request { id, call: Call::new(request) }]);
     }
 
     pub(super) fn pause(&mut self, at: usize) {
