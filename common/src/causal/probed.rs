@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::causal::message::Message;
 use crate::causal::{Causal, Effects, Timer};
+use crate::clock::VectorClock;
 use crate::identity::NodeId;
 use crate::time::Time;
 
@@ -96,7 +97,7 @@ impl Causal {
 
     /// The receiver only needs to know whether it is heard itself, and which writers are.
     pub(super) fn beat_for(&self, now: Time, to: NodeId) -> Message {
-        let theirs = self.known.get(&to).into_iter().flat_map(|known| known.iter());
+        let theirs = self.known.get(&to).into_iter().flat_map(VectorClock::iter);
         let writers = self.clock.iter().chain(theirs).map(|dot| dot.node);
         let named: BTreeSet<NodeId> = writers.chain([to]).collect();
         let is_heard = |id: &NodeId| self.peers.contains_key(id) && !self.is_suspected(*id);
