@@ -56,7 +56,7 @@ fn check_all(source: &str, written: &BTreeMap<String, Fate>, held: &BTreeSet<Str
     for (one, fate) in written {
         match fate {
             Fate::Kept => {
-                assert!(held.contains(one), "{source} lack {one}, which was acknowledged")
+                assert!(held.contains(one), "{source} lack {one}, which was acknowledged");
             }
             Fate::Refused => assert!(!held.contains(one), "{source} have {one}, which was refused"),
             Fate::Unknown => {}
