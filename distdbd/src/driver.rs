@@ -3,6 +3,7 @@
 //! log writer. The end of their sync is an input, and the records of all inputs until then share
 //! the next one.
 
+mod alarm;
 mod audit;
 pub(crate) mod backups;
 pub(crate) mod chores;

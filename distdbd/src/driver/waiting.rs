@@ -1,15 +1,15 @@
 //! How the event loop waits for its next input.
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use common::protocol::Protocol;
 use common::time::Time;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 
 use crate::control::ClientInput;
 use crate::disk::writer::Synced;
 use crate::driver::Driver;
+use crate::driver::alarm::Alarm;
 use crate::driver::chores::SLEEP_MAX;
 use crate::driver::delivery::SPACE_INTERVAL;
 use crate::peers::PeerInput;
@@ -29,6 +29,9 @@ const SYNC_AWAKE_TIME_MAX: Duration = Duration::from_micros(500);
 /// fewer, so a quiet node does not poll.
 const SHORT_WAITS: u32 = 16;
 const SHORT_WAIT: Duration = Duration::from_millis(1);
+
+/// A node is quiet after a wait this long.
+const QUIET_WAIT: Duration = Duration::from_millis(10);
 
 /// What the loop waits for.
 #[expect(clippy::large_enum_variant, reason = "requests are what it wakes for most")]
@@ -62,7 +65,9 @@ impl Wake {
 
 /// What the loop keeps from one wait to the next.
 pub(super) struct Waiting {
-    alarm: Pin<Box<Sleep>>,
+    alarm: Alarm,
+    /// How long the last wait took.
+    waited: Duration,
     /// The short waits in a row.
     short: u32,
     /// The longest wait that the watchdog and the chores allow.
@@ -72,7 +77,7 @@ pub(super) struct Waiting {
 impl Waiting {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
         let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
-        Self { alarm: Box::pin(tokio::time::sleep(Duration::ZERO)), short: 0, wait_max }
+        Self { alarm: Alarm::new(), waited: Duration::ZERO, short: 0, wait_max }
     }
 }
 
@@ -86,12 +91,9 @@ impl Driver {
         let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
         let deadlines = [deadline, space_check, look, turn, self.ending].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
-        let Waiting { alarm, short, .. } = waiting;
-        // Setting the alarm may take a system call. If it rings too early, it is just set again.
-        if deadline < alarm.deadline() || alarm.is_elapsed() {
-            alarm.as_mut().reset(deadline);
-        }
+        let Waiting { alarm, short, waited, .. } = waiting;
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
+        alarm.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
         if *short == SHORT_WAITS && !has_work {
             let awake = if self.node.is_syncing() { SYNC_AWAKE_TIME_MAX } else { AWAKE_TIME_MAX };
@@ -105,14 +107,14 @@ impl Driver {
             Some(outcome) = self.written.recv() => Wake::Written(outcome),
             Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
             Some(input) = self.client_inputs.recv() => Wake::Client(input),
-            () = alarm => Wake::Deadline,
+            () = alarm.rung() => Wake::Deadline,
             () = self.drained.notified(), if !self.held.is_empty() => Wake::Drained,
             // Let the tasks of all connections run before the next part.
             () = tokio::task::yield_now(), if has_work => Wake::Writable,
         };
-        let waited = begun.elapsed();
-        self.clients.meter.idle += waited;
-        *short = if waited < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
+        *waited = begun.elapsed();
+        self.clients.meter.idle += *waited;
+        *short = if *waited < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
         wake
     }
 

@@ -1,0 +1,118 @@
+//! The loop's timer. It may ring too early, and is then set again.
+//!
+//! tokio's timers sit in a wheel with slots of 64 ms. The runtime wakes once at the start of a slot
+//! and again at the deadline, and wakes itself whenever an earlier timer is set. That doubles the
+//! wake-ups of an idle node, so distant deadlines use a timer of the kernel. Near ones, of which a
+//! busy node has many, stay with tokio, which rounds them to milliseconds.
+
+use std::io;
+use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::time::Duration;
+
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use tokio::net::unix::pipe::Receiver;
+use tokio::time::{Instant, Sleep};
+
+/// A deadline is distant from here on.
+const DISTANT: Duration = Duration::from_millis(30);
+
+pub(super) struct Alarm {
+    near: Pin<Box<Sleep>>,
+    is_near_set: bool,
+    /// `None` if the kernel has refused it; then tokio has all deadlines.
+    distant: Option<KernelTimer>,
+}
+
+impl Alarm {
+    pub(super) fn new() -> Self {
+        let near = Box::pin(tokio::time::sleep(Duration::ZERO));
+        Self { near, is_near_set: false, distant: KernelTimer::new().ok() }
+    }
+
+    /// Makes it ring at `deadline` or before. That may take a system call, so only a node that
+    /// `is_quiet` postpones it, and saves a wake-up.
+    pub(super) fn set(&mut self, now: Instant, deadline: Instant, is_quiet: bool) {
+        self.is_near_set &= !self.near.is_elapsed();
+        let due = self.distant.as_ref().and_then(|timer| timer.due).filter(|due| now < *due);
+        if due.is_some_and(|due| due <= deadline && !(is_quiet && due + DISTANT < deadline))
+            || self.is_near_set && self.near.deadline() <= deadline
+        {
+            return;
+        }
+        let timer = self.distant.as_mut().filter(|_| deadline >= now + DISTANT);
+        if timer.is_none_or(|timer| timer.set(now, deadline).is_err()) {
+            self.near.as_mut().reset(deadline);
+            self.is_near_set = true;
+        }
+    }
+
+    /// Waits until it rings. It can be cancelled.
+    pub(super) async fn rung(&mut self) {
+        let Some(distant) = &self.distant else { return self.near.as_mut().await };
+        tokio::select! {
+            biased;
+            () = self.near.as_mut(), if self.is_near_set => {}
+            () = distant.expired() => {}
+        }
+    }
+}
+
+struct KernelTimer {
+    timer: TimerFd,
+    /// The same timer. This type is tokio's safe way to wait for a descriptor.
+    readiness: Receiver,
+    due: Option<Instant>,
+}
+
+impl KernelTimer {
+    fn new() -> io::Result<Self> {
+        let flags = TimerFlags::TFD_NONBLOCK | TimerFlags::TFD_CLOEXEC;
+        let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, flags)?;
+        let readiness = Receiver::from_owned_fd_unchecked(timer.as_fd().try_clone_to_owned()?)?;
+        Ok(Self { timer, readiness, due: None })
+    }
+
+    /// `deadline` must be after `now`.
+    fn set(&mut self, now: Instant, deadline: Instant) -> io::Result<()> {
+        self.timer.set(Expiration::OneShot((deadline - now).into()), TimerSetTimeFlags::empty())?;
+        self.due = Some(deadline);
+        Ok(())
+    }
+
+    /// The timer is not read: setting it resets it, and each expiry is a new event.
+    async fn expired(&self) {
+        if self.readiness.readable().await.is_ok() {
+            let _ = self.readiness.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn it_rings_once_for_each_deadline_near_or_distant() {
+        let mut alarm = Alarm::new();
+        assert!(alarm.distant.is_some());
+        for wait in [DISTANT, DISTANT, Duration::from_millis(2), DISTANT] {
+            let now = Instant::now();
+            alarm.set(now, now + wait, false);
+            let rung = tokio::time::timeout(Duration::from_secs(30), alarm.rung()).await;
+            assert!(rung.is_ok() && now.elapsed() >= wait, "{wait:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_quiet_node_postpones_it() {
+        let (mut alarm, now) = (Alarm::new(), Instant::now());
+        let mut due_after = |seconds, is_quiet| {
+            alarm.set(now, now + Duration::from_secs(seconds), is_quiet);
+            alarm.distant.as_ref().and_then(|timer| timer.due).map(|due| (due - now).as_secs())
+        };
+        let dues =
+            [due_after(2, false), due_after(3, false), due_after(3, true), due_after(1, false)];
+        assert_eq!(dues, [2, 2, 3, 1].map(Some));
+    }
+}
