@@ -4,6 +4,8 @@
 load ../bats/common
 
 mode=raft
+# Ten daemons and nine writers need a minute on two cores.
+export BATS_TEST_TIMEOUT=300
 released=$DISTDB_RELEASED_BIN
 today=$bin
 # Often enough that each version reads snapshots of the other.
