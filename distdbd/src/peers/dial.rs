@@ -25,6 +25,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// If a member has answered this often without dialling back, it can't reach this node.
 const KNOCKS_MAX: u32 = 3;
 
+/// The shortest pause after a handshake that has succeeded: the link is on its way.
+const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
+
+/// In a cluster of more members than this, each member adds this much to the shortest pause. A node
+/// that joins or starts is dialled by all, and a handshake costs as much as dozens of messages.
+const FEW_MEMBERS: usize = 8;
+const MEMBER_PAUSE: Duration = Duration::from_millis(5);
+
 /// Events for the dialler.
 #[derive(Debug)]
 pub(crate) enum DialEvent {
@@ -133,6 +141,7 @@ impl Dialler {
         let view = self.shared.view.borrow_and_update().clone();
         let has_joined = view.hello.cluster.is_some();
         let is_whole = view.members.values().all(|member| member.linked_at.is_some());
+        let crowd_pause = crowd_pause(view.members.len());
         let mut wanted: BTreeMap<Target, String> = BTreeMap::new();
         if has_joined {
             let members = view.members.into_iter();
@@ -155,6 +164,10 @@ impl Dialler {
                 Target::Member(id) if is_linked(id) => Phase::Linked(now),
                 // The members' own addresses come first.
                 Target::Seed(_) if has_joined => Phase::Waiting(now + PAUSE_MAX),
+                // Most likely it dials this node, and need not be asked to.
+                Target::Member(id) if !view.hello.is_dialler_to(*id) => {
+                    Phase::Waiting(now + crowd_pause)
+                }
                 Target::Member(_) | Target::Seed(_) => Phase::Waiting(now),
             };
             let fresh = || State::new(address.clone(), phase);
@@ -212,6 +225,10 @@ impl Dialler {
         };
         let has_failed = outcome.is_err();
         state.on_tried(&target, outcome, has_joined);
+        if awaited.is_some() {
+            let pause = crowd_pause(self.shared.view.borrow().members.len());
+            state.wait_at_least(if has_failed { pause } else { pause.max(ANSWERED_PAUSE) });
+        }
         if let Some(peer) = awaited
             && has_failed
         {
@@ -267,6 +284,12 @@ impl Dialler {
     }
 }
 
+/// The shortest pause between two attempts, with so many other members.
+fn crowd_pause(members: usize) -> Duration {
+    let many = u32::try_from(members.saturating_sub(FEW_MEMBERS)).unwrap_or(u32::MAX);
+    MEMBER_PAUSE.saturating_mul(many).min(PAUSE_MAX)
+}
+
 impl State {
     fn new(address: String, phase: Phase) -> Self {
         Self {
@@ -283,6 +306,12 @@ impl State {
         match self.phase {
             Phase::Waiting(due) => Some(due),
             Phase::Trying | Phase::Linked(_) => None,
+        }
+    }
+
+    fn wait_at_least(&mut self, pause: Duration) {
+        if let Phase::Waiting(due) = &mut self.phase {
+            *due = (Instant::now() + pause).max(*due);
         }
     }
 
