@@ -8,7 +8,9 @@ use nix::libc::SI_KERNEL;
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::getsid;
 
+use crate::process::terminal;
 use crate::term::exit::Exit;
 use crate::term::problem::Problem;
 
@@ -44,6 +46,16 @@ struct Seen {
     from_terminal: Option<Signal>,
     /// Once hangups are kept: whether one has come.
     hangup: Option<bool>,
+    /// Once hangups are kept: whether there was a controlling terminal.
+    had_terminal: bool,
+}
+
+impl Seen {
+    /// Whether a SIGHUP from `sender` is the shell's, which tells its jobs of a closed terminal.
+    fn is_relayed_hangup(&self, sender: u32) -> bool {
+        let is_leader = getsid(None).is_ok_and(|it| u32::try_from(it.as_raw()) == Ok(sender));
+        is_leader && self.had_terminal && !terminal::exists()
+    }
 }
 
 /// A signal that has come.
@@ -77,7 +89,8 @@ impl Signals {
             let info = self.fd.read_signal().ok().flatten()?;
             let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
             let (is_from_terminal, mut seen) = (info.ssi_code == SI_KERNEL, self.seen());
-            if signal == Signal::SIGHUP && !is_from_terminal && seen.hangup.is_some() {
+            let may_be_kept = signal == Signal::SIGHUP && seen.hangup.is_some();
+            if may_be_kept && !is_from_terminal && !seen.is_relayed_hangup(info.ssi_pid) {
                 seen.hangup = Some(true);
                 continue;
             }
@@ -99,9 +112,11 @@ impl Signals {
     }
 
     /// From now on, SIGHUP from a process neither terminates nor is forwarded. It asks to read a
-    /// file again.
+    /// file again, unless the shell sends it because the terminal is gone.
     pub(crate) fn keep_hangups(&self) {
-        self.seen().hangup.get_or_insert(false);
+        let mut seen = self.seen();
+        seen.hangup.get_or_insert(false);
+        seen.had_terminal |= terminal::exists();
     }
 
     /// Whether a hangup was kept, and not taken yet.
@@ -152,15 +167,18 @@ impl End {
 ///
 /// A shell goes on with its script after Ctrl-C unless its child dies of the signal. So, like
 /// flock(1), we die of what the terminal has sent, whatever the command has made of it. A signal
-/// from a process is the command's to answer; we die of it if the command did.
+/// from a process is the command's to answer, and its exit code is passed on. Only of SIGINT do we
+/// die if the command did: the calling script may have got it, too.
 pub(crate) fn conclude(exit: Exit) -> Exit {
     let Some(signals) = SIGNALS.get() else { return exit };
     // No command is left that could answer these.
     let mut late = std::iter::from_fn(|| signals.next());
     let interrupt = late.find(|it| it.is_ending && it.signal == Signal::SIGINT);
     let seen = signals.seen();
-    let fatal = seen.ending.iter().copied().find(|it| Exit::of_signal(*it as i32) == exit);
-    seen.from_terminal.or(fatal).or(interrupt.map(|it| it.signal)).map_or(exit, die_of)
+    let was_fatal =
+        seen.ending.contains(&Signal::SIGINT) && exit == Exit::of_signal(Signal::SIGINT as i32);
+    let interrupt = (was_fatal || interrupt.is_some()).then_some(Signal::SIGINT);
+    seen.from_terminal.or(interrupt).map_or(exit, die_of)
 }
 
 /// Ends by a signal that was caught before, so that whoever started us sees just that.

@@ -271,6 +271,27 @@ pub(super) const ROWS: &[Row] = &[
         steps: &[Await("ready"), Send(SIGTERM)],
         notes: &["ready", "child 143", "5"],
     },
+    // A parent that is not a shell can tell an exit code from a death by a signal.
+    Row {
+        name: "a forwarded TERM that kills the command does not kill the wrapper",
+        among: &["lock", "elect", "once", "queue", "register", "watch"],
+        terminal: NO_TERMINAL,
+        line: "exec ./w",
+        job: WAITS,
+        steps: &[Await("ready"), Send(SIGTERM)],
+        notes: &["ready"],
+    },
+    Row {
+        name: "render takes the shell's HUP for a hangup only if the terminal is gone",
+        among: &["reload"],
+        terminal: TERMINAL,
+        line: "trap 'kill -HUP $!; wait $!; say $?; exit' HUP
+            distdbctl render template file --reload 'cat file >>log' &
+            read _ <gate; echo again >template; kill -HUP $!; wait",
+        job: "",
+        steps: &[Await("v"), OpenGate, Await("again"), HangUp],
+        notes: &["v", "again", "129"],
+    },
     Row {
         name: "HUP, USR1 and USR2 spare the workers of a server",
         among: SERVING,
@@ -337,6 +358,16 @@ pub(super) const ROWS: &[Row] = &[
         job: DAEMONIZES,
         steps: &[],
         notes: &["70", "0"],
+    },
+    Row {
+        name: "the wrapper's inherited children live on when the guard is killed",
+        among: GUARDED,
+        terminal: NO_TERMINAL,
+        line: "sh -c '{ read _ <gate; echo alive >>log; } & exec ./w'; say $?
+            flock -n mutex true; say $?; echo >gate",
+        job: "exec 9>mutex; flock 9; { kill -KILL $PPID; read _ <never; } & wait",
+        steps: &[],
+        notes: &["70", "0", "alive"],
     },
     Row {
         name: "the caller gets the terminal back from a shell that was killed",

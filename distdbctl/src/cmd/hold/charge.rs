@@ -44,6 +44,9 @@ pub(crate) struct Charge {
     deadlines: Deadlines,
     /// Why the lease has ended, if it has.
     lost: Option<String>,
+    /// Our descendants that are not the command's, such as the logger of `2> >(logger)`: a process
+    /// keeps its children when it executes this program.
+    bystanders: Vec<Pid>,
 }
 
 /// How it went.
@@ -110,8 +113,9 @@ impl Charge {
             file.write_all_at(input, 0)?;
             command.stdin(file);
         }
-        let guard = command.spawn()?;
-        Ok(Self { guard, orders, reports, line: Vec::new(), command: None, deadlines, lost: None })
+        let bystanders = offspring::present();
+        let (guard, line) = (command.spawn()?, Vec::new());
+        Ok(Self { guard, orders, reports, line, command: None, deadlines, lost: None, bystanders })
     }
 
     /// Keeps the lease until the command has ended, one way or the other.
@@ -239,7 +243,7 @@ impl Charge {
     /// The guard has ended without a report: it was killed, or could not begin.
     fn bury_guard(&mut self) -> Ending {
         let status = self.guard.wait();
-        offspring::end(BootTime::now());
+        offspring::kill_except(&self.bystanders);
         let is_late = BootTime::now() >= self.deadlines.kill_at;
         match (self.command, status, self.lost.take()) {
             (None, Ok(status), None) if !is_late => Ending::Ended(Exit::of_child(status)),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::{Pid, getpid};
 
 use crate::process::boottime::BootTime;
@@ -40,6 +40,29 @@ pub(crate) fn end(kill_at: BootTime) -> bool {
         std::thread::sleep(LOOK);
     }
     true
+}
+
+/// Those that exist now. Without children, this does not read /proc.
+pub(crate) fn present() -> Vec<Pid> {
+    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    if waitid(Id::All, flags) == Err(Errno::ECHILD) { Vec::new() } else { of(getpid()) }
+}
+
+/// Kills all of them except `spared` and their descendants, and waits until they are gone.
+pub(crate) fn kill_except(spared: &[Pid]) {
+    let give_up_at = BootTime::now() + KILL_MAX;
+    while !reap() && BootTime::now() < give_up_at {
+        let mut doomed = of(getpid());
+        let younger: Vec<_> = spared.iter().flat_map(|pid| of(*pid)).collect();
+        doomed.retain(|pid| !spared.contains(pid) && !younger.contains(pid));
+        if doomed.is_empty() && !spared.is_empty() {
+            return;
+        }
+        for pid in doomed {
+            let _ = kill(pid, Signal::SIGKILL);
+        }
+        std::thread::sleep(LOOK);
+    }
 }
 
 /// Sends a signal to each of them.
