@@ -140,7 +140,7 @@ impl Keeper<'_> {
             Err(Unfilled::Template(problem)) if self.is_first => return Err(problem),
             Err(Unfilled::Template(problem) | Unfilled::Data(problem)) => {
                 let reloaded = self.target.reload_if_due(&self.runner);
-                (Some(format!("{problem}; {file} is left unchanged")), reloaded != Ok(Exit::DONE))
+                (Some(format!("{problem}; {file} stays as it is")), reloaded != Ok(Exit::DONE))
             }
         };
         self.retry = needs_retry.then(|| (Instant::now() + pause, pause));
@@ -188,6 +188,6 @@ impl Keeper<'_> {
 
     fn rejection(&self, exit: Exit) -> String {
         let (code, file) = (exit.code(), self.target.name());
-        format!("the check failed with exit code {code}; {file} is left unchanged")
+        format!("the check failed with exit code {code}; {file} stays as it is")
     }
 }
