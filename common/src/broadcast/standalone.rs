@@ -61,8 +61,7 @@ impl Broadcast {
     }
 }
 
-/// The released methods. Each is that of the same name of one part.
-#[doc(hidden)]
+/// Each of these methods calls the one with the same name of the membership or of the replica.
 impl Broadcast {
     /// How this node introduces itself to a peer.
     pub fn hello(&self) -> Hello {
