@@ -160,7 +160,9 @@ long_put() {
     answers_with '*grpc-status: 0*' grpc KV/Put '\0\0\0\0\06\012\01k\022\01v'
     holds node1 k v
     answers_with '*grpc-status: 3*etcdserver: key is not provided*' grpc KV/Put '\0\0\0\0\0'
-    answers_with '*grpc-status: 12*' grpc KV/RangeStream '\0\0\0\0\0'
+    # Without a body: curl 7 drops an answer that arrives before it has sent all (RFC 9113 §8.1).
+    answers_with '*grpc-status: 12*' fetch etcdserverpb.KV/RangeStream --http2-prior-knowledge \
+        --request POST --header 'Content-Type: application/grpc' --dump-header - --output /dev/null
 }
 
 @test "a lock passes to the next who still waits, and an election is observed" {

@@ -4,8 +4,9 @@
 load common
 load locks
 
+# A few slow syncs of a busy machine would use up a TTL of one second before a test injects its fault.
 start_nodes() {
-    start_node node1 --bootstrap --enable-faults
+    start_node node1 --bootstrap --enable-faults --fsync never
 }
 
 # The lock's second holder, as soon as it can be.

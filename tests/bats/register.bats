@@ -7,7 +7,7 @@ load locks
 load jobs
 
 start_nodes() {
-    start_single
+    start_single --fsync never
     export DISTDB_NODE=node1 DISTDB_TOKEN=none
 }
 
