@@ -123,10 +123,11 @@ memory_row() {
     clean
     mkdir "$dir"
     start_both
-    etcd_load large 200 600 "${gateways[0]}"
+    # etcd_load ignores flow control, so its open requests must fit the initial window of 64 KiB.
+    etcd_load large 50 600 "${gateways[0]}"
     # shellcheck disable=SC2046  # They are numbers.
     one=$(resident $(cat "$dir"/node?/{pid,etcd.pid}))
-    etcd_load large 200 600 "${members[0]}"
+    etcd_load large 50 600 "${members[0]}"
     other=$(resident "${etcds[@]}")
     xargs printf "$format" "$name" <<<"$one $other $(jq -n "$one / $other * 100 | round / 100")"
 }
