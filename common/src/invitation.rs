@@ -156,14 +156,20 @@ impl Invitations {
         self.iter().min_by_key(|it| it.number).filter(|_| self.0.len() >= INVITATIONS_MAX)
     }
 
-    /// Drops the oldest closed one if the table is full. Returns whether there is room.
-    pub fn make_room(&mut self, now: Stamp) -> bool {
+    /// Drops the oldest closed one if the table is full. Returns whether a slot is free.
+    pub fn free_slot(&mut self, now: Stamp) -> bool {
         if self.0.len() < INVITATIONS_MAX {
             return true;
         }
         let closed = self.iter().filter(|it| it.closed(now, None).is_some());
         let oldest = closed.min_by_key(|it| it.number).map(|it| it.verifier.id());
         oldest.and_then(|id| self.0.remove(&id)).is_some()
+    }
+
+    /// The released name of [`Self::free_slot`].
+    #[doc(hidden)]
+    pub fn make_room(&mut self, now: Stamp) -> bool {
+        self.free_slot(now)
     }
 
     /// Adds an invitation, or its withdrawal. The newest are kept, in whatever order they come.
@@ -229,9 +235,9 @@ mod tests {
     fn only_a_closed_invitation_frees_space() {
         let mut table = Invitations::default();
         assert!((0..INVITATIONS_MAX as u64).all(|number| table.merge(invitation(number))));
-        assert!(!table.make_room(Stamp::default()));
+        assert!(!table.free_slot(Stamp::default()));
         let id = invitation(7).verifier.id();
-        assert!(table.withdraw(id) && table.make_room(Stamp::default()));
+        assert!(table.withdraw(id) && table.free_slot(Stamp::default()));
         assert_eq!(table.get(id), None);
     }
 }

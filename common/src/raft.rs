@@ -175,8 +175,8 @@ pub struct Raft {
     timers: Timers<Timer>,
     snapshots: Snapshots,
     standing: Standing,
-    /// The room on the disk; and the term, first entry and size of what it had no room for.
-    room: FreeSpace,
+    /// The space on the disk; and the term, first entry and size of what it had no space for.
+    free_space: FreeSpace,
     lacked: (Term, Index, u64),
     /// By the leader's last message: whether the cluster accepts writes, and its commit index.
     leader_has_space: bool,
@@ -226,7 +226,7 @@ struct Leader {
     /// Whether each member's state equals this node's, as last compared.
     agreement: BTreeMap<NodeId, Compared>,
     since: Time,
-    /// When the disks last had room for more keys.
+    /// When the disks last had space for more keys.
     had_space: Time,
     disk: OwnDisk,
     feeders: Feeders,
@@ -266,7 +266,7 @@ impl Protocol for Raft {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Receiving(from) => self.on_receiving(now, from, effects),
             Input::Durable(_) => self.on_durable(now, effects),
-            Input::Disk(room) => self.on_disk(room, effects),
+            Input::Disk(free_space) => self.on_disk(free_space, effects),
             Input::SnapshotWritten(index) => self.on_snapshot_written(Index(index), effects),
             Input::CausalWritten(_) => self.on_causal_written(),
             Input::SnapshotLacking(Kind::Raft) => self.on_snapshot_lacking(),

@@ -110,7 +110,7 @@ pub(crate) struct Stamped {
     pub(crate) backup: Option<LastBackup>,
     pub(crate) pulse: Option<Pulse>,
     /// Only a limited number of long messages may wait for the driver.
-    pub(crate) place: Option<OwnedSemaphorePermit>,
+    pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
 impl PeerInput {

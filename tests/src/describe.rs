@@ -75,7 +75,7 @@ impl Names {
             Input::Stop => "stop".to_owned(),
             Input::Retire => "retire".to_owned(),
             Input::Durable(_) => "the sync has ended".to_owned(),
-            Input::Disk(room) => format!("the disk has room: {room:?}"),
+            Input::Disk(free_space) => format!("the disk has room: {free_space:?}"),
             Input::SnapshotWritten(index) => format!("snapshot {index} is written"),
             Input::SnapshotLacking(kind) => format!("no room for a snapshot of {kind:?}"),
             Input::CausalWritten(position) => format!("causal snapshot {position} is written"),

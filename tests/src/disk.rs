@@ -24,7 +24,7 @@ pub struct SimulatedDisk {
     /// What was removed, and may be there again after a crash.
     removed: Vec<(String, File)>,
     used: u64,
-    room: u64,
+    capacity: u64,
     /// After how many changes that succeed one fails, and how.
     failure: Option<(u32, DiskFailure)>,
     is_queueing: bool,
@@ -57,7 +57,7 @@ struct File {
 impl Default for SimulatedDisk {
     fn default() -> Self {
         let (files, removed, failure, is_queueing, queue) = Default::default();
-        Self { files, removed, used: 0, room: u64::MAX, failure, is_queueing, queue }
+        Self { files, removed, used: 0, capacity: u64::MAX, failure, is_queueing, queue }
     }
 }
 
@@ -133,13 +133,13 @@ impl SimulatedDisk {
     }
 
     /// How many bytes all files may take; files that take more already stay.
-    pub fn set_room(&mut self, bytes: u64) {
-        self.room = bytes;
+    pub fn set_capacity(&mut self, bytes: u64) {
+        self.capacity = bytes;
     }
 
     /// Leaves room for so many bytes beside the files that there are.
-    pub fn leave_room(&mut self, bytes: u64) {
-        self.room = self.used + bytes;
+    pub fn leave_free(&mut self, bytes: u64) {
+        self.capacity = self.used + bytes;
     }
 
     /// Flips bits of a byte of a file, durably and behind the node's back.
@@ -168,7 +168,7 @@ impl SimulatedDisk {
     fn put(&mut self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
         let before = self.files.get(name).map_or(0, |file| file.bytes.len() as u64);
         let used = self.used - before + bytes.len() as u64;
-        if used > self.room && used > self.used {
+        if used > self.capacity && used > self.used {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.used = used;
@@ -236,7 +236,7 @@ impl Disk for SimulatedDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.room.saturating_sub(self.used))
+        Ok(self.capacity.saturating_sub(self.used))
     }
 
     fn remove(&mut self, file: &str) -> io::Result<()> {
@@ -309,7 +309,7 @@ mod tests {
     fn a_full_disk_takes_nothing_and_loses_nothing() {
         let mut disk = SimulatedDisk::default();
         disk.create("f", 100).expect("room");
-        disk.set_room(150);
+        disk.set_capacity(150);
         assert_eq!(disk.create("g", 100).map_err(|e| e.kind()), Err(io::ErrorKind::StorageFull));
         disk.write("f", 0, &[1; 100]).expect("it has its room");
         disk.remove("f").expect("a file");

@@ -109,7 +109,7 @@ fn membership_keeps_its_bytes() {
 fn the_tree_of_observers_keeps_its_bytes_of_version_2() {
     let (term, commit, everywhere) = (Term(2), Index(4), Index(3));
     let relayed =
-        Relayed { term, round: 9, commit, everywhere, has_room: true, interval_ms: 500, hops: 1 };
+        Relayed { term, round: 9, commit, everywhere, has_space: true, interval_ms: 500, hops: 1 };
     assert_message(Message::Relayed(relayed), "01000b 02 09 04 03 01 f403 01");
     assert_message(Message::Sated, "01000c");
     assert_message(Message::Unfed(Some(NodeId(7))), "01000d0107");

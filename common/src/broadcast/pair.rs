@@ -58,7 +58,7 @@ impl Pair<'_> {
             // The node itself handles clients' connections.
             Input::Abandoned(_) => {}
             Input::Durable(_) => self.membership.on_durable(),
-            Input::Disk(room) => self.replica.disk_full = room != FreeSpace::Free,
+            Input::Disk(free_space) => self.replica.disk_full = free_space != FreeSpace::Free,
             Input::KeyMade(key) => self.membership.on_key_made(key),
             Input::Removed => self.membership.on_removed(),
             Input::Verified { node, outcome } => self.membership.on_verified(node, outcome),

@@ -166,10 +166,10 @@ impl Weight {
 fn entry_hash(key: &Key, entry: &Entry) -> u64 {
     let Version { clock, node, incarnation } = entry.version;
     let writer = xxh3_64_with_seed(&node.0.to_le_bytes(), incarnation.0);
-    let place = xxh3_64_with_seed(key.as_str().as_bytes(), clock ^ writer);
+    let seed = xxh3_64_with_seed(key.as_str().as_bytes(), clock ^ writer);
     match &entry.value {
-        Some(value) => xxh3_64_with_seed(value.as_bytes(), place),
-        None => xxh3_64_with_seed(b"deleted", !place),
+        Some(value) => xxh3_64_with_seed(value.as_bytes(), seed),
+        None => xxh3_64_with_seed(b"deleted", !seed),
     }
 }
 

@@ -78,7 +78,7 @@ impl Causal {
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
         }
         match self.sessions.look_up(tag, hash) {
-            Known::New if !self.sessions.has_room_for(tag.client) => Err(too_many_clients()),
+            Known::New if !self.sessions.admits(tag.client) => Err(too_many_clients()),
             Known::New => Ok(None),
             Known::Done(outcome) => Ok(Some(outcome)),
             Known::Other => Err(Failure::bad_request(

@@ -115,7 +115,7 @@ impl Causal {
     pub(super) fn remember_request(&mut self, log_ms: u64, position: u64, write: &Write) {
         self.sessions.tell(log_ms);
         let Some(Tagged { tag, hash, outcome }) = &write.request else { return };
-        if write.dot.node == self.config.node || self.sessions.has_room_for(tag.client) {
+        if write.dot.node == self.config.node || self.sessions.admits(tag.client) {
             self.sessions.remember(position, *tag, *hash, outcome.clone());
         }
     }
@@ -130,7 +130,7 @@ impl Causal {
             self.end_late_deletions(now, effects);
         }
         self.unpark(now, effects);
-        self.is_rest_due = !self.steps.have_space() || effects.lacks_room();
+        self.is_rest_due = !self.steps.have_space() || effects.lacks_space();
         if self.is_rest_due || is_deleting && self.deletions.len() > 0 {
             self.timers.set(Timer::Rest, now);
         } else if self.deletions.len() > 0 {

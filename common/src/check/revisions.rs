@@ -124,14 +124,14 @@ impl<'a> Order<'a> {
     /// Deletes that removed something must have found an existing key. A put without a known
     /// revision may have created it.
     fn replay(&self) -> Result<(), String> {
-        let unplaced = self.puts.values().filter(|put| put.revision.is_none());
-        let unplaced: BTreeSet<&str> = unplaced.map(|put| put.operation.key.as_str()).collect();
+        let undated = self.puts.values().filter(|put| put.revision.is_none());
+        let undated: BTreeSet<&str> = undated.map(|put| put.operation.key.as_str()).collect();
         let mut latest: BTreeMap<&str, &Operation> = BTreeMap::new();
         for write in self.writes.values() {
             let before = latest.insert(&write.key, write);
             let is_put = |operation: &Operation| operation.action.value().is_some();
             let is_fine = is_put(write) || before.is_some_and(is_put);
-            if !is_fine && !unplaced.contains(write.key.as_str()) {
+            if !is_fine && !undated.contains(write.key.as_str()) {
                 let rows: Vec<_> = before.into_iter().chain([*write]).collect();
                 return Err(told("a delete removed a key that did not exist", &rows));
             }

@@ -17,14 +17,14 @@
 //!    the suspicion also rides on all probes and answers. Each receiver probes for itself.
 //! 6. **Local health.** The time in which a node was paused does not count as silence. A node that
 //!    was paused, or has suspected wrongly, waits longer before it involves others.
-//! 7. **A witness also probes the next few members after the suspect,** since that one was watching
+//! 7. **An accuser also probes the next few members after the suspect,** since that one was watching
 //!    them. So a failed group is found in a logarithmic time, and so is the rest of the cluster by a
 //!    node that is cut off.
 //! 8. **State rides along.** The modes' heartbeats go with each probe and each answer. A mode whose
 //!    state a peer has not acknowledged has that peer probed at each interval.
 //!
 //! ```text
-//!  witness            helper             hung member        any other
+//!  accuser            helper             hung member        any other
 //!    │── probe ─────────┼───────────────────▶│                  │
 //!    │── Overdue ──────▶│── probe, MissedBy ▶│                  │
 //!    │                  │── Silent ──────────┼─────────────────▶│
@@ -73,7 +73,7 @@ const TURN_INTERVALS: u32 = 3;
 /// The number of helpers. Among seven members, these are all others.
 const HELPERS_MAX: usize = 5;
 
-/// The members after a suspect that its witness probes.
+/// The members after a suspect that its accuser probes.
 const PROBES_PER_DOUBT: usize = 3;
 
 /// The most suspicions that ride on a probe, and for how many election timeouts each does.
@@ -264,7 +264,7 @@ impl Prober {
     fn on_rumor(&mut self, now: Time, from: NodeId, rumor: Rumor) {
         match rumor {
             Rumor::Overdue { node, silent_ms } => {
-                // A small cluster trades some certainty for speed: the witness's wait counts.
+                // A small cluster trades some certainty for speed: the accuser's wait counts.
                 let is_small = self.links.len() <= HELPERS_MAX + 1;
                 let silence = Duration::from_millis(if is_small { silent_ms } else { 0 });
                 if let Some(link) = self.ask(now, node) {
@@ -373,8 +373,8 @@ impl Prober {
         to_all.iter().for_each(|node| self.carry(now, *node));
         let mut told: Vec<_> = self.links.values_mut().filter(|it| !it.is_doubted()).collect();
         told.sort_by_key(|link| Reverse(link.heard()));
-        for (place, link) in told.into_iter().enumerate() {
-            let requests = to_helpers.iter().copied().filter(|_| place < HELPERS_MAX);
+        for (position, link) in told.into_iter().enumerate() {
+            let requests = to_helpers.iter().copied().filter(|_| position < HELPERS_MAX);
             let alarms = to_all.iter().map(|node| Rumor::Silent(*node));
             requests.chain(alarms).for_each(|rumor| link.tell(rumor));
         }

@@ -182,9 +182,15 @@ impl Sessions {
         }
     }
 
-    /// Whether the table has room for a write of this client.
-    pub fn has_room_for(&self, client: u128) -> bool {
+    /// Whether the table can take a write of this client.
+    pub fn admits(&self, client: u128) -> bool {
         self.sessions.len() < CLIENTS_MAX || self.sessions.contains_key(&client)
+    }
+
+    /// The released name of [`Self::admits`].
+    #[doc(hidden)]
+    pub fn has_room_for(&self, client: u128) -> bool {
+        self.admits(client)
     }
 
     /// Remembers the outcome of the command at log position `index`.

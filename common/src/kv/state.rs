@@ -169,7 +169,7 @@ impl State {
             Known::Done(outcome) => {
                 // Even if it was found only by its `once` id, it counts as a write of this client.
                 if let Some(tag) = tag
-                    && self.sessions.has_room_for(tag.client)
+                    && self.sessions.admits(tag.client)
                     && self.sessions.look_up(tag, proposal.hash()) == Known::New
                 {
                     self.sessions.remember(index, tag, proposal.hash(), outcome.clone());
@@ -178,7 +178,7 @@ impl State {
             }
             Known::Other => (Outcome::Refused(Refused::OtherCommand), false),
             Known::Forgotten => (Outcome::Refused(Refused::Forgotten), false),
-            Known::New if tag.is_some_and(|tag| !self.sessions.has_room_for(tag.client)) => {
+            Known::New if tag.is_some_and(|tag| !self.sessions.admits(tag.client)) => {
                 (Outcome::Refused(Refused::TooManyClients), false)
             }
             Known::New => {

@@ -23,7 +23,7 @@
 //! and the rest of the log file is kept for votes. Space for everything else is requested before
 //! the core accepts it ([`Storage::reserve`]): either it is available, or the core learns that the
 //! disk is full. What the core adds on its own never exceeds the reserved space
-//! ([`Storage::room`]); see [`crate::protocol::allowance`].
+//! ([`Storage::reserved_bytes`]); see [`crate::protocol::allowance`].
 //!
 //! # The first start
 //!
@@ -122,8 +122,14 @@ impl<D: Disk> Storage<D> {
     }
 
     /// How many bytes a commit may add to the log even if the disk is full.
-    pub fn room(&self) -> u64 {
+    pub fn reserved_bytes(&self) -> u64 {
         self.log.as_ref().map_or(u64::MAX, Wal::free_bytes)
+    }
+
+    /// The released name of [`Self::reserved_bytes`].
+    #[doc(hidden)]
+    pub fn room(&self) -> u64 {
+        self.reserved_bytes()
     }
 
     /// A snapshot that covers at least `mark` is on the disk: removes the log and the snapshots

@@ -43,7 +43,7 @@ impl Node {
             // Inputs accepted before the disk was full need their space, too.
             FreeSpace::Reserve(left) => FreeSpace::Reserve(left.saturating_sub(unsaved)),
         };
-        effects.allowance = Allowance::of(storage.room().saturating_sub(taken));
+        effects.allowance = Allowance::of(storage.reserved_bytes().saturating_sub(taken));
         if free_space != self.free_space {
             self.free_space = free_space;
             self.step(now, Input::Disk(free_space), effects);

@@ -162,7 +162,7 @@ impl Node {
         let is_behind = self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
         match self.is_connected(node) {
             false => PeerState::Down,
-            true if is_behind || !raft_mode.raft().configuration().has_place(node) => {
+            true if is_behind || !raft_mode.raft().configuration().is_voter_or_observer(node) => {
                 PeerState::Syncing
             }
             true => PeerState::Up,

@@ -263,7 +263,7 @@ impl Node {
         let all = self.other_members().count() + 1;
         let Some(raft_mode) = &self.raft_mode else { return (self.broadcast.members_up(), all) };
         let is_up = |node| {
-            raft_mode.raft().configuration().has_place(node)
+            raft_mode.raft().configuration().is_voter_or_observer(node)
                 && (node == self.config.node || self.peer_state(raft_mode, node) == PeerState::Up)
         };
         let nodes = self.other_members().map(|member| member.id).chain([self.config.node]);

@@ -44,12 +44,24 @@ impl<P: Protocol> Effects<P> {
     }
 
     /// How many bytes may still be added.
-    pub fn room(&self) -> usize {
+    pub fn bytes_left(&self) -> usize {
         self.allowance.left
     }
 
+    /// The released name of [`Self::bytes_left`].
+    #[doc(hidden)]
+    pub fn room(&self) -> usize {
+        self.bytes_left()
+    }
+
     /// Whether a piece has to wait for the next commit.
-    pub fn lacks_room(&self) -> bool {
+    pub fn lacks_space(&self) -> bool {
         self.allowance.lacked > 0
+    }
+
+    /// The released name of [`Self::lacks_space`].
+    #[doc(hidden)]
+    pub fn lacks_room(&self) -> bool {
+        self.lacks_space()
     }
 }

@@ -32,13 +32,13 @@ pub enum Input<M, S> {
     Abandoned(RequestId),
     /// This group of records is on the disk.
     Durable(Group),
-    /// The room on the disk has changed, or was measured again.
+    /// The free space on the disk has changed, or was measured again.
     Disk(FreeSpace),
     /// A snapshot up to this log index is on the disk.
     SnapshotWritten(u64),
     /// A snapshot of causal mode up to this position is on the disk.
     CausalWritten(u64),
-    /// There was not enough room for this kind of snapshot.
+    /// There was not enough space for this kind of snapshot.
     SnapshotLacking(Kind),
     /// A client has read enough that its watches can continue.
     Room { connection: u64 },
@@ -102,7 +102,7 @@ impl<M, S> Input<M, S> {
         })
     }
 
-    /// The result of writing a snapshot: `mark` is how far it goes; `None` if there was no room.
+    /// The result of writing a snapshot: `mark` is how far it goes; `None` if there was no space.
     pub fn written(kind: Kind, mark: Option<u64>) -> Self {
         match (kind, mark) {
             (Kind::Raft, Some(mark)) => Self::SnapshotWritten(mark),

@@ -47,10 +47,10 @@ impl Raft {
         self.become_follower(now, append.term, Some(from), effects);
         (self.leader_heard, self.relay.leader) = (now, Some(from));
         self.await_leader(now);
-        let Append { term, prev, entries, commit, round, has_room } = append;
-        (self.leader_has_space, self.leader_commit) = (has_room, commit);
+        let Append { term, prev, entries, commit, round, has_room: has_space } = append;
+        (self.leader_has_space, self.leader_commit) = (has_space, commit);
         let count = entries.len();
-        let outcome = match self.take(prev, entries, has_room) {
+        let outcome = match self.take(prev, entries, has_space) {
             Ok(outcome) => outcome,
             Err(Contradiction) => {
                 effects.observe(Event::Contradiction { from, index: prev.index.0 });
@@ -94,7 +94,7 @@ impl Raft {
         &mut self,
         prev: EntryId,
         entries: Vec<crate::raft::log::Entry>,
-        has_room: bool,
+        has_space: bool,
     ) -> Result<Match, Contradiction> {
         let base = self.log.base();
         let end = Index(prev.index.0 + entries.len() as u64);
@@ -116,7 +116,7 @@ impl Raft {
                 at = index;
                 continue;
             }
-            if !self.has_space_for(&entry, has_room) {
+            if !self.has_space_for(&entry, has_space) {
                 let rest = entries.map(|entry| cost(entry.bytes())).sum::<u64>();
                 self.lacked = (self.term, index, cost(entry.bytes()) + rest);
                 break; // It acknowledges the entries before.
@@ -206,8 +206,8 @@ impl Raft {
         (owed.reported, owed.is_urgent, owed.is_idle) = (stored, false, false);
         self.acknowledgement.take_if(|_| is_complete);
         let checkpoint = self.checkpoint(is_idle);
-        let (term, round, room) = (self.term, self.round, self.room);
-        let appended = Appended { term, round, outcome, checkpoint, room };
+        let (term, round, free_space) = (self.term, self.round, self.free_space);
+        let appended = Appended { term, round, outcome, checkpoint, room: free_space };
         self.trace_appended(leader, &appended, effects);
         send(leader, Message::Appended(appended), way, effects);
     }
@@ -215,8 +215,8 @@ impl Raft {
     /// Answers at once: the leader of an earlier term only needs to learn the current term.
     fn acknowledge_at_once(&self, leader: NodeId, round: u64, effects: &mut Effects) {
         let outcome = Match::Up(Index(0));
-        let (term, room) = (self.term, self.room);
-        let appended = Appended { term, round, outcome, checkpoint: None, room };
+        let (term, free_space) = (self.term, self.free_space);
+        let appended = Appended { term, round, outcome, checkpoint: None, room: free_space };
         self.send_in_term(leader, Message::Appended(appended), effects);
     }
 

@@ -119,7 +119,7 @@ impl Raft {
         if is_state_shorter && behind == 0 {
             self.release_log(0);
         }
-        let is_due = is_due(self.machine.bytes, (behind, after), applied, self.room)
+        let is_due = is_due(self.machine.bytes, (behind, after), applied, self.free_space)
             || behind > 0 && (self.snapshots.is_wanted || is_state_shorter);
         if !is_due || self.snapshots.writing.is_some() {
             return None;
@@ -136,7 +136,7 @@ impl Raft {
     fn is_state_shorter(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let bytes = self.machine.saved_bytes;
-        let mut full = leader.progress.iter().filter(|(_, progress)| progress.room.is_full());
+        let mut full = leader.progress.iter().filter(|(_, progress)| progress.free_space.is_full());
         full.any(|(member, progress)| {
             let lacked =
                 self.log.bytes_behind(progress.match_index()).max(self.snapshots.bytes / 2);
@@ -200,14 +200,14 @@ impl Raft {
     /// the disk while causal mode goes on. If they are short, they are written again at the end of
     /// the log. This also works without a majority, when they can't be committed.
     pub(super) fn let_disk_log_go(&mut self, effects: &mut Effects) {
-        if !is_passed(self.snapshots.passed, self.room) || self.room.is_full() {
+        if !is_passed(self.snapshots.passed, self.free_space) || self.free_space.is_full() {
             return;
         }
         self.snapshots.passed = 0;
         let (from, last) = (self.snapshots.index.next(), self.log.last().index);
         let saved = self.log.slice(from, ANEW_BYTES_MAX);
         let bytes = saved.iter().map(Entry::bytes).sum();
-        let is_all = from.0 + saved.len() as u64 > last.0 && bytes <= effects.room();
+        let is_all = from.0 + saved.len() as u64 > last.0 && bytes <= effects.bytes_left();
         if !is_all {
             self.snapshots.is_wanted = true;
         } else if !saved.is_empty() && effects.may_add(bytes) {
@@ -297,7 +297,7 @@ mod tests {
     /// R18: a snapshot may arrive in the same commit as entries that it covers. Found by the
     /// simulator: unsaved entries were looked up in the log after the snapshot had replaced it.
     #[test]
-    fn a_snapshot_takes_the_place_of_entries_that_are_not_saved() {
+    fn a_snapshot_replaces_entries_that_are_not_saved() {
         let mut raft = recover(2);
         let mut effects = Effects::default();
         let message: Message = append(1, (0, 0), &[1, 1, 1], 0);

@@ -133,8 +133,14 @@ impl Configuration {
     }
 
     /// Whether `node` is a voter or an observer, and not on its way to a seat.
-    pub fn has_place(&self, node: NodeId) -> bool {
+    pub fn is_voter_or_observer(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.is_observer(node)
+    }
+
+    /// The released name of [`Self::is_voter_or_observer`].
+    #[doc(hidden)]
+    pub fn has_place(&self, node: NodeId) -> bool {
+        self.is_voter_or_observer(node)
     }
 
     /// The same cluster with only one of its members, which votes. All others count as removed, and

@@ -19,8 +19,14 @@ impl Raft {
         } else if self.leader() == Some(from) {
             self.leader_heard = now;
             self.await_leader(now);
-            let (term, round, room) = (self.term, self.round, self.room);
-            let answer = Appended { term, round, outcome: STILL_RECEIVING, checkpoint: None, room };
+            let (term, round, free_space) = (self.term, self.round, self.free_space);
+            let answer = Appended {
+                term,
+                round,
+                outcome: STILL_RECEIVING,
+                checkpoint: None,
+                room: free_space,
+            };
             self.send_in_term(from, Message::Appended(answer), effects);
         } else if self.feeder() == Some(from) && self.has_relay() {
             // Relayed heartbeats wait behind this message.

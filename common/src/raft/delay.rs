@@ -99,7 +99,7 @@ impl Raft {
         let Role::Leader(leader) = &self.role else { return None };
         let voters = self.configuration();
         let mut delays: Vec<_> = (leader.progress.iter())
-            .filter(|(id, it)| voters.is_voter(**id) && it.room == FreeSpace::Free)
+            .filter(|(id, it)| voters.is_voter(**id) && it.free_space == FreeSpace::Free)
             .filter(|(id, _)| self.is_heard(now, **id))
             .map(|(id, it)| (it.delay.at(now), *id))
             .collect();

@@ -105,7 +105,7 @@ impl Raft {
         self.peers.contains_key(&member)
             && progress.is_active(now, self.config.election_timeout)
             && progress.pace != Pace::Snapshot
-            && !progress.room.is_full()
+            && !progress.free_space.is_full()
             && !progress.source.lags(now)
     }
 
@@ -134,7 +134,7 @@ impl Raft {
                 && (members.is_observer(**id) || are_many && !members.is_voter(**id))
                 && self.peers.contains_key(*id)
                 && !(roots.contains(*id) || candidates.contains(*id) || self.is_losing_vote(**id))
-                && !(it.room.is_full() || it.source.needs_leader(now))
+                && !(it.free_space.is_full() || it.source.needs_leader(now))
         };
         let observers = leader.progress.iter().filter(may_be_fed).map(|(id, it)| Observer {
             node: *id,
@@ -153,7 +153,7 @@ impl Raft {
         }
         let is_eligible = |(id, it): &(&NodeId, &Progress)| {
             !self.configuration().is_voter(**id)
-                && it.room == FreeSpace::Free
+                && it.free_space == FreeSpace::Free
                 && self.is_heard(now, **id)
                 && self.has_seat_for(now, **id)
         };
@@ -201,7 +201,7 @@ impl Raft {
             round: leader.rounds.last,
             commit: self.commit_index,
             everywhere: self.everywhere.min(self.commit_index),
-            has_room: self.check_disks(now).is_ok(),
+            has_space: self.check_disks(now).is_ok(),
             interval_ms: millis(self.config.election_timeout).max(1).try_into().unwrap_or(u32::MAX),
             hops: 0,
         };
@@ -232,7 +232,7 @@ impl Raft {
 
     /// Asks observers how far they are, and repeats who feeds them.
     fn poll(&mut self, now: Time, observers: &BTreeSet<NodeId>, effects: &mut Effects) {
-        let (has_room, way) = (self.check_disks(now).is_ok(), self.way_in_term());
+        let (has_space, way) = (self.check_disks(now).is_ok(), self.way_in_term());
         let Role::Leader(leader) = &mut self.role else { return };
         let (term, commit, round) = (self.term, self.commit_index, leader.rounds.last);
         for member in observers {
@@ -242,7 +242,8 @@ impl Raft {
             (source.is_silent, source.is_polled) = (source.is_polled, true);
             source.is_poll_due = false;
             let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
-            let beat = Append { term, prev, entries: Vec::new(), commit, round, has_room };
+            let beat =
+                Append { term, prev, entries: Vec::new(), commit, round, has_room: has_space };
             if self.config.is_traced {
                 effects.observe(trace::sent(*member, &beat));
             }

@@ -45,9 +45,9 @@ const FRAME_BYTES: usize = 128;
 const FULL_PATIENCE: u32 = 2;
 
 impl Raft {
-    pub(super) fn on_disk(&mut self, room: FreeSpace, effects: &mut Effects) {
-        let (was_full, is_full) = (self.room.is_full(), room.is_full());
-        self.room = room;
+    pub(super) fn on_disk(&mut self, free_space: FreeSpace, effects: &mut Effects) {
+        let (was_full, is_full) = (self.free_space.is_full(), free_space.is_full());
+        self.free_space = free_space;
         if is_full != was_full {
             effects.observe(Event::DiskFull { is_full });
         }
@@ -58,13 +58,13 @@ impl Raft {
     pub(super) fn make_way(&mut self, now: Time, effects: &mut Effects) {
         let Role::Leader(leader) = &self.role else { return };
         let is_new = now.since(leader.had_space) < SNAPSHOT_TIME;
-        if self.room == FreeSpace::Free || is_new || leader.transfer.is_some() {
+        if self.free_space == FreeSpace::Free || is_new || leader.transfer.is_some() {
             return;
         }
         let last = self.log.last().index;
         let is_better = |successor: &NodeId| {
             let progress = leader.progress.get(successor);
-            progress.is_some_and(|it| it.room == FreeSpace::Free && it.match_index() == last)
+            progress.is_some_and(|it| it.free_space == FreeSpace::Free && it.match_index() == last)
         };
         if let Some(successor) = self.best_successor(now).filter(is_better) {
             // If that node does not take over, this one goes on serving reads.
@@ -75,30 +75,32 @@ impl Raft {
     /// Whether other members that can accept writes may be about to lead.
     pub(super) fn leaves_it_to_others(&self, now: Time) -> bool {
         let patience = self.config.election_timeout * FULL_PATIENCE;
-        self.room.is_full() && now.since(self.leader_heard) < patience
+        self.free_space.is_full() && now.since(self.leader_heard) < patience
     }
 
     /// Whether the disks of this leader and of a majority have space for writes; if not, why.
     pub fn check_disks(&self, now: Time) -> Result<(), String> {
-        self.check_spaces(now, self.configuration(), |room| room == FreeSpace::Free)
+        self.check_spaces(now, self.configuration(), |free_space| free_space == FreeSpace::Free)
     }
 
     /// Whether any of these disks has only its reserve left.
     pub fn is_any_full(&self, now: Time) -> bool {
-        self.check_spaces(now, self.configuration(), |room| !room.is_full()).is_err()
+        self.check_spaces(now, self.configuration(), |free_space| !free_space.is_full()).is_err()
     }
 
     /// Whether an entry that stores nothing fits into the reserves of these disks, with `spare`
     /// bytes left afterwards.
     pub fn has_reserve_for(&self, now: Time, entry_bytes: usize, spare: u64) -> bool {
         let bytes = cost(entry_bytes) + spare;
-        self.check_spaces(now, self.configuration(), |room| room.takes(bytes)).is_ok()
+        self.check_spaces(now, self.configuration(), |free_space| free_space.takes(bytes)).is_ok()
     }
 
     /// Whether this leader and a majority of `voters` have space to change the members or the
     /// leader; if not, why.
     pub fn check_reserves(&self, now: Time, voters: &Configuration) -> Result<(), String> {
-        self.check_spaces(now, voters, |room| room.takes(cost(voters.bytes()) + MAINTENANCE_BYTES))
+        self.check_spaces(now, voters, |free_space| {
+            free_space.takes(cost(voters.bytes()) + MAINTENANCE_BYTES)
+        })
     }
 
     /// How long the disks have been full, if this node leads.
@@ -118,16 +120,16 @@ impl Raft {
         has_any: impl Fn(FreeSpace) -> bool,
     ) -> Result<(), String> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
-        if !has_any(self.room) {
+        if !has_any(self.free_space) {
             return Err(format!("the disk of {}, the leader, is full", self.config.name));
         }
-        let is_full = |voter| leader.progress.get(&voter).is_some_and(|it| !has_any(it.room));
+        let is_full = |voter| leader.progress.get(&voter).is_some_and(|it| !has_any(it.free_space));
         if !voters.voters().any(is_full) || self.is_yet_to_hear(now) {
             return Ok(());
         }
         let is_there = |voter| self.is_heard(now, voter);
-        let has_room = |voter| is_there(voter) && !is_full(voter);
-        if voters.is_majority(has_room) || !voters.is_majority(is_there) {
+        let has_space = |voter| is_there(voter) && !is_full(voter);
+        if voters.is_majority(has_space) || !voters.is_majority(is_there) {
             return Ok(());
         }
         let names = voters.members().filter(|(voter, _)| is_full(*voter));
@@ -145,7 +147,7 @@ impl Raft {
 
     /// Whether this node lacks entries because its disk is full.
     pub(crate) fn falls_behind(&self) -> bool {
-        self.room.is_full() && !self.leads() && self.last_applied < self.leader_commit
+        self.free_space.is_full() && !self.leads() && self.last_applied < self.leader_commit
     }
 
     /// The size of the leader's last entries that had no space. The leader would send them again as
@@ -158,9 +160,10 @@ impl Raft {
     /// Whether there is space for an entry of the leader.
     pub(super) fn has_space_for(&mut self, entry: &Entry, cluster_has_space: bool) -> bool {
         let bytes = cost(entry.bytes());
-        let is_taken = !self.room.is_full() || !cluster_has_space && self.room.takes(bytes);
+        let is_taken =
+            !self.free_space.is_full() || !cluster_has_space && self.free_space.takes(bytes);
         if is_taken {
-            self.room.take(bytes);
+            self.free_space.take(bytes);
         }
         is_taken
     }
@@ -175,7 +178,7 @@ pub(super) fn cost(bytes: usize) -> u64 {
 /// majority.
 pub(super) fn entries_for(progress: &Progress, log: &Log, cluster_has_space: bool) -> Vec<Entry> {
     let from: Index = progress.next_index();
-    match progress.room {
+    match progress.free_space {
         FreeSpace::Free | FreeSpace::Tight => log.slice(from, STREAMED_BYTES_MAX),
         FreeSpace::Reserve(left) => {
             let bytes_max = usize::try_from(left).unwrap_or(usize::MAX).min(APPEND_BYTES_MAX);

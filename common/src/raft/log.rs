@@ -64,11 +64,11 @@ pub struct Log {
     base: EntryId,
     /// The `end` of the base.
     start: u64,
-    entries: VecDeque<Placed>,
+    entries: VecDeque<Stored>,
 }
 
 #[derive(Debug, Clone)]
-struct Placed {
+struct Stored {
     entry: Entry,
     /// The size of this entry and all before it, dropped ones included.
     end: u64,
@@ -98,7 +98,7 @@ impl Log {
 
     /// The size of the entries after `index`, in bytes.
     pub fn bytes_behind(&self, index: Index) -> u64 {
-        let end = |place: Option<&Placed>| place.map_or(self.start, |place| place.end);
+        let end = |stored: Option<&Stored>| stored.map_or(self.start, |stored| stored.end);
         let at = self.position(index.min(self.last().index)).map(|at| &self.entries[at]);
         end(self.entries.back()) - end(at)
     }
@@ -135,7 +135,7 @@ impl Log {
             bytes += entry.bytes();
             before == 0 || bytes <= bytes_max
         };
-        let entries = self.entries.range(position..).map(|place| &place.entry);
+        let entries = self.entries.range(position..).map(|stored| &stored.entry);
         entries.take_while(fits).cloned().collect()
     }
 
@@ -144,7 +144,7 @@ impl Log {
         assert!(entry.term >= self.last().term, "terms never fall in a log");
         let before = self.entries.back().map_or(self.start, |last| last.end);
         let end = before + entry.bytes() as u64;
-        self.entries.push_back(Placed { entry, end });
+        self.entries.push_back(Stored { entry, end });
         self.last().index
     }
 

@@ -61,7 +61,7 @@ impl Raft {
         let removed = next.removed().last().filter(|node| !before.is_removed(**node)).copied();
         let payload = Payload::Configuration(Box::new(next.clone()));
         let entry = Entry { term: self.term, payload };
-        self.room.take(cost(entry.bytes()));
+        self.free_space.take(cost(entry.bytes()));
         let index = self.append(entry);
         self.configurations.append(index, next.clone());
         effects.observe(Event::ProposeConfiguration {
@@ -139,8 +139,8 @@ impl Raft {
         let matched = progress.match_index();
         // Another voter without room could leave no majority with room.
         if matched > Index(0)
-            && progress.room == FreeSpace::Free
-            && self.room == FreeSpace::Free
+            && progress.free_space == FreeSpace::Free
+            && self.free_space == FreeSpace::Free
             && progress.catch_up.is_over(now, matched, last, within)
             && let Some(after) = self.configuration().after(&Change::Promote(node))
         {

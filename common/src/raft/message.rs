@@ -76,8 +76,8 @@ pub struct Relayed {
     pub commit: Index,
     /// As in [`Message::Everywhere`].
     pub everywhere: Index,
-    /// As in [`Append`].
-    pub has_room: bool,
+    /// As [`Append::has_room`].
+    pub has_space: bool,
     /// The time until the next one.
     pub interval_ms: u32,
     /// How many members have passed it on.
@@ -97,7 +97,7 @@ pub struct Append {
     pub commit: Index,
     /// The latest round of reads (thesis §6.4). Never used twice in a term.
     pub round: u64,
-    /// Whether the cluster accepts writes. If it has no room for them, a member whose disk is full
+    /// Whether the cluster accepts writes. If it has no space for them, a member whose disk is full
     /// still stores these entries: without it there is no majority.
     pub has_room: bool,
 }
@@ -113,7 +113,7 @@ pub struct Appended {
     pub outcome: Match,
     /// Its last checkpoint: an index, and the hash of its state there.
     pub checkpoint: Option<(Index, u64)>,
-    /// The room on the follower's disk.
+    /// The free space on the follower's disk.
     pub room: FreeSpace,
 }
 

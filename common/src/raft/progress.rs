@@ -46,8 +46,8 @@ pub(super) struct Progress {
     pub(super) messages: u32,
     /// For a learner: whether it has caught up.
     pub(super) catch_up: CatchUp,
-    /// The room on its disk, by its last answer.
-    pub(super) room: FreeSpace,
+    /// The free space on its disk, by its last answer.
+    pub(super) free_space: FreeSpace,
     pub(super) source: Source,
 }
 
@@ -93,7 +93,7 @@ impl Progress {
             commit_sent: Index(0),
             messages: 0,
             catch_up: CatchUp { target: last, since: now },
-            room: FreeSpace::Free,
+            free_space: FreeSpace::Free,
             source: Source::default(),
         }
     }
@@ -146,7 +146,7 @@ impl Progress {
     }
 
     /// Whether more entries may be sent.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn can_send(&self) -> bool {
         match self.pace {
             Pace::Probe { is_sent } => !is_sent,
             Pace::Stream => {
@@ -280,9 +280,9 @@ mod tests {
         let mut progress = Progress::new(Time::default(), Index(0));
         progress.on_match(Index(0));
         progress.on_sent(Index(1), IN_FLIGHT_BYTES_MAX);
-        assert!(!progress.has_room());
+        assert!(!progress.can_send());
         progress.on_match(Index(1));
-        assert!(progress.has_room());
+        assert!(progress.can_send());
     }
 
     /// M6: a slow learner has not caught up, however close to the end it once was.

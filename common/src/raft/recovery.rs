@@ -154,7 +154,7 @@ impl Raft {
             timers: Timers::default(),
             snapshots: Snapshots::of(last.index),
             standing: Standing::Good,
-            room: FreeSpace::Free,
+            free_space: FreeSpace::Free,
             lacked: Default::default(),
             leader_has_space: true,
             leader_commit: Index(0),

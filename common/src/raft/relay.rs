@@ -113,7 +113,7 @@ impl Raft {
             self.tell(observer, Message::Relayed(relayed.passed_on()), Way::Early, effects);
         }
         if is_feeder && self.leader().is_some() {
-            (self.leader_has_space, self.everywhere) = (relayed.has_room, relayed.everywhere);
+            (self.leader_has_space, self.everywhere) = (relayed.has_space, relayed.everywhere);
             self.expect_commit(relayed.commit);
             self.leader_heard = now;
             self.await_leader(now);

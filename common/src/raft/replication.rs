@@ -23,7 +23,7 @@ const NOTICE_DELAY: Duration = Duration::from_millis(2);
 impl Raft {
     /// Appends a command. The caller has checked that this node leads.
     pub fn propose(&mut self, stamp: Stamp, command: Bytes) -> EntryId {
-        self.room.take(cost(command.len() + Entry::OVERHEAD));
+        self.free_space.take(cost(command.len() + Entry::OVERHEAD));
         let payload = Payload::Written { stamp, command };
         let index = self.append(Entry { term: self.term, payload });
         EntryId { term: self.term, index }
@@ -59,15 +59,15 @@ impl Raft {
         if !self.is_term_durable() && effects.saving != Saving::Blocking {
             return;
         }
-        let has_room = self.check_disks(now).is_ok();
+        let has_space = self.check_disks(now).is_ok();
         for member in self.choose_members(now) {
-            if self.replicate_to(now, member, has_room, effects) {
+            if self.replicate_to(now, member, has_space, effects) {
                 self.timers.set_first(Timer::Notice, now + NOTICE_DELAY);
             }
         }
         if let Role::Leader(leader) = &mut self.role {
             leader.is_notice_due = false;
-            leader.had_space = if has_room { now } else { leader.had_space };
+            leader.had_space = if has_space { now } else { leader.had_space };
         }
     }
 
@@ -93,7 +93,7 @@ impl Raft {
         &mut self,
         now: Time,
         to: NodeId,
-        has_room: bool,
+        has_space: bool,
         effects: &mut Effects,
     ) -> bool {
         let way = self.way_in_term();
@@ -104,7 +104,7 @@ impl Raft {
             (self.log.last().index, self.log.base().index, self.commit_index);
         let (term, is_traced) = (self.term, self.config.is_traced);
         let send = |prev, entries, effects: &mut Effects| {
-            let append = Append { term, prev, entries, commit, round, has_room };
+            let append = Append { term, prev, entries, commit, round, has_room: has_space };
             if is_traced {
                 effects.observe(trace::sent(to, &append));
             }
@@ -119,10 +119,10 @@ impl Raft {
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);
         }
-        while progress.has_room() && progress.next_index() <= last {
+        while progress.can_send() && progress.next_index() <= last {
             let from = progress.next_index();
             let Some(prev) = self.log.id_at(from.previous()) else { break };
-            let entries = entries_for(progress, &self.log, has_room);
+            let entries = entries_for(progress, &self.log, has_space);
             if entries.is_empty() {
                 break;
             }
@@ -163,7 +163,7 @@ impl Raft {
         if appended.term < self.term {
             return; // It answers an earlier leader, maybe this node (R8).
         }
-        (progress.heard, progress.room) = (Some(now), appended.room);
+        (progress.heard, progress.free_space) = (Some(now), appended.room);
         if appended.round <= leader.rounds.last {
             progress.round = progress.round.max(appended.round);
         }

@@ -103,9 +103,9 @@ impl Raft {
         self.fell_back.get(&member).is_some_and(|at| now.since(*at) < FELL_BACK_ALARM)
     }
 
-    /// The room on this node's disk.
+    /// The free space on this node's disk.
     pub fn free_space(&self) -> FreeSpace {
-        self.room
+        self.free_space
     }
 
     /// The released name of [`Self::free_space`].

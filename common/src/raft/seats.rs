@@ -50,9 +50,9 @@ impl Raft {
     fn has_reservation(&self, now: Time, name: &NodeName) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let (members, node) = (self.configuration(), self.configuration().named(name));
-        let has_room =
-            |node| leader.progress.get(&node).is_some_and(|it| it.room == FreeSpace::Free);
-        let is_catching_up = node.is_some_and(|node| has_room(node) && self.is_heard(now, node));
+        let has_space =
+            |node| leader.progress.get(&node).is_some_and(|it| it.free_space == FreeSpace::Free);
+        let is_catching_up = node.is_some_and(|node| has_space(node) && self.is_heard(now, node));
         let is_coming = |since: &Time| now.since(*since) < self.seat_patience() || is_catching_up;
         let needs_seat = |member: &Member| !member.votes && !member.is_observer;
         self.successors.get(name).is_some_and(is_coming)

@@ -88,7 +88,7 @@ pub(crate) struct Members<P: Member> {
     /// For nodes that start from now on.
     pub(crate) keeping: Keeping,
     /// How much a node may add to its log on its own in one commit, in bytes.
-    pub(crate) room: u64,
+    pub(crate) free_bytes: u64,
 }
 
 impl<P: Member<Message: Clone + From<Message>>> Members<P> {
@@ -108,7 +108,7 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
             requests: 0,
             starts: 0,
             keeping: Keeping::default(),
-            room: u64::MAX,
+            free_bytes: u64::MAX,
         };
         let voters = logs.len() as u64;
         for (node, log) in (1..).zip(logs) {
@@ -232,7 +232,7 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
     ) -> [Outbox<P>; 2] {
         let raft = self.nodes.get_mut(&node).expect("it is up");
         let mut effects = crate::protocol::Effects::default();
-        effects.allowance = Allowance::of(self.room);
+        effects.allowance = Allowance::of(self.free_bytes);
         inputs.into_iter().for_each(|input| raft.step(self.now, input, &mut effects));
         if let Some(disk) = self.slow.get_mut(&node) {
             return [disk.submit(self.now, raft, effects), Outbox::default()];

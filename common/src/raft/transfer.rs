@@ -64,7 +64,7 @@ impl Raft {
             let is_fast = |it: &Progress| {
                 it.delay.at(now) < SLOW_TIME_MIN && it.match_index() >= self.commit_index
             };
-            progress.map(|it| (it.room == FreeSpace::Free, is_fast(it), it.match_index()))
+            progress.map(|it| (it.free_space == FreeSpace::Free, is_fast(it), it.match_index()))
         })
     }
 

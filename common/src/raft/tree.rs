@@ -29,7 +29,7 @@ pub(super) fn arrange(roots: &[NodeId], observers: &[Observer<'_>]) -> BTreeMap<
         Tree { feeders: BTreeMap::new(), open: roots.iter().map(|it| (*it, 0)).collect() };
     let (mut fit, unfit): (Vec<&Observer<'_>>, Vec<_>) = observers.iter().partition(|it| it.is_fit);
     let able: BTreeSet<_> = fit.iter().map(|it| it.node).chain(roots.iter().copied()).collect();
-    // Those that have to move anyway take the free places first.
+    // Those that have to move anyway take the free positions first.
     fit.sort_by_cached_key(|it| it.feeder.is_some_and(|feeder| able.contains(&feeder)));
     for mut waiting in [fit, unfit] {
         while tree.add_level(&mut waiting) {}
@@ -44,10 +44,10 @@ struct Tree {
 }
 
 impl Tree {
-    /// Gives the free places to waiting observers. Returns whether it has placed any.
+    /// Gives the free positions to waiting observers. Returns whether it has attached any.
     fn add_level(&mut self, waiting: &mut Vec<&Observer<'_>>) -> bool {
-        let mut level: Vec<_> = waiting.extract_if(.., |it| self.place(it, it.feeder)).collect();
-        level.extend(waiting.extract_if(.., |it| self.place(it, self.least_busy(it))));
+        let mut level: Vec<_> = waiting.extract_if(.., |it| self.attach(it, it.feeder)).collect();
+        level.extend(waiting.extract_if(.., |it| self.attach(it, self.least_busy(it))));
         self.open.extend(level.iter().map(|it| (it.node, 0)));
         !level.is_empty()
     }
@@ -58,7 +58,7 @@ impl Tree {
     }
 
     /// Returns whether `feeder` takes the observer.
-    fn place(&mut self, observer: &Observer<'_>, feeder: Option<NodeId>) -> bool {
+    fn attach(&mut self, observer: &Observer<'_>, feeder: Option<NodeId>) -> bool {
         let Some(feeder) = feeder.filter(|it| !observer.avoided.contains(it)) else { return false };
         let Some(fed) = self.open.get_mut(&feeder) else { return false };
         *fed += 1;

@@ -304,7 +304,7 @@ mod tests {
 
     /// A line that stalls is given up only if others want its permit.
     #[tokio::test]
-    async fn a_stalled_line_goes_when_others_want_its_place() {
+    async fn a_stalled_line_goes_when_others_want_its_memory() {
         let budget = Budget::new(1);
         let stalled = LongLine::take(&budget.share(0)).await;
         let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_in_the_socket_s_place_is_refused_and_left_as_it_is() {
+    async fn a_file_at_the_socket_s_path_is_refused_and_left_as_it_is() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("control.sock");
         for file in [path.clone(), path.with_extension("new")] {

@@ -61,11 +61,11 @@ pub(crate) async fn accept(listener: TcpListener, shared: Shared, handshakes_max
 
 /// The unfinished handshake that has to make room for one from `source`: the oldest of the address
 /// with the most. No address gets more than half of the places.
-fn one_too_many<T>(open: &[(IpAddr, T)], source: IpAddr, places: usize) -> Option<usize> {
+fn one_too_many<T>(open: &[(IpAddr, T)], source: IpAddr, open_max: usize) -> Option<usize> {
     let count = |of: &IpAddr| open.iter().filter(|(source, _)| source == of).count();
     let greedy = match count(&source) {
-        own if own >= places / 2 => source,
-        _ if open.len() >= places => open.iter().rev().map(|it| it.0).max_by_key(count)?,
+        own if own >= open_max / 2 => source,
+        _ if open.len() >= open_max => open.iter().rev().map(|it| it.0).max_by_key(count)?,
         _ => return None,
     };
     open.iter().position(|(source, _)| *source == greedy)

@@ -196,8 +196,8 @@ impl Reader {
                 stamped.messages = self.suffer(stamped.messages).await;
                 let (from, serial, bytes) = (self.from, self.serial, before - buffer.len());
                 if bytes > LONG_BYTES {
-                    let places = Arc::clone(&self.long_frames);
-                    stamped.place = places.acquire_owned().await.ok();
+                    let permits = Arc::clone(&self.long_frames);
+                    stamped.permit = permits.acquire_owned().await.ok();
                 }
                 let input = PeerInput::Messages { from, serial, messages: stamped, bytes };
                 if inputs.send(input).await.is_err() {

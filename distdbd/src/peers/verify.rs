@@ -9,9 +9,9 @@ use crate::peers::{PeerInput, Shared};
 
 /// Dials the address, and reports the result to the driver. Nothing is changed on either side.
 pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Shared) {
-    let place = Arc::clone(&shared.probes).try_acquire_owned();
+    let permit = Arc::clone(&shared.probes).try_acquire_owned();
     tokio::spawn(async move {
-        let outcome = match place {
+        let outcome = match permit {
             Ok(_permit) => probe(&address, key, &shared).await.map_err(|error| {
                 tracing::debug!(id = %node, address, %error, "can't reach a joining node");
                 // The details of a failure are kept secret: whoever gave the address may want to

@@ -104,7 +104,7 @@ impl Life {
 
     fn restart(&mut self) {
         self.host.end();
-        self.host.disk_mut().set_room(u64::MAX);
+        self.host.disk_mut().set_capacity(u64::MAX);
         self.inbox.clear();
         self.start();
     }
@@ -193,8 +193,8 @@ impl Life {
     /// A turn of what surrounds the node.
     fn turn(&mut self, kind: u8) {
         match kind {
-            0..64 => self.host.disk_mut().set_room(0),
-            64..128 => self.host.disk_mut().set_room(u64::MAX),
+            0..64 => self.host.disk_mut().set_capacity(0),
+            64..128 => self.host.disk_mut().set_capacity(u64::MAX),
             128..192 => self.inbox.push(Input::Retire),
             192.. => self.inbox.push(Input::Stop),
         }

@@ -66,10 +66,10 @@ impl Check for Delivery {
 }
 
 impl Delivery {
-    fn take(&mut self, node: NodeId, from: NodeId, place: Reached) -> Result<(), String> {
-        match self.taken.insert((node, from), place) {
-            Some(before) if before >= place => {
-                Err(format!("it takes {place:?} of {from} after {before:?}"))
+    fn take(&mut self, node: NodeId, from: NodeId, reached: Reached) -> Result<(), String> {
+        match self.taken.insert((node, from), reached) {
+            Some(before) if before >= reached => {
+                Err(format!("it takes {reached:?} of {from} after {before:?}"))
             }
             Some(_) | None => Ok(()),
         }
@@ -86,9 +86,9 @@ impl Delivery {
         match message {
             message::Message::Write { number, write } => {
                 let version = write.entry.version;
-                let place = (version.incarnation, *number);
-                let is_further = place > *come;
-                *come = (*come).max(place);
+                let reached = (version.incarnation, *number);
+                let is_further = reached > *come;
+                *come = (*come).max(reached);
                 is_further.then_some((&write.key, version))
             }
             message::Message::Heartbeat(Heartbeat { number, .. }) => {

@@ -24,10 +24,10 @@ impl Check for Resurrection {
         }
         for changed in batch.changes {
             let Some(entry) = changed.after else { continue };
-            let place = (batch.node, changed.key.clone());
+            let node_key = (batch.node, changed.key.clone());
             if entry.value.is_none() {
-                self.deletions.insert(place, entry.version);
-            } else if let Some(deleted) = self.deletions.get(&place)
+                self.deletions.insert(node_key, entry.version);
+            } else if let Some(deleted) = self.deletions.get(&node_key)
                 && entry.version < *deleted
             {
                 let (key, version) = (changed.key, entry.version);

@@ -49,12 +49,12 @@ impl Check for WatchWithoutGap {
         }
         let (mut applied, mut told) = (Applied::of(batch), BTreeMap::<RequestId, usize>::new());
         for (id, answer) in &batch.outbox.answers {
-            let place = (batch.node, *id);
+            let watch_key = (batch.node, *id);
             let begun = matches!(answer, Answer::Reply(_, Ok(Reply::Watch(_))));
             if answer.is_last() && !begun {
-                self.watches.remove(&place);
+                self.watches.remove(&watch_key);
             } else if let Answer::Watch(WatchLine::Events { events, .. }) = answer
-                && let Some(follower) = self.watches.get_mut(&place)
+                && let Some(follower) = self.watches.get_mut(&watch_key)
             {
                 let told = told.entry(*id).or_default();
                 for event in events.iter() {

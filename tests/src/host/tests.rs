@@ -90,7 +90,7 @@ fn put(key: &str, value: &str) -> String {
 /// Long names are deleted by a short request, wherever the log has come to. One that has to wait is
 /// answered when its time is over.
 #[test]
-fn d4_a_deletion_is_no_longer_than_there_is_room() {
+fn d4_a_deletion_is_no_longer_than_there_is_space() {
     let name = "k".repeat(990);
     for pad in 0..16 {
         let mut alone = Alone::start(64 * 1024);
@@ -98,7 +98,7 @@ fn d4_a_deletion_is_no_longer_than_there_is_room() {
             alone.ok(put(&format!("{n}{name}"), ""));
         }
         alone.ok(put("pad", &"x".repeat(4_000 * pad)));
-        alone.host.disk_mut().leave_room(0);
+        alone.host.disk_mut().leave_free(0);
         let asked = alone.now;
         let id = alone.ask([r#"{"op":"delete","prefix":"","timeout_ms":1500}"#.to_owned()]);
         alone.pass(Duration::from_secs(3));
@@ -107,7 +107,7 @@ fn d4_a_deletion_is_no_longer_than_there_is_room() {
         if let Err(failure) = outcome {
             assert!(matches!(failure.code, ErrorCode::Timeout | ErrorCode::Quota), "{failure:?}");
         }
-        alone.host.disk_mut().set_room(u64::MAX);
+        alone.host.disk_mut().set_capacity(u64::MAX);
         alone.pass(Duration::from_millis(100)); // The size of the disk is asked for now and then.
         alone.ok(r#"{"op":"delete","prefix":""}"#.to_owned());
         assert_eq!(alone.host.node().and_then(Node::causal).map(|it| it.store().keys()), Some(0));
@@ -116,7 +116,7 @@ fn d4_a_deletion_is_no_longer_than_there_is_room() {
 
 /// Long writes wait for a short one.
 #[test]
-fn d4_what_has_waited_is_no_longer_than_there_is_room() {
+fn d4_what_has_waited_is_no_longer_than_there_is_space() {
     let long = "x".repeat(60_000);
     for pads in 0..14 {
         let mut alone = Alone::start(1024 * 1024);
@@ -125,7 +125,7 @@ fn d4_what_has_waited_is_no_longer_than_there_is_room() {
         let context = last.context.expect("an answer has a context");
         let (writer, counter) = context.rsplit_once(':').expect("a dot");
         let next = counter.parse::<u64>().expect("a number") + 1;
-        alone.host.disk_mut().leave_room(0);
+        alone.host.disk_mut().leave_free(0);
         let waiting = |n| {
             let put = put(&format!("k{n}"), &long);
             put.replace('}', &format!(r#","context":"{writer}:{next}"}}"#))

@@ -56,13 +56,13 @@ struct Open {
     /// Only for a write of the library.
     attempts: Option<Attempts>,
     /// Where it was asked; none between two tries.
-    place: Option<Place>,
+    server: Option<Server>,
     /// Whether the answer that is awaited will never come.
     is_cut_off: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct Server {
     machine: usize,
     life: u64,
     id: RequestId,
@@ -78,8 +78,8 @@ impl Callers {
     /// A process is gone: nobody will hear of what was asked of it.
     pub(super) fn on_crash(&mut self, machine: usize, life: u64) {
         for open in self.all.iter_mut().filter_map(|caller| caller.open.as_mut()) {
-            if open.place.is_some_and(|p| p.machine == machine && p.life == life) {
-                open.place = None;
+            if open.server.is_some_and(|p| p.machine == machine && p.life == life) {
+                open.server = None;
                 open.is_cut_off = true;
             }
         }
@@ -128,7 +128,7 @@ impl World {
             && let Some(call) = self.draw_at_bound()
         {
             let call = Call { id: Some(Id::Unsigned(1)), ..call };
-            return Open { said: None, call, attempts: None, place: None, is_cut_off: false };
+            return Open { said: None, call, attempts: None, server: None, is_cut_off: false };
         }
         let (request, ask) = self.draw_question();
         let is_tagged = request.is_write() && self.dice.chance(self.profile.tagged);
@@ -149,7 +149,7 @@ impl World {
             self.callers.said.len() - 1
         });
         self.statistics.operations += 1;
-        Open { said, call, attempts, place: None, is_cut_off: false }
+        Open { said, call, attempts, server: None, is_cut_off: false }
     }
 
     fn try_at_some_node(&mut self, caller: usize, mut open: Open) {
@@ -175,7 +175,7 @@ impl World {
             }
         }
         let id = self.callers.connect();
-        open.place = Some(Place { machine, life: self.machines[machine].life, id });
+        open.server = Some(Server { machine, life: self.machines[machine].life, id });
         self.give(machine, Input::Request { id, call });
         self.callers.all[caller].open = Some(open);
         let patience = self.dice.about(Duration::from_millis(1_500));
@@ -183,7 +183,7 @@ impl World {
     }
 
     fn give_up_or_try_again(&mut self, caller: usize, mut open: Open) {
-        if let Some(Place { machine, life, id }) = open.place.take() {
+        if let Some(Server { machine, life, id }) = open.server.take() {
             let is_there = self.machines[machine].is_up() && self.machines[machine].life == life;
             if is_there && self.dice.chance(0.75) {
                 self.give(machine, Input::Abandoned(id));
@@ -237,12 +237,12 @@ impl World {
             return Ok(());
         }
         let life = self.machines[index].life;
-        let place = Some(Place { machine: index, life, id });
-        let is_it = |open: &Open| open.place == place;
+        let server = Some(Server { machine: index, life, id });
+        let is_it = |open: &Open| open.server == server;
         let found = self.callers.all.iter().position(|c| c.open.as_ref().is_some_and(is_it));
         let Some(caller) = found else { return Ok(()) };
         let mut open = self.callers.all[caller].open.take().expect("it was found");
-        open.place = None;
+        open.server = None;
         let ids = self.callers.ids(caller);
         let step =
             open.attempts.as_mut().map(|it| it.on_line(self.now, &line_of(None, &answer), ids));
@@ -250,7 +250,7 @@ impl World {
         match answer {
             Answer::Reply(header, Ok(reply)) if is_done => {
                 let (returned, revision, reply) = (self.now.0, header.revision, Box::new(reply));
-                self.hear(&open, Heard::Reply { returned, place: (index, life), revision, reply });
+                self.hear(&open, Heard::Reply { returned, server: (index, life), revision, reply });
             }
             Answer::Reply(_, Err(failure)) if is_done && failure.applied == Some(Applied::No) => {
                 self.hear(&open, Heard::Failure);

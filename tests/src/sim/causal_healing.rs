@@ -60,7 +60,7 @@ impl World {
 
     /// Why not all members have all writes, and nothing else.
     fn difference(&self, durable: &VectorClock) -> Option<String> {
-        let place = |causal: &Causal| (causal.clock().clone(), causal.store().hash());
+        let position = |causal: &Causal| (causal.clock().clone(), causal.store().hash());
         let mut first = None;
         for (id, node) in self.live() {
             let Some(causal) = node.causal() else { return Some(format!("{id} has no causal")) };
@@ -78,7 +78,7 @@ impl World {
             if let Some((other, _)) = suspected {
                 return Some(format!("{id} suspects {other}"));
             }
-            let here = place(causal);
+            let here = position(causal);
             let first = first.get_or_insert_with(|| here.clone());
             if here != *first {
                 return Some(format!("{id} is at {here:?}, and another at {first:?}"));

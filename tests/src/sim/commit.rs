@@ -25,8 +25,8 @@ impl World {
         let taken = machine.inbox.len().min(1 + self.dice.below(self.profile.batch_max));
         let mut inputs: Vec<_> = machine.inbox.drain(..taken).collect();
         if machine.deadline().is_some_and(|deadline| deadline <= self.now) {
-            let place = if self.dice.chance(0.5) { 0 } else { inputs.len() };
-            inputs.insert(place.max(usize::from(is_start(&inputs))), Input::Tick);
+            let position = if self.dice.chance(0.5) { 0 } else { inputs.len() };
+            inputs.insert(position.max(usize::from(is_start(&inputs))), Input::Tick);
         }
         if inputs.is_empty() {
             self.plan_wake(index);

@@ -202,10 +202,10 @@ impl World {
 
     /// Sends to one end of a connection.
     pub(super) fn send(&mut self, connection: ConnectionId, to: Side, packet: Packet) {
-        let place = (connection, to);
+        let endpoint = (connection, to);
         let (dice, statistics) = (&mut self.dice, &mut self.statistics);
         let network = &mut self.network;
-        for at in network.send(self.now, place, &packet, &self.profile, dice, statistics) {
+        for at in network.send(self.now, endpoint, &packet, &self.profile, dice, statistics) {
             let packet = packet.clone();
             let arrival = Arrival { connection, to, packet };
             self.agenda.put(at, Happening::Arrived(arrival));

@@ -33,7 +33,7 @@ pub(super) struct Followers {
 struct Follower {
     prefix: &'static str,
     stretches: Vec<Stretch>,
-    place: Option<Place>,
+    server: Option<Server>,
     /// `None` if it is to begin anew, at whatever revision a node is.
     watches: Option<Watches>,
     /// Whether these have a stretch.
@@ -42,7 +42,7 @@ struct Follower {
 
 /// Where it follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Place {
+struct Server {
     machine: usize,
     life: u64,
     id: RequestId,
@@ -51,7 +51,7 @@ struct Place {
 impl Followers {
     pub(super) fn on_crash(&mut self, now: Time, machine: usize) {
         for follower in &mut self.all {
-            if follower.place.is_some_and(|place| place.machine == machine) {
+            if follower.server.is_some_and(|server| server.machine == machine) {
                 follower.cut_off(now);
             }
         }
@@ -65,7 +65,7 @@ impl Followers {
 
 impl Follower {
     fn leave(&mut self) {
-        self.place = None;
+        self.server = None;
         if let Some(stretch) = self.stretches.last_mut() {
             stretch.leave();
         }
@@ -138,7 +138,7 @@ impl World {
     /// A follower that follows nowhere begins somewhere; another one goes elsewhere now and then.
     pub(super) fn look_after_watch(&mut self, follower: usize) {
         self.plan_look(follower);
-        let (now, before) = (self.now, self.followers.all[follower].place);
+        let (now, before) = (self.now, self.followers.all[follower].server);
         let is_cut_off = before.is_some() && self.is_chaos && self.dice.chance(0.3);
         let state = &mut self.followers.all[follower];
         state.watches.get_or_insert_with(|| begin(now, PREFIXES[follower]));
@@ -146,8 +146,8 @@ impl World {
             state.cut_off(now);
         }
         let call = state.step(|watches| watches.on_idle(now));
-        if let Some(place) = before.filter(|_| state.place.is_none()) {
-            self.give(place.machine, Input::Abandoned(place.id));
+        if let Some(server) = before.filter(|_| state.server.is_none()) {
+            self.give(server.machine, Input::Abandoned(server.id));
         }
         let Some(call) = call else { return };
         let index = self.draw_machine();
@@ -156,14 +156,14 @@ impl World {
             return self.followers.all[follower].cut_off(now);
         }
         let (life, id) = (machine.life, self.callers.connect());
-        self.followers.all[follower].place = Some(Place { machine: index, life, id });
+        self.followers.all[follower].server = Some(Server { machine: index, life, id });
         self.give(index, Input::Request { id, call });
     }
 
     /// Tells whether an answer is for one that follows.
     pub(super) fn follow(&mut self, index: usize, id: RequestId, answer: &Answer) -> bool {
-        let place = Some(Place { machine: index, life: self.machines[index].life, id });
-        let found = self.followers.all.iter().position(|follower| follower.place == place);
+        let server = Some(Server { machine: index, life: self.machines[index].life, id });
+        let found = self.followers.all.iter().position(|follower| follower.server == server);
         let Some(follower) = found else { return false };
         let (now, line) = (self.now, line_of(None, answer));
         self.followers.all[follower].step(|watches| watches.on_line(now, &line));

@@ -70,7 +70,7 @@ impl World {
             let machine = &mut self.machines[index];
             machine.clock = machine.clock.mended(self.now);
             machine.host.disk_mut().set_failure(None);
-            self.make_room(index);
+            self.free_disk(index);
             self.resume(index);
             if self.machines[index].is_retired && self.dice.chance(0.5) {
                 self.replace(index);

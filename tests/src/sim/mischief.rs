@@ -24,7 +24,7 @@ pub(super) enum Mischief {
     Resume(usize),
     FillDisk,
     /// There is room on the disk of a machine again.
-    MakeRoom(usize),
+    FreeDisk(usize),
     RemoveMember,
     Transfer,
     RetireDaemon,
@@ -69,7 +69,7 @@ impl World {
             Mischief::Intrude | Mischief::RotateKey if self.recorder.is_tracing() => None,
             Mischief::Intrude => Some(self.profile.pace.election_timeout / 2),
             Mischief::RotateKey => Some(self.profile.pace.election_timeout * 4),
-            Mischief::Reunite | Mischief::Resume(_) | Mischief::MakeRoom(_) => None,
+            Mischief::Reunite | Mischief::Resume(_) | Mischief::FreeDisk(_) => None,
         };
         if let Some(period) = period {
             let at = self.now + self.dice.about(period);
@@ -101,7 +101,7 @@ impl World {
             }
             Mischief::Resume(machine) => self.resume(machine),
             Mischief::FillDisk => self.fill_disk(victim),
-            Mischief::MakeRoom(machine) => self.make_room(machine),
+            Mischief::FreeDisk(machine) => self.free_disk(machine),
             Mischief::RemoveMember => self.remove_member(victim),
             Mischief::Transfer => self.transfer(victim),
             Mischief::RetireDaemon => self.retire_daemon(victim),

@@ -54,7 +54,7 @@ impl World {
         self.judge_stranger()?;
         self.judge_logs()?;
         if self.profile.disk_full.is_some() {
-            self.live_without_room()?;
+            self.live_without_space()?;
             self.tell_all()?;
             self.judge_logs()?;
         }
@@ -88,10 +88,10 @@ impl World {
 
     /// D4: where no disk has room, writes are refused; and after a restart of all there is a leader
     /// again, who serves what was written.
-    fn live_without_room(&mut self) -> Result<(), Violation> {
+    fn live_without_space(&mut self) -> Result<(), Violation> {
         let mut up = self.our_indices();
         up.retain(|index| self.machines[*index].is_up());
-        up.iter().for_each(|index| self.machines[*index].host.disk_mut().leave_room(0));
+        up.iter().for_each(|index| self.machines[*index].host.disk_mut().leave_free(0));
         let key = Key::try_from("r/last").expect("a short text");
         // Each value is written once, so that it can be told who wrote what.
         let last_ns = Cell::new(0);
@@ -111,7 +111,7 @@ impl World {
         let is_served = |answer: &Answer| matches!(answer, Answer::Reply(_, Ok(_)));
         self.insist(|_| Request::get(key.clone(), None), "reads are served", is_served)?;
         self.insist(put, "writes are refused", is_refused)?;
-        up.into_iter().for_each(|index| self.make_room(index));
+        up.into_iter().for_each(|index| self.free_disk(index));
         self.insist(put, "writes go on", is_served)
     }
 
@@ -193,16 +193,17 @@ impl World {
             if raft.leader() != first.raft().leader() || raft.leader().is_none() {
                 return Some(format!("{name} follows {:?}", raft.leader()));
             }
-            let place = |raft_mode: &RaftMode| {
+            let position = |raft_mode: &RaftMode| {
                 (
                     raft_mode.raft().applied_index(),
                     raft_mode.raft().log().last(),
                     raft_mode.state_hash(),
                 )
             };
-            if place(raft_mode) != place(first) || raft.commit_index() != raft.log().last().index.0
+            if position(raft_mode) != position(first)
+                || raft.commit_index() != raft.log().last().index.0
             {
-                return Some(format!("{name} is at {:?}", place(raft_mode)));
+                return Some(format!("{name} is at {:?}", position(raft_mode)));
             }
         }
         self.trouble_of_tree()

@@ -33,10 +33,10 @@ impl World {
             let left = self.dice.pick(&[0, 0, 1, 700, segment / 2, segment, 100_000]);
             let name = self.machines[victim].host.name();
             self.recorder.note(self.now, format_args!("the disk of {name} has {left} bytes left"));
-            self.machines[victim].host.disk_mut().leave_room(left);
+            self.machines[victim].host.disk_mut().leave_free(left);
             self.statistics.full_disks += 1;
             let end = self.now + self.dice.between(Duration::ZERO, election * 15);
-            self.agenda.put(end, Happening::Mischief(Mischief::MakeRoom(victim)));
+            self.agenda.put(end, Happening::Mischief(Mischief::FreeDisk(victim)));
             if restart && self.machines[victim].is_up() {
                 self.crash(victim, false);
             }
@@ -76,8 +76,8 @@ impl World {
     }
 
     /// There is room on it again.
-    pub(super) fn make_room(&mut self, victim: usize) {
-        self.machines[victim].host.disk_mut().set_room(u64::MAX);
+    pub(super) fn free_disk(&mut self, victim: usize) {
+        self.machines[victim].host.disk_mut().set_capacity(u64::MAX);
         if self.is_chaos {
             self.hoard(victim);
         }

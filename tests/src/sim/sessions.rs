@@ -62,7 +62,7 @@ struct Open {
     is_of_session: bool,
     machine: usize,
     /// In which life of the machine, and under which id; none between two tries.
-    place: Option<(u64, RequestId)>,
+    server: Option<(u64, RequestId)>,
     /// Whether the answer that is awaited will never come.
     is_cut_off: bool,
 }
@@ -72,7 +72,7 @@ impl Sessions {
     pub(super) fn on_crash(&mut self, machine: usize) {
         for open in self.all.iter_mut().filter_map(|session| session.open.as_mut()) {
             if open.machine == machine {
-                open.is_cut_off |= open.place.take().is_some();
+                open.is_cut_off |= open.server.take().is_some();
             }
         }
     }
@@ -140,7 +140,7 @@ impl World {
                 self.try_at(session, open);
             }
             Some(mut open) => {
-                if let Some((_, id)) = open.place.take() {
+                if let Some((_, id)) = open.server.take() {
                     self.give(open.machine, Input::Abandoned(id));
                     self.on_causal_loss(session, open, Applied::Unknown);
                 } else if std::mem::take(&mut open.is_cut_off) {
@@ -154,13 +154,13 @@ impl World {
 
     fn draw_causal_open(&mut self, session: usize) -> Open {
         let (id, machine) = (Some(Id::Unsigned(1)), self.draw_machine());
-        let (attempts, is_of_session, place, is_cut_off) = (None, false, None, false);
+        let (attempts, is_of_session, server, is_cut_off) = (None, false, None, false);
         if self.is_storm
             && self.dice.chance(0.3)
             && let Some(call) = self.draw_at_bound()
         {
             let call = Call { id, ..call };
-            return Open { call, attempts, is_of_session, machine, place, is_cut_off };
+            return Open { call, attempts, is_of_session, machine, server, is_cut_off };
         }
         let mut request = self.draw_causal_request();
         // One client knows nothing of sessions, and others do without theirs now and then.
@@ -176,7 +176,7 @@ impl World {
             Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
         });
         self.statistics.operations += 1;
-        Open { call, attempts, is_of_session, machine, place, is_cut_off }
+        Open { call, attempts, is_of_session, machine, server, is_cut_off }
     }
 
     fn try_at(&mut self, session: usize, mut open: Open) {
@@ -191,7 +191,7 @@ impl World {
             call = Call { timeout: call.timeout, ..next };
         }
         let id = self.callers.connect();
-        open.place = Some((machine.life, id));
+        open.server = Some((machine.life, id));
         self.count_late(&open);
         self.give(open.machine, Input::Request { id, call });
         self.sessions.all[session].open = Some(open);
@@ -236,12 +236,12 @@ impl World {
         answer: &Answer,
     ) -> Result<(), Violation> {
         let life = self.machines[index].life;
-        let is_it = |open: &Open| open.machine == index && open.place == Some((life, id));
+        let is_it = |open: &Open| open.machine == index && open.server == Some((life, id));
         let mut all = self.sessions.all.iter();
         let found = all.position(|session| session.open.as_ref().is_some_and(is_it));
         let (Some(session), Answer::Reply(_, outcome)) = (found, answer) else { return Ok(()) };
         let mut open = self.sessions.all[session].open.take().expect("it was found");
-        open.place = None;
+        open.server = None;
         if let Ok(Reply::Get(get)) = outcome {
             self.statistics.siblings += u64::from(get.conflict);
         }

@@ -87,12 +87,12 @@ impl Report {
 
     /// A node with a damaged log was started, unless there was too little to damage.
     pub fn tell_start(&mut self, start: Option<Start>) {
-        let place = match start {
+        let position = match start {
             Some(Start::Refused) => 0,
             Some(Start::Serves) => 1,
             None => 2,
         };
-        self.starts[place] += 1;
+        self.starts[position] += 1;
     }
 
     /// Counts what a round's clients did, and the checked operations with those of unknown outcome.

@@ -56,7 +56,7 @@ const SCENES: &[Scene] = &[
     scene("waiters", |stage, _| watchers::wait_for_acks(stage)),
     on_small_disks("full-follower", |stage, _| disks::fill_a_follower(stage)),
     on_small_disks("full-catch-up", |stage, _| disks::catch_up_without_space(stage)),
-    on_small_disks("full-restart", |stage, _| disks::restart_without_room(stage)),
+    on_small_disks("full-restart", |stage, _| disks::restart_without_space(stage)),
     on_small_disks("all-full", |stage, _| disks::fill_all(stage)),
     Scene { name: "meetings", act: Act::Alone(meetings::meet) },
 ];

@@ -29,11 +29,11 @@ pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
     let mut converter = Converter::of(&lines)?;
     let ends = ends(&lines)?;
     let mut steps = Vec::new();
-    for (place, line) in lines.iter().enumerate() {
-        converter.left = left(&lines[place..]);
+    for (position, line) in lines.iter().enumerate() {
+        converter.left = left(&lines[position..]);
         let step = converter.step(line).map_err(|what| format!("{what}: {line:?}"))?;
         steps.extend(step);
-        if ends.contains(&place) {
+        if ends.contains(&position) {
             steps.push(json!({"ev": "Crash", "n": converter.node(own_id(line)?)?}));
         }
     }
@@ -49,8 +49,8 @@ pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
 fn ends(lines: &[&Line]) -> Result<BTreeSet<usize>, String> {
     let mut last = BTreeMap::new();
     let mut ends = BTreeSet::new();
-    for (place, line) in lines.iter().enumerate() {
-        let before = last.insert(&line.node, place);
+    for (position, line) in lines.iter().enumerate() {
+        let before = last.insert(&line.node, position);
         if line.ev == "Start" {
             ends.extend(before);
         }

@@ -28,8 +28,8 @@ pub(super) type Rule = (&'static str, &'static str, fn(&mut Vec<Line>, usize) ->
 pub(super) fn by(rules: &[Rule], lab: u64, lines: &[Line]) -> Vec<Corrupted> {
     let mut all = Vec::new();
     for (ev, what, corrupt) in rules {
-        let places = (0..lines.len()).filter(|at| lines[*at].lab == lab && lines[*at].ev == *ev);
-        let corrupted = places.filter_map(|at| {
+        let positions = (0..lines.len()).filter(|at| lines[*at].lab == lab && lines[*at].ev == *ev);
+        let corrupted = positions.filter_map(|at| {
             let mut lines = lines.to_vec();
             let is_wrong = corrupt(&mut lines, at);
             lines.truncate(at + LINES_AFTER);

@@ -104,14 +104,14 @@ impl<'a> Steps<'a> {
                 self.make(line, json!({"index": line.number("index")?}))
             }
             "InstallSnapshot" => {
-                let last = line.place("last")?;
+                let last = line.entry_id("last")?;
                 self.make(line, json!({"last": last.index, "last_term": last.term}))
             }
             "Sync" => {
                 if self.is_blocking {
                     self.made.push(json!({"ev": "BeginSync", "n": self.names.name(line.id())?}));
                 }
-                let (term, last) = (line.number("term")?, line.place("last")?);
+                let (term, last) = (line.number("term")?, line.entry_id("last")?);
                 let members = json!({
                     "term": term, "voted": self.voted(line)?,
                     "last": last.index, "last_term": last.term,
@@ -138,7 +138,7 @@ impl<'a> Steps<'a> {
                 json!({"term": line.number("term")?})
             }
             "BecomeCandidate" => {
-                let last = line.place("last")?;
+                let last = line.entry_id("last")?;
                 let term = line.number("term")?;
                 json!({"term": term, "last": last.index, "last_term": last.term})
             }
@@ -158,7 +158,7 @@ impl<'a> Steps<'a> {
         let line = self.lines[at];
         let members = match line.ev.as_str() {
             "Propose" => {
-                let id = line.place("entry")?;
+                let id = line.entry_id("entry")?;
                 let request = format!("{}.{}", id.term, id.index);
                 json!({"term": id.term, "index": id.index, "request": request})
             }
@@ -229,7 +229,7 @@ impl<'a> Steps<'a> {
 
     fn fed(&mut self, line: &Line) -> Result<(), String> {
         self.fed.insert(line.id().to_owned());
-        let prev = line.place("prev")?;
+        let prev = line.entry_id("prev")?;
         let entries = self.told(prev.index, &line.entries()?);
         let members = json!({
             "from": self.from(line)?, "term": line.number("term")?, "prev": prev.index,
@@ -244,7 +244,7 @@ impl<'a> Steps<'a> {
         let mut members = match line.ev.as_str() {
             "SendAppend" if number == 0 => return Ok(()),
             "SendAppend" => {
-                let (term, prev) = (line.number("term")?, line.place("prev")?);
+                let (term, prev) = (line.number("term")?, line.entry_id("prev")?);
                 let entries = self.told(prev.index, &line.entries()?);
                 json!({
                     "term": term, "prev": prev.index, "prev_term": prev.term, "entries": entries,
@@ -252,7 +252,7 @@ impl<'a> Steps<'a> {
                 })
             }
             "HandleAppend" => {
-                let (term, prev) = (line.number("term")?, line.place("prev")?);
+                let (term, prev) = (line.number("term")?, line.entry_id("prev")?);
                 let end = prev.index + line.number("entries")?;
                 let taken = line.taken()?;
                 // A full disk takes less than there is.
@@ -298,7 +298,7 @@ impl<'a> Steps<'a> {
 
     fn state(&mut self, at: usize) -> Result<(), String> {
         let line = self.lines[at];
-        let last = line.place("last")?;
+        let last = line.entry_id("last")?;
         let holds = line.holds()?.map(|held| self.entry(last.index, held)["request"].take());
         let voted = self.voted(line)?;
         let number = |name| line.number(name);
@@ -325,7 +325,7 @@ impl<'a> Steps<'a> {
 
     fn restart(&mut self, at: usize) -> Result<(), String> {
         let line = self.lines[at];
-        let (base, prev) = (line.place("base")?, line.place("prev")?);
+        let (base, prev) = (line.entry_id("base")?, line.entry_id("prev")?);
         let (term, commit) = (line.number("term")?, line.number("commit")?);
         // A sole voter may have lost a term that it led, and lead it again with other entries.
         self.entries.retain(|(_, of), _| *of <= term || self.leaders.get(of) != Some(&line.id()));

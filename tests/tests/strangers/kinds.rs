@@ -136,7 +136,7 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
             round: HIGH,
             commit: Index(HIGH),
             everywhere: Index(HIGH),
-            has_room: false,
+            has_space: false,
             interval_ms: 1,
             hops: 0,
         }),

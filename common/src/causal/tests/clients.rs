@@ -47,7 +47,7 @@ fn a_read_waits_for_what_its_session_has_seen() {
 
 /// A client has not seen what another one has just written at the same node.
 #[test]
-fn a_put_with_a_context_takes_the_place_of_what_its_client_has_seen_alone() {
+fn a_put_with_a_context_replaces_only_what_its_client_has_seen() {
     let mut cluster = Cluster::of(1);
     let first = cluster.put(1, "k", "seen");
     let seen = cluster.context_of(first);

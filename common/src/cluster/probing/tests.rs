@@ -66,7 +66,7 @@ fn a_hung_group_is_found_almost_as_soon_as_its_first_member() {
 }
 
 #[test]
-fn one_witness_asks_only_helpers_and_a_second_one_tells_all() {
+fn one_accuser_asks_only_helpers_and_a_second_one_tells_all() {
     let mut rig = Rig::of(50, Duration::ZERO);
     rig.hung.insert(30);
     rig.prober.check(rig.now, NodeId(30));

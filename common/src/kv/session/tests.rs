@@ -27,20 +27,20 @@ fn a_client_is_remembered_for_its_time_whoever_else_writes() {
     write(&mut sessions, 1);
     for other in others.by_ref() {
         sessions.tell(time_ms - 1);
-        if !sessions.has_room_for(other) {
+        if !sessions.admits(other) {
             break;
         }
         write(&mut sessions, other);
     }
     assert_eq!(sessions.len(), CLIENTS_MAX);
-    assert!(sessions.has_room_for(1), "who is there can write more");
+    assert!(sessions.admits(1), "who is there can write more");
     assert_eq!(
         sessions.look_up(tag(1), 7),
         Known::Done(Outcome::Put { revision: 1, previous: None, lease: None })
     );
     sessions.tell(time_ms);
     assert_eq!(sessions.look_up(tag(1), 7), Known::New);
-    assert!(sessions.has_room_for(1));
+    assert!(sessions.admits(1));
     sessions.tell(2 * time_ms);
     assert_eq!(sessions.len(), CLIENTS_MAX - 1 - FORGOTTEN_AT_ONCE, "not all at once");
 }

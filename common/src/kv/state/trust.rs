@@ -23,7 +23,7 @@ impl State {
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
         let now = Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms };
-        if !self.invitations.make_room(now) {
+        if !self.invitations.free_slot(now) {
             return Err(Refused::Trust(Distrust::TooManyInvitations));
         }
         self.invitations.merge(invite.made(step.index, now));

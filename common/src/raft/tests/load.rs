@@ -60,7 +60,7 @@ fn a_follower_that_is_receiving_keeps_its_leader_and_confirms_nothing() {
 }
 
 #[test]
-fn another_member_soon_takes_the_place_of_the_fastest_if_that_stalls() {
+fn another_member_soon_replaces_the_fastest_if_that_stalls() {
     let mut cluster = busy();
     write(&mut cluster, 1, &[1, 3]);
     cluster.now = cluster.now + HOLD_TIME_MAX;

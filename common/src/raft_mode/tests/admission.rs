@@ -39,7 +39,7 @@ fn refusal(cluster: &Cluster, id: RequestId) -> (ErrorCode, Option<Applied>) {
 /// Entries that a follower has no space for are not sent again and again: they once filled a link
 /// while nobody wrote.
 #[test]
-fn a_follower_without_room_is_sent_heartbeats_alone() {
+fn a_follower_without_space_is_sent_heartbeats_alone() {
     let mut cluster = Cluster::led(3);
     cluster.step(3, FULL);
     for n in 0..5 {
@@ -92,7 +92,7 @@ fn a_cluster_of_full_disks_elects_a_leader_that_serves_reads() {
 
 /// If only the leader has space, writes are refused at once.
 #[test]
-fn writes_are_refused_where_no_majority_has_room() {
+fn writes_are_refused_where_no_majority_has_space() {
     let mut cluster = Cluster::led(3);
     cluster.step(2, FULL);
     cluster.step(3, FULL);
@@ -111,7 +111,7 @@ fn writes_are_refused_where_no_majority_has_room() {
 
 /// Writes that were under way when the disks became full are committed with the reserve.
 #[test]
-fn what_was_proposed_before_is_committed_without_room() {
+fn what_was_proposed_before_is_committed_without_space() {
     let mut cluster = Cluster::led(3);
     let put = cluster.put(1, "v", None);
     cluster.step(2, FULL);
@@ -121,7 +121,7 @@ fn what_was_proposed_before_is_committed_without_room() {
 }
 
 #[test]
-fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
+fn a_leader_without_space_hands_over_to_a_voter_that_has_some() {
     let mut cluster = Cluster::led(3);
     cluster.step(2, FULL);
     cluster.beat(1);
@@ -134,13 +134,13 @@ fn a_leader_without_room_hands_over_to_a_voter_that_has_some() {
 
 /// Writes that have waited for a leader go into its log in parts, as far as the disk has space.
 #[test]
-fn a_new_leader_proposes_no_more_than_there_is_room_for() {
+fn a_new_leader_proposes_no_more_than_there_is_space_for() {
     let mut cluster = Cluster::of(3);
     let value = "v".repeat(1_000);
     let puts: Vec<_> = (0..5).map(|_| cluster.put(1, &value, None)).collect();
-    cluster.room = 2_500;
+    cluster.free_bytes = 2_500;
     cluster.elect(1);
-    cluster.room = u64::MAX;
+    cluster.free_bytes = u64::MAX;
     let bytes = |record| postcard::experimental::serialized_size(record).expect("no unsized part");
     assert!(cluster.disks[&1].0.iter().all(|record| bytes(record) < 2_500));
     cluster.tick(1);
@@ -151,7 +151,7 @@ fn a_new_leader_proposes_no_more_than_there_is_room_for() {
 
 /// The answer to a repeated request needs no space, so the request must not be refused.
 #[test]
-fn a_repetition_is_answered_without_room() {
+fn a_repetition_is_answered_without_space() {
     let mut cluster = Cluster::led(3);
     let first = cluster.put(2, "v", Some(1));
     cluster.settle();
@@ -169,7 +169,7 @@ fn a_repetition_is_answered_without_room() {
 /// Deletions of keys that do not exist make no space. 50,000 of them used up the reserve, and then
 /// the remembered clients could never be removed.
 #[test]
-fn what_ends_by_itself_has_room_whatever_clients_send() {
+fn what_ends_by_itself_has_space_whatever_clients_send() {
     let mut cluster = Cluster::of(1);
     let delete = |cluster: &mut Cluster, client: u64| {
         let tag = Some(RequestTag { client: format!("{client:032x}"), seq: 1 });
@@ -188,7 +188,7 @@ fn what_ends_by_itself_has_room_whatever_clients_send() {
 
 /// Each term takes some of the reserve. Without any, no leader could serve reads.
 #[test]
-fn moving_the_leader_leaves_room_for_elections() {
+fn moving_the_leader_leaves_space_for_elections() {
     let mut cluster = Cluster::led(3);
     (1..=3).for_each(|node| cluster.step(node, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES))));
     let id = cluster.call(2, Call::new(Request::TransferLeader(TransferLeader::new())));

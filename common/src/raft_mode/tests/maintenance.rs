@@ -39,7 +39,7 @@ fn fill(cluster: &mut Cluster) -> usize {
 }
 
 #[test]
-fn a_full_store_takes_what_makes_room_and_nothing_else() {
+fn a_full_store_takes_what_frees_space_and_nothing_else() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(10_000), ..Keeping::default() });
     let lease = LeaseId(7);
     cluster.ask_kv(1, grant_of(Some(lease), ELECTION * 100), None);

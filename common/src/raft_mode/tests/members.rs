@@ -77,7 +77,7 @@ fn who_joins_is_a_member_once_that_is_committed() {
 /// Nodes that asked to join again and again, each time as another, wrote more than a full disk had
 /// space for, and the leader ended.
 #[test]
-fn nobody_joins_a_leader_without_room() {
+fn nobody_joins_a_leader_without_space() {
     let mut cluster = Cluster::led(3);
     let newcomer = invited(&mut cluster, 4, Invite::new());
     cluster.step(1, Input::Disk(FreeSpace::Reserve(100_000)));

@@ -99,7 +99,7 @@ async fn who_reads_nothing_goes_before_others_suffer() {
 /// A list that waits for a majority does not block others, and is answered when there is space for
 /// it.
 #[tokio::test]
-async fn a_list_that_waits_for_long_gives_its_place_to_others() {
+async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
     let budget = Arc::new(Budget::new(16));
     let mut clients = Clients::new(Arc::clone(&budget), Meter::default());
     let _client = connect(&mut clients, 1);

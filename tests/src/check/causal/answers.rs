@@ -86,10 +86,10 @@ impl Answers {
         for (id, answer) in answers {
             let Some(call) = self.open.get(&(node, *id)) else { continue };
             let Answer::Reply(header, outcome) = answer else { continue };
-            let place = AnswerSource { node, name: &header.node, state, is_settled };
+            let source = AnswerSource { node, name: &header.node, state, is_settled };
             let judged = match outcome {
-                Ok(reply) => place.judge(call, reply, ledger, replicas),
-                Err(failure) => place.judge_failure(call, failure),
+                Ok(reply) => source.judge(call, reply, ledger, replicas),
+                Err(failure) => source.judge_failure(call, failure),
             };
             judged.map_err(|what| format!("{what}: {call:?} is answered {outcome:?}"))?;
             self.open.remove(&(node, *id));

@@ -24,10 +24,10 @@ impl Answers {
     pub(super) fn note(&mut self, node: NodeId, inputs: &[common::node::Input]) {
         for input in inputs {
             if let Input::Request { id, call } = input {
-                let place = (node, *id);
-                self.open.insert(place);
+                let request_key = (node, *id);
+                self.open.insert(request_key);
                 if call.request.is_watch() {
-                    self.watches.insert(place);
+                    self.watches.insert(request_key);
                 }
             } else if let Input::Abandoned(id) = input
                 && self.open.remove(&(node, *id))
@@ -43,14 +43,14 @@ impl Answers {
         answers: &[(RequestId, Answer)],
     ) -> Result<(), String> {
         for (id, answer) in answers {
-            let place = (node, *id);
-            if self.abandoned.contains(&place) {
+            let request_key = (node, *id);
+            if self.abandoned.contains(&request_key) {
                 continue;
             }
             let is_open = if answer.is_last() {
-                self.open.remove(&place)
+                self.open.remove(&request_key)
             } else {
-                self.open.contains(&place)
+                self.open.contains(&request_key)
             };
             if !is_open {
                 return Err(format!("{id:?} is answered, and nobody waits: {answer:?}"));
@@ -60,14 +60,14 @@ impl Answers {
     }
 
     pub(super) fn forget(&mut self, node: NodeId) {
-        for places in [&mut self.open, &mut self.watches, &mut self.abandoned] {
-            places.retain(|(owner, _)| *owner != node);
+        for requests in [&mut self.open, &mut self.watches, &mut self.abandoned] {
+            requests.retain(|(owner, _)| *owner != node);
         }
     }
 
     /// One that is to be answered and was not yet.
     pub(super) fn waiting(&self) -> Option<String> {
-        let waiting = self.open.iter().find(|place| !self.watches.contains(place));
+        let waiting = self.open.iter().find(|request_key| !self.watches.contains(request_key));
         waiting.map(|(node, id)| format!("{node} has not answered {id:?}"))
     }
 }

@@ -104,7 +104,7 @@ pub enum Heard {
         /// When.
         returned: Duration,
         /// Which machine answered, in which of its lives.
-        place: (usize, u64),
+        server: (usize, u64),
         /// In the header.
         revision: Option<u64>,
         /// What.
@@ -116,7 +116,7 @@ pub enum Heard {
 
 /// An answer that has its place in the order of revisions.
 #[derive(Debug, Clone, Copy)]
-struct Placed {
+struct AtRevision {
     invoked: Duration,
     returned: Duration,
     revision: u64,
@@ -125,7 +125,7 @@ struct Placed {
 }
 
 pub(super) fn judge(ledger: &Ledger, said: &[Said]) -> Result<(), String> {
-    let mut placed = Vec::new();
+    let mut stamped = Vec::new();
     let mut stale = Vec::new();
     for one in said {
         match &one.heard {
@@ -138,22 +138,22 @@ pub(super) fn judge(ledger: &Ledger, said: &[Said]) -> Result<(), String> {
                     return Err(format!("it failed surely, and took effect: {one:?}"));
                 }
             }
-            Heard::Reply { returned, place, revision, reply } => {
-                let told = place_of(ledger, &one.ask, *revision, reply);
+            Heard::Reply { returned, server, revision, reply } => {
+                let told = position_of(ledger, &one.ask, *revision, reply);
                 let (revision, is_write) = told.map_err(|what| format!("{what}: {one:?}"))?;
                 let (invoked, returned) = (one.invoked, *returned);
                 if matches!(one.ask, Ask::Claim | Ask::Once { .. }) {
                     continue; // It may tell what was done long before.
                 }
                 if is_stale(&one.ask) {
-                    stale.push((returned, *place, revision));
+                    stale.push((returned, *server, revision));
                 } else {
-                    placed.push(Placed { invoked, returned, revision, is_write });
+                    stamped.push(AtRevision { invoked, returned, revision, is_write });
                 }
             }
         }
     }
-    judge_order(placed)?;
+    judge_order(stamped)?;
     judge_stale(stale)
 }
 
@@ -162,7 +162,7 @@ fn is_stale(ask: &Ask) -> bool {
 }
 
 /// The revision of an answer, and whether it is that of a write of its own.
-fn place_of(
+fn position_of(
     ledger: &Ledger,
     ask: &Ask,
     revision: Option<u64>,
@@ -257,13 +257,13 @@ fn value(item: &Item) -> Result<Option<Value>, String> {
     join(item.value.clone(), item.value_b64.clone()).map_err(|failure| failure.to_string())
 }
 
-fn judge_order(placed: Vec<Placed>) -> Result<(), String> {
-    let mut returns = placed.clone();
+fn judge_order(stamped: Vec<AtRevision>) -> Result<(), String> {
+    let mut returns = stamped.clone();
     returns.sort_by_key(|one| one.returned);
-    let mut invocations = placed;
+    let mut invocations = stamped;
     invocations.sort_by_key(|one| one.invoked);
     let mut returned = returns.into_iter().peekable();
-    let mut floor: Option<Placed> = None;
+    let mut floor: Option<AtRevision> = None;
     for one in invocations {
         while let Some(earlier) = returned.next_if(|earlier| earlier.returned < one.invoked) {
             if floor.is_none_or(|floor| earlier.revision > floor.revision) {
@@ -283,10 +283,10 @@ fn judge_order(placed: Vec<Placed>) -> Result<(), String> {
 fn judge_stale(mut stale: Vec<(Duration, (usize, u64), u64)>) -> Result<(), String> {
     stale.sort_by_key(|(returned, ..)| *returned);
     let mut seen: BTreeMap<(usize, u64), u64> = BTreeMap::new();
-    for (returned, place, revision) in stale {
-        let before = seen.insert(place, revision).unwrap_or(0);
+    for (returned, server, revision) in stale {
+        let before = seen.insert(server, revision).unwrap_or(0);
         if revision < before {
-            return Err(format!("{place:?} goes from {before} to {revision} at {returned:?}"));
+            return Err(format!("{server:?} goes from {before} to {revision} at {returned:?}"));
         }
     }
     Ok(())

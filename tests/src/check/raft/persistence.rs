@@ -160,11 +160,11 @@ impl Persistence {
 
     pub(super) fn compare(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
         let (term, commit, applied) = (raft.term(), raft.commit_index(), raft.applied_index());
-        let place = LogPosition { term, commit, applied };
-        let Some(before) = self.running.insert(node, place) else { return Ok(()) };
+        let position = LogPosition { term, commit, applied };
+        let Some(before) = self.running.insert(node, position) else { return Ok(()) };
         let fell = term < before.term || commit < before.commit || applied < before.applied;
         if fell || applied > commit || commit > raft.log().last().index.0 {
-            return Err(format!("{node} was at {before:?}, is at {place:?}"));
+            return Err(format!("{node} was at {before:?}, is at {position:?}"));
         }
         Ok(())
     }

@@ -73,7 +73,7 @@ pub(super) fn catch_up_without_space(stage: &mut Stage) {
 }
 
 /// A node starts without a free byte.
-pub(super) fn restart_without_room(stage: &mut Stage) {
+pub(super) fn restart_without_space(stage: &mut Stage) {
     let victim = stage.cluster.followers()[0];
     stage.disks[victim].fill();
     stage.cluster.kill(victim);

@@ -54,11 +54,12 @@ impl Names {
     pub(super) fn context(&mut self, text: Option<&str>) -> Result<Value, String> {
         let (mut clock, mut dots) = (Vec::new(), Vec::new());
         for part in text.unwrap_or_default().split(',').filter(|part| !part.is_empty()) {
-            let place =
+            let position =
                 part.find([':', '=', '>']).ok_or_else(|| format!("{part} is in a context"))?;
-            let counter: u64 = part[place + 1..].parse().map_err(|_| format!("{part}: no dot"))?;
-            let dot = json!([self.node(&part[..place]), counter]);
-            match part.as_bytes()[place] {
+            let counter: u64 =
+                part[position + 1..].parse().map_err(|_| format!("{part}: no dot"))?;
+            let dot = json!([self.node(&part[..position]), counter]);
+            match part.as_bytes()[position] {
                 b':' => clock.push(dot),
                 b'=' => dots.push(dot),
                 // Such a write is waited for, and has no say in what a request replaces.

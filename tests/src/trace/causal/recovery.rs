@@ -14,7 +14,7 @@ impl Replay {
         // The running record may have got to the disk, although nobody has heard of that.
         self.sync(id, shown.position);
         let held = shown.held.iter().flat_map(|(_, dots)| dots);
-        let versions: Vec<usize> = held.map(|dot| self.place(dot)).collect();
+        let versions: Vec<usize> = held.map(|dot| self.index(dot)).collect();
         let clock = self.names.clock(&shown.clock);
         let step = json!({
             "clock": clock, "lamport": shown.lamport, "ready": shown.ready,

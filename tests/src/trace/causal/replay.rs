@@ -42,8 +42,8 @@ pub(super) struct Replay {
     pub(super) machines: BTreeMap<String, String>,
     /// The tag of each write.
     tags: Vec<usize>,
-    /// The place of each, from 1 on.
-    pub(super) places: BTreeMap<Dot, usize>,
+    /// The index of each, from 1 on.
+    pub(super) indexes: BTreeMap<Dot, usize>,
     pins: Vec<Pin>,
     /// The least that any client has waited for.
     copies: BTreeMap<Dot, u64>,
@@ -102,7 +102,7 @@ impl Replay {
         let is_it = |pin: &Pin| {
             (&*pin.donor, &*pin.to, pin.session, &pin.clock) == (donor, to, session, clock)
         };
-        self.pins.iter().rposition(is_it).map_or(0, |place| place + 1)
+        self.pins.iter().rposition(is_it).map_or(0, |index| index + 1)
     }
 
     fn take(&mut self, entry: &Entry) -> Result<(), String> {
@@ -122,7 +122,7 @@ impl Replay {
                 self.apply(id, dot, (key, *deleted), way);
             }
             Told::Hold { dot, from } => {
-                let (from, i) = (self.names.node(from), self.place(dot));
+                let (from, i) = (self.names.node(from), self.index(dot));
                 self.step(id, "Hold", json!({"from": from, "i": i}));
             }
             Told::HandleAck { peer, clock } => {
@@ -158,7 +158,7 @@ impl Replay {
     fn take_of_clients(&mut self, id: &str, told: &Told) -> Result<(), String> {
         match told {
             Told::SessionRead { key, context, dots } => {
-                let (k, versions) = (self.names.key(key), self.places_of(dots));
+                let (k, versions) = (self.names.key(key), self.indexes_of(dots));
                 let context = self.names.context(context.as_deref())?;
                 let read = json!({"k": k, "context": context, "versions": versions});
                 self.of(id).shown = read.clone();
@@ -168,7 +168,7 @@ impl Replay {
             Told::AnswerDurable { clock } => self.show_durable(id, "AnswerDurable", clock),
             Told::Answer { dot, needed, holders } => {
                 let holders: Vec<_> = holders.iter().map(|id| self.names.node(id)).collect();
-                let i = self.place(dot);
+                let i = self.index(dot);
                 let answer = json!({"i": i, "needed": needed, "holders": holders});
                 self.of(id).shown = answer.clone();
                 self.answer(id, dot, answer);
@@ -228,21 +228,21 @@ impl Replay {
         self.steps.push(Value::Object(step));
     }
 
-    /// The place of a write among all.
-    pub(super) fn place(&self, dot: &Dot) -> usize {
-        self.places.get(dot).copied().unwrap_or(0)
+    /// The index of a write among all.
+    pub(super) fn index(&self, dot: &Dot) -> usize {
+        self.indexes.get(dot).copied().unwrap_or(0)
     }
 
-    pub(super) fn places_of(&self, dots: &[Dot]) -> Vec<usize> {
-        dots.iter().map(|dot| self.place(dot)).collect()
+    pub(super) fn indexes_of(&self, dots: &[Dot]) -> Vec<usize> {
+        dots.iter().map(|dot| self.index(dot)).collect()
     }
 
     fn write(&mut self, id: &str, dot: &Dot, key: &str, replaces: &[Dot], made: &Made) {
         let Made { past, lamport, deleted, basis, context, tag } = made;
-        let replaces = self.places_of(replaces);
+        let replaces = self.indexes_of(replaces);
         let (key, tag) = (self.names.key(key), self.names.tag(tag.as_deref()));
         self.tags.push(tag);
-        self.places.insert(dot.clone(), self.tags.len());
+        self.indexes.insert(dot.clone(), self.tags.len());
         let copies = self.copies.get(dot).copied().unwrap_or(1);
         let context = self.names.context(context.as_deref()).unwrap_or_default();
         let past = self.names.clock(past);
@@ -261,8 +261,8 @@ impl Replay {
             Way::From(from) => ("Deliver", Some(self.names.node(from))),
             Way::Waited => ("DeliverWaiting", None),
         };
-        let (k, i) = (self.names.key(key), self.place(dot));
-        let tag = i.checked_sub(1).map_or(0, |place| self.tags[place]);
+        let (k, i) = (self.names.key(key), self.index(dot));
+        let tag = i.checked_sub(1).map_or(0, |index| self.tags[index]);
         advance(&mut self.of(id).clock, dot);
         let mut step = json!({"i": i, "k": k, "deletes": deleted, "tag": tag});
         if let Some(from) = from {
@@ -277,7 +277,7 @@ impl Replay {
         let after = clock_of(behind);
         let is_gone = |dot: &&Dot| has(&after, dot) && !has(&before, dot);
         let done: Vec<usize> =
-            self.places.iter().filter(|(dot, _)| is_gone(dot)).map(place).collect();
+            self.indexes.iter().filter(|(dot, _)| is_gone(dot)).map(index).collect();
         self.of(id).bases = after;
         self.step(id, ev, json!({"done": done}));
     }
@@ -286,7 +286,7 @@ impl Replay {
     pub(super) fn log(&self, clock: &[Dot], behind: &[Dot]) -> Vec<usize> {
         let (clock, behind) = (clock_of(clock), clock_of(behind));
         let is_kept = |dot: &&Dot| has(&clock, dot) && !has(&behind, dot);
-        self.places.iter().filter(|(dot, _)| is_kept(dot)).map(place).collect()
+        self.indexes.iter().filter(|(dot, _)| is_kept(dot)).map(index).collect()
     }
 
     fn show(&mut self, id: &str, shown: &Shown) {
@@ -294,12 +294,12 @@ impl Replay {
         let held: Vec<Value> = shown
             .held
             .iter()
-            .map(|(key, dots)| json!([self.names.key(key), self.places_of(dots)]))
+            .map(|(key, dots)| json!([self.names.key(key), self.indexes_of(dots)]))
             .collect();
         let step = json!({
             "clock": clock, "lamport": shown.lamport, "ready": shown.ready,
             "log": self.log(&shown.clock, &shown.behind),
-            "waiting": self.places_of(&shown.waiting), "keys": shown.keys, "held": held,
+            "waiting": self.indexes_of(&shown.waiting), "keys": shown.keys, "held": held,
             "unsynced": std::mem::take(&mut self.of(id).disk.is_behind),
         });
         self.step(id, "State", step);
@@ -314,7 +314,7 @@ impl Replay {
 
     fn merge(&mut self, id: &str, changed: &Held) {
         for (key, dots) in changed {
-            let (k, versions) = (self.names.key(key), self.places_of(dots));
+            let (k, versions) = (self.names.key(key), self.indexes_of(dots));
             self.step(id, "MergeChunk", json!({"k": k, "versions": versions}));
         }
     }
@@ -334,6 +334,6 @@ impl Replay {
     }
 }
 
-fn place((_, place): (&Dot, &usize)) -> usize {
-    *place
+fn index((_, index): (&Dot, &usize)) -> usize {
+    *index
 }

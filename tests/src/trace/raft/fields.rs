@@ -52,7 +52,7 @@ impl Line {
         all.iter().map(|node| node.as_str().ok_or_else(|| self.strange(name))).collect()
     }
 
-    pub(super) fn place(&self, name: &str) -> Result<Id, String> {
+    pub(super) fn entry_id(&self, name: &str) -> Result<Id, String> {
         let member = self.member(name)?;
         let part = |part: &str| member.get(part).and_then(Value::as_u64);
         match (part("term"), part("index")) {

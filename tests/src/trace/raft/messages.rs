@@ -69,7 +69,7 @@ fn read(line: &Line) -> Result<Option<(bool, &str, Key)>, String> {
     let append = |entries| -> Result<Key, String> {
         Ok(Key::Append {
             term: line.number("term")?,
-            prev: line.place("prev")?,
+            prev: line.entry_id("prev")?,
             entries,
             commit: line.number("commit")?,
             round: line.number("round")?,

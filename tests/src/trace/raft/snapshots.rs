@@ -12,7 +12,7 @@ pub(super) fn is_saved(lines: &[&Line], at: usize) -> Result<bool, String> {
             "SaveSnapshot" if other.number("index")? == index => return Ok(true),
             // It found no room.
             "TakeSnapshot" => return Ok(false),
-            "Restart" => return Ok(other.place("base")?.index >= index),
+            "Restart" => return Ok(other.entry_id("base")?.index >= index),
             _ => {}
         }
     }

@@ -67,7 +67,7 @@ fn files_keep_their_bytes() {
 
 /// A node's identity is durable before the first record of its log: without it there is no log.
 #[test]
-fn an_identity_comes_first_whatever_its_place() {
+fn an_identity_comes_first_whatever_its_position() {
     let (mut storage, ..) = open(MemoryDisk::default()).expect("empty");
     let first = [Record::Causal(written(1)), Record::Raft(entry(1)), identity(Mode::Raft)];
     save(&mut storage, &first);
