@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use common::identity::NodeId;
 use common::node::{Node, Snapshot, Submitted, Task};
+use common::ops::failure::Failure;
 use common::ops::reply::Reply;
+use common::ops::trust::Invited;
 use common::protocol::{Answer, Effects, Input, Outbox, Protocol, RequestId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -15,7 +17,7 @@ use crate::driver::{Driver, inviting};
 use crate::peers::{PeerInput, snapshot, verify};
 use crate::{directories, watchdog};
 
-/// How often to check whether a full disk has room again.
+/// How often to check whether a full disk has space again.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Driver {
@@ -30,7 +32,7 @@ impl Driver {
         };
         let is_news = self.deliver(outbox)?;
         self.clients.meter.has_synced = false;
-        // A full disk is watched closely, so that writes resume as soon as it has room.
+        // A full disk is watched closely, so that writes resume as soon as it has space.
         if group.is_some() || was_syncing || self.full_since.is_some() {
             self.chores.on_work(Instant::now());
         }
@@ -116,28 +118,44 @@ impl Driver {
         Ok(is_news)
     }
 
-    fn answer(&mut self, request: RequestId, mut answer: Answer) {
-        if self.loss.has_happened() && self.clients.is_write(request) {
-            self.loss.withhold(&mut answer);
-        }
-        if let Some(asked) = self.backups.asked.remove(&request)
-            && let Answer::Reply(_, outcome @ Ok(_)) = &mut answer
-        {
-            let source = self.node.backup_source(self.now());
-            match source.and_then(|source| self.backups.begin(request, asked, source)) {
-                Ok(()) => return self.node.keep_changes_after(self.backups.oldest_revision()),
-                Err(failure) => *outcome = Err(failure),
-            }
-        }
-        if let Some(secret) = self.secrets.remove(&request)
-            && let Answer::Reply(_, Ok(Reply::Invited(invited))) = &mut answer
-        {
-            inviting::add_token(invited, secret, &self.node);
-        }
+    fn answer(&mut self, request: RequestId, answer: Answer) {
+        let answer = match answer {
+            Answer::Reply(header, outcome) => match self.reply(request, outcome).transpose() {
+                Some(outcome) => Answer::Reply(header, outcome),
+                None => return,
+            },
+            line @ Answer::Watch(_) => line,
+        };
         if let Some(ended) = self.clients.answer(request, answer) {
             let mut effects = Effects::default();
             self.node.step(self.now(), Input::Abandoned(ended), &mut effects);
         }
+    }
+
+    /// Builds the client's reply from the core's outcome and the facts that only the daemon has.
+    /// `None` if the reply comes later.
+    fn reply(
+        &mut self,
+        request: RequestId,
+        outcome: Result<Reply, Failure>,
+    ) -> Result<Option<Reply>, Failure> {
+        let (backup, secret) = (self.backups.asked.remove(&request), self.secrets.remove(&request));
+        if self.loss.has_happened() && self.clients.is_write(request) {
+            self.loss.check_write(&outcome)?;
+        }
+        Ok(match (outcome?, backup, secret) {
+            // The core has only confirmed that the client may read, and that the state is fresh.
+            (_, Some(asked), _) => {
+                let source = self.node.backup_source(self.now())?;
+                self.backups.begin(request, asked, source)?;
+                self.node.keep_changes_after(self.backups.oldest_revision());
+                None
+            }
+            (Reply::Invited(Invited { invitation, index, .. }), None, Some(secret)) => {
+                Some(inviting::reply(invitation, index, secret, &self.node))
+            }
+            (reply, None, _) => Some(reply),
+        })
     }
 
     /// Begins a task in the background, or does it at once if that takes no time.
@@ -161,7 +179,7 @@ impl Driver {
             }
             Task::Release(kind, mark) => {
                 self.storage.release(kind, mark)?;
-                // The disk may have room again, so it is checked at once.
+                // The disk may have space again, so it is checked at once.
                 let before = |_| Instant::now().checked_sub(SPACE_INTERVAL);
                 self.full_since = self.full_since.and_then(before);
             }

@@ -1,7 +1,9 @@
 //! The secret of an invitation. It is sent only to the client that requested it.
 
+use common::identity::InvitationId;
 use common::invitation::token::Token;
 use common::node::Node;
+use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::ops::trust::Invited;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -22,13 +24,14 @@ pub(super) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
     Some(secret)
 }
 
-pub(super) fn add_token(invited: &mut Invited, secret: [u8; 32], node: &Node) {
+/// The reply for an invitation that the core has stored at the log index `index`.
+pub(super) fn reply(invitation: InvitationId, index: u64, secret: [u8; 32], node: &Node) -> Reply {
     let hello = node.hello();
     let cluster = hello.cluster.expect("only members invite");
     let mut others: Vec<_> = node.other_members().collect();
     others.sort_by_key(|member| !node.is_connected(member.id));
     let others = others.into_iter().map(|member| member.address.clone());
     let addresses = [hello.address].into_iter().chain(others).take(ADDRESSES_MAX).collect();
-    let Invited { invitation, index, .. } = *invited;
-    invited.token = Token { secret, cluster, invitation, index, addresses }.to_string();
+    let token = Token { secret, cluster, invitation, index, addresses }.to_string();
+    Reply::Invited(Invited { token, invitation, index })
 }

@@ -12,7 +12,7 @@ use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::reply::Reply;
 use common::ops::request::{Kind, Request};
 use common::ops::status::{Check, Health};
-use common::protocol::{Answer, Effects, Input, Protocol};
+use common::protocol::{Effects, Input, Protocol};
 use common::storage::Save;
 use tokio::time::Instant;
 
@@ -34,12 +34,13 @@ impl Loss {
     }
 
     /// A write that was under way is not confirmed: its record may never have been written.
-    pub(super) fn withhold(&self, answer: &mut Answer) {
-        let (Some(what), Answer::Reply(_, outcome)) = (&self.what, answer) else { return };
-        if outcome.as_ref().err().is_none_or(|it| it.applied == Some(Applied::Yes)) {
-            let failure = Failure::new(ErrorCode::NotReady, what).with_hint(ADVICE);
-            *outcome = Err(Failure { applied: Some(Applied::Unknown), ..failure });
+    pub(super) fn check_write(&self, outcome: &Result<Reply, Failure>) -> Result<(), Failure> {
+        let Some(what) = &self.what else { return Ok(()) };
+        if outcome.as_ref().is_err_and(|it| it.applied != Some(Applied::Yes)) {
+            return Ok(());
         }
+        let failure = Failure::new(ErrorCode::NotReady, what).with_hint(ADVICE);
+        Err(Failure { applied: Some(Applied::Unknown), ..failure })
     }
 
     /// The outcome of a request that the loss decides.
