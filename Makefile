@@ -55,7 +55,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check static manual clean help
+    check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check static manual clean help
 
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
@@ -97,7 +97,7 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	@.ci/tools cargo cc cargo-fmt cargo-clippy cargo-deny
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
-	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs
+	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs tests/outside/main.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
 	cargo deny check licenses bans sources
@@ -182,6 +182,11 @@ upgrade: ## roll three nodes to a patched next version and back, under load
 	patch -sp1 -d $(BUILT)/next/tree <tests/next-version.patch
 	cargo build --locked --bin distdbd --manifest-path $(BUILT)/next/tree/Cargo.toml --target-dir $(BUILT)/next
 	DISTDB_BIN=$(BUILT)/debug DISTDB_NEXT=$(BUILT)/next/debug bats tests/upgrade.bats
+
+client-check: ## build a program outside the checkout against distdb-client, from git and from its package, and let it survive the leader
+	@.ci/tools cargo cc jq
+	$(if $(DISTDB_BIN),,$(BUILD_DEV))
+	DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" tests/outside.sh
 
 nginx: ## let a real nginx, configured by register and render, serve through a restart of its backends
 	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl nginx
