@@ -141,9 +141,22 @@ impl Raft {
             // 2; R4).
             self.await_leader(now);
         }
+        if granted && ballot == Ballot::Pre {
+            self.defer_to(from, last);
+        }
         let term = if granted { term } else { self.term };
         let way = if ballot == Ballot::Pre { Way::Early } else { Way::Late };
         send(from, Message::Vote { term, ballot, granted }, way, effects);
+    }
+
+    /// Two pre-candidates whose requests cross would both win the pre-vote, and then split the real
+    /// one. On a slow link they mostly do cross. So the one with the older log, or else the higher
+    /// id, withdraws until its next timeout.
+    fn defer_to(&mut self, rival: NodeId, last: EntryId) {
+        let is_preferred = last > self.log.last() || rival < self.config.node;
+        if is_preferred && matches!(self.role, Role::PreCandidate { real: None, .. }) {
+            self.role = Role::Follower { leader: None };
+        }
     }
 
     /// Whether a leader is alive, as far as this node can tell.
@@ -214,12 +227,13 @@ impl Raft {
         }
     }
 
-    /// If so many have refused that nobody can win, as when two candidates have asked at the same
-    /// time, waiting is useless: the next attempt comes soon, after a random pause (§5.2: "split
-    /// votes").
+    /// If so many have refused, or are disconnected, that this node can't win, as when two candidates
+    /// have asked at the same time, waiting is useless: the next attempt comes soon, after a random
+    /// pause (§5.2: "split votes").
     fn retry_if_split(&mut self, now: Time) {
         let Role::Candidate { refusals, .. } = &self.role else { return };
-        if !self.configuration().is_majority(|voter| !refusals.contains(&voter)) {
+        let is_there = |voter| voter == self.config.node || self.peers.contains_key(&voter);
+        if !self.configuration().is_majority(|it| is_there(it) && !refusals.contains(&it)) {
             let soon = self.draw(self.config.heartbeat_interval * 2);
             self.timers.set(Timer::Election, now + soon);
         }

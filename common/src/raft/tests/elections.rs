@@ -184,3 +184,30 @@ fn a_split_vote_is_repeated_soon() {
     }
     assert!([1, 2].iter().any(|node| cluster.node(*node).leads()), "one of them tried again");
 }
+
+#[test]
+fn a_split_vote_is_repeated_soon_beside_a_voter_that_is_down() {
+    let mut cluster = Cluster::of(3);
+    let term = Term(cluster.node(1).term() + 1);
+    cluster.step(1, Input::PeerDown(NodeId(3)));
+    cluster.time_out(1);
+    cluster.receive(2, 1, Message::Vote { term, ballot: Ballot::Pre, granted: true });
+    cluster.receive(2, 1, Message::Vote { term, ballot: Ballot::Real, granted: false });
+    cluster.now = cluster.now + HEARTBEAT * 2;
+    cluster.live(1);
+    assert!(matches!(cluster.raft(1).role, Role::PreCandidate { .. }));
+}
+
+#[test]
+fn pre_votes_that_cross_elect_a_leader_in_one_term() {
+    for (first, second) in [(1, 2), (2, 1)] {
+        let mut cluster = Cluster::of(3);
+        cluster.pool.clear();
+        let term = cluster.node(1).term();
+        cluster.time_out(first);
+        cluster.time_out(second);
+        cluster.settle_among(&[1, 2]);
+        assert!(cluster.raft(1).leads(), "{first} began");
+        assert_eq!(cluster.node(1).term(), term + 1);
+    }
+}
