@@ -36,6 +36,15 @@ explains() {
     ctl --node "$old" put b 2
 }
 
+@test "a leader whose disk has just hung can be removed" {
+    start_cluster 3 --enable-faults --election-timeout 10s
+    eventually has_voters node1 3
+    ctl --node node1 fault disk 60s
+    ctl --node node1 put a 1
+    expect 0 ctl --node node2 --timeout 20s member remove node1
+    eventually has_voters node2 2
+}
+
 @test "a slow link is named at both ends" {
     start_cluster 2 --enable-faults --election-timeout 10s
     ctl --node node1 fault delay node2 300ms --out

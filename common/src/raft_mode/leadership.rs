@@ -358,7 +358,7 @@ impl Leading<'_> {
             }
             Plan::Leave => {
                 self.hand_over(now, None)?;
-                self.respond(requester, Answered::NotLeader, Way::Late);
+                self.respond(requester, Answered::NotLeader, Way::Early);
             }
         }
         Ok(())
