@@ -123,6 +123,13 @@ withdrawals_and_seats() {
     eventually has_it
 }
 
+@test "a rotation notices a member that has only just hung" {
+    start_cluster 3
+    kill -STOP "${pids[node3]}"
+    expect 0 ctl --node node1 --timeout 60s member rotate-key
+    [[ $stderr == *'node3 is down'* ]]
+}
+
 @test "a node without its key does not start" {
     start_single
     kill_node node1

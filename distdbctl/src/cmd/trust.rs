@@ -60,28 +60,30 @@ pub(super) fn rotate_keys(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let Members { members } = client.ask(&Request::Members)?;
-    let (down, up): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.state == PeerState::Down);
-    let names =
-        if all { up.iter().map(|it| Some(it.name.to_string())).collect() } else { vec![member] };
+    let up = members.iter().filter(|it| it.state != PeerState::Down);
+    let names = if all { up.map(|it| Some(it.name.to_string())).collect() } else { vec![member] };
     let ask = |member| client.ask(&Request::MemberRotateKey(RotateKey { member }));
     let begun: Vec<Rotating> = names.into_iter().map(ask).collect::<Result<_, _>>()?;
-    let has_new_key = |it: &MemberStatus| {
-        let is_announced = it.next_key.is_some() && !down.is_empty();
+    let has_new_key = |it: &MemberStatus, is_any_down: bool| {
+        let is_announced = it.next_key.is_some() && is_any_down;
         begun.iter().any(|old| old.member == it.name && (old.key != it.key || is_announced))
     };
     let deadline = client.deadline();
-    let changed = loop {
+    let (changed, down) = loop {
         let Members { mut members } = client.ask(&Request::Members)?;
-        members.retain(has_new_key);
+        // A member that hangs is found to be down only after a while.
+        let down = members.iter().filter(|it| it.state == PeerState::Down);
+        let down: Vec<_> = down.map(|it| it.name.clone()).collect();
+        members.retain(|it| has_new_key(it, !down.is_empty()));
         if members.len() == begun.len() {
-            break members;
+            break (members, down);
         }
         if deadline.remaining().is_zero() || connection::pause(LOOK_PAUSE).is_err() {
             return Err(Problem::new(OwnCode::WaitedInVain, "not all keys have changed yet")
                 .with_hint("see distdbctl members -o json, and the members' logs"));
         }
     };
-    for MemberStatus { name, .. } in &down {
+    for name in &down {
         output.note(&format!(
             "{name} is down and keeps its old key; old keys stay valid until it is back or removed"
         ));
