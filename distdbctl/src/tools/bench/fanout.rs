@@ -71,6 +71,8 @@ struct Fanout<'a> {
     /// The writer's first, then the watchers'.
     streams: Vec<UnixStream>,
     buffer: Vec<u8>,
+    /// The part of an answer that has come.
+    answer: Vec<u8>,
     /// What of the writer's requests was not sent yet.
     unsent: Vec<u8>,
     line: Vec<u8>,
@@ -126,6 +128,7 @@ impl<'a> Fanout<'a> {
             epoll,
             streams: Vec::new(),
             buffer: vec![0; READ_BYTES],
+            answer: Vec::new(),
             unsent: Vec::new(),
             line: put.to_line(),
             outstanding: 0,
@@ -203,12 +206,7 @@ impl<'a> Fanout<'a> {
 
     fn read_answers(&mut self) -> Result<(), Problem> {
         let read = read(&self.streams[0], &mut self.buffer)?;
-        let bytes = &self.buffer[..read];
-        let answers = memchr::memchr_iter(b'\n', bytes).count() as u64;
-        if answers > 0 && memchr::memmem::find(bytes, OK).is_none() {
-            let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-            decode::result::<IgnoredAny>(line)?;
-        }
+        let answers = count_successes(&mut self.answer, &self.buffer[..read])?;
         self.outstanding -= answers.min(self.outstanding);
         self.puts += answers;
         Ok(())
@@ -223,6 +221,22 @@ impl<'a> Fanout<'a> {
         self.last_event = Instant::now();
         Ok(())
     }
+}
+
+/// Counts the answers that `bytes` complete, and keeps the rest in `partial`. Any failure is an
+/// error.
+fn count_successes(partial: &mut Vec<u8>, bytes: &[u8]) -> Result<u64, Problem> {
+    partial.extend_from_slice(bytes);
+    let (mut start, mut count) = (0, 0);
+    for end in memchr::memchr_iter(b'\n', partial) {
+        let line = &partial[start..end];
+        if memchr::memmem::find(line, OK).is_none() {
+            decode::result::<IgnoredAny>(line)?;
+        }
+        (start, count) = (end + 1, count + 1);
+    }
+    partial.drain(..start);
+    Ok(count)
 }
 
 /// How many of all watchers a connection has.
@@ -285,6 +299,20 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_put_counts_wherever_a_read_ends() {
+        let good = "{\"id\":0,\"ok\":true,\"result\":{}}\n";
+        let bad = r#"{"id":0,"ok":false,"error":{"code":"quota","message":"full"}}"#;
+        for (text, expected) in [(good.repeat(3), Some(3)), (format!("{good}{bad}\n{good}"), None)]
+        {
+            for at in 0..text.len() {
+                let (mut partial, parts) = (Vec::new(), <[_; 2]>::from(text.split_at(at)));
+                let counts = parts.map(|it| count_successes(&mut partial, it.as_bytes()).ok());
+                assert_eq!(counts.into_iter().sum::<Option<u64>>(), expected, "{at}");
+            }
+        }
+    }
 
     #[test]
     fn all_watchers_have_a_connection() {
