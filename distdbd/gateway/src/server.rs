@@ -5,8 +5,10 @@
 mod call;
 mod methods;
 mod probes;
+mod transport;
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,7 +18,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics;
 use crate::node::Node;
+use crate::server::transport::Transport;
 use crate::tls::Tls;
 use crate::wire::backlog::Backlog;
 
@@ -75,11 +77,6 @@ struct Connection {
     evicted: CancellationToken,
 }
 
-/// A connection with or without TLS.
-trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
-
 impl Server {
     /// For a process that may open so many files.
     pub(crate) fn new(tls: Option<Tls>, files_max: u64) -> Self {
@@ -128,11 +125,11 @@ impl Server {
         }
     }
 
-    async fn secure(&self, stream: TcpStream) -> std::io::Result<Box<dyn Transport>> {
+    async fn secure(&self, stream: TcpStream) -> std::io::Result<Transport> {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        Ok(Box::new(timeout(HANDSHAKE_TIME_MAX, tls.acceptor().accept(stream)).await??))
+        let Some(tls) = &self.tls else { return Ok(Transport::new(stream)) };
+        Ok(Transport::new(timeout(HANDSHAKE_TIME_MAX, tls.acceptor().accept(stream)).await??))
     }
 }
 
@@ -143,20 +140,23 @@ impl Connection {
             Err(error) => return report_handshake(client, &error),
         };
         let service = service_fn(|request| methods::route(&self, request));
-        let mut http = pin!(self.server.http.serve_connection(TokioIo::new(transport), service));
+        let io = TokioIo::new(transport.clone());
+        let mut http = pin!(self.server.http.serve_connection(io, service));
         let outcome = tokio::select! {
             biased;
-            outcome = http.as_mut() => outcome,
+            outcome = poll_fn(|it| transport.poll_then_flush(http.as_mut(), it)) => outcome,
             () = self.evicted.cancelled() => {
                 metrics::EVICTED.add(1);
                 return tracing::warn!(%client, "disconnecting a client that does not read");
             }
             () = self.node.stopping.cancelled() => {
                 http.as_mut().graceful_shutdown();
-                http.await
+                poll_fn(|it| transport.poll_then_flush(http.as_mut(), it)).await
             }
         };
         if let Err(error) = outcome {
+            // After an error, hyper does not shut the connection down, which would flush it.
+            let _ = timeout(ANSWER_PATIENCE, transport.flushed()).await;
             tracing::debug!(%client, %error, "a connection has failed");
         }
     }

@@ -1,0 +1,122 @@
+//! A client's connection, with or without TLS.
+//!
+//! `h2` flushes after each message of 256 bytes or more, which would be a system call for each
+//! answer. So flushes are put off until the connection has nothing more to write.
+
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+
+/// The largest frame of HTTP/2 by default, and the largest record of TLS.
+const BUFFER_BYTES: usize = 16 * 1024;
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+type Buffered = BufWriter<Box<dyn Stream>>;
+
+/// Whatever writes to it must be polled through [`Transport::poll_then_flush`] of a clone.
+#[derive(Clone)]
+pub(super) struct Transport(Arc<Mutex<Buffered>>);
+
+impl Transport {
+    pub(super) fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
+        Self(Arc::new(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, Box::new(stream)))))
+    }
+
+    /// Polls a connection, and sends what it has written.
+    pub(super) fn poll_then_flush<E: From<io::Error>>(
+        &self,
+        connection: Pin<&mut impl Future<Output = Result<(), E>>>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), E>> {
+        match (connection.poll(context), self.with(|it| it.poll_flush(context))) {
+            (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
+            (polled, _) => polled,
+        }
+    }
+
+    /// Waits until all that was written is sent.
+    pub(super) async fn flushed(&self) -> io::Result<()> {
+        poll_fn(|context| self.with(|it| it.poll_flush(context))).await
+    }
+
+    fn with<T>(&self, work: impl FnOnce(Pin<&mut Buffered>) -> T) -> T {
+        work(Pin::new(&mut self.0.lock().expect("only one task uses it")))
+    }
+}
+
+impl AsyncRead for Transport {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.with(|it| it.poll_read(context, buffer))
+    }
+}
+
+impl AsyncWrite for Transport {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.with(|it| it.poll_write(context, bytes))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.with(|it| it.poll_write_vectored(context, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    /// This flushes.
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.with(|it| it.poll_shutdown(context))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::pin::pin;
+
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn all_that_was_written_arrives_while_the_connection_waits() {
+        let (ours, mut theirs) = duplex(1_000);
+        let (transport, mut received) = (Transport::new(ours), vec![0; 3 * BUFFER_BYTES + 1]);
+        let (mut writer, sent) = (transport.clone(), vec![7; received.len()]);
+        let mut connection = pin!(async {
+            for piece in sent.chunks(300) {
+                writer.write_all(piece).await?;
+                writer.flush().await?;
+            }
+            pending::<io::Result<()>>().await
+        });
+        tokio::select! {
+            _ = poll_fn(|it| transport.poll_then_flush(connection.as_mut(), it)) => {}
+            _ = theirs.read_exact(&mut received) => {}
+        }
+        assert_eq!(received, sent);
+    }
+}
