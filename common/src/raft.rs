@@ -204,6 +204,8 @@ enum Role {
     PreCandidate {
         votes: BTreeSet<NodeId>,
         real: Option<BTreeSet<NodeId>>,
+        /// It leaves this attempt to a rival, and counts no more pre-votes.
+        is_withdrawn: bool,
     },
     Candidate {
         votes: BTreeSet<NodeId>,

@@ -54,7 +54,7 @@ impl Raft {
             Role::PreCandidate { real, .. } => real.take(),
             Role::Follower { .. } | Role::Leader(_) => None,
         };
-        self.role = Role::PreCandidate { votes, real };
+        self.role = Role::PreCandidate { votes, real, is_withdrawn: false };
         effects.observe(Event::BecomePreCandidate { term: self.term.0 });
         self.await_leader(now);
         if self.has_won() {
@@ -154,8 +154,8 @@ impl Raft {
     /// id, withdraws until its next timeout.
     fn defer_to(&mut self, rival: NodeId, last: EntryId) {
         let is_preferred = last > self.log.last() || rival < self.config.node;
-        if is_preferred && matches!(self.role, Role::PreCandidate { real: None, .. }) {
-            self.role = Role::Follower { leader: None };
+        if is_preferred && let Role::PreCandidate { is_withdrawn, .. } = &mut self.role {
+            *is_withdrawn = true;
         }
     }
 
@@ -198,7 +198,7 @@ impl Raft {
             self.role = Role::Candidate { votes: std::mem::take(votes), refusals: BTreeSet::new() };
         }
         match &mut self.role {
-            Role::PreCandidate { votes, .. }
+            Role::PreCandidate { votes, is_withdrawn: false, .. }
                 if ballot == Ballot::Pre && term == next && granted =>
             {
                 votes.insert(from);

@@ -211,3 +211,19 @@ fn pre_votes_that_cross_elect_a_leader_in_one_term() {
         assert_eq!(cluster.node(1).term(), term + 1);
     }
 }
+
+#[test]
+fn former_candidates_whose_pre_votes_cross_do_not_split_again() {
+    let mut cluster = Cluster::of(3);
+    let term = Term(cluster.node(1).term() + 1);
+    for node in [1, 2] {
+        cluster.time_out(node);
+        cluster.receive(3, node, Message::Vote { term, ballot: Ballot::Pre, granted: true });
+    }
+    cluster.pool.clear();
+    cluster.time_out(1);
+    cluster.time_out(2);
+    cluster.settle_among(&[1, 2]);
+    assert!(cluster.raft(1).leads());
+    assert_eq!(cluster.node(1).term(), term.0 + 1);
+}
