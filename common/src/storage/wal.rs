@@ -19,6 +19,7 @@ mod tests;
 use std::collections::VecDeque;
 use std::io;
 
+use postcard::ser_flavors::Size;
 use serde::Serialize;
 
 use crate::sizes::{CAUSAL_RECORD_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
@@ -163,6 +164,13 @@ impl Wal {
         extent: Extent,
     ) -> io::Result<()> {
         let mut frame = std::mem::take(&mut self.buffer);
+        // On a slow disk, a frame has megabytes. Growing to that size by doubling touches three times
+        // as much fresh memory, and the page faults delay every request.
+        let size = postcard::serialize_with_flavor(payload, Size::default());
+        let size = HEAD_BYTES + size.expect("a record has no unsized part") + ALIGNMENT;
+        if frame.capacity() < size {
+            frame = Vec::with_capacity(size);
+        }
         frame.clear();
         frame.resize(HEAD_BYTES, 0);
         frame = postcard::to_extend(payload, frame).expect("a record has no unsized part");
