@@ -223,6 +223,10 @@ impl Ledger {
                 self.take_effect(index, &proposal)?;
             }
         }
+        if let Payload::Configuration(members) = &entry.payload {
+            let urls = self.state.client_urls.clone().into_iter();
+            self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
+        }
         let state_hash = self.state.hash();
         let hash = hash(&entry.payload);
         self.entries.push(Committed { term: entry.term, known_in, hash, state_hash });
