@@ -130,6 +130,13 @@ withdrawals_and_seats() {
     [[ $stderr == *'node3 is down'* ]]
 }
 
+@test "a rotation of all keys names a member that has only just hung" {
+    start_cluster 3
+    kill -STOP "${pids[node3]}"
+    expect 7 ctl --node node1 --timeout 60s member rotate-key --all
+    [[ $stderr == *'node3 is down and keeps its old key'* ]]
+}
+
 @test "a node without its key does not start" {
     start_single
     kill_node node1

@@ -60,8 +60,10 @@ pub(super) fn rotate_keys(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let Members { members } = client.ask(&Request::Members)?;
-    let up = members.iter().filter(|it| it.state != PeerState::Down);
-    let names = if all { up.map(|it| Some(it.name.to_string())).collect() } else { vec![member] };
+    let (absent, up): (Vec<_>, Vec<_>) =
+        members.into_iter().partition(|it| it.state == PeerState::Down);
+    let up = up.iter().map(|it| Some(it.name.to_string()));
+    let names = if all { up.collect() } else { vec![member] };
     let ask = |member| client.ask(&Request::MemberRotateKey(RotateKey { member }));
     let begun: Vec<Rotating> = names.into_iter().map(ask).collect::<Result<_, _>>()?;
     let has_new_key = |it: &MemberStatus, is_any_down: bool| {
@@ -75,7 +77,11 @@ pub(super) fn rotate_keys(
         let down = members.iter().filter(|it| it.state == PeerState::Down);
         let down: Vec<_> = down.map(|it| it.name.clone()).collect();
         members.retain(|it| has_new_key(it, !down.is_empty()));
-        if members.len() == begun.len() {
+        let is_settled = |old: &Rotating| {
+            members.iter().any(|it| old.member == it.name)
+                || all && down.iter().any(|name| old.member == *name)
+        };
+        if begun.iter().all(is_settled) {
             break (members, down);
         }
         if deadline.remaining().is_zero() || connection::pause(LOOK_PAUSE).is_err() {
@@ -88,9 +94,12 @@ pub(super) fn rotate_keys(
             "{name} is down and keeps its old key; old keys stay valid until it is back or removed"
         ));
     }
+    for MemberStatus { name, .. } in absent.iter().filter(|it| all && !down.contains(&it.name)) {
+        output.note(&format!("{name} was down and keeps its old key; run the command again"));
+    }
     let line = |it: &MemberStatus| {
         vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
     };
     let text = Text::Cells(changed.iter().map(line).collect());
-    output.answer(&Said::each(text, changed).if_well(!all || down.is_empty()))
+    output.answer(&Said::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty()))
 }
