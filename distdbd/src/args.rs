@@ -38,8 +38,8 @@ reserved for root and the daemon's user.
 File descriptors: the daemon keeps 512 for itself, or up to 1,024 if its limit is high, and needs \
 one for each client.
 
-Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 an address or port is \
-not available yet; 78 invalid configuration or data directory.
+Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 an address, port, \
+host name or disk space is not available yet; 78 invalid configuration or data directory.
 
 'distdbctl help distdbd' is the manual: examples, systemd, monitoring, members, disks, files.";
 

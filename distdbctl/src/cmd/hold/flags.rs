@@ -65,7 +65,7 @@ pub(crate) struct Claim {
     /// The exit code if it is busy with -n, or still busy after -w
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = 4)]
     pub(crate) conflict_exit_code: u8,
-    /// Release it after this time if the holder loses contact
+    /// Release the lock after this time if the holder loses contact
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = ttl)]
     pub(crate) ttl: Duration,
 }
