@@ -136,7 +136,9 @@ impl Log {
             before == 0 || bytes <= bytes_max
         };
         let entries = self.entries.range(position..).map(|stored| &stored.entry);
-        entries.take_while(fits).cloned().collect()
+        // Counted first: a vector that grows to megabytes touches fresh memory at each size.
+        let count = entries.clone().take_while(fits).count();
+        entries.take(count).cloned().collect()
     }
 
     /// Appends an entry, and returns its index.
