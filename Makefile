@@ -68,7 +68,7 @@ build-quick: ## build them in half the time, somewhat slower, also in target/rel
 	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
 	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
 
-test: ## run the Rust tests and the shell tests; PART=all plays every seed of the long random ones
+test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl
 	@# A test among the targets gives the dependencies the features of the tests, too.
 	$(CARGO_DEV) build --locked --workspace --bins --test all
@@ -118,7 +118,7 @@ fix: ## format, and apply what clippy suggests
 manual: ## write the generated parts of the manual again: operations, flags of distdbd, exit codes
 	UPDATE_EXPECT=1 cargo test --locked --workspace --bin distdbd --bin distdbctl --test operations generated_
 
-spec: ## check the TLA+ models; with SAMPLE=8, the short runs and an eighth of the others, drawn from SEED
+spec: ## check the TLA+ models; with SAMPLE=8, the short runs and an eighth of the others, chosen by SEED
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	spec/check.sh $(if $(SAMPLE),sample $(SAMPLE) $(or $(SEED),0))
 
@@ -130,11 +130,11 @@ spec-full: ## check all TLA+ models, some of which take minutes
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	spec/check.sh full
 
-sim: ## play random histories in the simulator: SEEDS=200 from FIRST=1 on, or just SEED=N; LAB=broadcast|causal|raft|all
+sim: ## run random histories in the simulator: SEEDS=200 from FIRST=1 on, or just SEED=N; LAB=broadcast|causal|raft|all
 	$(BUILD_KIT)
 	"$(KIT)/sim" --lab $(LAB) $(DRAWN)
 
-trace-check: ## hold traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
+trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	@.ci/tools cargo cc bats parallel socat jq script
 	$(BUILD_DEV)
@@ -162,7 +162,7 @@ fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_ste
 fuzz-quick: ## fuzz each for a few seconds, from the inputs in tests/fuzz/corpus
 	@$(MAKE) --no-print-directory fuzz TIME=6
 
-soak: ## run real clusters under faults of all kinds for MINUTES=30, drawn from SEED, and judge them; ONLY=storm
+soak: ## run real clusters under faults of all kinds for MINUTES=30, chosen by SEED, and check the results; ONLY=storm
 	@.ci/tools cargo cc
 	cargo build --release --locked $(PROGRAMS)
 	cargo run --release --locked --quiet -p tests --bin soak -- --minutes $(MINUTES) \
@@ -174,7 +174,7 @@ compat: ## check this tree against the released commits: their tests, clients, d
 check-all: ## run in full all that .ci/run only samples, and `make compat`; hours
 	.ci/run --all
 
-upgrade: ## roll three nodes to a patched next version and back, under load
+upgrade: ## upgrade three nodes to a patched next version and back, under load
 	@.ci/tools cargo cc bats socat jq
 	$(BUILD_DEV)
 	rm -rf $(BUILT)/next/tree && mkdir -p $(BUILT)/next/tree
@@ -193,7 +193,7 @@ nginx: ## let a real nginx, configured by register and render, serve through a r
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats
 
-compare-etcd: ## ask distdb, through its gateway and its socket, and a real etcd the same OPS=20000 random things, from SEED=1 on, and show where they differ
+compare-etcd: ## send the same OPS=20000 random requests, from SEED=1 on, to a real etcd and to the gateway and the socket of distdb, and show the differences
 	@.ci/tools cargo cc
 	cargo build --release --locked $(PROGRAMS) --bins --example compare
 	@DISTDB_BIN=$(RELEASE) tests/compare-etcd.sh $(or $(SEED),1) $(OPS)
@@ -207,18 +207,18 @@ ifeq ($(DISTDB_BIN)$(filter etcd,$(AGAINST)),)
 endif
 	@AGAINST="$(AGAINST)" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/etcd-clients/run.sh "$(ONLY)"
 
-mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, drawn from SEED
+mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, chosen by SEED
 	$(BUILD_DEV) --quiet
 	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
 
-bench: build ## measure a cluster of three on this machine, beside etcd if it is installed, or the binaries in BASE=DIR; 4 minutes
+bench: build ## measure a cluster of three on this machine, compared with etcd if it is installed, or the binaries in BASE=DIR; 4 minutes
 	@.ci/tools jq
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
 	cargo build --release --locked $(PROGRAMS) -p distdb-client --example throughput
 	@DISTDB_BIN=$(RELEASE) tests/bench.sh
 
-bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin links, beside etcd if it is installed; 3 minutes; ONLY=link
+bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin links, compared with etcd if it is installed; 3 minutes; ONLY=link
 	@.ci/tools jq strace
 	@mkdir -p $(RELEASE) && rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-slow.sh $(if $(ONLY),"$(ONLY)")
@@ -227,13 +227,13 @@ bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 work
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-queue.sh
 
-bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40 members, beside the binaries in BASE=DIR, and run 100; 4 minutes; ONLY=cost|crowd
+bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40 members, compared with the binaries in BASE=DIR, and run 100; 4 minutes; ONLY=cost|crowd
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-members.sh $(ONLY)
 
-measure: build ## measure failover, a million keys, restarts and requests in raft mode; 10 minutes
+measure: $(if $(DISTDB_BIN),,build) ## measure failover, a million keys, restarts, backups and requests in raft mode; 5 minutes; ONLY=failover|throughput|keys
 	@.ci/tools jq
-	@DISTDB_BIN=$(RELEASE) tests/measure.sh
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/measure.sh $(ONLY)
 
 # With sudo, cargo is often out of reach: then what `make build` has built before is installed.
 install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included

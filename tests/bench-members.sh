@@ -3,7 +3,8 @@
 #   tests/bench-members.sh [cost] [crowd]   default: both
 # cost   prints a table of CPU times, from /proc/PID/task/*/schedstat: of idle nodes, and of the
 #        leader for a put, in clusters of each of SIZES (5 40). BASE=DIR adds rows for the binaries
-#        in DIR, such as those of a release.
+#        in DIR, such as those of a release. Puts are measured with CLIENTS (64) writers, and
+#        with one, whose puts never share a round.
 # crowd  starts CROWD (100) daemons, and kills the leader and LOST (10) observers. It fails
 #        unless all others then write, read and agree.
 # DISTDB_BIN is where the binaries are. IDLE_SECONDS (20), BENCH_SECONDS (3) and RUNS (3) say how
@@ -150,20 +151,28 @@ put_run() {
     awk "BEGIN { printf \"%.1f | %d\n\", (${after#* } - ${before#* }) / 1000 / $revision, $revision / $BENCH_SECONDS }"
 }
 
+put_cells() {
+    local run
+    for ((run = 0; run < RUNS; run++)); do put_run; done >"$dir/runs"
+    sort -n "$dir/runs" | awk '{ runs[NR] = $0 } END { print NR ? runs[int((NR + 1) / 2)] : "- | -" }'
+}
+
 cost_row() {
-    local idle run puts
+    local idle many one
     start_cluster "$2"
     idle=$(idle_cells)
-    for ((run = 0; run < RUNS; run++)); do put_run; done >"$dir/runs"
-    puts=$(sort -n "$dir/runs" | awk '{ runs[NR] = $0 } END { print NR ? runs[int((NR + 1) / 2)] : "- | -" }')
-    echo "| $1 | $2 | $idle | $puts |"
+    # A new key costs more than a new value, and a slow cluster would write mostly new ones.
+    at node1 bench --op get --duration 1ms --keep >/dev/null 2>&1
+    many=$(put_cells)
+    one=$(CLIENTS=1 put_cells)
+    echo "| $1 | $2 | $idle | $many | $one |"
 }
 
 cost() {
     local size
     echo "$(nproc) cores; idle for $IDLE_SECONDS s, in % of a core; median of $RUNS runs of $CLIENTS writers at the leader"
-    echo '| binaries | members | idle: mean | leader | busiest follower | busiest observer | leader, µs a put | puts a second |'
-    echo '|---|--:|--:|--:|--:|--:|--:|--:|'
+    echo '| binaries | members | idle: mean | leader | busiest follower | busiest observer | leader, µs a put | puts a second | with one writer, µs | puts a second |'
+    echo '|---|--:|--:|--:|--:|--:|--:|--:|--:|--:|'
     for size in $SIZES; do
         bin=$today cost_row 'this tree' "$size"
         [ -z "$BASE" ] || bin=$BASE cost_row base "$size"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures clusters in raft mode on this machine, and prints a table: failover time, the cost of a
-# million keys, restart times, and request speed.
-#   tests/measure.sh
+# million keys, their restarts and backups, and request speed.
+#   tests/measure.sh [failover] [throughput] [keys]   default: all
 # DISTDB_BIN is where the binaries are. KEYS, MISSED, TRIALS and BENCH_SECONDS make it shorter.
 # It has a directory of its own below TMPDIR, which takes about 3 GB, and leaves nothing behind.
 set -euo pipefail
@@ -223,8 +223,9 @@ throughput() {
         "$(bench "$(follower)" --op get --stale --clients 64 --duration "${BENCH_SECONDS}s" | speed)"
 }
 
+# A node's resident memory, or with VmHWM its peak.
 memory() {
-    awk '/^VmRSS/ { printf "%d MiB", $2 / 1024 }' "/proc/${pids[$1]}/status"
+    awk -v field="${2:-VmRSS}:" '$1 == field { printf "%d MiB", $2 / 1024 }' "/proc/${pids[$1]}/status"
 }
 
 disk() {
@@ -248,6 +249,8 @@ many_keys() {
     spawn "$name"
     row '  kill -9 of a follower: start to linearizable get' \
         "$(time_until ctl --node "$name" get "$key")"
+    row '  its peak of memory (HWM)' "$(memory "$name" VmHWM)"
+    backups "$key"
 
     name=$(follower)
     stop "$name"
@@ -257,6 +260,17 @@ many_keys() {
 
     spawn node4 --join "$(ctl --node node1 member invite)"
     row '  an empty new node: start to voter with all' "$(time_until votes_with_all node4)"
+}
+
+# Saves all keys, and starts a node of a new cluster from them.
+backups() {
+    local file=$dir/backup
+    row '  backup: time, size' \
+        "$(time_until ctl --node "$(leader)" backup "$file"), $(($(stat -c %s "$file") / 1048576)) MiB"
+    row '  backup verify' "$(time_until ctl backup verify "$file")"
+    spawn restored --restore "$file"
+    row '  --restore: start to linearizable get' "$(time_until ctl --node restored get "$1")"
+    stop restored
 }
 
 # How long writes stall while snapshots are written, and one is sent.
@@ -276,18 +290,36 @@ snapshots() {
 }
 
 main() {
+    local part
+    [ $# -gt 0 ] || set -- failover throughput keys
+    for part; do
+        [[ $part =~ ^(failover|throughput|keys)$ ]] || die "there is no part $part; choose from: failover throughput keys"
+    done
     command -v jq >/dev/null || die 'jq is missing: apt-get install jq'
     trap clean EXIT
     trap 'exit 130' INT TERM
     mkdir "$dir/run"
     row "$(nproc) processors, $(awk '/^MemTotal/ { printf "%d GiB", $2 / 1048576 }' /proc/meminfo)" \
         "$("$bin/distdbd" --version)"
-    failover KILL "$TRIALS"
-    failover STOP "$TRIALS"
-    start_three
-    throughput
-    many_keys
-    snapshots
+    for part; do
+        case $part in
+            failover)
+                failover KILL "$TRIALS"
+                failover STOP "$TRIALS"
+                ;;
+            throughput)
+                start_three
+                throughput
+                ;;
+            keys)
+                start_three
+                many_keys
+                snapshots
+                ;;
+        esac
+        forget_all
+        mkdir "$dir/run"
+    done
 }
 
 main "$@"
