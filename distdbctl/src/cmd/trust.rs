@@ -78,8 +78,7 @@ pub(super) fn rotate_keys(
         let down: Vec<_> = down.map(|it| it.name.clone()).collect();
         members.retain(|it| has_new_key(it, !down.is_empty()));
         let is_settled = |old: &Rotating| {
-            members.iter().any(|it| old.member == it.name)
-                || all && down.iter().any(|name| old.member == *name)
+            members.iter().any(|it| old.member == it.name) || all && down.contains(&old.member)
         };
         if begun.iter().all(is_settled) {
             break (members, down);
