@@ -112,9 +112,13 @@ lock_next() {
     eventually holds_lock first
     kill_node node1
     start_node node1
+    lease=$(ctl leader l -o json | jq -r .lease)
+    remaining() { ctl call lease_show "{\"lease\":\"$lease\"}" | jq -e .result.remaining_ms; }
+    left=$(remaining)
     renewed() {
-        lease=$(ctl leader l -o json | jq -r .lease)
-        ctl call lease_show "{\"lease\":\"$lease\"}" | jq -e '.result.remaining_ms > 9000'
+        local before=$left
+        left=$(remaining)
+        [ "$left" -gt "$before" ]
     }
     eventually renewed
     touch go-first
