@@ -59,9 +59,17 @@ impl Mount {
             .then_some(mount)
     }
 
+    /// On a new loop device. `mount -o loop` would reuse the old one, and with it the file system
+    /// that was shut down, if the mount namespace of another test still has a copy of the mount.
     fn mount_image(&self) -> bool {
+        const SCRIPT: &str = r#"
+            device=$(losetup --find --show "$1") || exit
+            # A device that is in use is detached after its last use.
+            trap 'losetup --detach "$device"' EXIT
+            mount "$device" "$2"
+        "#;
         let image = self.image.as_ref().expect("it is a disk");
-        ran(Command::new("mount").args(["-o", "loop"]).arg(image).arg(self.path()))
+        ran(Command::new("sh").args(["-c", SCRIPT, "sh"]).arg(image).arg(self.path()))
     }
 
     /// Where it is mounted.
