@@ -90,6 +90,15 @@ fn a_rumor_closes_only_the_link_of_a_peer_that_does_not_answer() {
     assert_eq!(rig.lost.iter().map(|(_, peer)| peer.0).collect::<Vec<_>>(), [150]);
 }
 
+/// That probe tells the peer that its link works in one direction only.
+#[test]
+fn a_peer_that_misses_this_node_is_probed_out_of_turn() {
+    let mut rig = Rig::of(200, Duration::ZERO);
+    rig.rumor(Rumor::MissedBy(NodeId(150)));
+    rig.pass(INTERVAL);
+    assert_eq!(rig.sent.iter().filter(|(_, it)| it.to == NodeId(150)).count(), 1);
+}
+
 /// L13.
 #[test]
 fn a_node_that_was_paused_gives_nobody_up() {
