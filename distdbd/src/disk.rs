@@ -4,10 +4,12 @@
 //! the next time. The process exits, and its next start reads what is really there.
 
 mod copied;
+mod direct;
 pub(crate) mod former;
 pub(crate) mod in_place;
 pub(crate) mod keyring;
 mod nocow;
+mod open_file;
 pub(crate) mod queued;
 pub(crate) mod snapshot;
 mod spare;
@@ -19,7 +21,7 @@ pub(crate) mod writer;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 
@@ -30,6 +32,7 @@ use common::storage::{Disk, StorageError, is_full};
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
+use crate::disk::open_file::{OpenFile, is_same_file};
 use crate::disk::temporary::Temporary;
 use crate::process::Failure;
 
@@ -40,7 +43,7 @@ pub(crate) struct DataDir {
     /// False with `--fsync never`.
     sync: bool,
     /// The file that was written last.
-    open: Option<(String, File)>,
+    open: Option<OpenFile>,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
     lock: File,
 }
@@ -67,23 +70,20 @@ impl DataDir {
     }
 
     /// The lock file if the directory is no longer the one that was opened, the file being written
-    /// if another has taken its name, or else the key if it is gone.
+    /// if it was replaced or truncated, or else the key if it is gone.
     pub(crate) fn lost_file(&self, needs_key: bool) -> Option<&'static str> {
-        // A btrfs snapshot has the same inode numbers, but another device number.
-        let id = |file: fs::Metadata| (file.dev(), file.ino());
-        let inode = |file: &str| fs::metadata(self.path.join(file)).map(id);
+        let find = |file: &str| fs::metadata(self.path.join(file));
         let is_gone = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
-        let held = self.lock.metadata().map(id).ok()?;
-        if inode(directories::LOCK).map_or_else(is_gone, |found| found != held) {
+        let held = self.lock.metadata().ok()?;
+        if find(directories::LOCK).map_or_else(is_gone, |found| !is_same_file(&found, &held)) {
             return Some(directories::LOCK);
         }
-        if let Some((name, file)) = &self.open
-            && let (Ok(found), Ok(held)) = (inode(name), file.metadata().map(id))
-            && found != held
+        if let Some(open) = &self.open
+            && find(&open.name).is_ok_and(|found| open.is_replaced_by(&found))
         {
-            return Some(if name == RECORD { RECORD } else { "wal-*" });
+            return Some(if open.name == RECORD { RECORD } else { "wal-*" });
         }
-        (needs_key && inode(keyring::CURRENT).is_err_and(is_gone)).then_some(keyring::CURRENT)
+        (needs_key && find(keyring::CURRENT).is_err_and(is_gone)).then_some(keyring::CURRENT)
     }
 
     /// The total size of the disk; other users may take part of it.
@@ -92,16 +92,15 @@ impl DataDir {
     }
 
     /// Opens a file for writing.
-    fn handle(&mut self, file: &str) -> io::Result<&File> {
-        if self.open.as_ref().is_none_or(|(open, _)| open != file) {
-            let handle = OpenOptions::new().write(true).open(self.path.join(file))?;
-            self.open = Some((file.to_owned(), handle));
+    fn handle(&mut self, file: &str) -> io::Result<&mut OpenFile> {
+        if self.open.as_ref().is_none_or(|open| open.name != file) {
+            self.open = Some(OpenFile::open(&self.path, file, self.sync)?);
         }
-        Ok(&self.open.as_ref().expect("just opened").1)
+        Ok(self.open.as_mut().expect("just opened"))
     }
 
     fn forget(&mut self, file: &str) {
-        self.open.take_if(|(open, _)| open == file);
+        self.open.take_if(|open| open.name == file);
     }
 }
 
@@ -136,14 +135,14 @@ impl Disk for DataDir {
     }
 
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.handle(file)?.write_all_at(bytes, offset)
+        self.handle(file)?.write(offset, bytes)
     }
 
     fn sync(&mut self, file: &str) -> io::Result<()> {
         if !self.sync {
             return Ok(());
         }
-        self.handle(file)?.sync_data()
+        self.handle(file)?.sync()
     }
 
     fn length(&self, file: &str) -> io::Result<u64> {

@@ -91,6 +91,15 @@ copy_node1() {
     eventually holds new k kept
 }
 
+@test "a node whose log is truncated refuses writes" {
+    mode=raft start_single
+    ctl --node node1 put k kept
+    truncate --size 0 data-node1/wal-*
+    eventually refute ctl --node node1 health
+    expect 69 ctl --node node1 put k lost --timeout 300ms
+    [ "$(ctl --node node1 get k --read stale)" = kept ]
+}
+
 @test "a voter without its log no longer counts for a majority" {
     mode=raft
     start_cluster 2

@@ -78,7 +78,16 @@ fn a_leader_whose_disk_is_full_hands_over() {
 /// D4: where nobody has room, writes are refused and reads are served, until there is room again.
 #[test]
 fn a_single_node_waits_for_space() {
-    let Some(disk) = Mount::small(2 * 1024) else { return };
+    Mount::small(2 * 1024).iter().for_each(waits_for_space);
+}
+
+/// There, the log is written with direct I/O.
+#[test]
+fn a_full_ext4_refuses_writes_until_there_is_space() {
+    Mount::disk(16).iter().for_each(waits_for_space);
+}
+
+fn waits_for_space(disk: &Mount) {
     let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
     cluster.add_at(disk.path().join("data"), &[]);
     cluster.leader();

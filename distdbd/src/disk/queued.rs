@@ -206,7 +206,7 @@ impl Disk for QueuedDisk {
         // Its handle would keep the space after the segment is removed.
         self.spare.take_if(|it| it.name == file);
         let (file, bytes) = (file.to_owned(), bytes.to_vec());
-        self.queue(move |disk| disk.write(&file, offset, &bytes));
+        self.queue(move |disk| disk.handle(&file)?.write_after_recovery(offset, &bytes));
         Ok(())
     }
 

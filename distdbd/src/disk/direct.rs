@@ -1,0 +1,100 @@
+//! Appends to a segment of the log with direct I/O (`O_DIRECT`).
+//!
+//! Every frame is synced at once and read only at the next start, so the page cache adds nothing
+//! but the cost of its writeback. The disk receives the same blocks either way, and a sync still
+//! follows each frame.
+//!
+//! This is used only on ext4 and XFS. Other file systems emulate direct I/O, or allocate space
+//! differently for it, and the log relies on its preallocated space when the disk is full.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+
+use common::storage::is_full;
+use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
+use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, fstatfs};
+
+/// Offsets, lengths and addresses are multiples of this, which suits sectors of up to 4 KiB.
+const BLOCK_BYTES: usize = 4096;
+
+/// The longest write. At this size, a disk's bandwidth matters more than its latency.
+const WRITE_BYTES_MAX: usize = 1024 * 1024;
+
+/// nix does not define it for musl.
+const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
+
+/// A segment that is open for direct I/O.
+///
+/// Invariant: if `end` is set, the aligned part of `buffer` begins with the bytes of the file from
+/// the last block boundary up to `end`.
+#[derive(Debug)]
+pub(super) struct Direct {
+    file: File,
+    file_bytes: u64,
+    buffer: Vec<u8>,
+    /// The end of the last write.
+    end: Option<u64>,
+}
+
+impl Direct {
+    /// Returns `None` if the file is better written through the page cache.
+    pub(super) fn open(path: &Path) -> Option<Self> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).custom_flags(OFlag::O_DIRECT.bits());
+        let file = options.open(path).ok()?;
+        let kind = fstatfs(&file).ok()?.filesystem_type();
+        if kind != EXT4_SUPER_MAGIC && kind != XFS_SUPER_MAGIC {
+            return None;
+        }
+        // Otherwise each write would have to evict the cached zeros first.
+        let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        let file_bytes = file.metadata().ok()?.len();
+        Some(Self { file, file_bytes, buffer: vec![0; BLOCK_BYTES + WRITE_BYTES_MAX], end: None })
+    }
+
+    /// Writes `bytes` at `offset`, after which the file must have only zeros. Returns false if the
+    /// caller has to write them, and all later ones, through the page cache instead.
+    pub(super) fn append(&mut self, mut offset: u64, mut bytes: &[u8]) -> io::Result<bool> {
+        if (offset + bytes.len() as u64).next_multiple_of(BLOCK_BYTES as u64) > self.file_bytes {
+            return Ok(false);
+        }
+        while !bytes.is_empty() {
+            // A piece ends at a block boundary. After a power failure, a sector with only a part of
+            // its new bytes would count as damaged, not as torn.
+            let (piece, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES_MAX - head_of(offset)));
+            match self.write_blocks(offset, piece) {
+                // The device needs a larger alignment, or the file system lacks space for metadata.
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput || is_full(&error) => {
+                    return Ok(false);
+                }
+                outcome => outcome?,
+            }
+            (offset, bytes) = (offset + piece.len() as u64, rest);
+        }
+        Ok(true)
+    }
+
+    fn write_blocks(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let (head, has_head) = (head_of(offset), self.end.take() == Some(offset));
+        let (start, used) = (offset - head as u64, head + bytes.len());
+        let padded = used.next_multiple_of(BLOCK_BYTES);
+        let aligned = self.buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
+        let blocks = &mut self.buffer[aligned..aligned + padded];
+        if head > 0 && !has_head {
+            self.file.read_exact_at(&mut blocks[..BLOCK_BYTES], start)?;
+        }
+        blocks[head..used].copy_from_slice(bytes);
+        blocks[used..].fill(0);
+        self.file.write_all_at(blocks, start)?;
+        blocks.copy_within(used - used % BLOCK_BYTES..used, 0);
+        self.end = Some(offset + bytes.len() as u64);
+        Ok(())
+    }
+}
+
+/// The number of bytes between the last block boundary and `offset`.
+fn head_of(offset: u64) -> usize {
+    usize::try_from(offset % BLOCK_BYTES as u64).expect("it is less than a block")
+}
