@@ -19,16 +19,19 @@ use crate::snapshotter::Written;
 /// How often to check whether a slow client has read the lines of its watches.
 const HUNGER_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long a busy node polls before it sleeps: being woken takes about as long.
-const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
+/// How long a busy node polls before it sleeps: about a round trip in a local network.
+const AWAKE_TIME_MAX: Duration = Duration::from_micros(200);
 
 /// The same while a sync runs. A fast disk is done by then, and its end need not wake the loop.
 const SYNC_AWAKE_TIME_MAX: Duration = Duration::from_micros(500);
 
-/// A node is busy after so many waits in a row that were shorter than this. A heartbeat causes
-/// fewer, so a quiet node does not poll.
+/// A node is busy after so many waits that were shorter than this. A heartbeat causes fewer, so a
+/// quiet node does not poll.
 const SHORT_WAITS: u32 = 16;
 const SHORT_WAIT: Duration = Duration::from_millis(1);
+
+/// A longer wait cancels so many short ones, so that one slow sync does not end the polling.
+const LONG_WAIT_WEIGHT: u32 = 8;
 
 /// A node is quiet after a wait this long.
 const QUIET_WAIT: Duration = Duration::from_millis(10);
@@ -68,7 +71,7 @@ pub(super) struct Waiting {
     alarm: Alarm,
     /// How long the last wait took.
     waited: Duration,
-    /// The short waits in a row.
+    /// The recent short waits; see [`short_waits_after`].
     short: u32,
     /// The longest wait that the watchdog and the chores allow.
     wait_max: Duration,
@@ -95,7 +98,7 @@ impl Driver {
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
         alarm.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
-        if *short == SHORT_WAITS && !has_work {
+        if *short >= SHORT_WAITS && !has_work {
             let awake = if self.node.is_syncing() { SYNC_AWAKE_TIME_MAX } else { AWAKE_TIME_MAX };
             self.stay_awake(begun + awake).await;
         }
@@ -114,7 +117,7 @@ impl Driver {
         };
         *waited = begun.elapsed();
         self.clients.meter.idle += *waited;
-        *short = if *waited < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
+        *short = short_waits_after(*short, *waited);
         wake
     }
 
@@ -137,5 +140,36 @@ impl Driver {
         let mut hungry = self.node.catching_up().peekable();
         let is_hungry = hungry.peek().is_some();
         (is_hungry, hungry.any(|connection| self.clients.is_writable(connection)))
+    }
+}
+
+fn short_waits_after(short: u32, waited: Duration) -> u32 {
+    if waited < SHORT_WAIT {
+        (short + 1).min(2 * SHORT_WAITS)
+    } else if waited < QUIET_WAIT {
+        short.saturating_sub(LONG_WAIT_WEIGHT)
+    } else {
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_node_polls_after_one_slow_sync_but_not_after_a_pause() {
+        assert!(polls_after(&[vec![100; 40], vec![3_000]].concat()));
+        assert!(!polls_after(&[vec![100; 40], vec![10_000]].concat()));
+    }
+
+    #[test]
+    fn an_observer_that_is_fed_at_intervals_does_not_poll() {
+        assert!(!polls_after(&[5_000, 100, 100, 100].repeat(100)));
+    }
+
+    fn polls_after(waits_us: &[u64]) -> bool {
+        let waits = waits_us.iter().copied().map(Duration::from_micros);
+        waits.fold(0, short_waits_after) >= SHORT_WAITS
     }
 }
