@@ -15,7 +15,7 @@ use crate::cmd::command::{Command, Help};
 use crate::cmd::conflicts::{Conflicts, Resolve};
 use crate::cmd::flags::PutGuard;
 use crate::cmd::flags::Source;
-use crate::cmd::kv::Put;
+use crate::cmd::kv::{Get, Put};
 use crate::cmd::queue::flags::{Push, Queue};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
@@ -217,13 +217,26 @@ fn source(command: &mut Command) -> Option<&mut Source> {
 /// The definition of only those commands that are among the words: clap would copy the flags of
 /// all commands to each. What this one refuses is read again by the whole, which explains it.
 fn narrowed(words: &[OsString]) -> clap::Command {
+    let root = Globals::augment_args(clap::Command::new("distdbctl"));
+    let root = root.disable_help_subcommand(true).subcommand_required(true);
+    if let Some(command) = words.iter().take_while(|word| *word != "--").find_map(frequent) {
+        return root.subcommand(command);
+    }
     let whole = Command::augment_subcommands(clap::Command::default());
     let named = whole.get_subcommands().filter(|command| {
         let mut names = command.get_all_aliases().chain([command.get_name()]);
         names.any(|name| words.iter().any(|word| word == name))
     });
-    let root = Globals::augment_args(clap::Command::new("distdbctl"));
-    root.disable_help_subcommand(true).subcommand_required(true).subcommands(named)
+    root.subcommands(named)
+}
+
+/// The commands that scripts run in loops. Even a list of all others costs dozens of page faults.
+fn frequent(word: &OsString) -> Option<clap::Command> {
+    match word.to_str()? {
+        "put" => Some(Put::augment_args(clap::Command::new("put"))),
+        "get" => Some(Get::augment_args(clap::Command::new("get"))),
+        _ => None,
+    }
 }
 
 /// What is wrong with a command line that clap refused, as one line.

@@ -234,3 +234,14 @@ fn sizes_have_units() {
         assert!(value_size(bad).is_err(), "{bad:?}");
     }
 }
+
+#[test]
+fn put_and_get_as_arguments_do_not_change_the_command() {
+    for line in ["put get v", "get put", "delete put", "--node get put k v", "lock put -- get"] {
+        let words: Vec<OsString> =
+            ["distdbctl"].into_iter().chain(line.split(' ')).map(Into::into).collect();
+        let (ours, complete) =
+            (parse(&words).expect(line), Args::try_parse_from(&words).expect(line));
+        assert_eq!(format!("{:?}", ours.command), format!("{:?}", complete.command));
+    }
+}
