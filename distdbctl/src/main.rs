@@ -16,10 +16,9 @@ mod tools;
 
 use std::process::ExitCode;
 
-use crate::client::connection;
 use crate::cmd::guess::Guesses;
 use crate::cmd::{args, help};
-use crate::process::{signals, stage};
+use crate::process::{interrupt, signals, stage};
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode};
 
@@ -54,7 +53,7 @@ fn main() -> ExitCode {
         Err(problem) => {
             let exit = output.fail(&problem);
             if problem.code == Code::Own(OwnCode::Interrupted) {
-                connection::die_of_interrupt();
+                interrupt::die();
             }
             exit
         }

@@ -3,6 +3,7 @@
 pub(crate) mod boottime;
 pub(crate) mod child;
 pub(crate) mod forward;
+pub(crate) mod interrupt;
 pub(crate) mod signals;
 pub(crate) mod stage;
 pub(crate) mod terminal;

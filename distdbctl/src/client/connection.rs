@@ -5,7 +5,6 @@ mod probe;
 pub(crate) mod remote;
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,13 +15,11 @@ use common::ops::Id;
 use common::ops::failure::Applied;
 use common::ops::request::Call;
 use distdb_client::raw::{self, Channel, Lost, OpenError, Transport};
-use nix::poll::{PollFd, PollFlags, poll};
-use nix::sys::signal::{SigSet, Signal, raise};
-use nix::sys::signalfd::SignalFd;
 
 use crate::client::connection::probe::Probe;
 use crate::client::connection::remote::Ssh;
 use crate::client::sockets;
+use crate::process::interrupt;
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};
@@ -48,7 +45,7 @@ impl Transport for Route {
     }
 
     fn pause(&self, duration: Duration) -> Result<(), Error> {
-        pause(duration).map_err(|_| Error::new(ErrorKind::Interrupted, "interrupted"))
+        interrupt::pause(duration).map_err(|_| Error::new(ErrorKind::Interrupted, "interrupted"))
     }
 
     fn on_absent(&self, error: &Error) {
@@ -107,9 +104,7 @@ impl Connection {
 
     /// Catches Ctrl-C, so that a message can be printed before exiting.
     pub(crate) fn catch_interrupts(&mut self) -> io::Result<()> {
-        let signals = interrupt();
-        signals.thread_block()?;
-        self.inner.interrupt_by(OwnedFd::from(SignalFd::new(&signals)?));
+        self.inner.interrupt_by(interrupt::catch()?);
         Ok(())
     }
 
@@ -176,33 +171,6 @@ impl Channel for Connection {
         }
         lost.error(path, timeout)
     }
-}
-
-/// Sleeps between two attempts. Ctrl-C kills the process or, if it is caught, returns an error.
-pub(crate) fn pause(duration: Duration) -> Result<(), Lost> {
-    let Ok(signals) = SignalFd::new(&interrupt()) else {
-        std::thread::sleep(duration);
-        return Ok(());
-    };
-    let mut watched = [PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-    match poll(&mut watched, raw::poll_timeout(Some(Instant::now() + duration))) {
-        Ok(count) if count > 0 => Err(Lost::Interrupted),
-        Ok(_) | Err(_) => Ok(()),
-    }
-}
-
-fn interrupt() -> SigSet {
-    let mut signals = SigSet::empty();
-    signals.add(Signal::SIGINT);
-    signals
-}
-
-/// Ends by the signal that was caught before, so that whoever started us sees just that: a loop of
-/// a shell stops at Ctrl-C only if the command in it dies of the signal.
-pub(crate) fn die_of_interrupt() {
-    // Where the signal is ignored we live on, and end with the exit code for it.
-    let _ = interrupt().thread_unblock();
-    let _ = raise(Signal::SIGINT);
 }
 
 /// Adds the flags and the other nodes that may have been meant.

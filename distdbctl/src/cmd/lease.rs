@@ -11,9 +11,10 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::time::millis;
 
-use crate::client::{Client, connection};
+use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Once;
+use crate::process::interrupt;
 use crate::term::answer::{Said, Text};
 use crate::term::arguments::duration;
 use crate::term::exit::Exit;
@@ -142,7 +143,7 @@ pub(super) fn keep(client: &mut Client, id: LeaseId) -> Result<Exit, Problem> {
     let mut pause = ttl / 3;
     let ours = cluster(client)?;
     loop {
-        if connection::pause(pause).is_err() {
+        if interrupt::pause(pause).is_err() {
             return Ok(Exit::DONE); // Ctrl-C: it was asked to.
         }
         let asked = Instant::now();

@@ -10,8 +10,9 @@ use common::ops::trust::{
     Invite, Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn,
 };
 
-use crate::client::{Client, connection};
+use crate::client::Client;
 use crate::cmd::ask::Ask;
+use crate::process::interrupt;
 use crate::term::answer::{Said, Text, or_dash};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
@@ -83,7 +84,7 @@ pub(super) fn rotate_keys(
         if begun.iter().all(is_settled) {
             break (members, down);
         }
-        if deadline.remaining().is_zero() || connection::pause(LOOK_PAUSE).is_err() {
+        if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
             return Err(Problem::new(OwnCode::WaitedInVain, "not all keys have changed yet")
                 .with_hint("see distdbctl members -o json, and the members' logs"));
         }

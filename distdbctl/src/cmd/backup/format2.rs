@@ -48,9 +48,10 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::client::bulk::{BATCH_MAX, Bulk};
-use crate::client::{Client, connection, decode};
+use crate::client::{Client, decode};
 use crate::cmd::backup::format2::changes::{Changes, Noted};
 use crate::cmd::backup::format2::locks::{Names, data_directory, lock_names};
+use crate::process::interrupt;
 use crate::term::problem::{Code, OwnCode, Problem};
 
 /// How often the copy is begun: a failover, a change of modes or a compaction spoils one.
@@ -97,7 +98,7 @@ pub(super) fn migrate(client: &Client, asked: &Backup, locks: &[Key]) -> Result<
         {
             return Err(problem);
         }
-        connection::pause(PAUSE).map_err(|_| Problem::new(OwnCode::Interrupted, "interrupted"))?;
+        interrupt::pause(PAUSE).map_err(|_| Problem::new(OwnCode::Interrupted, "interrupted"))?;
         attempts += 1;
     }
 }
