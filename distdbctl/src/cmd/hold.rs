@@ -3,8 +3,8 @@
 pub(super) mod charge;
 mod claim;
 pub(crate) mod flags;
+pub(super) mod held_lease;
 mod holder;
-pub(super) mod tenure;
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -23,7 +23,7 @@ use crate::client::Client;
 use crate::cmd::hold::charge::{Charge, Ending};
 use crate::cmd::hold::claim::{Claim, Outcome};
 use crate::cmd::hold::flags::Elect;
-use crate::cmd::hold::tenure::Tenure;
+use crate::cmd::hold::held_lease::HeldLease;
 use crate::cmd::{kv, leader};
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::signals::{self, Signals};
@@ -115,7 +115,7 @@ impl Wanted {
 
 /// An acquired lock.
 pub(super) struct Held {
-    pub(super) tenure: Tenure,
+    pub(super) held_lease: HeldLease,
     pub(super) token: u64,
     pub(super) signals: &'static Signals,
 }
@@ -123,18 +123,19 @@ pub(super) struct Held {
 impl Held {
     /// Runs the command while it is held.
     pub(super) fn run(&mut self, command: &[OsString], voice: Voice) -> Result<Ending, Problem> {
-        let Self { tenure, token, signals } = self;
+        let Self { held_lease, token, signals } = self;
         let variables =
-            [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", tenure.lease.to_string())];
-        Charge::begin(command, &variables, None, tenure.deadlines(), voice)?.attend(tenure, signals)
+            [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", held_lease.id.to_string())];
+        Charge::begin(command, &variables, None, held_lease.deadlines(), voice)?
+            .attend(held_lease, signals)
     }
 
     /// Lets others have it.
     pub(super) fn release(self, name: &Key, is_lost: bool, output: &Output) {
         if is_lost {
-            self.tenure.abandon();
+            self.held_lease.abandon();
         } else {
-            give_back(self.tenure, Some((name, self.token)), output);
+            give_back(self.held_lease, Some((name, self.token)), output);
         }
     }
 }
@@ -170,36 +171,40 @@ pub(super) fn get(
     let give_up_at = wait.map(|wait| BootTime::now() + wait);
     let no_wait = claim.nonblock || claim.wait.is_some_and(|wait| wait.is_zero());
     let client = Client::lasting(globals)?;
-    let mut tenure = if give_up_at.is_some() && !no_wait {
-        Tenure::begin_patiently(client, claim.ttl, give_up_at, None)?
+    let mut held_lease = if give_up_at.is_some() && !no_wait {
+        HeldLease::begin_patiently(client, claim.ttl, give_up_at, None)?
     } else {
-        Tenure::begin(client, claim.ttl)?
+        HeldLease::begin(client, claim.ttl)?
     };
     // From here on a signal has to wait until the claim is given back.
     let signals = Signals::catch()?;
     loop {
-        let lock = wanted.claim(tenure.lease, no_wait);
-        let outcome = Claim::new(lock, no_wait, give_up_at, &mut tenure, signals).wait(output);
+        let lock = wanted.claim(held_lease.id, no_wait);
+        let outcome = Claim::new(lock, no_wait, give_up_at, &mut held_lease, signals).wait(output);
         match outcome {
-            Ok(Outcome::Held(token)) => return Ok(Ok(Held { tenure, token, signals })),
+            Ok(Outcome::Held(token)) => return Ok(Ok(Held { held_lease, token, signals })),
             Ok(Outcome::Lapsed) => {
                 output.note("the lease ended while waiting; rejoining the queue");
-                let client = tenure.another_client();
-                tenure = match Tenure::begin_patiently(client, claim.ttl, give_up_at, Some(signals))
-                {
-                    Ok(tenure) => tenure,
+                let client = held_lease.another_client();
+                held_lease = match HeldLease::begin_patiently(
+                    client,
+                    claim.ttl,
+                    give_up_at,
+                    Some(signals),
+                ) {
+                    Ok(held_lease) => held_lease,
                     Err(problem) => {
                         return signals.ending().map(signals::die_of).map(Err).ok_or(problem);
                     }
                 };
             }
             Ok(Outcome::Interrupted(signal)) => {
-                give_back(tenure, None, output);
+                give_back(held_lease, None, output);
                 return Ok(Err(signals::die_of(signal)));
             }
             Err(problem) => {
-                let (client, lease) = (tenure.another_client(), tenure.lease);
-                give_back(tenure, None, output);
+                let (client, lease) = (held_lease.another_client(), held_lease.id);
+                give_back(held_lease, None, output);
                 if problem.code != Code::Node(ErrorCode::Busy) {
                     return Err(problem);
                 }
@@ -215,8 +220,8 @@ pub(super) fn get(
 
 /// Holds it until stdin ends.
 fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, Problem> {
-    let Held { tenure, token, signals } = &mut held;
-    let outcome = tell(*token, tenure, output).and_then(|()| wait(tenure, signals));
+    let Held { held_lease, token, signals } = &mut held;
+    let outcome = tell(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
     held.release(name, matches!(outcome, Ok(Stay::Lost(_))), output);
     Ok(match outcome? {
         Stay::Over => Ending::Ended(Exit::DONE),
@@ -226,8 +231,8 @@ fn stay(mut held: Held, name: &Key, output: &mut Output) -> Result<Ending, Probl
 }
 
 /// The token alone, or as JSON with its lease, for a script that goes on once it is there.
-fn tell(token: u64, tenure: &Tenure, output: &mut Output) -> Result<(), Problem> {
-    let claimed = Claimed { token, lease: tenure.lease };
+fn tell(token: u64, held_lease: &HeldLease, output: &mut Output) -> Result<(), Problem> {
+    let claimed = Claimed { token, lease: held_lease.id };
     output.answer(&Said::new(Text::plain(token), claimed))?;
     output.flush()
 }
@@ -239,14 +244,14 @@ enum Stay {
     Lost(String),
 }
 
-fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
+fn wait(held_lease: &mut HeldLease, signals: &Signals) -> Result<Stay, Problem> {
     let alarm = Alarm::new()?;
     let stdin = io::stdin();
     loop {
-        if let Err(problem) = tenure.turn() {
+        if let Err(problem) = held_lease.turn() {
             return Ok(Stay::Lost(problem.message));
         }
-        let kill_at = tenure.deadlines().kill_at;
+        let kill_at = held_lease.deadlines().kill_at;
         if BootTime::now() >= kill_at {
             return Ok(Stay::Lost("the lease could not be renewed in time".to_owned()));
         }
@@ -256,15 +261,15 @@ fn wait(tenure: &mut Tenure, signals: &Signals) -> Result<Stay, Problem> {
         if waiting::has_ended(stdin.as_fd()) {
             return Ok(Stay::Over);
         }
-        let _ = alarm.set(kill_at.min(tenure.wake_at()));
+        let _ = alarm.set(kill_at.min(held_lease.wake_at()));
         let ours = [alarm.as_fd(), signals.as_fd(), stdin.as_fd()];
-        waiting::until_readable(ours.into_iter().chain(tenure.as_fd()));
+        waiting::until_readable(ours.into_iter().chain(held_lease.as_fd()));
     }
 }
 
 /// Releases the lock. If that fails, it is released when its lease expires.
-pub(super) fn give_back(tenure: Tenure, claim: Option<(&Key, u64)>, output: &Output) {
-    let Err(problem) = tenure.end(claim) else { return };
+pub(super) fn give_back(held_lease: HeldLease, claim: Option<(&Key, u64)>, output: &Output) {
+    let Err(problem) = held_lease.end(claim) else { return };
     if !problem.is_lease_over() {
         output.note(&format!(
             "could not release the lock ({problem}); it is released when its lease expires"

@@ -77,7 +77,7 @@ fn run_if_due(
     output: &Output,
 ) -> Result<Ending, Problem> {
     let tried_key = arguments::key(OsStr::new(&format!("once/{}/tried", once.name)))?;
-    let mut client = held.tenure.another_client();
+    let mut client = held.held_lease.another_client();
     let (done, tried) = (read(&mut client, name)?, read(&mut client, &tried_key)?);
     let record = Record { done: start_in(&done), tried: start_in(&tried) };
     let Some(period) = record.due(per, called, SystemTime::now()) else {
@@ -92,7 +92,7 @@ fn run_if_due(
     // Without the right or the room to store its result, the job would run at every call.
     write(held, name, done.into_bytes())?;
     write(held, &tried_key, period.clone())?;
-    held.tenure.freshen()?;
+    held.held_lease.freshen()?;
     if let Some(signal) = held.signals.ending() {
         return Ok(Ending::Ended(Exit::of_signal(signal as i32)));
     }
@@ -118,5 +118,5 @@ fn start_in(value: &str) -> Option<SystemTime> {
 fn write(held: &Held, key: &Key, value: Vec<u8>) -> Result<(), Problem> {
     let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
     let put = Put { conditions, ..Put::new(key.clone(), kv::checked(value)?) };
-    held.tenure.conclude::<Written>(&Request::Put(put)).map(drop)
+    held.held_lease.conclude::<Written>(&Request::Put(put)).map(drop)
 }

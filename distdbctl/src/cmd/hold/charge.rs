@@ -17,7 +17,7 @@ use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::cmd::hold::tenure::{self, Tenure};
+use crate::cmd::hold::held_lease::{self, HeldLease};
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::forward::Forward;
 use crate::process::signals::{Received, Signals};
@@ -65,7 +65,7 @@ impl Ending {
     pub(crate) fn exit(self, name: &Key) -> Result<Exit, Problem> {
         match self {
             Self::Ended(exit) => Ok(exit),
-            Self::Lost(why) => Err(tenure::lost(name, &why)),
+            Self::Lost(why) => Err(held_lease::lost(name, &why)),
             Self::Unguarded => {
                 let message = "the command was killed because its guard process was killed";
                 Err(Failure::new(ErrorCode::Internal, message).into())
@@ -121,7 +121,7 @@ impl Charge {
     /// Keeps the lease until the command has ended, one way or the other.
     pub(crate) fn attend(
         mut self,
-        tenure: &mut Tenure,
+        held_lease: &mut HeldLease,
         signals: &Signals,
     ) -> Result<Ending, Problem> {
         let alarm = Alarm::new()?;
@@ -129,8 +129,8 @@ impl Charge {
             // Before anything else: we may have been stopped for long.
             self.heed_the_time();
             if self.lost.is_none() {
-                match tenure.turn() {
-                    Ok(true) => self.extend(tenure.deadlines()),
+                match held_lease.turn() {
+                    Ok(true) => self.extend(held_lease.deadlines()),
                     Ok(false) => {}
                     Err(problem) => {
                         let (term_at, kill_at) = (BootTime::now(), BootTime::now());
@@ -142,7 +142,7 @@ impl Charge {
             if let Some(ending) = self.turn(|| signals.next()) {
                 return Ok(ending);
             }
-            self.sleep(&alarm, self.lost.is_none().then_some(&*tenure), signals);
+            self.sleep(&alarm, self.lost.is_none().then_some(&*held_lease), signals);
         }
     }
 
@@ -174,14 +174,14 @@ impl Charge {
         self.reports.as_fd()
     }
 
-    fn sleep(&self, alarm: &Alarm, tenure: Option<&Tenure>, signals: &Signals) {
+    fn sleep(&self, alarm: &Alarm, held_lease: Option<&HeldLease>, signals: &Signals) {
         let mut next = self.deadlines.kill_at;
         if BootTime::now() >= next {
             next = BootTime::now().max(next + GUARD_LATE) + Duration::from_millis(10);
         }
-        let _ = alarm.set(tenure.map_or(next, |tenure| next.min(tenure.wake_at())));
+        let _ = alarm.set(held_lease.map_or(next, |held_lease| next.min(held_lease.wake_at())));
         let ours = [alarm.as_fd(), signals.as_fd(), self.reports.as_fd()];
-        waiting::until_readable(ours.into_iter().chain(tenure.and_then(Tenure::as_fd)));
+        waiting::until_readable(ours.into_iter().chain(held_lease.and_then(HeldLease::as_fd)));
     }
 
     /// Kills what the guard should have killed. The deadlines passed in between may have been

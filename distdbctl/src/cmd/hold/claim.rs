@@ -10,8 +10,8 @@ use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
 use crate::client::Client;
+use crate::cmd::hold::held_lease::{HeldLease, not_renewed};
 use crate::cmd::hold::holder;
-use crate::cmd::hold::tenure::{Tenure, not_renewed};
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::signals::Signals;
 use crate::process::waiting;
@@ -38,7 +38,7 @@ pub(super) struct Claim<'a> {
     /// Whether to fail at once if the lock is taken.
     no_wait: bool,
     claim: lock::Claim,
-    tenure: &'a mut Tenure,
+    held_lease: &'a mut HeldLease,
     signals: &'a Signals,
     /// Separate from the lease's client, whose keep-alives must not be blocked.
     client: Client,
@@ -51,14 +51,14 @@ impl<'a> Claim<'a> {
         lock: Request,
         no_wait: bool,
         give_up_at: Option<BootTime>,
-        tenure: &'a mut Tenure,
+        held_lease: &'a mut HeldLease,
         signals: &'a Signals,
     ) -> Self {
-        let (client, now) = (tenure.another_client(), Clock::Boot.now());
+        let (client, now) = (held_lease.another_client(), Clock::Boot.now());
         let name = lock.key().expect("a lock has a name").clone();
         let give_up_at = give_up_at.map(|at| now + at.remaining());
         let claim = lock::Claim::new(now, lock, give_up_at, client.policy());
-        Self { name, no_wait, claim, tenure, signals, client, reconnects: 0 }
+        Self { name, no_wait, claim, held_lease, signals, client, reconnects: 0 }
     }
 
     /// Waits until the lock is granted and enough of the lease is left to start a command.
@@ -68,7 +68,7 @@ impl<'a> Claim<'a> {
         let is_watched = !self.no_wait && output.has_spectator();
         let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
         loop {
-            if let Err(problem) = self.tenure.turn() {
+            if let Err(problem) = self.held_lease.turn() {
                 return lapsed(problem);
             }
             if let Some(signal) = self.signals.ending() {
@@ -83,12 +83,12 @@ impl<'a> Claim<'a> {
                     Err(problem) => return Err(problem),
                 }
             }
-            if let Some(token) = token.filter(|_| self.tenure.is_fresh()) {
+            if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
                 return Ok(Outcome::Held(token));
             }
             // Keep-alives that commit too late to count would keep the lock for ever.
             if token.is_some()
-                && renew_by.get_or_insert_with(|| self.tenure.patience()).remaining().is_zero()
+                && renew_by.get_or_insert_with(|| self.held_lease.patience()).remaining().is_zero()
             {
                 return Err(not_renewed());
             }
@@ -100,17 +100,17 @@ impl<'a> Claim<'a> {
     }
 
     fn note_holder(&self, output: &Output) {
-        let client = self.tenure.another_client();
-        if let Some(holder) = holder::describe(client, &self.name, self.tenure.lease) {
+        let client = self.held_lease.another_client();
+        if let Some(holder) = holder::describe(client, &self.name, self.held_lease.id) {
             output.note(&format!("{holder}; waiting"));
         }
     }
 
     /// Asks where that is due, and looks for the answer.
     fn turn(&mut self) -> Result<Option<u64>, Problem> {
-        if self.reconnects != self.tenure.reconnects() {
+        if self.reconnects != self.held_lease.reconnects() {
             (self.client, self.reconnects) =
-                (self.tenure.another_client(), self.tenure.reconnects());
+                (self.held_lease.another_client(), self.held_lease.reconnects());
             self.claim.on_moved(Clock::Boot.now());
         }
         Ok(self.client.turn(&mut self.claim, Clock::Boot)?.map(|claimed| claimed.token))
@@ -119,10 +119,10 @@ impl<'a> Claim<'a> {
     fn sleep(&self, alarm: &Alarm, is_granted: bool, note_at: Option<BootTime>) {
         let ask_at = self.claim.wake_at().map(BootTime::from);
         let others = [ask_at, note_at].into_iter().flatten().filter(|_| !is_granted);
-        let _ = alarm.set(others.fold(self.tenure.wake_at(), BootTime::min));
+        let _ = alarm.set(others.fold(self.held_lease.wake_at(), BootTime::min));
         let link = self.client.as_fd().filter(|_| !is_granted);
         let ours = [Some(alarm.as_fd()), Some(self.signals.as_fd())];
-        let fds = ours.into_iter().chain([self.tenure.as_fd(), link]);
+        let fds = ours.into_iter().chain([self.held_lease.as_fd(), link]);
         waiting::until_readable(fds.flatten());
     }
 }

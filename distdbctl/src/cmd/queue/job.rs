@@ -14,7 +14,7 @@ use common::time::millis;
 
 use crate::client::Client;
 use crate::cmd::hold::charge::Charge;
-use crate::cmd::hold::tenure::Tenure;
+use crate::cmd::hold::held_lease::HeldLease;
 use crate::cmd::queue::flags::Take;
 use crate::cmd::queue::{DELAYED, Queue};
 use crate::cmd::{hold, kv};
@@ -39,19 +39,19 @@ pub(super) struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// Trades the tenure's ticket for an item. If another worker was faster, the ticket stays.
+    /// Trades the lease's ticket for an item. If another worker was faster, the ticket stays.
     pub(super) fn claim(
         client: &mut Client,
         take: &'a Take,
         item: &Key,
-        tenure: &Tenure,
+        held_lease: &HeldLease,
     ) -> Result<Option<Self>, Problem> {
         // Not in the txn, whose answer the cluster would have to remember.
         let read: Get = client.ask(&Request::get(item.clone(), None))?;
         let Some(item) = &read.item else { return Ok(None) };
         let queue = Queue::named(&take.name);
         let id = queue.id(&item.key).to_owned();
-        let (taken, lease) = (queue.key("taken/", &id), Some(tenure.lease));
+        let (taken, lease) = (queue.key("taken/", &id), Some(held_lease.id));
         let compares = vec![
             is(item.key.clone(), Target::Mod(item.mod_revision)),
             is(taken.clone(), Target::Create(0)),
@@ -59,7 +59,7 @@ impl<'a> Job<'a> {
         let then = vec![
             Request::Incr(Incr::new(queue.key("tries/", &id))),
             Request::Put(Put { lease, ..Put::new(taken, hold::whereabouts()) }),
-            Request::delete(Selection::Key(queue.ticket(tenure.lease))),
+            Request::delete(Selection::Key(queue.ticket(held_lease.id))),
         ];
         let done: TxnDone = client.ask(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
         let Some(OpDone::Incr(count)) = done.results.first() else { return Ok(None) };
@@ -75,57 +75,62 @@ impl<'a> Job<'a> {
     /// Runs the command, and stores what came of it.
     pub(super) fn work(
         &self,
-        tenure: &mut Tenure,
+        held_lease: &mut HeldLease,
         signals: &Signals,
         output: &Output,
     ) -> Result<Exit, Problem> {
         let exit = match signals.ending() {
             Some(signal) => Exit::of_signal(signal as i32),
-            None => self.run(tenure, signals, output)?,
+            None => self.run(held_lease, signals, output)?,
         };
         let stored = if exit == Exit::DONE {
-            self.if_still_ours(tenure, self.removal())
+            self.if_still_ours(held_lease, self.removal())
         } else if signals.ending().is_some() {
             // That the worker is stopped is not the item's fault.
             let uncount = Incr { delta: -1, ..Incr::new(self.key("tries/")) };
-            self.if_still_ours(tenure, vec![Request::Incr(uncount)])
+            self.if_still_ours(held_lease, vec![Request::Incr(uncount)])
         } else {
-            self.on_failed(exit, tenure, output)
+            self.on_failed(exit, held_lease, output)
         };
         stored.map(|()| exit).map_err(|problem| hold::unrecorded(&problem))
     }
 
     /// Moves the item to the queue of failed ones.
-    pub(super) fn give_up(&self, tenure: &Tenure, output: &Output) -> Result<(), Problem> {
+    pub(super) fn give_up(&self, held_lease: &HeldLease, output: &Output) -> Result<(), Problem> {
         let name = format!("{}.failed", self.take.name);
         let failed = Queue::named(&name);
-        let key = failed.key("items/", &failed.next_id(&mut tenure.another_client())?);
+        let key = failed.key("items/", &failed.next_id(&mut held_lease.another_client())?);
         let put = Request::put(key, kv::checked(self.value.clone())?);
-        self.if_still_ours(tenure, self.removal().into_iter().chain([put]).collect())?;
+        self.if_still_ours(held_lease, self.removal().into_iter().chain([put]).collect())?;
         output.note(&format!("item {} was moved to the queue {name}", self.id));
         Ok(())
     }
 
     fn run(
         &self,
-        tenure: &mut Tenure,
+        held_lease: &mut HeldLease,
         signals: &Signals,
         output: &Output,
     ) -> Result<Exit, Problem> {
         let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
-        let (deadlines, voice) = (tenure.deadlines(), output.voice());
+        let (deadlines, voice) = (held_lease.deadlines(), output.voice());
         let charge =
             Charge::begin(&self.take.command, &variables, Some(&self.value), deadlines, voice)?;
-        charge.attend(tenure, signals)?.exit(&self.key("items/"))
+        charge.attend(held_lease, signals)?.exit(&self.key("items/"))
     }
 
-    fn on_failed(&self, exit: Exit, tenure: &Tenure, output: &Output) -> Result<(), Problem> {
+    fn on_failed(
+        &self,
+        exit: Exit,
+        held_lease: &HeldLease,
+        output: &Output,
+    ) -> Result<(), Problem> {
         let (id, count, tries, code) = (&self.id, self.count, self.take.tries, exit.code());
         let failed =
             format!("item {id} failed with exit code {code}, in attempt {count} of {tries}");
         if count >= tries.into() {
             output.note(&failed);
-            return self.give_up(tenure, output);
+            return self.give_up(held_lease, output);
         }
         let Some(delay) = self.take.retry_after.map(|first| delay(first, count)) else {
             output.note(&failed);
@@ -134,10 +139,11 @@ impl<'a> Job<'a> {
         output.note(&format!("{failed}; retrying in {}", humantime::format_duration(delay)));
         // The item stays taken, under a lease that nobody renews. That needs no common clock, and
         // workers of 0.2.0 respect it, too.
-        let lease: Lease = tenure.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
+        let lease: Lease =
+            held_lease.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
         let put = Put::new(self.key("taken/"), kv::checked(DELAYED.into())?);
         match self
-            .if_still_ours(tenure, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
+            .if_still_ours(held_lease, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
         {
             // A short delay has passed already, or the item has gone to another worker.
             Err(problem) if problem.is_lease_over() => Ok(()),
@@ -155,9 +161,10 @@ impl<'a> Job<'a> {
     }
 
     /// Does that unless somebody has taken the item after us.
-    fn if_still_ours(&self, tenure: &Tenure, then: Vec<Request>) -> Result<(), Problem> {
+    fn if_still_ours(&self, held_lease: &HeldLease, then: Vec<Request>) -> Result<(), Problem> {
         let compares = vec![is(self.key("tries/"), Target::Mod(self.revision))];
-        let done: TxnDone = tenure.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
+        let done: TxnDone =
+            held_lease.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
         let lost = Failure::new(ErrorCode::LeaseLost, "another worker has taken over the item");
         if done.succeeded { Ok(()) } else { Err(lost.into()) }
     }

@@ -11,7 +11,7 @@ use common::ops::txn::Txn;
 use crate::client::Client;
 use crate::cmd::changes::Woke;
 use crate::cmd::hold;
-use crate::cmd::hold::tenure::Tenure;
+use crate::cmd::hold::held_lease::HeldLease;
 use crate::cmd::queue::Queue;
 use crate::cmd::queue::flags::Take;
 use crate::cmd::queue::idle::Idle;
@@ -35,7 +35,7 @@ pub(super) fn take(globals: &Globals, take: &Take, output: &Output) -> Result<Ex
     let queue = Queue::named(&take.name);
     let idle = Idle::new(globals, &queue)?;
     let (client, signals) = (idle.another_client(), Signals::catch()?);
-    let mut worker = Worker { client, queue, take, signals, output, idle, tenure: None };
+    let mut worker = Worker { client, queue, take, signals, output, idle, held_lease: None };
     let end = worker.serve();
     worker.release();
     worker.idle.leave(&mut worker.client);
@@ -50,7 +50,7 @@ struct Worker<'a> {
     output: &'a Output,
     idle: Idle,
     /// The lease of its ticket or item.
-    tenure: Option<Tenure>,
+    held_lease: Option<HeldLease>,
 }
 
 /// What came of one look at the queue.
@@ -109,18 +109,18 @@ impl<'a> Worker<'a> {
     /// `unmoved` is why an item without tries left could not be moved. It must not block the next.
     fn step(&mut self, unmoved: &mut Option<Problem>) -> Result<Step<'a>, Problem> {
         let view = View::read(&mut self.client, &self.queue)?;
-        let ticket = self.tenure.as_ref().map(|it| self.queue.ticket(it.lease));
+        let ticket = self.held_lease.as_ref().map(|it| self.queue.ticket(it.id));
         let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
-        if let Some((item, tenure)) =
-            rank.and_then(|it| view.free.get(it)).zip(self.tenure.as_mut())
+        if let Some((item, held_lease)) =
+            rank.and_then(|it| view.free.get(it)).zip(self.held_lease.as_mut())
         {
-            let Some(job) = Job::claim(&mut self.client, self.take, item, tenure)? else {
+            let Some(job) = Job::claim(&mut self.client, self.take, item, held_lease)? else {
                 return Ok(Step::LookAgain);
             };
             if !job.is_exhausted() {
-                return tenure.freshen().map(|()| Step::Claimed(job));
+                return held_lease.freshen().map(|()| Step::Claimed(job));
             }
-            if let Err(problem) = job.give_up(tenure, self.output) {
+            if let Err(problem) = job.give_up(held_lease, self.output) {
                 *unmoved = Some(problem).filter(|it| !it.is_lease_over());
             }
             return Ok(Step::LookAgain);
@@ -136,13 +136,13 @@ impl<'a> Worker<'a> {
     }
 
     fn draw_ticket(&mut self, overtaken: Vec<Key>) -> Result<(), Problem> {
-        let tenure = match &mut self.tenure {
-            Some(tenure) => tenure,
-            none => none.insert(Tenure::begin(self.client.another(), self.take.ttl)?),
+        let held_lease = match &mut self.held_lease {
+            Some(held_lease) => held_lease,
+            none => none.insert(HeldLease::begin(self.client.another(), self.take.ttl)?),
         };
-        tenure.freshen()?;
-        let put = Put::new(self.queue.ticket(tenure.lease), hold::whereabouts());
-        let put = Request::Put(Put { lease: Some(tenure.lease), ..put });
+        held_lease.freshen()?;
+        let put = Put::new(self.queue.ticket(held_lease.id), hold::whereabouts());
+        let put = Request::Put(Put { lease: Some(held_lease.id), ..put });
         let then = self.idle.removal(overtaken).chain([put]).collect();
         self.client.ask::<TxnDone>(&Request::Txn(Txn { then, ..Txn::new() }))?;
         self.idle.on_removed();
@@ -166,8 +166,8 @@ impl<'a> Worker<'a> {
     }
 
     fn work(&mut self, job: &Job<'_>) -> Result<Exit, Problem> {
-        let tenure = self.tenure.as_mut().expect("an item is claimed under a lease");
-        let outcome = job.work(tenure, self.signals, self.output);
+        let held_lease = self.held_lease.as_mut().expect("an item is claimed under a lease");
+        let outcome = job.work(held_lease, self.signals, self.output);
         if outcome == Ok(Exit::DONE) {
             return outcome;
         }
@@ -192,14 +192,14 @@ impl<'a> Worker<'a> {
 
     /// Ends the lease, which frees its ticket or item.
     fn release(&mut self) {
-        if let Some(tenure) = self.tenure.take() {
-            hold::give_back(tenure, None, self.output);
+        if let Some(held_lease) = self.held_lease.take() {
+            hold::give_back(held_lease, None, self.output);
         }
     }
 
     fn abandon(&mut self) {
-        if let Some(tenure) = self.tenure.take() {
-            tenure.abandon();
+        if let Some(held_lease) = self.held_lease.take() {
+            held_lease.abandon();
         }
     }
 }

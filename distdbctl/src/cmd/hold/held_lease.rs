@@ -28,20 +28,20 @@ const CONNECT_MAX: Duration = Duration::from_millis(100);
 /// However short the wait for a lock is, a healthy cluster gets this long to grant its lease.
 const GRANT_MIN: Duration = Duration::from_secs(1);
 
-/// A lease, and who keeps it.
+/// A lease, with the client that keeps it alive.
 #[derive(Debug)]
-pub(crate) struct Tenure {
+pub(crate) struct HeldLease {
     client: Client,
-    pub(crate) lease: LeaseId,
+    pub(crate) id: LeaseId,
     keep_alive: KeepAlive,
 }
 
-impl Tenure {
+impl HeldLease {
     /// Begins a lease.
     pub(crate) fn begin(mut client: Client, ttl: Duration) -> Result<Self, Problem> {
         let deadline = client.deadline();
         let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
-        Ok(Self { client, lease, keep_alive })
+        Ok(Self { client, id: lease, keep_alive })
     }
 
     /// The same through an outage: until `give_up_at`, or a terminating signal among `signals`.
@@ -56,7 +56,7 @@ impl Tenure {
             // In rounds, because the lease counts from the start of the request that gets it.
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
             let problem = match grant(&mut client, ttl, deadline) {
-                Ok((lease, keep_alive)) => return Ok(Self { client, lease, keep_alive }),
+                Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
                 // Whether a lease was granted that nobody uses is no unknown outcome for the user.
                 Err(problem) if problem.code == Code::Node(ErrorCode::LeaderLost) => {
                     Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
@@ -162,7 +162,7 @@ impl Tenure {
     }
 
     fn revoke(&self) -> Request {
-        Request::LeaseRevoke(NamedLease { lease: self.lease })
+        Request::LeaseRevoke(NamedLease { lease: self.id })
     }
 }
 
