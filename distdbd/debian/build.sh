@@ -11,15 +11,16 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 maintainer=$(distdbd/debian/maintainer.sh)
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
 architecture=$(dpkg --print-architecture)
-# The same commit and binaries give the same package.
-: "${SOURCE_DATE_EPOCH:=$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
-export SOURCE_DATE_EPOCH
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # Where dpkg's tools look for a package's files.
 tree=$work/debian/distdb
 make --no-print-directory --silent install PREFIX=/usr DESTDIR="$tree"
+# The same commit and binaries give the same package. This follows the build, because a new value
+# makes cargo compile the C libraries again, and all that uses them.
+: "${SOURCE_DATE_EPOCH:=$(git log -1 --format=%ct 2>/dev/null || date +%s)}"
+export SOURCE_DATE_EPOCH
 install -Dt "$tree/DEBIAN" distdbd/debian/{config,postinst,prerm,postrm}
 install -m 0644 distdbd/debian/templates "$tree/DEBIAN"
 control=$(<distdbd/debian/control)
