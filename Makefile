@@ -273,7 +273,7 @@ deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb
 	distdbd/debian/build.sh $(BUILT)
 
 deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=FILE, in a booted Debian container
-	@.ci/tools bats debootstrap systemd-nspawn
+	@.ci/tools bats curl debootstrap systemd-nspawn
 	mkdir -p $(BUILT)
 	DISTDB_DEB=$(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1))) \
 	    DISTDB_BIN=$(BUILT) bats tests/package.bats

@@ -77,6 +77,12 @@ pid_of() {
     inside "systemctl show --property MainPID --value $1"
 }
 
+# Stores a value under the key k. The container has no curl of its own.
+put_through_gateway() {
+    nsenter --net --target "$init" curl --silent --fail --noproxy '*' http://127.0.0.1:2379/v3/kv/put \
+        --data "{\"key\": \"aw==\", \"value\": \"$(printf %s "$1" | base64)\"}"
+}
+
 # To dpkg's scripts, the same version again is an upgrade like any other.
 upgrade() {
     inside 'dpkg --install distdb_*.deb'
@@ -106,6 +112,19 @@ END
     inside 'runuser -u ann -- distdbctl --runtime-dir /run/distdb --node node1 put a 1'
     refute inside 'runuser -u nobody -- distdbctl --runtime-dir /run/distdb --node node1 get a'
     refute inside 'runuser -u ann -- cat /etc/distdb/node2.env'
+}
+
+@test "the gateway serves as a user of its own, and is back after an upgrade" {
+    one_member
+    inside 'systemctl enable --now distdb-etcd@node1'
+    eventually put_through_gateway before
+    holds node1 k before
+    pid=$(pid_of distdb-etcd@node1)
+    [ "$(inside "stat -c %U /proc/$pid")" = distdb-etcd ]
+    upgrade
+    eventually put_through_gateway after
+    holds node1 k after
+    [ "$(pid_of distdb-etcd@node1)" != "$pid" ]
 }
 
 @test "the watchdog restarts a node that hangs, and its peers' warnings are warnings in the journal" {
