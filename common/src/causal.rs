@@ -190,7 +190,7 @@ pub struct Causal {
     snapshots: Snapshots,
     timers: Timers<Timer>,
     free_space: FreeSpace,
-    /// When the disk last had room.
+    /// When the disk last had free space.
     had_space: Time,
     refusals: Refusals,
     /// The number of heartbeats.
@@ -221,7 +221,7 @@ enum Timer {
     Beat,
     /// A client's request may have reached its deadline.
     Deadline,
-    /// Work that the last commit had no room for continues.
+    /// Work that did not fit in the last commit continues.
     Rest,
     /// Writes that were held back to be sent with others are sent now.
     Pump,

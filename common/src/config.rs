@@ -54,7 +54,7 @@ impl Seating {
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
-/// How much history is kept, and how much room everything may take.
+/// How much history is kept, and the quota for all data.
 #[derive(Debug, Clone)]
 pub struct Keeping {
     /// Older changes are forgotten.

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The longest node name, so that `RUNTIME/NAME/control.sock` has room in a socket address.
+/// The longest node name, so that `RUNTIME/NAME/control.sock` fits in a socket address.
 pub const NAME_BYTES_MAX: usize = 63;
 
 /// What operators call a node: `[A-Za-z0-9][A-Za-z0-9._-]{0,62}`.

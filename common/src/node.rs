@@ -180,7 +180,7 @@ pub struct Node {
     guard: Guard,
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
-    /// The room on the disk that the protocols were last told of.
+    /// The free disk space that was last reported to the protocols.
     free_space: FreeSpace,
     /// The bytes that the last commit lacked.
     lacked: usize,

@@ -220,7 +220,7 @@ pub enum Event {
     SlowDisk { ms: u64, majority_ms: u64 },
     /// Raft: a member lacks entries that it has acknowledged in this term.
     FellBack { member: NodeId, acknowledged: u64 },
-    /// The disk is full, or has room again.
+    /// The disk is full, or has free space again.
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.
     NameTaken { id: NodeId, name: NodeName },

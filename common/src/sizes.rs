@@ -20,7 +20,7 @@ pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
 pub const RAFT_VALUE_BYTES_MAX: usize = 1536 * 1024;
 
 /// A line from a client: the longest value and one of [`VALUE_BYTES_MAX`] in base64 (a put and its
-/// `if_value`), with room for keys and options.
+/// `if_value`), plus a margin for keys and options.
 pub const LINE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A value in a line: in base64, or as text that is no longer than its base64.

@@ -317,7 +317,7 @@ impl Causal {
     }
 
     /// Whether no more writes can be kept during the transfer. Writes of other nodes are then
-    /// refused, and sent again later; this node's own clients may use twice the room.
+    /// refused, and sent again later; this node's own clients may use twice the memory budget.
     pub(super) fn is_puller_full(&self, is_own: bool) -> bool {
         let bound = if is_own { 2 * MEANWHILE_BYTES_MAX } else { MEANWHILE_BYTES_MAX };
         self.staged().is_some_and(|staged| staged.meanwhile_bytes >= bound)

@@ -90,7 +90,7 @@ impl Causal {
         }
     }
 
-    /// Ends deletions at their deadline if there is no room to continue.
+    /// Ends deletions at their deadline if they cannot continue for lack of space.
     pub(super) fn end_late_deletions(&mut self, now: Time, effects: &mut Effects) {
         let all = std::mem::take(&mut self.deletions.all).into_iter();
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
@@ -108,8 +108,8 @@ impl Causal {
         self.fail(deletion.request, failure, effects);
     }
 
-    /// Deletes the next keys for the oldest request: as many as the commit has room for, and a full
-    /// disk in its reserve. Returns whether there was room for any.
+    /// Deletes the next keys for the oldest request: as many as fit in the commit and, on a full
+    /// disk, in its reserve. Returns whether any fit.
     pub(super) fn go_on_deleting(&mut self, now: Time, effects: &mut Effects) -> bool {
         let Some(mut deletion) = self.deletions.all.pop_front() else { return false };
         let keys = deletion.next_keys(self);

@@ -40,7 +40,7 @@ impl Incoming {
         self.waiting.len()
     }
 
-    /// Keeps a write until it can be applied. If there is no room, the oldest one is dropped: it
+    /// Keeps a write until it can be applied. If the buffer is full, the oldest one is dropped: it
     /// may depend on a write that no node has any more.
     fn hold(&mut self, write: Arc<Write>) -> bool {
         if self.waiting.contains_key(&write.dot) {
@@ -140,13 +140,13 @@ impl Causal {
         if self.is_puller_full(false) {
             return;
         }
-        // An earlier copy may still wait, if there was no room for it when it became due.
+        // An earlier copy may still wait, if it could not be stored when it became due.
         self.incoming.remove(write.dot);
         self.apply(now, write, Arrival::From(from), effects);
         self.deliver_waiting(now, effects);
     }
 
-    /// Applies waiting writes that have become due, as far as the commit has room.
+    /// Applies waiting writes that have become due, as far as they fit in the commit.
     pub(super) fn deliver_waiting(&mut self, now: Time, effects: &mut Effects) {
         while self.steps.have_space()
             && !self.free_space.is_full()

@@ -34,7 +34,7 @@ const WALL_MS_MAX: u64 = 1 << 46;
 const WALL_MS_MIN: u64 = 1_735_689_600_000;
 
 /// The end of valid timestamps, in milliseconds since 1970. It is twice [`WALL_MS_MAX`], so that
-/// there is room to count on from the latest wall clock.
+/// counting can continue from the latest wall clock.
 const UNIX_MS_END: u64 = 1 << 47;
 
 /// The bits of a timestamp for the counter within a millisecond.

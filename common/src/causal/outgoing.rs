@@ -223,7 +223,7 @@ impl Causal {
         }
     }
 
-    /// Sends members the writes they lack, as far as there is room on each link: a slow member does
+    /// Sends members the writes they lack, as far as each link has capacity: a slow member does
     /// not delay others. A message to several members is encoded only once.
     pub(super) fn pump(&mut self, now: Time, effects: &mut Effects) {
         if !std::mem::take(&mut self.is_pump_due) {

@@ -156,7 +156,7 @@ impl Causal {
     }
 
     /// Carries out requests that no longer have to wait: at least one, and as many as the commit
-    /// has room for.
+    /// can hold.
     pub(super) fn unpark(&mut self, now: Time, effects: &mut Effects) {
         while let Some(id) = self.parked.due.pop_first() {
             let Some(waiting) = self.parked.all.get(id) else { continue };

@@ -291,7 +291,7 @@ fn siblings(resolver: Resolver, versions: &[Version]) -> Vec<Sibling> {
     } else {
         sorted.sort_by_key(|version| std::cmp::Reverse(version.rank()));
     }
-    // An answer is one line. Siblings without room, which only concurrent writes can cause, are
+    // An answer is one line. Siblings that do not fit, which only concurrent writes can cause, are
     // named without their values.
     let mut bytes_left = ANSWER_BYTES_MAX - SHOWN_LINE_BYTES - 4 * KEY_BYTES_MAX;
     sorted.truncate(bytes_left / SIBLING_LINE_BYTES);

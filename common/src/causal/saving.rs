@@ -59,7 +59,7 @@ impl Steps {
         self.bytes
     }
 
-    /// Whether the commit has room for more. Other steps wait for the next one.
+    /// Whether the commit can hold more. Other steps wait for the next one.
     pub(super) fn have_space(&self) -> bool {
         self.bytes < CAUSAL_COMMIT_BYTES
     }
@@ -71,7 +71,7 @@ impl Causal {
         self.position + self.steps.all.len() as u64 + 1
     }
 
-    /// The room on the disk has changed. Without room, no writes of others are accepted; they are
+    /// The free disk space has changed. On a full disk, no writes of others are accepted; they are
     /// told so, and send them again later.
     pub(super) fn on_disk(&mut self, now: Time, free_space: FreeSpace, effects: &mut Effects) {
         if self.free_space == FreeSpace::Free {
@@ -103,7 +103,7 @@ impl Causal {
         store + self.log.bytes() as u64 + self.sessions.bytes()
     }
 
-    /// Stores the request of a write. Requests of other nodes are stored only if there is room:
+    /// Stores the request of a write. Requests of other nodes are stored only if they fit:
     /// clients normally retry at the same node.
     pub(super) fn note_request(&mut self, now: Time, write: &Write) {
         let (begun, log_ms) = self.log_begun;
@@ -120,7 +120,7 @@ impl Causal {
         }
     }
 
-    /// Continues work that earlier commits had no room for, and requests that waited for it.
+    /// Continues work that did not fit in earlier commits, and requests that waited for it.
     pub(super) fn do_the_rest(&mut self, now: Time, effects: &mut Effects) {
         if std::mem::take(&mut self.is_rest_due) {
             self.deliver_waiting(now, effects);
@@ -195,7 +195,8 @@ impl Causal {
         self.snapshots.passed += if self.snapshots.has_written { 1 } else { PASSED_MAX };
     }
 
-    /// There was no room for the snapshot. The next one is of a later state, which may be smaller.
+    /// There was no free space for the snapshot. The next one is of a later state, which may be
+    /// smaller.
     pub(super) fn on_snapshot_lacking(&mut self) {
         (self.snapshots.is_writing, self.snapshots.passed) = (false, PASSED_MAX);
     }

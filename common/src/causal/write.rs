@@ -11,7 +11,7 @@ use crate::kv::outcome::Outcome;
 use crate::sizes::{DOT_BYTES, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::value::Value;
 
-/// The largest Lamport clock that is accepted from a peer. It leaves room above for more writes
+/// The largest Lamport clock that is accepted from a peer. The range above it allows more writes
 /// than a node will ever make.
 pub const LAMPORT_PEER_MAX: u64 = 1 << 52;
 

@@ -7,8 +7,8 @@ use crate::identity::{Incarnation, NodeId};
 /// The largest clock, so that a revision is exact in JSON readers that know only doubles.
 pub const CLOCK_MAX: u64 = (1 << 53) - 1;
 
-/// The largest clock that is accepted from a peer. It leaves room above for more writes than a node
-/// will ever make.
+/// The largest clock that is accepted from a peer. The range above it allows more writes than a
+/// node will ever make.
 pub const CLOCK_PEER_MAX: u64 = 1 << 52;
 
 /// A write's place in logical time: Lamport's clock, ties broken by the node (Lamport 1978).

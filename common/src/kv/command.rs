@@ -87,7 +87,7 @@ pub struct Proposal<'a> {
 impl Command {
     /// The bytes for the log.
     pub fn encode(&self, origin: &Origin) -> Bytes {
-        // The log keeps these bytes, so they should have no spare room.
+        // The log keeps these bytes, so they should have no spare capacity.
         let size = postcard::serialize_with_flavor(&(origin, self), Size::default());
         let bytes =
             size.and_then(|size| postcard::to_extend(&(origin, self), Vec::with_capacity(size)));

@@ -17,7 +17,7 @@ pub const ONCE_MS: u64 = 24 * 3_600 * 1_000;
 const BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The longest outcome that is remembered for a day, in bytes. Commands with longer ones are
-/// refused, because a few of them would leave no room for others.
+/// refused, because a few of them would use up the memory budget.
 pub const OUTCOME_BYTES_MAX: u64 = 64 * 1024;
 
 /// The size of an id beyond its text and its outcome.
@@ -57,7 +57,7 @@ impl Once {
         self.bytes
     }
 
-    /// Whether there is no room for another id.
+    /// Whether the table cannot hold another id.
     pub fn is_full(&self) -> bool {
         self.bytes >= BYTES_MAX
     }

@@ -20,7 +20,7 @@ pub(crate) const PAGE_BYTES_MAX: usize = 96 * 1024;
 /// The bytes that an item takes in a line beyond key and value: names and numbers.
 pub(crate) const ITEM_LINE_BYTES: usize = 192;
 
-/// What a page of a list may take in its line. So one with fewer items has room for longer ones.
+/// What a page of a list may take in its line. So one with fewer items can hold longer ones.
 pub(crate) const LIST_BYTES_MAX: usize =
     ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
 

@@ -47,7 +47,7 @@ const OUTCOMES_MAX: usize = 1_024;
 /// An outcome that is larger, in bytes, contains values.
 const SHORT_BYTES: u64 = 128;
 
-// There is room for each client's last write, without its values.
+// The memory budget covers each client's last write, without its values.
 const _: () = assert!(CLIENTS_MAX as u64 * SHORT_BYTES <= OUTCOMES_BYTES_MAX as u64);
 
 /// The writes of a client.
@@ -348,7 +348,7 @@ impl Sessions {
     }
 }
 
-/// The failure if there is no room for another client.
+/// The failure if the table cannot hold another client.
 pub fn too_many_clients() -> Failure {
     let message = "too many clients have written with a `request` in the last five minutes";
     Failure::new(ErrorCode::Overloaded, message).retry_after_ms(1_000)

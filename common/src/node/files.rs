@@ -68,7 +68,8 @@ pub struct Storage<D: Disk> {
     disk: D,
     segment_bytes: u64,
     owner: Option<Owner>,
-    /// The room for a copy in the record's file, if that exists: updates that fit need no more.
+    /// The slot size for a copy in the record's file, if that exists: updates that fit need no
+    /// more.
     record_slot: Option<usize>,
     log: Option<Wal>,
     /// Term and vote; `None` before there are any.
@@ -76,7 +77,7 @@ pub struct Storage<D: Disk> {
 }
 
 impl<D: Disk> Storage<D> {
-    /// Makes room for a commit of so many bytes, if the log may take `log_bytes_max` in all.
+    /// Reserves space for a commit of so many bytes, if the log may take `log_bytes_max` in all.
     /// Returns what may be written; see [`crate::node::Node::check_free_space`].
     ///
     /// # Errors
@@ -87,8 +88,8 @@ impl<D: Disk> Storage<D> {
         log.reserve(&mut self.disk, bytes, log_bytes_max)
     }
 
-    /// The most bytes that the log and all snapshots may take together, free room included, and the
-    /// size of the newest snapshots.
+    /// The most bytes that the log and all snapshots may take together, free space included, and
+    /// the size of the newest snapshots.
     ///
     /// # Errors
     ///

@@ -56,7 +56,8 @@ impl Node {
 }
 
 /// Whether the entries after the snapshot must stay in memory. A restarted node does not know which
-/// of them the other members lack, and can send a snapshot instead only if it has room to write one.
+/// of them the other members lack, and can send a snapshot instead only if it has free space to
+/// write one.
 fn is_log_needed<D: Disk>(known: &Identity, storage: &Storage<D>) -> Result<bool, StorageError> {
     if known.broadcast.members.len() <= 1 {
         return Ok(false);

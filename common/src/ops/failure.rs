@@ -24,8 +24,8 @@ pub(crate) fn disk_full(message: String, lacking: Duration) -> Failure {
         .retry_after_ms(1_000)
 }
 
-/// The first and the last time that a write found no room, since one was accepted. Between two
-/// tries a disk counts as free if it has room for shorter writes.
+/// The first and the last time that a write found no free space, since one was accepted. Between
+/// two tries a disk counts as writable if shorter writes fit.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals(Option<(Time, Time)>);
 

@@ -86,7 +86,7 @@ impl Request {
         }
     }
 
-    /// Whether it needs more room. Requests that free room are accepted even on a full disk.
+    /// Whether it needs more space. Requests that free space are accepted even on a full disk.
     pub fn stores(&self) -> bool {
         match self {
             Self::Put(_)

@@ -24,7 +24,7 @@ impl<W> Default for Waiting<W> {
 }
 
 impl<W> Waiting<W> {
-    /// Whether there is room for another one. Even a full table takes a few of each connection:
+    /// Whether another one can be admitted. Even a full table takes a few of each connection:
     /// greedy clients must not shut out others.
     pub(crate) fn admits(&self, request: RequestId, count_max: usize) -> bool {
         self.len() < count_max || self.before(request).take(ALWAYS_WAITING).count() < ALWAYS_WAITING

@@ -23,7 +23,7 @@ const RETRY_HEARTBEATS: u32 = 5;
 /// The longest pause, in heartbeats.
 const RETRY_HEARTBEATS_MAX: u32 = 100;
 
-/// The pause is also at least this many times as long as the failed transfer: a disk without room
+/// The pause is also at least this many times as long as the failed transfer: a full disk
 /// may stay full for long, and the link is needed for other things.
 const RETRY_SHARE: u32 = 8;
 
@@ -131,7 +131,7 @@ impl Raft {
     }
 
     /// Whether a snapshot would be shorter than the log that a member with a full disk lacks. Such
-    /// a member may have room for it; it gets one as soon as the log no longer goes back far
+    /// a member may have free space for it; it gets one as soon as the log no longer goes back far
     /// enough.
     fn is_state_shorter(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
@@ -144,7 +144,8 @@ impl Raft {
         })
     }
 
-    /// There was no room for the snapshot. The next one is of a later state, which may be smaller.
+    /// There was no free space for the snapshot. The next one is of a later state, which may be
+    /// smaller.
     pub(super) fn on_snapshot_lacking(&mut self) {
         (self.snapshots.writing, self.snapshots.is_wanted) = (None, true);
     }
@@ -168,7 +169,7 @@ impl Raft {
 
     /// Drops old entries from memory without a snapshot, which may wait until the log is as large
     /// as the state. Entries that a member lacks stay on every node: any may be the next leader,
-    /// and then have no room for a snapshot.
+    /// and then have no free space for a snapshot.
     pub(super) fn trim_log(&mut self) {
         let saved = self.unsaved.from.map_or(self.durable, Index::previous).min(self.durable);
         let index = self.everywhere.min(saved).min(self.saved_commit()).min(self.last_applied);
@@ -259,8 +260,8 @@ impl Raft {
             Some(_) => self.snapshots.forget(to),
             None => {
                 self.snapshots.retry_later(now, to, self.config.heartbeat_interval);
-                // The member may have no room for it, but for a smaller one. The size of a snapshot
-                // that this process did not take is unknown.
+                // The member may have free space only for a smaller one. The size of a
+                // snapshot that this process did not take is unknown.
                 let (old, new) = (self.snapshots.bytes, self.machine.saved_bytes);
                 self.snapshots.is_wanted |= old == 0 || new < old / 8 * 7;
             }
@@ -282,8 +283,8 @@ mod tests {
     use crate::raft::tests::{append, recover, voters_up_to};
     use crate::term::Term;
 
-    /// D4: a disk without room for a snapshot may stay full for long, and refuses it only at its
-    /// end.
+    /// D4: a disk without free space for a snapshot may stay full for long, and refuses it only at
+    /// its end.
     #[test]
     fn a_snapshot_that_did_not_arrive_is_sent_again_ever_later() {
         let at = |seconds| Time(Duration::from_secs(seconds));

@@ -137,7 +137,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&node) else { return };
         let matched = progress.match_index();
-        // Another voter without room could leave no majority with room.
+        // Another voter with a full disk could leave no majority with free space.
         if matched > Index(0)
             && progress.free_space == FreeSpace::Free
             && self.free_space == FreeSpace::Free

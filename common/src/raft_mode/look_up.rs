@@ -206,7 +206,7 @@ fn diff(
             continue;
         }
         let size = |item: Option<&store::Item>| item.map_or(0, |item| item.bytes().len());
-        // Two of the longest values leave no room for a page before them.
+        // Two of the longest values do not fit after other items of a page.
         let is_too_long = !items.is_empty() && size(before).max(size(after)) > VALUE_BYTES_MAX;
         if items.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX || is_too_long {
             return reply::Diff { items, more: true, next: Some(key.clone()), to };

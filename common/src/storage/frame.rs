@@ -58,7 +58,7 @@ impl Location {
     }
 }
 
-/// Completes a frame: `frame` has room for the head, followed by the payload.
+/// Completes a frame: `frame` has space for the head, followed by the payload.
 pub(super) fn seal(frame: &mut Vec<u8>, location: Location, offset: usize, sequence: u64) {
     let length = u32::try_from(frame.len() - HEAD_BYTES).expect("a record is bounded");
     frame.resize(frame.len().next_multiple_of(ALIGNMENT), 0);

@@ -23,7 +23,7 @@ const FRAME_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 /// protocols would then write twice as many snapshots as necessary.
 pub(crate) const PASSED_MAX: u32 = 2;
 
-/// Whether so many are enough. If the disk has little room, one is.
+/// Whether so many are enough. If the disk has little free space, one is.
 pub(crate) fn is_passed(passed: u32, free_space: FreeSpace) -> bool {
     passed >= if free_space == FreeSpace::Free { PASSED_MAX } else { 1 }
 }
@@ -39,8 +39,8 @@ const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 const PATIENCE: u64 = 16;
 
 /// Whether to write a snapshot of a state with this size: because it is `behind` by the configured
-/// `after` entries, or because these take as much room as the state, or `log_bytes_max`. It is due
-/// earlier if the disk has little room, and at once if the disk is full.
+/// `after` entries, or because these take as much space as the state, or `log_bytes_max`. It is due
+/// earlier if the disk has little free space, and at once if the disk is full.
 pub(crate) fn is_due(
     state_bytes: u64,
     (behind, after): (u64, u64),

@@ -40,9 +40,9 @@ const _: () = assert!(RAFT_RECORD_BYTES_MAX + CAUSAL_RECORD_BYTES_MAX < RECORD_B
 /// One part in so many of a segment is reserved for votes.
 const VOTES_SHARE: u64 = 8;
 
-/// Writes that store new data are refused if the log has less room left than this many segments and
-/// twice the data under way. So there is still room for deletions. New data also makes the next
-/// snapshot longer.
+/// Writes that store new data are refused if the log has less free space than this many segments
+/// and twice the data under way. So there is still space for deletions. New data also makes the
+/// next snapshot longer.
 const TIGHT_SEGMENTS: u64 = 2;
 
 /// A longer buffer is not kept after its frame.
@@ -59,7 +59,7 @@ pub(crate) struct Wal {
     segments: VecDeque<Segment>,
     /// The allocated bytes of the next segment: all or none.
     spare_bytes: u64,
-    /// The bytes that there was no room for at the last attempt.
+    /// The bytes that did not fit at the last attempt.
     lacking: u64,
     /// The end of the last frame.
     offset: u64,
@@ -199,7 +199,7 @@ impl Wal {
         self.begin_next(disk, frame_bytes)
     }
 
-    /// Begins the next segment, with room for a frame of so many bytes.
+    /// Begins the next segment, large enough for a frame of so many bytes.
     fn begin_next(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<Segment> {
         let number = self.segments.back().expect("there is a segment").number + 1;
         let needed = HEADER_BYTES as u64 + frame_bytes;
@@ -221,9 +221,9 @@ impl Wal {
         Ok(segment)
     }
 
-    /// Makes room for a frame of so many bytes, and for votes: allocates the next segment when the
-    /// last is half full, or too short. If the disk is full, or the log exceeds `bytes_max`, the
-    /// remaining room is only for what must be written anyway.
+    /// Reserves space for a frame of so many bytes, and for votes: allocates the next segment when
+    /// the last is half full, or too short. If the disk is full, or the log exceeds `bytes_max`,
+    /// the remaining space is only for what must be written anyway.
     pub(crate) fn reserve(
         &mut self,
         disk: &mut impl Disk,
@@ -234,16 +234,16 @@ impl Wal {
         let last = *self.segments.back().expect("there is a segment");
         let left = last.bytes - self.offset;
         let needed = HEADER_BYTES as u64 + frame_bytes + self.segment_bytes / VOTES_SHARE;
-        // The disk has room again when the refused size would fit. That write may never come again,
-        // so the size is halved each time.
+        // The disk has free space again when the refused size would fit. That write may never come
+        // again, so the size is halved each time.
         self.lacking /= 2;
         let needed = needed.max(self.lacking);
         let fits = needed <= left;
         let has_next = self.spare_bytes >= if fits { 1 } else { needed };
         let reserve = FreeSpace::Reserve(self.free_bytes() / 2);
         // Segments that snapshots cover go once there is a next one. So the log always gets a next
-        // segment for the last one, or a log without room could never be cut. Beyond the bound
-        // it is only a reserve: writes of peers would outgrow the room for the next snapshot.
+        // segment for the last one, or a full log could never be cut. Beyond the bound
+        // it is only a reserve: writes of peers would use up the space for the next snapshot.
         let kept = self.bytes() - self.covered_bytes();
         let free = bytes_max.max(self.segment_bytes).saturating_sub(kept);
         let free_space = match TIGHT_SEGMENTS * self.segment_bytes + 2 * frame_bytes {

@@ -34,7 +34,7 @@ fn a_request_that_comes_twice_is_executed_once() {
     let first = cluster.ask_tagged(1, incr(Acks::default()), 1);
     cluster.restart(1);
     let second = cluster.ask_tagged(1, incr(Acks::default()), 1);
-    // Repeating the answer needs no room.
+    // Repeating the answer needs no free space.
     cluster.step(1, Input::Disk(FreeSpace::Reserve(0)));
     let third = cluster.ask_tagged(1, incr(Acks::default()), 1);
     let told = [first, second, third].map(|id| match cluster.reply(id) {
@@ -82,7 +82,7 @@ fn a_write_that_is_under_way_is_neither_sent_again_nor_relayed() {
 }
 
 /// D4: a member with a full disk is not sent writes again and again, but gets them when it has
-/// room.
+/// free space.
 #[test]
 fn a_member_without_space_is_sent_no_writes() {
     let mut cluster = Cluster::of(2);

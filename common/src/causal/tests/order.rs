@@ -47,7 +47,7 @@ fn what_overtakes_waits() {
     let mut cluster = Cluster::of(2);
     cluster.put(1, "k", "old");
     let old = cluster.take(1, 2);
-    // The link has no room for the next one before the loss of the first is reported.
+    // The link has no capacity for the next one before the loss of the first is reported.
     cluster.live(4);
     cluster.delete(1, "k");
     let new = cluster.take(1, 2);
@@ -59,7 +59,7 @@ fn what_overtakes_waits() {
     cluster.assert_equal();
 }
 
-/// A waiting write becomes due when there is no room for it, and then arrives again. Found by the
+/// A waiting write becomes due when it cannot be stored, and then arrives again. Found by the
 /// trace check: its first copy waited for ever.
 #[test]
 fn a_write_that_arrives_again_no_longer_waits() {

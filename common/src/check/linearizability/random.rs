@@ -22,7 +22,7 @@ fn draw(keys: usize, span: u64) -> impl Strategy<Value = Draw> {
 /// What clients of an atomic register see: operations take effect one after another.
 fn of_register(draws: &[Draw]) -> Vec<Operation> {
     let mut keys = vec![None; 10];
-    // The start time leaves room for the first operation to begin before it takes effect.
+    // The start time allows the first operation to begin before it takes effect.
     let mut now = 1_000;
     let mut operations = Vec::new();
     for (number, &(key, kind, gap, before, after, fate)) in draws.iter().enumerate() {

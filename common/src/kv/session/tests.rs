@@ -71,7 +71,7 @@ fn nothing_is_executed_twice_for_want_of_space() {
     assert_eq!(restored, sessions);
 }
 
-/// X1: if there is not enough room for all outcomes, there is room for each client's last one.
+/// X1: if the memory budget cannot hold all outcomes, it still holds each client's last one.
 #[test]
 fn the_last_write_of_each_client_is_remembered() {
     let mut sessions = Sessions::default();

@@ -23,11 +23,11 @@ const FORMAT: u8 = 3;
 const FORMAT_WITH_VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
-/// The room for a copy in a new file. It is enough for any cluster at version 1, and for 256 members
-/// whose name and address have 100 bytes together.
+/// The slot size for a copy in a new file. It is enough for any cluster at version 1, and for 256
+/// members whose name and address have 100 bytes together.
 const COPY_BYTES: usize = 128 * 1024;
 
-/// The room for a copy in a file that has grown.
+/// The slot size for a copy in a file that has grown.
 const LARGE_COPY_BYTES: usize = 2 * COPY_BYTES;
 
 /// The size of a record with so many members, the longest names and addresses, and the most removed
@@ -41,7 +41,7 @@ const fn bytes_max(members: usize) -> usize {
 
 const _: () = assert!(bytes_max(128) <= COPY_BYTES && bytes_max(MEMBERS_MAX) <= LARGE_COPY_BYTES);
 
-/// The room for each copy in a file of this size, and so the offset of the second.
+/// The slot size for each copy in a file of this size, and so the offset of the second.
 pub(super) fn slot_bytes(file_bytes: usize) -> usize {
     if file_bytes > 2 * COPY_BYTES { LARGE_COPY_BYTES } else { COPY_BYTES }
 }

@@ -20,7 +20,7 @@ impl<D: Disk> Save<Record> for Storage<D> {
                 Record::Causal(record) => causal.push(record),
             }
         }
-        // A frame has room for one record of each protocol; a long commit needs several frames.
+        // A frame holds one record of each protocol; a long commit needs several frames.
         for at in 0..raft.len().max(causal.len()) {
             self.append(raft.get(at).copied(), causal.get(at).copied())?;
         }

@@ -138,8 +138,8 @@ fn d1_an_interrupted_first_start_is_finished() {
     }
 }
 
-/// D4, D1: the node's identity can be written without free room. If that is interrupted, there is a
-/// copy.
+/// D4, D1: the node's identity can be written without free space. If that is interrupted, there is
+/// a copy.
 #[test]
 fn d4_a_record_takes_no_more_space_and_has_a_copy() {
     let mut storage = with_entries(1);

@@ -250,8 +250,8 @@ fn d8_a_foreign_log_is_refused_untouched() {
     }
 }
 
-/// D4: a full disk is noticed while there is still room for what must be written. It is also
-/// noticed when there is room again.
+/// D4: a full disk is noticed while there is still space for what must be written. It is also
+/// noticed when there is free space again.
 #[test]
 fn d4_a_full_disk_is_noticed_before_the_segment_is() {
     let (mut disk, mut wal) = filled(3);
@@ -266,7 +266,7 @@ fn d4_a_full_disk_is_noticed_before_the_segment_is() {
     assert_eq!(wal.spare_bytes, SEGMENT_BYTES);
 }
 
-/// D4: a frame is announced before anything depends on it. Then either there is room for it, and
+/// D4: a frame is announced before anything depends on it. Then either there is space for it, and
 /// for votes after it, or the disk is reported as full.
 #[test]
 fn d4_what_was_announced_finds_space() {
@@ -298,7 +298,7 @@ fn a_stray_file_is_left_alone() {
     }
 }
 
-/// D4: deletions on a full disk leave room for votes.
+/// D4: deletions on a full disk leave free space for votes.
 #[test]
 fn d4_what_was_reserved_is_given_out_but_for_the_votes() {
     let (mut disk, mut wal) = filled(1);
@@ -313,7 +313,7 @@ fn d4_what_was_reserved_is_given_out_but_for_the_votes() {
     }
 }
 
-/// D5: above its limit there would be no room for the snapshot that shortens the log.
+/// D5: above its limit there would be no free space for the snapshot that shortens the log.
 #[test]
 fn d5_the_log_does_not_pass_its_bound() {
     const BYTES_MAX: u64 = 5 * SEGMENT_BYTES;
@@ -324,7 +324,7 @@ fn d5_the_log_does_not_pass_its_bound() {
     assert!((3 * SEGMENT_BYTES..=BYTES_MAX).contains(&wal.bytes()), "{} bytes", wal.bytes());
 }
 
-/// Where snapshots leave the log no room for a next segment, this one was written to its end:
+/// Where snapshots leave the log no free space for a next segment, this one was written to its end:
 /// nothing was left for what must be written even then.
 #[test]
 fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {

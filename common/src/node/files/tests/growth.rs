@@ -44,7 +44,7 @@ struct Daemon {
     storage: Storage<MemoryDisk>,
     requests: u64,
     now: Time,
-    /// Snapshots that had no room.
+    /// Snapshots that did not fit on the disk.
     lacking: Vec<Kind>,
 }
 
@@ -168,7 +168,8 @@ fn d7_a_protocol_that_rests_does_not_hold_up_the_log() {
 }
 
 /// A restart from a long log ends with the state that `Node::recover` makes of it, but without the
-/// old entries and the compacted history. Only a member without room for a snapshot keeps the log.
+/// old entries and the compacted history. Only a member without free space for a snapshot keeps the
+/// log.
 #[test]
 fn a_restart_holds_no_more_than_the_running_node() {
     let keeping = Keeping { events: 10, log_memory_bytes: 2_000, ..Keeping::default() };
@@ -221,7 +222,7 @@ fn d7_one_large_value_that_is_written_again_does_not_fill_the_disk() {
     }
 }
 
-/// D5: a disk that is full of old writes gets free room without help, whichever protocol is busy.
+/// D5: a disk that is full of old writes frees space without help, whichever protocol is busy.
 #[test]
 fn d5_a_log_that_fills_the_disk_frees_space() {
     const DISK_BYTES: u64 = 10 * SEGMENT_BYTES;
@@ -247,8 +248,8 @@ fn d5_a_log_that_fills_the_disk_frees_space() {
     }
 }
 
-/// D5: keys without values take room as well. A disk full of them still accepts deletions, and then
-/// writes.
+/// D5: keys without values take space as well. A disk full of them still accepts deletions, and
+/// then writes.
 #[test]
 fn d5_a_disk_full_of_small_keys_can_be_emptied() {
     const DISK_BYTES: u64 = 100 * SEGMENT_BYTES;
