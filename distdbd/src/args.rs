@@ -291,7 +291,7 @@ fn age(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// The type has room for more than a year, but memory does not.
+/// The type can represent more than a year, but that much would not fit in memory.
 const AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 fn segment_size(text: &str) -> Result<u64, String> {

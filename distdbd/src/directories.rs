@@ -123,7 +123,7 @@ fn check_lock_file(file: &Path) -> anyhow::Result<()> {
 
 /// Gives a short file this content. A link in its place is replaced, not followed.
 pub(crate) fn publish(file: &Path, line: &str) -> io::Result<()> {
-    // On a full disk, an existing file is all that there is room for.
+    // On a full disk, only an existing file can be written.
     let is_plain = file.symlink_metadata().is_ok_and(|it| it.is_file() && it.nlink() == 1);
     if !is_plain {
         let _ = fs::remove_file(file);

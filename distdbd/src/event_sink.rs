@@ -55,7 +55,7 @@ impl EventSink {
     ///
     /// # Errors
     ///
-    /// The trace can't be written although the disk has room.
+    /// The trace can't be written although the disk has free space.
     pub(crate) fn observe(&mut self, at: Duration, events: Vec<Observed>) -> io::Result<bool> {
         let written =
             self.trace.as_mut().map(|trace| trace.write((&self.node, self.id), at, &events));

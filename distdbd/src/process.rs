@@ -33,8 +33,8 @@ impl Failure {
         }
     }
 
-    /// Classifies a write error of a running node. A later start may find room on the disk, but a
-    /// broken disk stays broken.
+    /// Classifies a write error of a running node. A later start may find free space on the disk,
+    /// but a broken disk stays broken.
     pub(crate) fn of_write(error: io::Error) -> Self {
         let failure = if is_full(&error) { Self::Unready } else { Self::Broken };
         failure(

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::disk;
 
-/// How long after a failure for lack of room the node is told, and then tries the next snapshot.
+/// How long after a failure for lack of space the node is told, and then tries the next snapshot.
 /// The pause grows with each failure, and with the time that the attempt took, since a large
 /// snapshot has written much by then.
 const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -25,7 +25,7 @@ const SPACE_PAUSE_SHARE: u32 = 64;
 /// is plenty.
 const OUTCOMES_MAX: usize = 4;
 
-/// How far a written snapshot goes; `None` if there was no room.
+/// How far a written snapshot goes; `None` if there was no free space.
 pub(crate) type Written = io::Result<(Kind, Option<u64>)>;
 
 /// The files of this node, for tasks that read and write snapshots in the background.
@@ -101,7 +101,7 @@ async fn run(
             *next = SPACE_PAUSE_MIN;
             Duration::ZERO
         };
-        // There may be room for the other kind meanwhile.
+        // There may be free space for the other kind meanwhile.
         let outcomes = outcomes.clone();
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
@@ -123,7 +123,8 @@ fn put(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
     tokio::task::spawn_blocking(move || drop(older));
 }
 
-/// Writes a snapshot, if there is room for it. It is written and dropped on a separate thread.
+/// Writes a snapshot, if there is free space for it. It is written and dropped on a separate
+/// thread.
 fn write<C: Content>(files: &Files, owner: Owner, snapshot: &C) -> Written {
     let mark = snapshot.mark();
     match disk::snapshot::write(&files.path, owner, snapshot, files.sync) {

@@ -300,7 +300,7 @@ pub enum OpResult {
     Incr(i64),
     /// A nested transaction.
     Txn(TxnResult),
-    /// The operation was applied, but the answer had no room for the value that it has read. That
+    /// The operation was applied, but the answer could not hold the value that it has read. That
     /// is the value at this revision.
     TooLong {
         revision: u64,

@@ -1,6 +1,6 @@
 //! Parsers for the arguments that `once`, `queue`, `register` and `render` share.
 
-/// Leaves a key room for its other parts.
+/// Short enough that the other parts of a key still fit.
 const NAME_BYTES_MAX: usize = 256;
 
 /// One part of a key. With a slash, the keys of one name could lie among those of another.

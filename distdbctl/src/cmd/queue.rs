@@ -116,7 +116,7 @@ fn push(client: &mut Client, push: &Push, output: &mut Output) -> Result<Exit, P
     let (queue, value) = (Queue::named(&push.name), kv::value(&push.source)?);
     // An id that is lost costs nothing.
     let id = queue.next_id(client).map_err(|problem| problem.applied(Applied::No))?;
-    // To take an item needs room, too: a queue that filled the quota could never be emptied.
+    // Taking an item needs space, too: a queue that filled the quota could never be emptied.
     let raft = client.ask::<Status>(&Request::Status)?.raft;
     let used = raft.and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
     if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {

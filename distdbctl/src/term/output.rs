@@ -164,7 +164,7 @@ impl Output {
     fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), Problem> {
         if self.is_for_people() {
             let width = terminal_size::terminal_size().map(|(width, _)| width.0);
-            // Escapes take room, so they come before the layout.
+            // Escapes widen the text, so they come before the layout.
             let shown = |cell: &String| visible(cell.replace('\n', r"\n").as_bytes()).into_owned();
             let rows: Vec<_> = rows.iter().map(|row| row.iter().map(shown).collect()).collect();
             return self.line(drawn(header, &rows, width).as_bytes());

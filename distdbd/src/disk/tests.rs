@@ -92,7 +92,7 @@ fn r23_what_was_saved_is_found_again() {
     }
 }
 
-/// A file gets its name when it is complete, and its room on the disk is reserved.
+/// A file gets its name when it is complete, and its disk space is reserved.
 #[test]
 fn a_segment_is_allocated_beside_the_running_node() {
     use std::os::unix::fs::MetadataExt;

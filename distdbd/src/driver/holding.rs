@@ -27,7 +27,7 @@ const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// them on the link.
 const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 
-/// A request that takes more room than this is long.
+/// A request that takes more memory than this is long.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
 
 /// How long a request without a timeout waits here, as it would in the core.
@@ -43,7 +43,7 @@ enum Gate {
     ForwardLong,
 }
 
-/// The inputs that wait. Each request has taken room, which limits their number and size.
+/// The inputs that wait. Admission limits the number and size of the requests.
 ///
 /// Invariant: each connection in `inputs` is once in `turns`, at the gate of its first input.
 #[derive(Default)]

@@ -112,7 +112,7 @@ pub(super) fn receive(
     Ok(())
 }
 
-/// A place for one snapshot at a time: each takes room on the disk, and in memory.
+/// A permit for one snapshot at a time: each takes disk space and memory.
 pub(super) fn receiving() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(1))
 }

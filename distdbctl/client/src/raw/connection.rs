@@ -96,7 +96,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// The longest line of a node, with room to spare for what stands around an answer.
+    /// The longest line of a node, with a margin for the envelope of an answer.
     pub const LINE_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
     /// The size of the read buffer.

@@ -17,7 +17,7 @@ use crate::cmd::pipeline::{self, Asked, Input, Next, Refused, Source};
 use crate::term::output::{Output, Voice};
 use crate::term::problem::Problem;
 
-/// A value and its `--if-value`, where quoting takes up to five bytes for one, and room for more.
+/// A value and its `--if-value`, where quoting takes up to five bytes for one, plus a margin.
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 
 /// The commands of a file or stream.

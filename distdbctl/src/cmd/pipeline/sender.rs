@@ -130,8 +130,8 @@ impl<T> Sender<T> {
         }
     }
 
-    /// Queues what the receiver is to wait for. If there is no room, all answers that could make
-    /// room must have been asked for.
+    /// Queues what the receiver is to wait for. If the queue is full, all answers that could
+    /// drain it must have been requested.
     fn queue(&mut self, pending: Pending<T>) -> Result<(), Stop> {
         match self.queue.try_send(pending) {
             Ok(()) => Ok(()),

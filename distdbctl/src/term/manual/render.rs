@@ -9,7 +9,7 @@ use crate::term::manual::markdown::{Block, spans};
 /// Longer lines are hard to read.
 const WIDTH_MAX: usize = 100;
 
-/// Leaves some room for the texts beside the longest labels.
+/// Leaves some columns for the texts beside the longest labels.
 const WIDTH_MIN: usize = 40;
 
 /// A longer label stands above its text.

@@ -196,7 +196,7 @@ impl<'a> Fanout<'a> {
         while !self.unsent.is_empty() {
             match (&self.streams[0]).write(&self.unsent) {
                 Ok(written) => drop(self.unsent.drain(..written)),
-                // The answers that make room come as events.
+                // Answers arrive as events, and the socket is then writable again.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(_) => return Err(gone()),
             }

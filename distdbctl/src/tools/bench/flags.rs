@@ -72,7 +72,7 @@ fn key_prefix(text: &str) -> Result<String, String> {
     check_prefix(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
-/// Leaves a key room for the digits behind it.
+/// Short enough that the digits after it still fit in a key.
 const KEY_PREFIX_BYTES_MAX: usize = 1_000;
 
 pub(crate) fn value_size(text: &str) -> Result<usize, String> {

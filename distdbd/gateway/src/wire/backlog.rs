@@ -114,7 +114,7 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    /// Waits until there is room for more messages.
+    /// Waits until the memory budget allows more messages.
     pub(crate) async fn capacity(&self) {
         while !self.has_capacity() {
             let is_own = self.unsent.get() >= ACCOUNT_BYTES_MAX;
@@ -126,7 +126,7 @@ impl Account {
         }
     }
 
-    /// The same for as long as the client reads. Returns whether there is room.
+    /// The same for as long as the client reads. Returns whether more messages fit.
     pub(crate) async fn capacity_unless_stalled(&self) -> bool {
         while !self.has_capacity() {
             if self.is_stalled.load(Ordering::Relaxed) {

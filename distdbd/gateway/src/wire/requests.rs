@@ -13,7 +13,7 @@ use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::response::{Format, PREFIX_BYTES};
 
-/// The longest message, as in etcd: the longest write, with room for a clear refusal.
+/// The longest message, as in etcd: the longest write, plus a margin for a clear refusal.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The same in JSON, with base64 and white space.

@@ -177,8 +177,8 @@ impl hyper::body::Body for Body {
     }
 }
 
-/// Where a stream's handler puts its messages. It must wait for room in the [`Sink::account`]: the
-/// queue has no limit of its own.
+/// Where a stream's handler puts its messages. It must wait for capacity in the [`Sink::account`]:
+/// the queue has no limit of its own.
 #[derive(Debug)]
 pub(crate) struct Sink {
     format: Format,
@@ -216,7 +216,7 @@ impl Sink {
         }
     }
 
-    /// Sends a message, and waits for room for the next.
+    /// Sends a message, and waits until the memory budget allows the next.
     pub(crate) async fn send(&mut self, message: &(impl Message + Json)) {
         self.push(message);
         self.flush();

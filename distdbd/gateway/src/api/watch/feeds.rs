@@ -102,7 +102,7 @@ struct Feed {
 }
 
 impl Feeds {
-    /// Feeds that are read as fast as `account` has room.
+    /// Feeds that are read as fast as the memory budget of `account` allows.
     pub(super) fn new(config: Config, account: Arc<Account>) -> Self {
         let batches = mpsc::channel(1);
         Self { config, account, all: BTreeMap::new(), last_id: PROGRESS_ID, batches }

@@ -114,7 +114,7 @@ impl Watcher {
         self.request.from = self.request.from.max(Some(revision + 1));
     }
 
-    /// There was no room for the events of this revision.
+    /// The events of this revision did not fit in the memory budget.
     pub(super) fn on_missed(&mut self, revision: u64) {
         self.advance(revision.saturating_sub(1));
     }
