@@ -89,7 +89,7 @@ fn run_if_due(
     };
     let period = format!("{} ", format_rfc3339_millis(period));
     let period = [period.as_bytes(), hold::whereabouts().as_bytes()].concat();
-    // Without the right or the room to store its result, the job would run at every call.
+    // Without the permission or the space to store its result, the job would run at every call.
     write(held, name, done.into_bytes())?;
     write(held, &tried_key, period.clone())?;
     held.held_lease.freshen()?;

@@ -45,7 +45,7 @@ pub(super) enum Wake {
     Synced(Synced),
     Deadline,
     Drained,
-    /// A client may have room for more lines.
+    /// A client's connection may be writable again.
     Writable,
     Signal(&'static str),
 }
@@ -134,8 +134,7 @@ impl Driver {
         }
     }
 
-    /// Whether there are watches that lack changes, and whether any of their clients has room for
-    /// more.
+    /// Whether there are watches that lack changes, and whether any of their clients is writable.
     fn hunger(&self) -> (bool, bool) {
         let mut hungry = self.node.catching_up().peekable();
         let is_hungry = hungry.peek().is_some();

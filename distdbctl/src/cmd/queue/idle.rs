@@ -66,7 +66,7 @@ impl Idle {
         let began = Instant::now();
         let outcome = client.ask::<Written>(&Request::put(self.key.clone(), hold::whereabouts()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
-        // Without room for its key, a worker counts as the last in line.
+        // Without space for its key, a worker counts as the last in line.
         self.position.get_or_insert_with(|| Position::new(self.key.clone(), commit));
         match outcome {
             Err(problem) if problem.code == Code::Node(ErrorCode::Quota) => Ok(false),
