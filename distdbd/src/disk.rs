@@ -8,6 +8,7 @@ mod direct;
 pub(crate) mod former;
 pub(crate) mod in_place;
 pub(crate) mod keyring;
+mod lengths;
 mod nocow;
 mod open_file;
 pub(crate) mod queued;
@@ -32,7 +33,8 @@ use common::storage::{Disk, StorageError, is_full};
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
-use crate::disk::open_file::{OpenFile, is_same_file};
+use crate::disk::lengths::Lengths;
+use crate::disk::open_file::OpenFile;
 use crate::disk::temporary::Temporary;
 use crate::process::Failure;
 
@@ -44,6 +46,7 @@ pub(crate) struct DataDir {
     sync: bool,
     /// The file that was written last.
     open: Option<OpenFile>,
+    lengths: Lengths,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
     lock: File,
 }
@@ -61,7 +64,7 @@ impl DataDir {
             let synced = synced.with_context(|| format!("can't sync {}", path.display()));
             synced.map_err(Failure::Broken)?;
         }
-        Ok(Self { path, sync, open: None, lock })
+        Ok(Self { path, sync, open: None, lengths: Lengths::default(), lock })
     }
 
     /// The path of the directory.
@@ -70,20 +73,25 @@ impl DataDir {
     }
 
     /// The lock file if the directory is no longer the one that was opened, the file being written
-    /// if it was replaced or truncated, or else the key if it is gone.
+    /// if it was replaced or truncated, or else the key if it is gone or truncated.
     pub(crate) fn lost_file(&self, needs_key: bool) -> Option<&'static str> {
+        // A btrfs snapshot has the same inode numbers, but another device number.
+        let id = |file: &fs::Metadata| (file.dev(), file.ino());
         let find = |file: &str| fs::metadata(self.path.join(file));
         let is_gone = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
         let held = self.lock.metadata().ok()?;
-        if find(directories::LOCK).map_or_else(is_gone, |found| !is_same_file(&found, &held)) {
+        if find(directories::LOCK).map_or_else(is_gone, |found| id(&found) != id(&held)) {
             return Some(directories::LOCK);
         }
         if let Some(open) = &self.open
-            && find(&open.name).is_ok_and(|found| open.is_replaced_by(&found))
+            && let (Ok(found), Ok(held)) = (find(&open.name), open.metadata())
+            && (id(&found) != id(&held) || self.lengths.is_truncated(&open.name, &found))
         {
             return Some(if open.name == RECORD { RECORD } else { "wal-*" });
         }
-        (needs_key && find(keyring::CURRENT).is_err_and(is_gone)).then_some(keyring::CURRENT)
+        let is_truncated = |found| self.lengths.is_truncated(keyring::CURRENT, &found);
+        (needs_key && find(keyring::CURRENT).map_or_else(is_gone, is_truncated))
+            .then_some(keyring::CURRENT)
     }
 
     /// The total size of the disk; other users may take part of it.

@@ -100,6 +100,18 @@ copy_node1() {
     [ "$(ctl --node node1 get k --read stale)" = kept ]
 }
 
+@test "a truncated file is noticed although it is not being written" {
+    for file in wal-0000000000000001 node key; do
+        name=n-${file:0:3}
+        mode=raft start_node "$name" --bootstrap --segment-size 64K
+        for i in 1 2 3; do ctl --node "$name" put "k$i" "$(printf %040000d 0)"; done
+        ctl --node "$name" health
+        truncate --size 0 "data-$name/$file"
+        eventually grep -q "$file was deleted or replaced" "$name.log"
+        refute ctl --node "$name" health
+    done
+}
+
 @test "a voter without its log no longer counts for a majority" {
     mode=raft
     start_cluster 2

@@ -2,7 +2,7 @@
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use crate::disk::direct::Direct;
@@ -14,8 +14,6 @@ pub(super) struct OpenFile {
     file: File,
     /// The same file, if it is a segment that takes direct I/O.
     direct: Option<Direct>,
-    /// Its length at the first write. The node never shortens it after that.
-    bytes_min: Option<u64>,
 }
 
 impl OpenFile {
@@ -24,18 +22,16 @@ impl OpenFile {
         let path = directory.join(name);
         let file = OpenOptions::new().write(true).open(&path)?;
         let direct = (sync && name.starts_with(SEGMENT_PREFIX)).then(|| Direct::open(&path));
-        Ok(Self { name: name.to_owned(), file, direct: direct.flatten(), bytes_min: None })
+        Ok(Self { name: name.to_owned(), file, direct: direct.flatten() })
     }
 
-    pub(super) fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.note_length()?;
+    pub(super) fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all_at(bytes, offset)
     }
 
     /// The same, but faster. A segment must have only zeros after `offset`, as it does once recovery
     /// has ended.
     pub(super) fn write_after_recovery(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.note_length()?;
         if let Some(direct) = &mut self.direct
             && direct.append(offset, bytes)?
         {
@@ -49,23 +45,9 @@ impl OpenFile {
         self.file.sync_data()
     }
 
-    /// Whether the file that was `found` under its name is another one, or was truncated.
-    pub(super) fn is_replaced_by(&self, found: &Metadata) -> bool {
-        self.file.metadata().is_ok_and(|held| !is_same_file(&held, found))
-            || self.bytes_min.is_some_and(|bytes| found.len() < bytes)
+    pub(super) fn metadata(&self) -> io::Result<Metadata> {
+        self.file.metadata()
     }
-
-    fn note_length(&mut self) -> io::Result<()> {
-        if self.bytes_min.is_none() {
-            self.bytes_min = Some(self.file.metadata()?.len());
-        }
-        Ok(())
-    }
-}
-
-/// A btrfs snapshot has the same inode numbers, but another device number.
-pub(super) fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
-    (one.dev(), one.ino()) == (other.dev(), other.ino())
 }
 
 #[cfg(test)]

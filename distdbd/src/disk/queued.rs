@@ -46,13 +46,13 @@ struct Listing {
 }
 
 impl Listing {
-    fn of(disk: &DataDir, needed: &Needed, needs_key: bool) -> io::Result<Self> {
+    fn of(disk: &mut DataDir, needed: &Needed, needs_key: bool) -> io::Result<Self> {
         if let Some(file) = disk.lost_file(needs_key) {
             let missing = Some(file.to_owned());
             return Ok(Self { files: Vec::new(), free_bytes: 0, missing });
         }
         let names = disk.files()?;
-        let missing = needed.missing_among(&names);
+        let missing = needed.missing_among(&disk.lengths.intact(&disk.path, &names));
         let sized = names.into_iter().map(|file| disk.length(&file).map(|bytes| (file, bytes)));
         Ok(Self {
             files: sized.collect::<io::Result<_>>()?,
@@ -64,8 +64,10 @@ impl Listing {
 
 impl QueuedDisk {
     /// Starts the log writer. The receiver tells when groups are durable.
-    pub(crate) fn start(disk: DataDir) -> io::Result<(Self, tokio::sync::mpsc::Receiver<Synced>)> {
-        let listing = Listing::of(&disk, &Needed::default(), false)?;
+    pub(crate) fn start(
+        mut disk: DataDir,
+    ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<Synced>)> {
+        let listing = Listing::of(&mut disk, &Needed::default(), false)?;
         let (path, sync) = (disk.path.clone(), disk.sync);
         let (jobs, synced) = writer::start(disk)?;
         let (changes, filling, spare, has_grown, coming) = Default::default();
@@ -181,8 +183,17 @@ impl Disk for QueuedDisk {
             self.add_spare(Spare::reserve(&self.path, file, bytes, self.sync)?);
             return Ok(());
         };
+        let grown = spare.grow(bytes);
+        if grown.is_err() {
+            // It was longer for a moment, and the writer may have listed it then.
+            let file = file.to_owned();
+            self.queue(move |disk| {
+                disk.lengths.forget(&file);
+                Ok(())
+            });
+        }
         // The new size must be durable before a frame relies on it.
-        if spare.grow(bytes)? && !std::mem::replace(&mut self.has_grown, true) {
+        if grown? && !std::mem::replace(&mut self.has_grown, true) {
             self.sync(file)?;
         }
         Ok(())

@@ -207,6 +207,6 @@ fn d4_full_is_full() {
 #[test]
 fn a_disk_without_a_size_has_no_limit() {
     let (path, lock) = (PathBuf::from("/proc"), File::open("/dev/null").expect("there"));
-    let disk = DataDir { path, sync: false, open: None, lock };
+    let disk = DataDir { path, sync: false, open: None, lengths: Lengths::default(), lock };
     assert_eq!(disk.total_bytes(), u64::MAX);
 }
