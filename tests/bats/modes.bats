@@ -138,12 +138,15 @@ has_row() {
     ctl mode set b/ broadcast --node node1
     eventually has_row node3 b/ broadcast
     ctl --node node3 fault isolate >/dev/null
+    links=$(grep -c 'peer connected name=node3' node[12].log)
     expect 0 ctl --node node3 put c/a kept
     expect 0 ctl --node node3 put b/a kept
     for prefix in c/ b/; do
         expect 69 ctl --node node1 --timeout 4s mode set $prefix raft
         [[ $stderr == *node3*"may hold keys"* ]]
     done
+    # A link that is up for a moment would let a change begin, and outlast its timeout.
+    [ "$(grep -c 'peer connected name=node3' node[12].log)" = "$links" ]
     ctl --node node3 fault heal >/dev/null
     eventually holds node1 c/a kept
     wait_for node1 members=3
