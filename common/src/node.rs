@@ -78,6 +78,15 @@ pub enum Message {
     Probe(cluster::probing::Probe),
 }
 
+impl Message {
+    /// Whether it is the heartbeat that members exchange in every mode, or the message that
+    /// replaces it while it waits for the disk.
+    pub fn is_heartbeat(&self) -> bool {
+        use broadcast::message::Message::{Heartbeat, SyncRefused};
+        matches!(self, Self::Broadcast(Heartbeat(_) | SyncRefused { .. }))
+    }
+}
+
 /// What a restart reads back. `Identity` replaces the previous one, the others add to theirs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {

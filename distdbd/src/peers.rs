@@ -28,7 +28,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::broadcast::message::Message as Broadcast;
 use common::cluster::generation::Generation;
 use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
@@ -393,12 +392,7 @@ impl Peers {
         for Envelope { to, message } in &messages {
             frame::encode(message, frame);
             let mut encoded = Encoded { message, frame, stamp, parcel: None };
-            // Every mode has these heartbeats. The second kind stands in while they wait for a
-            // disk.
-            let is_beat = matches!(
-                message,
-                Message::Broadcast(Broadcast::Heartbeat(_) | Broadcast::SyncRefused { .. })
-            );
+            let is_beat = message.is_heartbeat();
             for peer in to.as_slice() {
                 match links.get_mut(peer) {
                     Some(link) if is_beat => link.send_beat(&mut encoded, sync, faults),
