@@ -199,27 +199,40 @@ impl Writer {
 
     fn run(mut self, is_over: &AtomicBool, progress: &Progress) -> Written {
         while !is_over.load(Ordering::Relaxed) {
-            let node = self.dice.below(self.sockets.len());
-            if !progress.enter(node) {
-                thread::park_timeout(PAUSE);
-                continue;
-            }
-            self.count += 1;
-            let fate = match self.dice.below(10) {
-                0..4 => self.write_shared(node),
-                4..6 => self.write_single(node),
-                6..8 => self.add(node),
-                _ => self.incr(node, is_over),
-            };
-            progress.leave(node);
-            match fate {
-                Some(Fate::Kept) => {
-                    progress.kept.fetch_add(1, Ordering::Relaxed);
-                }
-                Some(Fate::Unknown | Fate::Refused) | None => thread::park_timeout(PAUSE),
-            }
+            self.at_any_node(progress, |writer, node| match writer.dice.below(5) {
+                0 => writer.incr(node, is_over, progress),
+                _ => writer.write(node),
+            });
         }
         self.written
+    }
+
+    /// Makes one write at a random node, and pauses unless it is confirmed.
+    fn at_any_node(
+        &mut self,
+        progress: &Progress,
+        write: impl FnOnce(&mut Self, usize) -> Option<Fate>,
+    ) {
+        let node = self.dice.below(self.sockets.len());
+        if !progress.enter(node) {
+            return thread::park_timeout(PAUSE);
+        }
+        self.count += 1;
+        let fate = write(self, node);
+        progress.leave(node);
+        match fate {
+            Some(Fate::Kept) => _ = progress.kept.fetch_add(1, Ordering::Relaxed),
+            Some(Fate::Unknown | Fate::Refused) | None => thread::park_timeout(PAUSE),
+        }
+    }
+
+    /// One of the writes that are never repeated.
+    fn write(&mut self, node: usize) -> Option<Fate> {
+        match self.dice.below(4) {
+            0..2 => self.write_shared(node),
+            2 => self.write_single(node),
+            _ => self.add(node),
+        }
     }
 
     /// Reads a key and puts another value in the place of what it was shown.
@@ -257,7 +270,7 @@ impl Writer {
     }
 
     /// Counts, and repeats that at the same node until it is known to have been done (L2).
-    fn incr(&mut self, node: usize, is_over: &AtomicBool) -> Option<Fate> {
+    fn incr(&mut self, node: usize, is_over: &AtomicBool, progress: &Progress) -> Option<Fate> {
         let delta = 1 + i64::try_from(self.dice.below(3)).expect("a small number");
         let request = Request::Incr(Incr { delta, ..Incr::new(key(&counter(self.number))) });
         self.tag.seq += 1;
@@ -275,6 +288,8 @@ impl Writer {
                 return None;
             }
             thread::park_timeout(PAUSE);
+            // All writers may be here, while the test waits for writes before it restarts the node.
+            self.at_any_node(progress, Self::write);
         }
     }
 
