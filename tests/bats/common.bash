@@ -24,7 +24,7 @@ export NOWHERE=distdb1_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAQABCzEyNy4wL
 setup() {
     local name
     # No variable of the caller's must reach the nodes.
-    for name in $(compgen -e DISTDB_ || true) NOTIFY_SOCKET NO_COLOR; do
+    for name in $(compgen -e DISTDB_ || true) NOTIFY_SOCKET NO_COLOR PREFIX DESTDIR; do
         unset "$name"
     done
     dir=$BATS_TEST_TMPDIR
