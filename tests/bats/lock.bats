@@ -155,6 +155,19 @@ load locks
     nobody_met
 }
 
+@test "what a command leaves behind is killed, even if the guard is paused beyond its grace period" {
+    cat >stubborn <<'END'
+trap 'kill -STOP "$1"; read -rt 3.5 <>never; kill -CONT "$1"' TERM
+echo $$ >stubborn.pid
+echo >ready
+while :; do read -rt 0.05 <>never; done
+END
+    mkfifo ready
+    ctl lock l --ttl 1m -- bash -c 'bash stubborn $PPID & read -r <ready' &>out 3>&-
+    helpers+=("$(<stubborn.pid)")
+    is_dead "$(<stubborn.pid)"
+}
+
 @test "without a command it is held until stdin ends, and the token is printed" {
     mkfifo in
     background eval 'exec "$bin/distdbctl" lock l --value me <in >token'

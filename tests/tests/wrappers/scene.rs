@@ -107,12 +107,17 @@ impl Scene {
                 terminal.write_all(keys.as_bytes()).expect("it is open");
             }
             Step::HangUp => self.terminal = None,
-            // flock may have died of Ctrl-C before a SIGSTOP has taken effect.
-            Step::Send(signal) => _ = kill(self.wrapper(), *signal),
+            Step::Send(signal) => {
+                kill(self.wrapper(), *signal).expect("the wrapper is running");
+                // Otherwise a later signal could overtake it.
+                if *signal == Signal::SIGSTOP {
+                    let is_stopped = |it: String| it.contains("State:\tT");
+                    eventually("the wrapper stops", || self.status().is_some_and(is_stopped));
+                }
+            }
             Step::Settle => eventually("the wrapper has read its signals", || {
-                let status = fs::read_to_string(format!("/proc/{}/status", self.wrapper()));
                 let is_idle = |it: &str| it.contains("ShdPnd:\t0000000000000000");
-                status.ok().is_none_or(|it| is_idle(&it) || it.contains("State:\tZ"))
+                self.status().is_none_or(|it| is_idle(&it) || it.contains("State:\tZ"))
             }),
             Step::OpenGate => self.gate.write_all(b"\n").expect("it is open"),
         }
@@ -120,6 +125,11 @@ impl Scene {
 
     fn wrapper(&self) -> Pid {
         Pid::from_raw(self.read("pid").trim().parse().expect("the wrapper has started"))
+    }
+
+    /// The wrapper's proc_pid_status(5), if it still exists.
+    fn status(&self) -> Option<String> {
+        fs::read_to_string(format!("/proc/{}/status", self.wrapper())).ok()
     }
 
     fn read(&self, file: &str) -> String {

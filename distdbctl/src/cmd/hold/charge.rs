@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
+use std::os::unix::process::ExitStatusExt;
 use std::process::Child;
 use std::time::Duration;
 
@@ -246,7 +247,12 @@ impl Charge {
         offspring::kill_except(&self.bystanders);
         let is_late = BootTime::now() >= self.deadlines.kill_at;
         match (self.command, status, self.lost.take()) {
-            (None, Ok(status), None) if !is_late => Ending::Ended(Exit::of_child(status)),
+            // A guard that was killed may have started the command without reporting it.
+            (None, Ok(status), None)
+                if !is_late && status.signal() != Some(Signal::SIGKILL as i32) =>
+            {
+                Ending::Ended(Exit::of_child(status))
+            }
             (_, _, Some(why)) => Ending::Lost(why),
             (_, _, None) if is_late => Ending::Lost("its lease expired".to_owned()),
             (_, _, None) => Ending::Unguarded,

@@ -18,28 +18,17 @@ const LOOK: Duration = Duration::from_millis(2);
 /// What can't be killed by then is another user's, or waits for a disk.
 const KILL_MAX: Duration = Duration::from_secs(2);
 
-/// Ends all of them: with SIGTERM until `kill_at`, and then with SIGKILL. Whether none is left.
-pub(crate) fn end(kill_at: BootTime) -> bool {
-    if reap() {
-        return true;
-    }
-    let give_up_at = kill_at.max(BootTime::now()) + KILL_MAX;
-    if kill_at > BootTime::now() {
+/// Ends all of them: with SIGTERM until `kill_at`, and then with SIGKILL.
+pub(crate) fn end(kill_at: BootTime) {
+    if !reap() && BootTime::now() < kill_at {
         signal(Signal::SIGTERM);
         // A stopped process could not end.
         signal(Signal::SIGCONT);
-    }
-    while !reap() {
-        let now = BootTime::now();
-        if now >= give_up_at {
-            return false;
+        while !reap() && BootTime::now() < kill_at {
+            std::thread::sleep(LOOK);
         }
-        if now >= kill_at {
-            signal(Signal::SIGKILL);
-        }
-        std::thread::sleep(LOOK);
     }
-    true
+    kill_except(&[]);
 }
 
 /// Those that exist now. Without children, this does not read /proc.
@@ -50,8 +39,8 @@ pub(crate) fn present() -> Vec<Pid> {
 
 /// Kills all of them except `spared` and their descendants, and waits until they are gone.
 pub(crate) fn kill_except(spared: &[Pid]) {
-    let give_up_at = BootTime::now() + KILL_MAX;
-    while !reap() && BootTime::now() < give_up_at {
+    let mut first_kill = None;
+    while !reap() {
         let mut doomed = of(getpid());
         let younger: Vec<_> = spared.iter().flat_map(|pid| of(*pid)).collect();
         doomed.retain(|pid| !spared.contains(pid) && !younger.contains(pid));
@@ -60,6 +49,11 @@ pub(crate) fn kill_except(spared: &[Pid]) {
         }
         for pid in doomed {
             let _ = kill(pid, Signal::SIGKILL);
+        }
+        // The limit is checked after the kill, because this process may be paused at any time.
+        let now = BootTime::now();
+        if now >= *first_kill.get_or_insert(now) + KILL_MAX {
+            return;
         }
         std::thread::sleep(LOOK);
     }
