@@ -107,9 +107,18 @@ copy_node1() {
         for i in 1 2 3; do ctl --node "$name" put "k$i" "$(printf %040000d 0)"; done
         ctl --node "$name" health
         truncate --size 0 "data-$name/$file"
-        eventually grep -q "$file was deleted or replaced" "$name.log"
+        eventually grep -q "$file was truncated, deleted or replaced" "$name.log"
         refute ctl --node "$name" health
     done
+}
+
+@test "a truncated segment is noticed although it is only reserved" {
+    mode=raft start_single --segment-size 64K
+    ctl --node node1 put k "$(printf %034000d 0)"
+    eventually test -e data-node1/wal-0000000000000002
+    truncate --size 0 data-node1/wal-0000000000000002
+    eventually grep -q 'wal-0000000000000002 was truncated' node1.log
+    refute ctl --node node1 health
 }
 
 @test "a voter without its log no longer counts for a majority" {

@@ -148,11 +148,13 @@ impl Wal {
         recovery.finish(disk)
     }
 
-    /// The segments and the snapshots that the log needs.
+    /// The segments, including the reserved next one, and the snapshots that the log needs.
     pub(crate) fn needed(&self) -> Needed {
         let Marks { raft, causal } = self.released;
         let snapshots = vec![(snapshot::Kind::Raft, raft), (snapshot::Kind::Causal, causal)];
-        Needed { files: self.segments.iter().map(|it| name(it.number)).collect(), snapshots }
+        let spare = self.segments.back().filter(|_| self.spare_bytes > 0).map(|it| it.number + 1);
+        let numbers = self.segments.iter().map(|it| it.number).chain(spare);
+        Needed { files: numbers.map(name).collect(), snapshots }
     }
 
     /// Appends a frame and syncs it. `extent` decides when it can be deleted; see

@@ -1,5 +1,5 @@
 //! Notices truncated files. They keep their names and inodes, but the node never shortens a file
-//! that it needs.
+//! that it needs. A new file is known only from its first listing on, unless it is emptied.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -25,12 +25,14 @@ impl Lengths {
 
     /// Takes the names of all files, and returns those that are not truncated.
     pub(super) fn intact(&mut self, directory: &Path, names: &[String]) -> Vec<String> {
-        let (before, mut intact) = (std::mem::take(self), names.to_vec());
+        let (mut before, mut intact) = (std::mem::take(self), names.to_vec());
         intact.retain(|name| {
             // If it is gone, the next listing shows that.
             let Ok(found) = fs::metadata(directory.join(name)) else { return true };
             let is_intact = !before.is_truncated(name, &found);
-            self.seen.insert(name.clone(), found);
+            // A truncated file stays so, because the node may need it only later.
+            let longer = before.seen.remove(name).filter(|_| !is_intact);
+            self.seen.insert(name.clone(), longer.unwrap_or(found));
             is_intact
         });
         intact
@@ -56,5 +58,6 @@ mod tests {
         fs::rename(path.join("new"), path.join("renewed")).expect("it exists");
         lengths.forget("forgotten");
         assert_eq!(lengths.intact(path, &names), names[..3]);
+        assert_eq!(lengths.intact(path, &names), names[..3], "it stays truncated");
     }
 }

@@ -98,8 +98,10 @@ impl Driver {
         if self.loss.has_happened() {
             return;
         }
-        let what =
-            format!("{} was deleted or replaced", self.storage.disk().path().join(file).display());
+        let what = format!(
+            "{} was truncated, deleted or replaced",
+            self.storage.disk().path().join(file).display()
+        );
         tracing::error!(
             "{what}, so this node refuses writes and disconnects from its peers; {ADVICE}"
         );

@@ -365,11 +365,14 @@ impl State {
 /// asks to be dialled back.
 async fn attempt(node: NodeId, address: &str, shared: &Shared) -> Result<(), HandshakeError> {
     let ours = shared.view();
-    // Before the handshake, or the member would count this node as connected for a moment.
+    // Also before the handshake, or the member would count this node as connected for a moment.
     if ours.members.get(&node).is_some_and(|member| shared.faults.is_cut_off(&member.name)) {
         return Err(HandshakeError::Fault);
     }
     let (channel, theirs) = handshake::dial(node, address, &ours).await?;
+    if shared.faults.is_cut_off(&theirs.name) {
+        return Err(HandshakeError::Fault);
+    }
     if ours.hello.is_dialler_to(theirs.node) {
         link::start(channel, theirs, shared).await;
     }
