@@ -100,8 +100,12 @@ impl Causal {
         mut seen: Option<Context>,
         effects: &mut Effects,
     ) {
-        if let (Some(seen), Some(dot)) = (&mut seen, dot) {
-            seen.add(dot);
+        if let Some(seen) = &mut seen {
+            dot.into_iter().for_each(|dot| seen.add(dot));
+            // The reply depends on this node's state, and no new write has that state as its past.
+            if dot.is_none() || reply.written().is_some_and(|written| written.duplicate) {
+                seen.wait_for(&self.clock);
+            }
         }
         let answer = Due { reply, seen };
         let Some(dot) = dot.filter(|dot| self.holders(*dot).count() < self.needed(acks)) else {

@@ -143,7 +143,9 @@ impl Causal {
             let Deletion { request, prefix, acks, deleted, context, last, .. } = deletion;
             // If there was nothing to delete, the client has still read this node's state.
             let is_left = last.is_some() || self.keys(&prefix, "").next().is_some();
-            let context = context.filter(|_| is_left);
+            let mut context = context.filter(|_| is_left);
+            // Writes that came after its last one may have replaced the versions of later keys.
+            context.iter_mut().for_each(|context| context.wait_for(&self.clock));
             // Others may have written the key since then.
             let revision = last.map_or(self.lamport, |(_, revision)| revision);
             let done = (delete_reply(deleted, revision), last.map(|(dot, _)| dot));

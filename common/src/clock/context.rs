@@ -65,6 +65,12 @@ impl Context {
         self.tidy();
     }
 
+    /// Makes nodes wait for the writes of `clock`, which do not count as seen.
+    pub(crate) fn wait_for(&mut self, clock: &VectorClock) {
+        self.awaited.merge(clock);
+        self.tidy();
+    }
+
     /// Adds all that `other` has seen.
     pub fn merge(&mut self, other: &Self) {
         self.clock.merge(&other.clock);

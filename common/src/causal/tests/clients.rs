@@ -89,6 +89,34 @@ fn a_deletion_of_nothing_is_answered_at_once() {
     }
 }
 
+/// X5: another client has replaced the version to delete, so the deletion writes nothing.
+#[test]
+fn a_session_does_not_read_what_it_has_deleted_too_late() {
+    let key = || of("s/k");
+    let add = || Request::Add(Element::new(key(), value("v")));
+    let removals = [
+        Request::delete(Selection::Key(key())),
+        Request::delete(Selection::Prefix("s/".into())),
+        Request::Remove(Element::new(key(), value("v"))),
+    ];
+    for mut removal in removals {
+        let mut cluster = Cluster::of(2);
+        let mut last = cluster.ask(1, add());
+        cluster.live(1);
+        cluster.isolate(2);
+        cluster.ask(1, add());
+        for _ in 0..2 {
+            *removal.context_mut().expect("it has one") = Some(cluster.context_of(last));
+            last = cluster.ask(1, removal.clone());
+            cluster.pass(HEARTBEAT);
+            assert_eq!(cluster.values(1, "s/k"), ["v"], "the client has not seen this version");
+        }
+        let context = Some(cluster.context_of(last));
+        let read = cluster.ask(2, Request::Get(Get { context, ..Get::new(key()) }));
+        assert_eq!(cluster.reply(read), None, "it waits for the replacement");
+    }
+}
+
 /// A client that was told that a key does not exist must not find it at another node: the answer
 /// counts as a read.
 #[test]

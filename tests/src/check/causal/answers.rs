@@ -120,7 +120,7 @@ impl AnswerSource<'_> {
         let Some(context) = context else { return Ok(()) }; // It is of another mode.
         let context: Context = context.parse().map_err(|error| format!("{error}"))?;
         if let Some(asked) = call.request.context()
-            && let Some(missing) = asked.iter().find(|dot| !context.contains(*dot))
+            && let Some(missing) = asked.iter().find(|dot| !keeps(&context, asked, *dot))
         {
             return Err(format!("the session has seen {missing}, and the answer has not"));
         }
@@ -131,6 +131,7 @@ impl AnswerSource<'_> {
         match reply {
             Reply::Get(get) => return self.judge_get(call, get, &context, ledger),
             Reply::List(list) => return self.judge_list(call, list, &context, ledger),
+            Reply::Delete(it) if !it.written.duplicate => judge_delete(call, &context, ledger)?,
             _ => {}
         }
         let Some(write) = self.write_of(call, revision, ledger)? else { return Ok(()) };
@@ -307,4 +308,30 @@ fn judge_count(count: &Count, write: &Write, ledger: &Ledger) -> Result<(), Stri
         return Ok(());
     }
     Err(format!("{clock} makes {sum:?}"))
+}
+
+/// Whether the context of an answer keeps a dot of the request's, as seen or as awaited.
+fn keeps(context: &Context, asked: &Context, dot: Dot) -> bool {
+    if asked.contains(dot) {
+        return context.contains(dot);
+    }
+    context.iter().any(|it| it.node == dot.node && it.counter >= dot.counter)
+}
+
+/// No node that may serve the session has a version that the session has deleted.
+fn judge_delete(call: &Call, context: &Context, ledger: &Ledger) -> Result<(), String> {
+    let Request::Delete(keys::Delete { selection, context: Some(asked), .. }) = &call.request
+    else {
+        return Ok(());
+    };
+    let mut least = VectorClock::default();
+    for dot in context.iter() {
+        least.advance(dot);
+        least.merge(ledger.past(dot).ok_or_else(|| format!("nobody has written {dot}"))?);
+    }
+    let keys = ledger.keys().filter(|key| selection.contains(key));
+    match keys.flat_map(|key| ledger.versions(key, &least)).find(|it| asked.contains(it.dot)) {
+        Some(left) => Err(format!("the session may read the deleted {} at {least}", left.dot)),
+        None => Ok(()),
+    }
 }
