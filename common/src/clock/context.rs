@@ -12,7 +12,7 @@ use crate::clock::{COUNTER_MAX, Dot, VectorClock};
 use crate::identity::NodeId;
 
 /// The most single writes that a context names beside its clock. Any further ones are only waited
-/// for: a later put leaves them as siblings, rather than replace something that the client never
+/// for: a later put or delete leaves them, rather than replace something that the client never
 /// saw.
 const DOTS_MAX: usize = 64;
 
@@ -79,6 +79,14 @@ impl Context {
         self.tidy();
     }
 
+    /// The dot to forget. Dots of different nodes have no order in time, and a node's only dot may
+    /// be the client's latest write.
+    fn first_of_busiest_node(&self) -> Option<Dot> {
+        let dots: Vec<Dot> = self.dots.iter().copied().collect();
+        let of_nodes = dots.chunk_by(|dot, next| dot.node == next.node);
+        of_nodes.max_by_key(|dots| dots.len()).map(|dots| dots[0])
+    }
+
     fn tidy(&mut self) {
         self.dots.retain(|dot| !self.clock.contains(*dot));
         // The next of a node is no gap.
@@ -89,8 +97,9 @@ impl Context {
             self.clock.advance(next);
         }
         while self.dots.len() > DOTS_MAX
-            && let Some(first) = self.dots.pop_first()
+            && let Some(first) = self.first_of_busiest_node()
         {
+            self.dots.remove(&first);
             self.awaited.advance(first);
         }
         let Self { clock, dots, awaited } = self;
@@ -237,6 +246,17 @@ mod tests {
         assert_eq!(context.to_string().parse(), Ok(context.clone()));
         context.merge(&Context::of(clock(200)));
         assert_eq!(context, Context::of(clock(200)));
+    }
+
+    #[test]
+    fn a_long_session_remembers_its_first_write_at_another_node() {
+        for (before, after) in [(1, 2), (2, 1)] {
+            let dot = |node, counter| Dot { node: NodeId(node), counter };
+            let mut context = Context::default();
+            (2..100).for_each(|counter| context.add(dot(before, counter)));
+            context.add(dot(after, 2));
+            assert!(context.contains(dot(after, 2)) && context.contains(dot(before, 99)));
+        }
     }
 
     #[test]
