@@ -230,13 +230,17 @@ impl LocalCluster {
         waited.unwrap_or_else(|failure| panic!("{}: {failure}", self.name(node)));
     }
 
-    /// Waits until all running nodes hold the same state.
+    /// Waits until all running nodes hold the same state, and the same causal writes on disk.
     pub fn wait_converged(&self) {
-        let hash = |node| self.client(node).status().state_hash;
-        eventually("all state hashes are equal", || {
-            let mut hashes: Vec<_> = self.running().map(hash).collect();
-            hashes.dedup();
-            hashes.len() == 1
+        // The hash includes writes that are not durable yet; the clock does not.
+        let state = |node| {
+            let status = self.client(node).status();
+            (status.state_hash, status.causal.map(|causal| causal.clock))
+        };
+        eventually("all state hashes and clocks are equal", || {
+            let mut states: Vec<_> = self.running().map(state).collect();
+            states.dedup();
+            states.len() == 1
         });
     }
 
