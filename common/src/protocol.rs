@@ -157,7 +157,9 @@ pub struct Effects<P: Protocol> {
     tasks: Vec<(Needs, Task<P::Snapshot>)>,
     messages: Vec<(Needs, Envelope<P::Message>)>,
     disconnects: Vec<(Needs, NodeId)>,
-    answers: Vec<(Needs, (RequestId, Answer))>,
+    answers: Vec<(RequestId, Answer)>,
+    /// One for each of `answers`. Kept apart, so that watch lines can leave without a copy.
+    answer_needs: Vec<Needs>,
     changes: Vec<Change>,
     events: Vec<Observed>,
     /// The Lamport clock of the current step.
@@ -179,6 +181,7 @@ impl<P: Protocol> Default for Effects<P> {
             messages,
             disconnects,
             answers,
+            answer_needs: Vec::new(),
             changes,
             events,
             clock,
@@ -235,23 +238,28 @@ impl<P: Protocol> Effects<P> {
 
     /// Calls `amend` with all answers so far, which it may change.
     pub fn amend_answers(&mut self, mut amend: impl FnMut(RequestId, &mut Answer)) {
-        let late = self.answers.iter_mut().map(|(_, late)| late);
-        let answers = self.early.answers.iter_mut().chain(late);
+        let answers = self.early.answers.iter_mut().chain(&mut self.answers);
         answers.for_each(|(request, answer)| amend(*request, answer));
     }
 
     /// The same, but drops the answers for which `keep` returns false.
     pub fn retain_answers(&mut self, mut keep: impl FnMut(RequestId, &mut Answer) -> bool) {
         self.early.answers.retain_mut(|(request, answer)| keep(*request, answer));
-        self.answers.retain_mut(|(_, (request, answer))| keep(*request, answer));
+        let mut needs = std::mem::take(&mut self.answer_needs).into_iter();
+        self.answers.retain_mut(|(request, answer)| {
+            let is_kept = keep(*request, answer);
+            self.answer_needs.extend(needs.next().filter(|_| is_kept));
+            is_kept
+        });
     }
 
     /// The answer to `request` has been amended, and may show anything that clients can see.
     pub(crate) fn hold_answer(&mut self, request: RequestId) {
         let early = self.early.answers.extract_if(.., |(to, _)| *to == request);
-        self.answers.extend(early.map(|answer| (Needs::Visible, answer)));
-        let its = self.answers.iter_mut().filter(|(_, (to, _))| *to == request);
-        its.for_each(|(needs, _)| *needs = Needs::Visible);
+        self.answers.extend(early);
+        self.answer_needs.resize(self.answers.len(), Needs::Visible);
+        let all = self.answer_needs.iter_mut().zip(&self.answers);
+        all.filter(|(_, (to, _))| *to == request).for_each(|(needs, _)| *needs = Needs::Visible);
     }
 
     /// Takes what may leave before the commit.
@@ -285,7 +293,8 @@ impl<P: Protocol> Effects<P> {
 
     /// Answers a request.
     pub fn answer(&mut self, to: RequestId, answer: Answer) {
-        self.answers.push((self.needs, (to, answer)));
+        self.answers.push((to, answer));
+        self.answer_needs.push(self.needs);
     }
 
     /// Reports a change of a key's value, for watches.
@@ -320,7 +329,7 @@ impl<P: Protocol> Effects<P> {
         Ok(Outbox {
             messages: all(self.messages),
             disconnects: all(self.disconnects),
-            answers: all(self.answers),
+            answers: self.answers,
             tasks: all(self.tasks),
             events: self.events,
         })

@@ -107,7 +107,8 @@ impl<P: Protocol> Default for Held<P> {
 impl<P: Protocol> Held<P> {
     /// Keeps the effects that have to wait, and returns all that may leave.
     pub(crate) fn pass(&mut self, effects: Effects<P>, wait: impl Fn(Needs) -> Wait) -> Outbox<P> {
-        let Effects { early, messages, disconnects, answers, tasks, events, .. } = effects;
+        let Effects { early, messages, disconnects, answers, answer_needs, tasks, events, .. } =
+            effects;
         self.outbox(Wait::Over).append(early);
         self.outbox(Wait::Over).events.extend(events);
         for (needs, envelope) in messages {
@@ -119,17 +120,39 @@ impl<P: Protocol> Held<P> {
         for (needs, peer) in disconnects {
             self.outbox(wait(needs)).disconnects.push(peer);
         }
-        for (needs, (request, mut answer)) in answers {
-            let wait = wait(needs).max(self.wait_of(request.connection));
+        self.pass_answers(answers, &answer_needs, &wait);
+        for (needs, task) in tasks {
+            self.outbox(wait(needs)).tasks.push(task);
+        }
+        std::mem::take(self.outbox(Wait::Over))
+    }
+
+    fn pass_answers(
+        &mut self,
+        mut answers: Vec<(RequestId, Answer)>,
+        needs: &[Needs],
+        wait: impl Fn(Needs) -> Wait,
+    ) {
+        assert_eq!(answers.len(), needs.len(), "each answer has its needs");
+        let is_none_held = self.stages.iter().all(|stage| stage.connections.is_empty());
+        if is_none_held && needs.iter().all(|needs| wait(*needs) == Wait::Over) {
+            // The longer list keeps its memory: it may have thousands of watch lines.
+            let earlier = &mut self.outbox(Wait::Over).answers;
+            if earlier.len() < answers.len() {
+                answers.splice(..0, earlier.drain(..));
+                *earlier = answers;
+            } else {
+                earlier.append(&mut answers);
+            }
+            return;
+        }
+        for (needs, (request, mut answer)) in needs.iter().zip(answers) {
+            let wait = wait(*needs).max(self.wait_of(request.connection));
             if wait != Wait::Over {
                 self.stages[wait as usize].admit(request, &mut answer);
             }
             self.outbox(wait).answers.push((request, answer));
         }
-        for (needs, task) in tasks {
-            self.outbox(wait(needs)).tasks.push(task);
-        }
-        std::mem::take(self.outbox(Wait::Over))
     }
 
     fn outbox(&mut self, wait: Wait) -> &mut Outbox<P> {
@@ -221,5 +244,67 @@ impl<P: Protocol> Outbox<P> {
         append(&mut self.answers, later.answers);
         append(&mut self.tasks, later.tasks);
         append(&mut self.events, later.events);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::Node;
+    use crate::ops::watching::WatchLine;
+
+    #[test]
+    fn early_answers_leave_first_whichever_list_is_longer() {
+        for early in 0..=5 {
+            let mut effects = Effects::default();
+            (early..5).for_each(|number| add(&mut effects, Needs::Raft, 1, number));
+            (0..early).for_each(|number| effects.answer_early(request(1, number), line()));
+            assert_eq!(pass(&mut Held::default(), effects), [0, 1, 2, 3, 4], "{early} are early");
+        }
+    }
+
+    #[test]
+    fn an_answer_that_needs_nothing_stays_behind_a_held_one_of_its_connection() {
+        let (mut held, mut first, mut second) = Default::default();
+        add(&mut first, Needs::Causal, 1, 0);
+        add(&mut second, Needs::Nothing, 1, 1);
+        add(&mut second, Needs::Nothing, 2, 2);
+        assert!(pass(&mut held, first).is_empty());
+        assert_eq!(pass(&mut held, second), [2]);
+        held.release();
+        assert_eq!(pass(&mut held, Effects::default()), [0, 1]);
+    }
+
+    #[test]
+    fn answers_keep_their_needs_when_others_are_dropped_or_held() {
+        let mut effects = Effects::default();
+        let needs = [Needs::Nothing, Needs::Causal, Needs::Nothing, Needs::Nothing];
+        (0..).zip(needs).for_each(|(number, needs)| add(&mut effects, needs, number, number));
+        effects.answer_early(request(4, 4), line());
+        effects.retain_answers(|to, _| to.sequence != 0);
+        [3, 4].into_iter().for_each(|number| effects.hold_answer(request(number, number)));
+        let mut held = Held::default();
+        assert_eq!(pass(&mut held, effects), [2]);
+        held.release();
+        assert_eq!(pass(&mut held, Effects::default()), [1, 3, 4]);
+    }
+
+    /// The sequence numbers of the answers that leave while a causal write is being synced.
+    fn pass(held: &mut Held<Node>, effects: Effects<Node>) -> Vec<u64> {
+        let waits = |needs| matches!(needs, Needs::Causal | Needs::Visible);
+        let outbox = held.pass(effects, |it| if waits(it) { Wait::Running } else { Wait::Over });
+        outbox.answers.iter().map(|(to, _)| to.sequence).collect()
+    }
+
+    fn add(effects: &mut Effects<Node>, needs: Needs, connection: u64, sequence: u64) {
+        effects.needing(needs, |effects| effects.answer(request(connection, sequence), line()));
+    }
+
+    fn request(connection: u64, sequence: u64) -> RequestId {
+        RequestId { connection, sequence }
+    }
+
+    fn line() -> Answer {
+        Answer::Watch(WatchLine::Progress { id: None, progress: 0 })
     }
 }

@@ -35,6 +35,7 @@ impl<P: Protocol> Effects<P> {
         swap(&mut self.early.answers, &mut inner.early.answers);
         swap(&mut self.early.events, &mut inner.early.events);
         swap(&mut self.answers, &mut inner.answers);
+        swap(&mut self.answer_needs, &mut inner.answer_needs);
         swap(&mut self.events, &mut inner.events);
     }
 }

@@ -20,6 +20,10 @@ use crate::{directories, watchdog};
 /// How often to check whether a full disk has space again.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// If so many answers begin with a watch line, the replies before them are sent first. Writers then
+/// go on while the node serves its watchers.
+const FANOUT_LINES_MIN: usize = 128;
+
 impl Driver {
     /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
     /// busy. Returns whether the node's state has to be reported.
@@ -108,14 +112,23 @@ impl Driver {
         for peer in disconnects {
             self.peers.disconnect(peer);
         }
-        for (request, answer) in answers {
-            self.answer(request, answer);
-        }
-        self.clients.flush();
+        self.answer_all(answers);
         for task in tasks {
             self.begin(task)?;
         }
         Ok(is_news)
+    }
+
+    fn answer_all(&mut self, answers: Vec<(RequestId, Answer)>) {
+        let replies = answers.iter().take_while(|(_, it)| matches!(it, Answer::Reply(..))).count();
+        let is_fanout = replies > 0 && answers.len() - replies >= FANOUT_LINES_MIN;
+        for (at, (request, answer)) in answers.into_iter().enumerate() {
+            if is_fanout && at == replies {
+                self.clients.flush();
+            }
+            self.answer(request, answer);
+        }
+        self.clients.flush();
     }
 
     fn answer(&mut self, request: RequestId, answer: Answer) {
