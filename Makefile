@@ -62,7 +62,7 @@ build: ## build the fully optimized binaries in target/release (the default)
 	cargo build --release --locked $(PROGRAMS)
 	@distdbd/licenses.sh "$(RELEASE)"
 
-build-quick: ## build them in half the time, somewhat slower, also in target/release
+build-quick: ## build slower binaries in much less time, also in target/release
 	@.ci/tools cargo cc
 	cargo build --profile quick --locked $(if $(GATEWAY),$(PROGRAMS),$(CORE))
 	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
