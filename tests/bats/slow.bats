@@ -94,9 +94,10 @@ explains() {
     eventually has_voters node1 2
     head -c 500000 /dev/zero | tr '\0' v >value
     ctl --node node2 fault rate node1 10K
-    for key in a b; do
-        refute ctl --node node2 --timeout 200ms put "$key" <value
-    done
+    # The node times these out itself. A client that gives up may not have sent its request.
+    printf '{"op":"put","key":"%s","value":"%s","timeout_ms":200}\n' a "$(<value)" b "$(<value)" |
+        say node2 >answers
+    [ "$(grep -c '"code":"timeout"' answers)" = 2 ]
     ctl --node node2 call put "{\"key\":\"late\",\"value\":\"$(head -c 70000 value)\",\"timeout_ms\":300}" >answer || true
     jq -e '.error | .code == "timeout" and .applied == "no"' answer
     ctl --node node2 live
