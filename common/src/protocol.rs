@@ -193,6 +193,12 @@ impl<P: Protocol> Default for Effects<P> {
 }
 
 impl<P: Protocol> Effects<P> {
+    /// No effects yet, with the memory of an earlier [`Outbox::answers`].
+    pub fn reusing(mut answers: Vec<(RequestId, Answer)>) -> Self {
+        answers.clear();
+        Self { answers, ..Self::default() }
+    }
+
     /// Adds a record to the log.
     pub fn persist(&mut self, record: P::Record) {
         self.records.push(record);

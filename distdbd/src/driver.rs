@@ -87,6 +87,9 @@ pub(crate) struct Driver {
     /// The origin of the core's time.
     pub(crate) origin: Instant,
     pub(crate) clients: Clients,
+    /// The empty list of the last commit's answers. Growing a new one for thousands of watch lines
+    /// takes a tenth of their time.
+    pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: Backups,
     pub(crate) explaining: Explaining,
     /// The last connection whose watches were sent missing changes.
@@ -145,7 +148,7 @@ impl Driver {
             }
             let wake = self.wait(&mut signals, &mut waiting).await;
             let bytes = wake.bytes();
-            let mut effects = Effects::default();
+            let mut effects = Effects::reusing(std::mem::take(&mut self.spare_answers));
             self.look_for_files(&mut effects);
             self.check_free_space(bytes, &mut effects)?;
             match wake {

@@ -343,6 +343,7 @@ async fn serve(
         written,
         origin: Instant::now(),
         clients,
+        spare_answers: Vec::new(),
         backups: Backups::new(inputs.clone()),
         explaining: Default::default(),
         answers: inputs,

@@ -162,15 +162,14 @@ impl<'a> Members<'a> {
             Some(_) => return Err(self.wrong(name, "expected a list")),
         };
         let read = |(at, json): (usize, Json<'a>)| {
-            let path = format!("{name}[{at}]");
             let Json::Object(members) = json else {
-                return Err(self.wrong(&path, "expected an object"));
+                return Err(self.wrong(&format!("{name}[{at}]"), "expected an object"));
             };
-            let path = format!("{}{path}", self.path);
-            let mut members = Members { path: format!("{path}."), ..members };
+            let mut members = Members { path: format!("{}{name}[{at}].", self.path), ..members };
             let read = T::read(&mut members)?;
             match members.left_over() {
                 Some(name) => {
+                    let path = members.path.trim_end_matches('.');
                     Err(Failure::bad_request(format!("{path} does not accept the field `{name}`")))
                 }
                 None => Ok(read),

@@ -136,9 +136,9 @@ impl<P: Protocol> Held<P> {
         assert_eq!(answers.len(), needs.len(), "each answer has its needs");
         let is_none_held = self.stages.iter().all(|stage| stage.connections.is_empty());
         if is_none_held && needs.iter().all(|needs| wait(*needs) == Wait::Over) {
-            // The longer list keeps its memory: it may have thousands of watch lines.
+            // The larger list keeps its memory, which may hold thousands of watch lines.
             let earlier = &mut self.outbox(Wait::Over).answers;
-            if earlier.len() < answers.len() {
+            if earlier.capacity() < answers.capacity() {
                 answers.splice(..0, earlier.drain(..));
                 *earlier = answers;
             } else {

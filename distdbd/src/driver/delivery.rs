@@ -24,6 +24,9 @@ pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 /// go on while the node serves its watchers.
 const FANOUT_LINES_MIN: usize = 128;
 
+/// The most memory that is kept for the answers of the next commit.
+const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
 impl Driver {
     /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
     /// busy. Returns whether the node's state has to be reported.
@@ -119,16 +122,19 @@ impl Driver {
         Ok(is_news)
     }
 
-    fn answer_all(&mut self, answers: Vec<(RequestId, Answer)>) {
+    fn answer_all(&mut self, mut answers: Vec<(RequestId, Answer)>) {
         let replies = answers.iter().take_while(|(_, it)| matches!(it, Answer::Reply(..))).count();
         let is_fanout = replies > 0 && answers.len() - replies >= FANOUT_LINES_MIN;
-        for (at, (request, answer)) in answers.into_iter().enumerate() {
+        for (at, (request, answer)) in answers.drain(..).enumerate() {
             if is_fanout && at == replies {
                 self.clients.flush();
             }
             self.answer(request, answer);
         }
         self.clients.flush();
+        if answers.capacity() * size_of::<(RequestId, Answer)>() <= SPARE_BYTES_MAX {
+            self.spare_answers = answers;
+        }
     }
 
     fn answer(&mut self, request: RequestId, answer: Answer) {
