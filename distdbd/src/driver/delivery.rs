@@ -1,6 +1,7 @@
 //! Carries out the effects of the core's steps.
 
 use std::io;
+use std::mem::take;
 use std::time::Duration;
 
 use common::identity::NodeId;
@@ -8,7 +9,7 @@ use common::node::{Node, Snapshot, Submitted, Task};
 use common::ops::failure::Failure;
 use common::ops::reply::Reply;
 use common::ops::trust::Invited;
-use common::protocol::{Answer, Effects, Input, Outbox, Protocol, RequestId};
+use common::protocol::{Answer, Effects, Group, Input, Outbox, Protocol, RequestId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -33,21 +34,32 @@ impl Driver {
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
         self.check_free_space(0, &mut effects)?;
         let (now, was_syncing) = (self.now(), self.node.is_syncing());
-        let Submitted { outbox, group, .. } = match self.loss.has_happened() {
+        let Submitted { mut outbox, group, .. } = match self.loss.has_happened() {
             true => self.node.submit(now, effects, &mut self.loss)?,
             false => self.node.submit(now, effects, &mut self.storage)?,
         };
-        let is_news = self.deliver(outbox)?;
-        self.clients.meter.has_synced = false;
+        let is_news = self.tell_peers(&mut outbox)?;
         // A full disk is watched closely, so that writes resume as soon as it has space.
         if group.is_some() || was_syncing || self.full_since.is_some() {
             self.chores.on_work(Instant::now());
         }
-        if !was_syncing {
-            self.ask_for_listing();
-            self.storage.disk_mut().submit(group, self.faults.disk_delay());
+        // The disk works while the clients are answered. Tasks may add changes to its job.
+        let begins_early = group.is_some() && outbox.tasks.is_empty();
+        if begins_early {
+            self.begin_writing(group);
+        }
+        self.answer_all(outbox.answers);
+        outbox.tasks.into_iter().try_for_each(|task| self.begin(task))?;
+        self.clients.meter.has_synced = false;
+        if !was_syncing && !begins_early {
+            self.begin_writing(group);
         }
         Ok(is_news || self.is_view_behind && self.node.is_identity_durable())
+    }
+
+    fn begin_writing(&mut self, group: Option<Group>) {
+        self.ask_for_listing();
+        self.storage.disk_mut().submit(group, self.faults.disk_delay());
     }
 
     /// Commits, and blocks until all records are durable.
@@ -104,20 +116,17 @@ impl Driver {
         Ok(())
     }
 
-    fn deliver(&mut self, outbox: Outbox<Node>) -> io::Result<bool> {
-        let Outbox { messages, disconnects, answers, tasks, events } = outbox;
+    /// Takes the events, messages and disconnects. Returns whether the node's state has changed.
+    fn tell_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
+        let (events, messages) = (take(&mut outbox.events), take(&mut outbox.messages));
         // The trace must have the events before their effects can be seen elsewhere.
         let is_news = watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
         // A token may be used at once, so the peer port must know its invitation.
         let is_news = is_news || !self.secrets.is_empty();
         let (node, now) = (&self.node, self.now());
         self.peers.send(node.clock(), node.last_backup(now), node.sync_time(now), messages);
-        for peer in disconnects {
+        for peer in outbox.disconnects.drain(..) {
             self.peers.disconnect(peer);
-        }
-        self.answer_all(answers);
-        for task in tasks {
-            self.begin(task)?;
         }
         Ok(is_news)
     }
