@@ -264,6 +264,15 @@ mod tests {
     }
 
     #[test]
+    fn a_reused_list_keeps_its_memory_and_none_of_its_answers() {
+        let mut effects = Effects::<Node>::reusing(vec![(request(1, 9), line()); 1_000]);
+        effects.answer_early(request(1, 0), line());
+        let answers = Held::default().pass(effects, |_| Wait::Over).answers;
+        assert_eq!(answers, [(request(1, 0), line())]);
+        assert!(answers.capacity() >= 1_000);
+    }
+
+    #[test]
     fn an_answer_that_needs_nothing_stays_behind_a_held_one_of_its_connection() {
         let (mut held, mut first, mut second) = Default::default();
         add(&mut first, Needs::Causal, 1, 0);
