@@ -1,6 +1,6 @@
 //! Decodes a node's answer line.
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Error as _};
 
 use crate::client::error::{Error, ErrorKind};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -8,7 +8,9 @@ use crate::ops::reply::{Header, ReplyLine};
 
 /// Parses a successful reply with its header; a failure becomes an error.
 pub fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Error> {
-    let reply: ReplyLine<R> = serde_json::from_slice(line).map_err(|error| unreadable(&error))?;
+    // One check of the whole line is faster than serde's check of each string.
+    let text = str::from_utf8(line).map_err(serde_json::Error::custom);
+    let reply: ReplyLine<R> = text.and_then(serde_json::from_str).map_err(|it| unreadable(&it))?;
     match &reply.error {
         None if reply.ok && reply.result.is_some() => Ok(reply),
         None => Err(contradictory()),

@@ -77,6 +77,10 @@ pub struct Done {
 }
 
 impl Session {
+    fn forgotten_at(&self) -> u64 {
+        self.used_ms + REMEMBERED.as_secs() * 1_000
+    }
+
     fn find(&self, seq: u64) -> Result<&Done, usize> {
         // Most writes are new, and a search would miss the cache ten times.
         if self.done.back().is_none_or(|last| last.seq < seq) {
@@ -205,8 +209,8 @@ impl Sessions {
         if session.done.len() > OUTCOMES_MAX {
             self.bytes -= session.forget();
         }
-        let parts = [self.digest, index, tag.seq, hash].map(u64::to_le_bytes).concat();
-        self.digest = xxh3_64(&parts);
+        let parts = [self.digest, index, tag.seq, hash].map(u64::to_le_bytes);
+        self.digest = xxh3_64(parts.as_flattened());
         self.by_use.insert(index, tag.client);
         if session.long > 0 {
             self.long.insert(index, tag.client);
@@ -224,7 +228,7 @@ impl Sessions {
     pub fn forget_clients(&mut self, count: usize) {
         for _ in 0..count {
             let Some((used, client)) = self.by_use.get_min().copied() else { return };
-            if self.forgets_at().is_none_or(|at| at > self.now_ms) {
+            if self.sessions[&client].forgotten_at() > self.now_ms {
                 return;
             }
             self.by_use.remove(&used);
@@ -237,7 +241,7 @@ impl Sessions {
     /// When the next client is forgotten, by the log's clock.
     pub fn forgets_at(&self) -> Option<u64> {
         let (_, client) = self.by_use.get_min()?;
-        Some(self.sessions[client].used_ms + REMEMBERED.as_secs() * 1_000)
+        Some(self.sessions[client].forgotten_at())
     }
 
     /// The last value of the log's clock.

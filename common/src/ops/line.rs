@@ -35,7 +35,9 @@ impl Call {
         };
         // serde would quote a line that is one long string.
         let object = Some(line).filter(|line| line.trim_ascii_start().starts_with(b"{"));
-        let members = object.and_then(|line| serde_json::from_slice::<Members<'_>>(line).ok());
+        // One check of the whole line is faster than serde's check of each string.
+        let object = object.and_then(|line| str::from_utf8(line).ok());
+        let members = object.and_then(|line| serde_json::from_str::<Members<'_>>(line).ok());
         let mut members = members.ok_or_else(|| closing("line is not a JSON object"))?;
         if members.nesting() > NESTING_MAX {
             return Err(closing("line is nested more than 16 levels deep"));
