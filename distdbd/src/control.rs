@@ -45,12 +45,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Inputs from clients.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "nearly all of them are requests")]
 pub(crate) enum ClientInput {
     /// A client has connected.
     Opened { connection: u64, client: Client },
-    /// A client has sent a request, which has taken some space.
-    Request { id: RequestId, call: Call, taken: Taken },
+    /// A client has sent a request, which has taken some space. It is moved many times.
+    Request { id: RequestId, call: Box<Call>, taken: Taken },
     /// A request that was worked on beside the loop has its answer.
     Answered { id: RequestId, outcome: Result<Reply, Failure> },
     /// The metrics are asked for over HTTP.

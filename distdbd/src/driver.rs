@@ -323,7 +323,7 @@ impl Driver {
                 let secret = inviting::draw_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));
-                    self.on_request(id, call, effects);
+                    self.on_request(id, *call, effects);
                 }
             }
             ClientInput::Answered { id, outcome } => {

@@ -233,6 +233,21 @@ impl Clients {
         is_slow.then_some(request)
     }
 
+    /// The same for a line of a watch, without the work that only its reply or its end needs.
+    #[must_use]
+    #[inline]
+    pub(crate) fn tell(&mut self, request: RequestId, line: WatchLine) -> Option<RequestId> {
+        let client = self.clients.get_mut(&request.connection)?;
+        let is_usual = !matches!(line, WatchLine::End { .. }) && client.is_writable();
+        let waiting = client.waiting.get_mut(&request.sequence)?;
+        if !is_usual || client.lines.is_empty() {
+            return self.answer(request, Answer::Watch(line));
+        }
+        waiting.resume = next_after(&line).unwrap_or(waiting.resume);
+        client.send_watch(line);
+        None
+    }
+
     /// Sends answers: short ones at once. Long ones have to wait while clients have too many unread
     /// ones.
     pub(crate) fn flush(&mut self) {
@@ -372,15 +387,16 @@ impl Client {
     }
 
     fn reply(&mut self, id: Option<Id>, header: Header, outcome: Result<Reply, Failure>) {
-        self.lines.push_back(Outgoing::Reply(id, header, outcome));
+        self.lines.push_back(Outgoing::reply(id, header, outcome));
     }
 
+    #[inline]
     fn send_watch(&mut self, line: WatchLine) {
         let bytes = bytes_of_line(&line);
         self.flow.watch_lines.fetch_add(1, Ordering::Relaxed);
         self.flow.watch_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.bytes += bytes;
-        self.lines.push_back(Outgoing::Watch(line, bytes));
+        self.lines.push_back(Outgoing::watch(line, bytes));
     }
 
     fn is_writable(&self) -> bool {
@@ -396,11 +412,16 @@ impl Client {
 fn next_of(answer: &Answer) -> Option<u64> {
     match answer {
         Answer::Reply(_, Ok(Reply::Watch(begun))) => Some(begun.from),
-        Answer::Watch(WatchLine::Events { revision, more: false, mode: None, .. }) => {
-            Some(*revision + 1)
-        }
-        Answer::Watch(WatchLine::Progress { progress, .. }) => Some(*progress + 1),
-        Answer::Watch(WatchLine::Events { .. } | WatchLine::End { .. }) | Answer::Reply(..) => None,
+        Answer::Reply(..) => None,
+        Answer::Watch(line) => next_after(line),
+    }
+}
+
+fn next_after(line: &WatchLine) -> Option<u64> {
+    match line {
+        WatchLine::Events { revision, more: false, mode: None, .. } => Some(*revision + 1),
+        WatchLine::Progress { progress, .. } => Some(*progress + 1),
+        WatchLine::Events { .. } | WatchLine::End { .. } => None,
     }
 }
 

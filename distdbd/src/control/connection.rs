@@ -199,7 +199,7 @@ impl Reader {
             return Next::Close;
         }
         let mut call = match Call::parse(line) {
-            Ok(call) => Call { user: Some(Arc::clone(&self.user)), ..call },
+            Ok(call) => Box::new(Call { user: Some(Arc::clone(&self.user)), ..call }),
             Err(error) => {
                 let LineError { id, failure, close } = *error;
                 // Who does not read the refusals can't add to them.
@@ -279,7 +279,7 @@ impl Reader {
 
     /// Answers a line without the driver. Reading it was work, too, so it takes a time slice.
     async fn decline(&self, line: &[u8], id: Option<Id>, failure: Failure) {
-        self.reply(Outgoing::Reply(id, self.header(), Err(failure)));
+        self.reply(id, failure);
         if let Some(_time_slice) = self.time_slice(line.len()).await {
             tokio::task::yield_now().await;
         }
@@ -314,19 +314,14 @@ impl Reader {
         }
     }
 
-    fn header(&self) -> Header {
-        Header::of(self.node.clone())
-    }
-
     fn refuse(&self, failure: Failure) {
-        self.reply(Outgoing::Reply(None, self.header(), Err(failure)));
+        self.reply(None, failure);
     }
 
-    fn reply(&self, line: Outgoing) {
+    fn reply(&self, id: Option<Id>, failure: Failure) {
         self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
-        let Outgoing::Reply(id, ..) = &line else { return };
         self.flow.nameless.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
-        self.outlet.push(line);
+        self.outlet.push(Outgoing::reply(id, Header::of(self.node.clone()), Err(failure)));
     }
 
     /// The client has finished sending: its requests are answered, then the connection ends. A

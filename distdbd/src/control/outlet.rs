@@ -5,10 +5,11 @@ use std::collections::VecDeque;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
+use common::modes::Mode;
 use common::ops::Id;
 use common::ops::failure::Failure;
 use common::ops::reply::{Header, Reply, ReplyLine};
-use common::ops::watching::WatchLine;
+use common::ops::watching::{Events, WatchLine};
 use nix::sys::socket::{Shutdown, shutdown};
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::mpsc;
@@ -21,22 +22,56 @@ const WRITE_BYTES: usize = 64 * 1024;
 /// The approximate size of the queue for a client that reads slowly.
 pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
-/// A line on its way to a client.
+/// A line on its way to a client. It is small, because a commit may have tens of thousands.
 #[derive(Debug)]
 pub(crate) enum Outgoing {
     /// A reply.
-    Reply(Option<Id>, Header, Result<Reply, Failure>),
-    /// A line of a watch, with its share of [`Flow::watch_bytes`].
-    Watch(WatchLine, usize),
+    Reply(Box<(Option<Id>, Header, Result<Reply, Failure>)>),
+    /// The fields of [`WatchLine::Events`], with its share of [`Flow::watch_bytes`].
+    Events {
+        id: Option<Id>,
+        events: Events,
+        revision: u64,
+        more: bool,
+        mode: Option<Mode>,
+        bytes: usize,
+    },
+    /// Another line of a watch, with its share.
+    Watch(Box<WatchLine>, usize),
+}
+
+impl Outgoing {
+    pub(super) fn reply(id: Option<Id>, header: Header, outcome: Result<Reply, Failure>) -> Self {
+        Self::Reply(Box::new((id, header, outcome)))
+    }
+
+    pub(super) fn watch(line: WatchLine, bytes: usize) -> Self {
+        match line {
+            WatchLine::Events { id, events, revision, more, mode } => {
+                Self::Events { id, events, revision, more, mode, bytes }
+            }
+            WatchLine::Progress { .. } | WatchLine::End { .. } => {
+                Self::Watch(Box::new(line), bytes)
+            }
+        }
+    }
+
+    /// The approximate memory of a watch's line; never 0. `None` for a reply.
+    fn watch_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Reply(_) => None,
+            Self::Events { bytes, .. } | Self::Watch(_, bytes) => Some(bytes + 1),
+        }
+    }
 }
 
 /// Lines that wait until the client has read the earlier ones.
 #[derive(Debug)]
 enum Queued {
     Lines(Lines),
-    /// Kept as it is, because other watches may share it; with its share of the counter. Boxed,
-    /// because every connection has a queue, but few have such lines.
-    Watch(Box<(WatchLine, usize)>),
+    /// Lines of watches, with their size. They are not encoded yet, because other watches may share
+    /// their events.
+    Watch(Vec<Outgoing>, usize),
 }
 
 /// Encoded lines, with the requests that they answer and their share of the watches' counters.
@@ -58,24 +93,30 @@ impl Lines {
 
     fn append(&mut self, line: Outgoing) {
         match line {
-            Outgoing::Reply(id, header, outcome) => {
+            Outgoing::Reply(reply) => {
+                let (id, header, outcome) = *reply;
                 if !matches!(outcome, Ok(Reply::Watch(_))) {
                     self.requests += 1;
                     self.nameless += usize::from(id.is_none());
                 }
                 ReplyLine::new(id, header, outcome).append_to(&mut self.bytes);
             }
-            Outgoing::Watch(line, bytes) => {
-                if let WatchLine::End { id, .. } = &line {
-                    self.requests += 1;
-                    self.nameless += usize::from(id.is_none());
-                }
-                self.watch_lines += 1;
-                self.watch_bytes += bytes;
-                line.append_to(&mut self.bytes);
+            Outgoing::Events { id, events, revision, more, mode, bytes } => {
+                self.append_watch(&WatchLine::Events { id, events, revision, more, mode }, bytes);
             }
+            Outgoing::Watch(line, bytes) => self.append_watch(&line, bytes),
         }
         self.bytes.push(b'\n');
+    }
+
+    fn append_watch(&mut self, line: &WatchLine, bytes: usize) {
+        if let WatchLine::End { id, .. } = line {
+            self.requests += 1;
+            self.nameless += usize::from(id.is_none());
+        }
+        self.watch_lines += 1;
+        self.watch_bytes += bytes;
+        line.append_to(&mut self.bytes);
     }
 
     fn append_queued(&mut self, queued: Queued) {
@@ -89,7 +130,7 @@ impl Lines {
                 self.watch_lines += lines.watch_lines;
                 self.watch_bytes += lines.watch_bytes;
             }
-            Queued::Watch(watch) => self.append(Outgoing::Watch(watch.0, watch.1)),
+            Queued::Watch(lines, _) => lines.into_iter().for_each(|line| self.append(line)),
         }
         self.unread = unread;
     }
@@ -108,7 +149,7 @@ impl Queued {
     fn bytes(&self) -> usize {
         match self {
             Self::Lines(lines) => lines.bytes.capacity(),
-            Self::Watch(watch) => watch.1 + 1,
+            Self::Watch(_, bytes) => *bytes,
         }
     }
 }
@@ -130,16 +171,26 @@ impl Outlet {
         (Self { stream, queue, flow }, writer)
     }
 
-    /// Queues a line.
+    /// Encodes a line, and queues it.
     pub(super) fn push(&self, line: Outgoing) {
-        self.queue(match line {
-            Outgoing::Watch(line, bytes) => Queued::Watch(Box::new((line, bytes))),
-            Outgoing::Reply(..) => {
-                let mut lines = Lines::default();
-                lines.append(line);
-                Queued::Lines(lines)
-            }
-        });
+        let mut lines = Lines::default();
+        lines.append(line);
+        self.queue(Queued::Lines(lines));
+    }
+
+    /// Queues the first line, and if it is of a watch, as many further ones as fill a block.
+    fn push_first(&self, lines: &mut VecDeque<Outgoing>) {
+        let (mut count, mut bytes) = (0, 0);
+        while bytes < WRITE_BYTES
+            && let Some(more) = lines.get(count).and_then(Outgoing::watch_bytes)
+        {
+            (count, bytes) = (count + 1, bytes + more);
+        }
+        if count > 0 {
+            self.queue(Queued::Watch(lines.drain(..count).collect(), bytes));
+        } else if let Some(reply) = lines.pop_front() {
+            self.push(reply);
+        }
     }
 
     fn queue(&self, queued: Queued) {
@@ -173,10 +224,8 @@ impl Outlet {
                 }));
             }
         }
-        while self.flow.unread.bytes() < bytes_max
-            && let Some(line) = lines.pop_front()
-        {
-            self.push(line);
+        while self.flow.unread.bytes() < bytes_max && !lines.is_empty() {
+            self.push_first(lines);
         }
     }
 
@@ -239,10 +288,23 @@ mod tests {
     use super::*;
     use crate::control::budget::Budget;
 
+    const LINE_BYTES: usize = 300;
+
     fn reply(id: u64) -> Outgoing {
         let header = Header::of("node1".parse().expect("a name"));
         let reply = Reply::Cancel(Cancelled { cancelled: true });
-        Outgoing::Reply(Some(Id::Unsigned(id)), header, Ok(reply))
+        Outgoing::reply(Some(Id::Unsigned(id)), header, Ok(reply))
+    }
+
+    /// Runs of watch lines that fill several blocks, with replies between them.
+    fn line(id: u64) -> Outgoing {
+        let (name, events) = (Some(Id::Unsigned(id)), Events::new(Vec::new()));
+        let line = match id % 500 {
+            0..100 => return reply(id),
+            100..110 => WatchLine::Progress { id: name, progress: id },
+            _ => WatchLine::Events { id: name, events, revision: id, more: false, mode: None },
+        };
+        Outgoing::watch(line, LINE_BYTES)
     }
 
     /// P4, P12: a client that reads late gets every line once, in order, whether the driver or the
@@ -250,18 +312,21 @@ mod tests {
     #[tokio::test]
     async fn p12_what_the_socket_does_not_take_follows_in_order() {
         const LINES: usize = 20_000;
+        const REPLIES: usize = LINES / 5;
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let (_read_half, write_half) = ours.into_split();
         let flow = Flow::new(&Arc::new(Budget::new(1)), 0).expect("a place");
-        flow.outstanding.store(LINES, Ordering::Relaxed);
+        flow.outstanding.store(REPLIES, Ordering::Relaxed);
+        flow.watch_lines.store(LINES - REPLIES, Ordering::Relaxed);
+        flow.watch_bytes.store((LINES - REPLIES) * LINE_BYTES, Ordering::Relaxed);
         let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
         let writing = tokio::spawn(writer.run());
         let mut buffer = Lines::default();
-        for first in (0..LINES as u64).step_by(10) {
-            outlet.send(&mut (first..first + 10).map(reply).collect(), &mut buffer);
+        for first in (0..LINES as u64).step_by(400) {
+            outlet.send(&mut (first..first + 400).map(line).collect(), &mut buffer);
             tokio::task::yield_now().await;
         }
-        assert!(flow.outstanding.load(Ordering::Relaxed) > LINES / 2, "nobody reads");
+        assert!(flow.outstanding.load(Ordering::Relaxed) > REPLIES / 2, "nobody reads");
         drop(outlet);
         let mut lines = BufReader::new(theirs).lines();
         for expected in 0..LINES {
@@ -270,6 +335,8 @@ mod tests {
         }
         assert_eq!(lines.next_line().await.expect("sound"), None);
         writing.await.expect("no panic");
-        assert_eq!(flow.outstanding.load(Ordering::Relaxed), 0);
+        let counters = [&flow.outstanding, &flow.watch_lines, &flow.watch_bytes];
+        assert_eq!(counters.map(|it| it.load(Ordering::Relaxed)), [0; 3]);
+        assert_eq!(flow.unread.bytes(), 0);
     }
 }

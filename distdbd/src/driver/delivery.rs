@@ -146,15 +146,16 @@ impl Driver {
         }
     }
 
+    #[inline]
     fn answer(&mut self, request: RequestId, answer: Answer) {
-        let answer = match answer {
+        let ended = match answer {
             Answer::Reply(header, outcome) => match self.reply(request, outcome).transpose() {
-                Some(outcome) => Answer::Reply(header, outcome),
+                Some(outcome) => self.clients.answer(request, Answer::Reply(header, outcome)),
                 None => return,
             },
-            line @ Answer::Watch(_) => line,
+            Answer::Watch(line) => self.clients.tell(request, line),
         };
-        if let Some(ended) = self.clients.answer(request, answer) {
+        if let Some(ended) = ended {
             let mut effects = Effects::default();
             self.node.step(self.now(), Input::Abandoned(ended), &mut effects);
         }

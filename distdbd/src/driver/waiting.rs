@@ -37,7 +37,6 @@ const LONG_WAIT_WEIGHT: u32 = 8;
 const QUIET_WAIT: Duration = Duration::from_millis(10);
 
 /// What the loop waits for.
-#[expect(clippy::large_enum_variant, reason = "requests are what it wakes for most")]
 pub(super) enum Wake {
     Peer(PeerInput),
     Client(ClientInput),

@@ -117,7 +117,7 @@ async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
         let any = Reply::Cancel(Cancelled { cancelled: true });
         assert!(clients.answer(id, Answer::Reply(header, Ok(any))).is_none());
         others.pop();
-        matches!(clients.clients[&1].lines.back(), Some(Outgoing::Reply(_, _, Ok(_))))
+        matches!(clients.clients[&1].lines.back(), Some(Outgoing::Reply(it)) if it.2.is_ok())
     });
     assert_eq!(made, [false, true]);
 }
