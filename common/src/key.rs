@@ -66,6 +66,9 @@ pub fn check_prefix(text: &str) -> Result<(), KeyError> {
     if text.len() > KEY_BYTES_MAX {
         return Err(KeyError::TooLong(text.len()));
     }
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return Ok(());
+    }
     match text.chars().find(|c| c.is_control()) {
         Some(control) => Err(KeyError::Control(control)),
         None => Ok(()),

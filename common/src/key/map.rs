@@ -6,6 +6,7 @@
 //!
 //! Nodes are not merged, but removed when they are empty (Johnson and Shasha 1993: free-at-empty).
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,6 +17,9 @@ const ROWS_MAX: usize = 32;
 
 /// A node grows and shrinks in steps of so many rows.
 const ROWS_STEP: usize = 4;
+
+/// A search first looks at every so many rows.
+const SEARCH_STEP: usize = 4;
 
 /// Values by their keys, in the order of bytes. A clone takes no time.
 #[derive(Debug, Clone)]
@@ -185,12 +189,43 @@ impl<V: Clone> Node<V> {
     }
 }
 
+/// The position of a key, or where it would be. A binary search needs about as many comparisons,
+/// but waits for each cache miss before the next one begins.
 fn find<T>(rows: &[(Key, T)], key: &str) -> Result<usize, usize> {
-    rows.binary_search_by(|(its, _)| its.as_str().cmp(key))
+    let order = |(its, _): &(Key, T)| compare(its.as_str().as_bytes(), key.as_bytes());
+    let mut first = 0;
+    while rows.get(first + SEARCH_STEP).is_some_and(|row| order(row).is_le()) {
+        first += SEARCH_STEP;
+    }
+    for (at, row) in rows.iter().enumerate().skip(first) {
+        match order(row) {
+            Ordering::Less => {}
+            Ordering::Equal => return Ok(at),
+            Ordering::Greater => return Err(at),
+        }
+    }
+    Err(rows.len())
 }
 
 fn child<T>(rows: &[(Key, T)], key: &str) -> usize {
-    rows[1..].partition_point(|(its, _)| its.as_str() <= key)
+    find(&rows[1..], key).map_or_else(|at| at, |at| at + 1)
+}
+
+/// The order of bytes. For texts as short as keys, a call of `memcmp` takes longer.
+#[inline]
+fn compare(one: &[u8], other: &[u8]) -> Ordering {
+    let shared = one.len().min(other.len());
+    let Some(last) = shared.checked_sub(8) else { return one.cmp(other) };
+    let word = |bytes: &[u8], at: usize| {
+        u64::from_be_bytes(*bytes[at..].first_chunk().expect("both have 8 bytes from there"))
+    };
+    let mut at = 0;
+    while at < last && word(one, at) == word(other, at) {
+        at += 8;
+    }
+    // The last word may overlap the one before, which is equal.
+    let at = at.min(last);
+    word(one, at).cmp(&word(other, at)).then(one.len().cmp(&other.len()))
 }
 
 fn insert<T>(rows: &mut Vec<T>, at: usize, row: T) {
@@ -213,6 +248,14 @@ mod tests {
 
     fn key(number: usize) -> Key {
         format!("{number:05}").as_str().try_into().expect("a key")
+    }
+
+    proptest! {
+        #[test]
+        fn keys_are_compared_by_their_bytes(shared in ".{0,20}", one in "[ab\u{ff}]{0,12}", other in "[ab\u{ff}]{0,12}") {
+            let (one, other) = (format!("{shared}{one}"), format!("{shared}{other}"));
+            prop_assert_eq!(compare(one.as_bytes(), other.as_bytes()), one.cmp(&other));
+        }
     }
 
     proptest! {
