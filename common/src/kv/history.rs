@@ -82,7 +82,7 @@ pub struct History {
     events: Vector<Event>,
     deleted: OrdMap<Key, u64>,
     /// Times of the leaders' clocks, each with the last revision that is not later. Both increase.
-    /// The newest revision may be missing.
+    /// The newest revision may be missing, with those before it that are not earlier.
     times: Vector<(u64, u64)>,
     /// The first revision that can be read.
     floor: u64,
@@ -133,10 +133,12 @@ impl History {
         if after.is_none() {
             self.deleted.insert(key.clone(), revision);
         }
-        if let Some(last) = self.events.back().filter(|last| last.revision < revision) {
-            note(&mut self.times, last);
-        }
-        let last = self.events.back().filter(|last| last.revision == revision);
+        let last = self.events.back();
+        // Unless the time has advanced, the note of this change would replace that of the last.
+        let is_later =
+            |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
+        last.filter(is_later).into_iter().for_each(|last| note(&mut self.times, last));
+        let last = last.filter(|last| last.revision == revision);
         let run = last.map_or(0, |last| last.run + u32::from(key < last.key));
         let event = Event { key, kind, revision, author, log_ms, before, after, previous, run };
         self.bytes += event.weight();
@@ -373,4 +375,37 @@ fn partition<T: Clone>(rows: &Vector<T>, is_before: impl Fn(&T) -> bool) -> usiz
     let order = |row: &T| if is_before(row) { Ordering::Less } else { Ordering::Greater };
     let found = rows.binary_search_by(order);
     found.unwrap_or_else(|position| position)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::kv::store::Head;
+
+    proptest! {
+        /// The clock may stand still or go back, and a transaction may undo its own change.
+        #[test]
+        fn a_time_is_found_whatever_the_clock_does(
+            changes in prop::collection::vec((0..8_u64, prop::bool::weighted(0.2)), 1..24)
+        ) {
+            let (mut history, mut kept) = (History::default(), Vec::new());
+            for (revision, (unix_ms, is_undone)) in (2..).zip(changes) {
+                let key = Key::try_from(format!("k{revision}").as_str()).expect("a key");
+                let head =
+                    Head { create_revision: revision, mod_revision: revision, version: 1, lease: None };
+                let (item, by) = (Some(Item::new(head, b"")), (Author { actor: None, unix_ms }, 0));
+                history.push(key.clone(), EventKind::Put, revision, by.clone(), (None, item.clone()));
+                match is_undone {
+                    true => history.push(key, EventKind::Delete, revision, by, (item, None)),
+                    false => kept.push((unix_ms, revision)),
+                }
+                for asked in 0..8 {
+                    let behind = kept.iter().rev().take_while(|(time, _)| *time > asked).last();
+                    prop_assert_eq!(history.first_behind(asked), behind.map(|it| it.1));
+                }
+            }
+        }
+    }
 }

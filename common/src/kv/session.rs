@@ -201,7 +201,9 @@ impl Sessions {
     pub fn remember(&mut self, index: u64, tag: Tag, hash: u64, outcome: Outcome) {
         let session = self.sessions.entry(tag.client).or_default();
         self.by_use.remove(&session.used);
-        self.long.remove(&session.used);
+        if session.long > 0 {
+            self.long.remove(&session.used);
+        }
         (session.used, session.used_ms) = (index, self.now_ms);
         let has_changed = outcome.has_changed();
         let done = Done { seq: tag.seq, hash, has_changed, outcome: outcome.into() };

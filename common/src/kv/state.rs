@@ -27,7 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::access::Rules;
 use crate::identity::NodeId;
 use crate::invitation::Invitations;
-use crate::kv::command::{Command, Proposal};
+use crate::kv::command::{Command, Proposal, Tag};
 use crate::kv::history::{Author, History};
 use crate::kv::lease::Leases;
 use crate::kv::lock::{GrantEvent, Locks};
@@ -133,7 +133,8 @@ impl State {
 
     /// The outcome of a proposal that was already executed, by its tag or its `once` id.
     pub fn recall(&self, payload: &[u8]) -> Option<Outcome> {
-        match self.known(&Proposal::read(payload)?) {
+        let proposal = Proposal::read(payload)?;
+        match self.known(&proposal, tagged(&proposal)) {
             Known::Done(outcome) => Some(outcome),
             Known::New | Known::Other | Known::Forgotten => None,
         }
@@ -141,10 +142,9 @@ impl State {
 
     /// What is known of a proposal by its tag; or by its `once` id, which is remembered for a day,
     /// longer than the client.
-    fn known(&self, proposal: &Proposal<'_>) -> Known {
+    fn known(&self, proposal: &Proposal<'_>, tagged: Option<(Tag, u64)>) -> Known {
         let Proposal { origin, bytes, .. } = proposal;
-        let tag = origin.tag.as_ref();
-        let by_tag = tag.map_or(Known::New, |tag| self.sessions.look_up(*tag, proposal.hash()));
+        let by_tag = tagged.map_or(Known::New, |(tag, hash)| self.sessions.look_up(tag, hash));
         match (by_tag, &origin.once) {
             (Known::Done(outcome), _) if !outcome.is_untold() => Known::Done(outcome),
             (Known::Other, _) => Known::Other,
@@ -164,27 +164,27 @@ impl State {
         proposal: &Proposal<'_>,
         turns: &mut Vec<GrantEvent>,
     ) -> (Outcome, bool) {
-        let tag = proposal.origin.tag;
-        match self.known(proposal) {
+        let tagged = tagged(proposal);
+        match self.known(proposal, tagged) {
             Known::Done(outcome) => {
                 // Even if it was found only by its `once` id, it counts as a write of this client.
-                if let Some(tag) = tag
+                if let Some((tag, hash)) = tagged
                     && self.sessions.admits(tag.client)
-                    && self.sessions.look_up(tag, proposal.hash()) == Known::New
+                    && self.sessions.look_up(tag, hash) == Known::New
                 {
-                    self.sessions.remember(index, tag, proposal.hash(), outcome.clone());
+                    self.sessions.remember(index, tag, hash, outcome.clone());
                 }
                 (outcome, true)
             }
             Known::Other => (Outcome::Refused(Refused::OtherCommand), false),
             Known::Forgotten => (Outcome::Refused(Refused::Forgotten), false),
-            Known::New if tag.is_some_and(|tag| !self.sessions.admits(tag.client)) => {
+            Known::New if tagged.is_some_and(|(tag, _)| !self.sessions.admits(tag.client)) => {
                 (Outcome::Refused(Refused::TooManyClients), false)
             }
             Known::New => {
                 let (outcome, duplicate) = self.execute(index, author, proposal, turns);
-                if let Some(tag) = tag {
-                    self.sessions.remember(index, tag, proposal.hash(), outcome.clone());
+                if let Some((tag, hash)) = tagged {
+                    self.sessions.remember(index, tag, hash, outcome.clone());
                 }
                 (outcome, duplicate)
             }
@@ -364,6 +364,11 @@ impl State {
         ];
         xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
     }
+}
+
+/// The tag of a proposal, with its hash.
+fn tagged(proposal: &Proposal<'_>) -> Option<(Tag, u64)> {
+    proposal.origin.tag.map(|tag| (tag, proposal.hash()))
 }
 
 #[cfg(test)]
