@@ -117,8 +117,8 @@ impl From<VectorClock> for Vec<Dot> {
 impl fmt::Display for VectorClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, dot) in self.iter().enumerate() {
-            let comma = if position == 0 { "" } else { "," };
-            write!(f, "{comma}{dot}")?;
+            f.write_str(if position == 0 { "" } else { "," })?;
+            fmt::Display::fmt(&dot, f)?;
         }
         Ok(())
     }

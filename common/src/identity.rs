@@ -69,6 +69,13 @@ impl fmt::Debug for NodeName {
     }
 }
 
+/// Writes 16 hexadecimal digits. Each answer to a causal write has several ids, and `{:016x}` is slow.
+fn write_hex(number: u64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    let digits = number.to_be_bytes().map(|byte| [byte >> 4, byte & 15]);
+    let digits = digits.map(|pair| pair.map(|digit| b"0123456789abcdef"[usize::from(digit)]));
+    f.write_str(str::from_utf8(digits.as_flattened()).expect("digits are ASCII"))
+}
+
 /// A 64-bit random id. People and scripts see it as 16 hexadecimal digits, because `jq` rounds
 /// integers above 2^53.
 macro_rules! random_id {
@@ -79,7 +86,7 @@ macro_rules! random_id {
 
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{:016x}", self.0)
+                write_hex(self.0, f)
             }
         }
 
@@ -218,6 +225,7 @@ mod tests {
         let json = serde_json::to_string(&id).expect("a string");
         assert_eq!(json, "\"fffffffffffffffe\"");
         assert_eq!(serde_json::from_str::<NodeId>(&json).expect("the same"), id);
+        assert_eq!(NodeId(0x0123_4567_89ab_cdef).to_string(), "0123456789abcdef");
         let wire = postcard::to_stdvec(&id).expect("bytes");
         assert_eq!(postcard::from_bytes::<NodeId>(&wire).expect("the same"), id);
     }

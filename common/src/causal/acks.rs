@@ -1,6 +1,7 @@
 //! Clients that wait until enough members have acknowledged their writes.
 
 use std::collections::BTreeSet;
+use std::fmt::Write as _;
 
 use crate::causal::{Causal, Effects, Timer};
 use crate::clock::context::Context;
@@ -14,6 +15,9 @@ use crate::protocol::held::Needs;
 use crate::protocol::waiting::Waiting;
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
+
+/// The usual length of a dot in a context.
+const DOT_TEXT_BYTES: usize = 28;
 
 /// The waiting clients. They cost nothing until members report on the writes.
 ///
@@ -253,5 +257,11 @@ impl Causal {
 
 /// What the client has seen after its write: all of `clock`, unless it keeps a context of its own.
 fn context_of(seen: Option<Context>, clock: &VectorClock) -> String {
-    seen.map_or_else(|| clock.to_string(), |seen| seen.to_string())
+    let mut text = String::with_capacity(clock.len() * DOT_TEXT_BYTES);
+    let written = match seen {
+        Some(seen) => write!(text, "{seen}"),
+        None => write!(text, "{clock}"),
+    };
+    written.expect("a string takes any text");
+    text
 }

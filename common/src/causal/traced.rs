@@ -126,8 +126,9 @@ impl Causal {
         detail: fn(Vec<Dot>) -> CausalDetail,
         effects: &mut Effects,
     ) {
+        let Some(before) = before else { return };
         let behind = self.log.bases();
-        if before.is_some_and(|before| before != behind) {
+        if before != behind {
             self.trace(effects, |_| detail(behind));
         }
     }

@@ -10,7 +10,6 @@
 //! protects against accidents, not against an attacker who looks for collisions: members are
 //! trusted.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -60,10 +59,12 @@ impl Bucket {
 /// The hashes of a store, by bucket. A clone shares all unchanged data, and takes a step for each
 /// branch.
 ///
-/// Invariant: each branch has a leaf that is not zero, so trees over equal entries are `==`.
+/// Invariant: each branch has a leaf that is not zero, and the list ends with a branch. So trees
+/// over equal entries are `==`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HashTree {
-    branches: BTreeMap<u8, Branch>,
+    /// By position.
+    branches: Vec<Option<Branch>>,
 }
 
 /// Invariants: `hash` is the sum of its leaves' hashes, `filled` the number of leaves that are not
@@ -78,23 +79,33 @@ struct Branch {
 impl HashTree {
     /// Adds the hash of an entry to its bucket. The negative of the hash takes it out again.
     pub fn add(&mut self, bucket: Bucket, hash: u64) {
-        let branch = self.branches.entry(bucket.branch()).or_default();
+        let position = usize::from(bucket.branch());
+        if self.branches.len() <= position {
+            self.branches.resize(position + 1, None);
+        }
+        let branch = self.branches[position].get_or_insert_default();
         branch.change(bucket.leaf(), hash);
         if branch.filled == 0 {
-            self.branches.remove(&bucket.branch());
+            self.branches[position] = None;
+            while self.branches.pop_if(|last| last.is_none()).is_some() {}
         }
+    }
+
+    /// The branches that are not empty, with their positions.
+    fn filled(&self) -> impl Iterator<Item = (u8, &Branch)> {
+        (0..=u8::MAX).zip(&self.branches).filter_map(|(at, branch)| Some((at, branch.as_ref()?)))
     }
 
     /// The hashes of the 256 branches; zero for an empty branch.
     pub fn tops(&self) -> Vec<u64> {
         let mut tops = vec![0; FANOUT];
-        self.branches.iter().for_each(|(position, top)| tops[usize::from(*position)] = top.hash);
+        self.filled().for_each(|(position, top)| tops[usize::from(position)] = top.hash);
         tops
     }
 
     /// The hashes of the 256 leaves of a branch; `None` if it is empty.
     pub fn leaves(&self, branch: u8) -> Option<Arc<[u64; FANOUT]>> {
-        self.branches.get(&branch).map(|branch| Arc::clone(&branch.leaves))
+        self.branches.get(usize::from(branch))?.as_ref().map(|branch| Arc::clone(&branch.leaves))
     }
 
     /// The branches whose hash differs from `theirs`, in order. Missing ones count as zero.
@@ -112,8 +123,7 @@ impl HashTree {
     /// Equal for equal trees; for others, equal only with a probability of about 2^-64. Zero for an
     /// empty tree.
     pub fn root(&self) -> u64 {
-        let tops = self.branches.iter();
-        tops.fold(0, |sum, (position, branch)| sum.wrapping_add(hash_at(*position, branch.hash)))
+        self.filled().fold(0, |sum, (position, top)| sum.wrapping_add(hash_at(position, top.hash)))
     }
 }
 
