@@ -1,7 +1,5 @@
 //! Parses and writes the line of a [`Call`], and explains what is wrong with an invalid line.
 
-use std::borrow::Cow;
-
 use serde::Deserialize;
 
 use crate::ops::Id;
@@ -62,7 +60,7 @@ impl Call {
     }
 
     fn read(members: &mut Members<'_>) -> Result<Self, Failure> {
-        let op: Cow<'_, str> = members.read_long("op", "")?.ok_or_else(|| members.missing("op"))?;
+        let op = members.read_text("op")?.ok_or_else(|| members.missing("op"))?;
         if !OPERATION_NAMES.contains(&&*op) {
             return Err(unknown(&op)); // Its members may mean something else.
         }

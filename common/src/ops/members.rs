@@ -154,6 +154,17 @@ impl<'a> Members<'a> {
         read.map(Some).map_err(|error| self.wrong(&format!("{name}{suffix}"), &error.to_string()))
     }
 
+    /// Takes a string of any length. Unlike serde's `Cow`, it is not copied.
+    pub(crate) fn read_text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>, Failure> {
+        match self.json(name, "")? {
+            None => Ok(None),
+            Some(Json::Text(text)) => Ok(Some(text)),
+            Some(other) => Cow::deserialize(other)
+                .map(Some)
+                .map_err(|error| self.wrong(name, &error.to_string())),
+        }
+    }
+
     /// Takes a list of objects.
     fn objects<T: Group>(&mut self, name: &str) -> Result<Option<Vec<T>>, Failure> {
         let all = match self.json(name, "")? {
@@ -207,7 +218,7 @@ pub(crate) struct Object(Vec<u8>);
 impl Object {
     /// The bytes of an object with the members that `fill` writes.
     pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(256);
+        let mut bytes = Vec::with_capacity(512);
         Self::append(&mut bytes, fill);
         bytes
     }

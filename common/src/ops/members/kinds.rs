@@ -63,7 +63,7 @@ added_by_the_node!(Verifier, Visible, Arc<User>, NodeId);
 
 impl Member for Context {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read_long::<Cow<'_, str>>(name, "")? else { return Ok(None) };
+        let Some(text) = from.read_text(name)? else { return Ok(None) };
         let context: Result<Self, _> = text.parse();
         context.map(Some).map_err(|error| from.wrong(name, &error.to_string()))
     }
@@ -137,7 +137,7 @@ impl Member for Duration {
 
 impl Member for Key {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read_long::<Cow<'_, str>>(name, "")? else { return Ok(None) };
+        let Some(text) = from.read_text(name)? else { return Ok(None) };
         Self::try_from(&*text)
             .map(Some)
             .map_err(|error| key_failure(from.wrong(name, &error.to_string()), error))
