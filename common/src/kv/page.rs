@@ -51,6 +51,7 @@ impl From<Row<'_>> for Item {
 }
 
 impl Row<'_> {
+    #[inline]
     pub(crate) fn into_item(self, with_value: bool) -> Item {
         let Row { key, value, create_revision, mod_revision, version, lease } = self;
         let value = with_value.then_some(value);

@@ -89,7 +89,9 @@ pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64B
 fn is_told_as_text(bytes: &[u8]) -> bool {
     let is_short = bytes.len() * ESCAPE_BYTES <= VALUE_JSON_BYTES_MAX;
     let longest = VALUE_JSON_BYTES_MAX.max(sizes::base64(bytes.len()));
-    std::str::from_utf8(bytes).is_ok() && (is_short || escaped_bytes(bytes) <= longest)
+    // Most values are ASCII, and that check is faster.
+    let is_text = bytes.is_ascii() || std::str::from_utf8(bytes).is_ok();
+    is_text && (is_short || escaped_bytes(bytes) <= longest)
 }
 
 /// The most bytes that a value takes in a line.
@@ -135,10 +137,10 @@ fn escaped_bytes(text: &[u8]) -> usize {
 
 /// Whether JSON has to escape any byte of a text.
 pub(super) fn needs_escape(text: &[u8]) -> bool {
-    let (words, rest) = text.as_chunks();
-    // Without an early end, the compiler checks several words at a time.
-    words.iter().fold(false, |has, word| has | has_escape(u64::from_ne_bytes(*word)))
-        || escaped_bytes(rest) > rest.len()
+    let is_escaped =
+        |byte: u8| u8::from(byte < 0x20) | u8::from(byte == b'"') | u8::from(byte == b'\\');
+    // Without an early end, the compiler checks many bytes at a time.
+    text.iter().fold(0, |found, byte| found | is_escaped(*byte)) != 0
 }
 
 /// Whether any of eight bytes is a control character, a quote or a backslash.

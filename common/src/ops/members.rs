@@ -260,12 +260,14 @@ impl Object {
     }
 
     /// Writes a member that is JSON already.
+    #[inline(always)]
     pub(crate) fn raw(&mut self, name: &str, json: &[u8]) {
         self.name(name, "");
         self.0.extend_from_slice(json);
     }
 
     /// Writes a string from its UTF-8.
+    #[inline(always)]
     pub(crate) fn text(&mut self, name: &str, text: &[u8]) {
         if needs_escape(text) {
             return self.json(name, "", &String::from_utf8_lossy(text));
