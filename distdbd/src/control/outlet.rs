@@ -71,7 +71,7 @@ enum Queued {
     Lines(Lines),
     /// Lines of watches, with their size. They are not encoded yet, because other watches may share
     /// their events.
-    Watch(Vec<Outgoing>, usize),
+    Watch(VecDeque<Outgoing>, usize),
 }
 
 /// Encoded lines, with the requests that they answer and their share of the watches' counters.
@@ -119,8 +119,10 @@ impl Lines {
         line.append_to(&mut self.bytes);
     }
 
-    fn append_queued(&mut self, queued: Queued) {
-        let unread = self.unread + queued.bytes();
+    /// Returns the lines of watches that do not fit: with ids and escapes, they may be many times
+    /// as long as they count.
+    fn append_queued(&mut self, queued: Queued) -> Option<Queued> {
+        let (unread, mut rest) = (self.unread + queued.bytes(), None);
         match queued {
             Queued::Lines(lines) if self.bytes.is_empty() => *self = lines,
             Queued::Lines(lines) => {
@@ -130,9 +132,18 @@ impl Lines {
                 self.watch_lines += lines.watch_lines;
                 self.watch_bytes += lines.watch_bytes;
             }
-            Queued::Watch(lines, _) => lines.into_iter().for_each(|line| self.append(line)),
+            Queued::Watch(mut lines, mut bytes) => {
+                while !self.is_full()
+                    && let Some(line) = lines.pop_front()
+                {
+                    bytes -= line.watch_bytes().unwrap_or(0);
+                    self.append(line);
+                }
+                rest = (!lines.is_empty()).then_some(Queued::Watch(lines, bytes));
+            }
         }
-        self.unread = unread;
+        self.unread = unread - rest.as_ref().map_or(0, Queued::bytes);
+        rest
     }
 
     /// Removes all lines, and keeps the memory unless they were long.
@@ -245,12 +256,13 @@ pub(super) struct Writer {
 impl Writer {
     /// Writes until the driver and the reader have dropped their ends, or the client disconnects.
     pub(super) async fn run(mut self) {
-        while let Some(line) = self.lines.recv().await {
+        let mut rest = None;
+        while let Some(first) = if rest.is_some() { rest } else { self.lines.recv().await } {
             let mut buffer = Lines::default();
-            buffer.append_queued(line);
+            rest = buffer.append_queued(first);
             while !buffer.is_full() {
-                let Ok(line) = self.lines.try_recv() else { break };
-                buffer.append_queued(line);
+                let Ok(next) = self.lines.try_recv() else { break };
+                rest = buffer.append_queued(next);
             }
             if self.write(&buffer.bytes).await.is_err() {
                 self.flow.broken.cancel();
@@ -305,6 +317,21 @@ mod tests {
             _ => WatchLine::Events { id: name, events, revision: id, more: false, mode: None },
         };
         Outgoing::watch(line, LINE_BYTES)
+    }
+
+    #[test]
+    fn lines_with_long_ids_are_encoded_one_block_at_a_time() {
+        let id = serde_json::from_value(serde_json::json!("\u{1}".repeat(1_024))).ok();
+        let line = WatchLine::Progress { id, progress: 1 };
+        let lines = (0..100).map(|_| Outgoing::watch(line.clone(), 0)).collect();
+        let (mut rest, mut written, mut unread) = (Some(Queued::Watch(lines, 100)), 0, 0);
+        while let Some(queued) = rest {
+            let mut buffer = Lines::default();
+            rest = buffer.append_queued(queued);
+            assert!((6_000..WRITE_BYTES + 7_000).contains(&buffer.bytes.len()));
+            (written, unread) = (written + buffer.watch_lines, unread + buffer.unread);
+        }
+        assert_eq!((written, unread), (100, 100));
     }
 
     /// P4, P12: a client that reads late gets every line once, in order, whether the driver or the
