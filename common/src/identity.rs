@@ -69,7 +69,7 @@ impl fmt::Debug for NodeName {
     }
 }
 
-/// Writes 16 hexadecimal digits. Each answer to a causal write has several ids, and `{:016x}` is slow.
+/// Writes 16 hexadecimal digits, faster than `{:016x}`: each causal answer has several ids.
 fn write_hex(number: u64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let digits = number.to_be_bytes().map(|byte| [byte >> 4, byte & 15]);
     let digits = digits.map(|pair| pair.map(|digit| b"0123456789abcdef"[usize::from(digit)]));
