@@ -29,9 +29,9 @@
 //! 5. **Bootstrap.** If all members are connected with each other and none is ready (all have
 //!    restarted), the one with the lowest id becomes ready with the state it has. Heartbeats report
 //!    each node's connections, so no node does this while another may still finish its sync. If
-//!    some members can't be reached, and no ready one is found within [`FOUND_PATIENCE`] election
-//!    timeouts, the connected one with the lowest id becomes ready in doubt. As soon as it meets a
-//!    ready member, it merges that one's state ([`doubt`]).
+//!    some members can't be reached, and no ready one has been connected for [`FOUND_PATIENCE`]
+//!    election timeouts, the connected one with the lowest id becomes ready in doubt. As soon as it
+//!    meets a ready member, it merges that one's state ([`doubt`]).
 //! 6. **Repair.** On request, a node merges the states of all ready peers again.
 //!
 //! ```text
@@ -217,6 +217,9 @@ impl Replica {
             News::Joined => self.begin_gathering(now),
             News::Learned => self.consider_sync(now, effects),
             News::Unlinked(peer) => {
+                if !self.ready && self.links.get(peer).is_some_and(|link| link.ready) {
+                    self.begin_patience(now);
+                }
                 self.links.disconnect(peer);
                 self.on_relinked(None, effects);
                 self.on_donor_gone(now, peer, effects);

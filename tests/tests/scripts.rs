@@ -35,6 +35,7 @@ scripts! {
     doubt_ends_with_who_has_none
     finalize_reaches_all
     founded_in_doubt_then_merges
+    long_sync_outlives_its_link
     lost_write_is_counted_and_repaired
     name_reuse_after_wipe
     not_ready_until_synced

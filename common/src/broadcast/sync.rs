@@ -33,6 +33,8 @@ pub(super) struct Sync {
     failed: BTreeSet<NodeId>,
     /// Until then, the node waits for members that are not connected.
     gather_until: Time,
+    /// Until then, it waits for a ready member.
+    patience_until: Time,
     /// Set if the node serves but may lack keys that an absent member has.
     pub(super) doubt: Option<Doubt>,
     pub(super) repair: Option<Repair>,
@@ -107,7 +109,14 @@ impl Replica {
     pub(super) fn begin_gathering(&mut self, now: Time) {
         self.sync.gather_until = now + self.gather_time();
         self.timers.set(Timer::Gather, self.sync.gather_until);
-        self.timers.set(Timer::Patience, now + self.config.election_timeout * FOUND_PATIENCE);
+        self.begin_patience(now);
+    }
+
+    /// Also called when a ready peer is lost. A sync may take longer than the patience lasts, and a
+    /// short break of its link must not make the node serve an empty store.
+    pub(super) fn begin_patience(&mut self, now: Time) {
+        self.sync.patience_until = now + self.config.election_timeout * FOUND_PATIENCE;
+        self.timers.set(Timer::Patience, self.sync.patience_until);
     }
 
     /// Continues the sync if possible. Called after every change that it may depend on.
@@ -140,16 +149,12 @@ impl Replica {
             && others.iter().all(|peer| ours < *peer)
         {
             self.become_ready(Readiness::Founded, effects);
-        } else if self.is_patience_over(now) && self.links.all().iter().all(|peer| ours < *peer) {
+        } else if now >= self.sync.patience_until
+            && self.links.all().iter().all(|peer| ours < *peer)
+        {
             self.sync.doubt = Some(self.own_doubt());
             self.become_ready(Readiness::FoundedInDoubt, effects);
         }
-    }
-
-    fn is_patience_over(&self, now: Time) -> bool {
-        let gathering_began = self.sync.gather_until;
-        now.since(gathering_began) + self.gather_time()
-            >= self.config.election_timeout * FOUND_PATIENCE
     }
 
     /// Chooses a ready peer that has not just failed, preferably one without a doubt. Different
