@@ -115,6 +115,27 @@ fn a_donor_may_die_or_stop_in_the_middle() {
     cluster.resume(1);
 }
 
+/// A member welcomes a node, and dies before it has told that node and the others of each other.
+#[test]
+fn a_new_node_outlives_the_member_that_welcomed_it() {
+    let mut cluster = LocalCluster::start(2, Mode::Broadcast);
+    // It never gives up waiting for a ready member.
+    let flags = ["--join", &cluster.invite(1, "node3"), "--election-timeout", "1m"];
+    let flags = flags.map(str::to_owned).to_vec();
+    // The write follows the invitation on the link.
+    cluster.client(1).put("name", "alice").expect("ready");
+    cluster.wait_converged();
+    cluster.pause(0);
+    cluster.fault(1, FaultKind::Drop(1.0), &[]);
+    let newcomer = cluster.add_stranger();
+    cluster.launch_at(newcomer, "127.0.0.1:0".to_owned(), flags);
+    eventually("it is welcomed", || cluster.logged(newcomer).contains("learned of a member"));
+    cluster.kill(1);
+    cluster.resume(0);
+    cluster.wait(newcomer, Condition::Synced);
+    assert_eq!(cluster.client(newcomer).get("name"), Ok(Some("alice".to_owned())));
+}
+
 /// S5: a deletion is not undone by a node that has missed it.
 #[test]
 fn what_is_deleted_while_a_node_is_down_stays_deleted() {

@@ -50,17 +50,21 @@ impl Seeds {
 }
 
 /// Asks at an address until there is an answer. Only one address is asked at a time.
+///
+/// A node `is_stranded` if it has lost the member that welcomed it before that one listed the
+/// others. It knows no other member's key, so it relies on its token again.
 pub(super) async fn ask(
     address: &str,
     seeds: &Seeds,
     shared: &Shared,
+    is_stranded: bool,
 ) -> Result<(), HandshakeError> {
     let _turn = shared.joining.lock().await;
     check_introduction(address, seeds, &shared.view()).await?;
     let begun = Instant::now();
     while begun.elapsed() < PATIENCE {
         let ours = shared.view().with_purpose(Purpose::Join);
-        let reception = match apply(address, seeds, &ours).await? {
+        let reception = match apply(address, seeds, &ours, is_stranded).await? {
             Reception::Wait => {
                 let pause = (begun.elapsed() / 4).clamp(ASK_PAUSE_MIN, ASK_PAUSE_MAX);
                 tokio::time::sleep(pause).await;
@@ -115,12 +119,17 @@ async fn check_introduction(
 }
 
 /// Asks once. Only a refusal is believed without a proof, or a key that this node knows.
-async fn apply(address: &str, seeds: &Seeds, ours: &View) -> Result<Reception, HandshakeError> {
+async fn apply(
+    address: &str,
+    seeds: &Seeds,
+    ours: &View,
+    is_stranded: bool,
+) -> Result<Reception, HandshakeError> {
     let mut channel = Channel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
     // A member believes no token's proof: a removed member can still make that.
     let is_known = seeds.trust(channel.peer, ours);
-    if ours.hello.cluster.is_some() && !is_known {
+    if ours.hello.cluster.is_some() && !is_known && !is_stranded {
         return Err(HandshakeError::Another);
     }
     let token = seeds
