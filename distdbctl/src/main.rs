@@ -18,13 +18,13 @@ use std::process::ExitCode;
 
 use crate::cmd::guess::Guesses;
 use crate::cmd::{args, help};
-use crate::process::{interrupt, signals, stage};
+use crate::process::{helper, interrupt, signals};
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode};
 
 fn main() -> ExitCode {
     let mut words: Vec<_> = std::env::args_os().collect();
-    if let Some(exit) = stage::run(&words) {
+    if let Some(exit) = helper::run(&words) {
         return exit.into();
     }
     signals::note_inherited();

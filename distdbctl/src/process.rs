@@ -3,8 +3,8 @@
 pub(crate) mod boottime;
 pub(crate) mod child;
 pub(crate) mod forward;
+pub(crate) mod helper;
 pub(crate) mod interrupt;
 pub(crate) mod signals;
-pub(crate) mod stage;
 pub(crate) mod terminal;
 pub(crate) mod waiting;

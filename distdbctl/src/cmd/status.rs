@@ -26,7 +26,7 @@ pub(crate) struct StatusFlags {
     pub(crate) all: bool,
 }
 
-/// A stage that adds a column adds it at the end: scripts may count on the places of these.
+/// A new column goes at the end: scripts may rely on the positions of these.
 const STATUS_COLUMNS: [&str; 24] = [
     "node",
     "state",

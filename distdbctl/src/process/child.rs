@@ -10,8 +10,8 @@ use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
 
 use crate::process::forward::Forward;
+use crate::process::helper::{Launch, Launched, Setup, not_run, offspring};
 use crate::process::signals::Signals;
-use crate::process::stage::{Launch, Launched, Setup, not_run, offspring};
 use crate::process::waiting;
 use crate::term::exit::Exit;
 use crate::term::output::Voice;

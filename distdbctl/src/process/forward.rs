@@ -8,8 +8,8 @@ use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 use serde::{Deserialize, Serialize};
 
+use crate::process::helper::offspring;
 use crate::process::signals::{ENDING, Received};
-use crate::process::stage::offspring;
 
 /// A signal on its way to a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,8 +17,8 @@ use serde::de::DeserializeOwned;
 
 use crate::client::{Client, Deadline};
 use crate::process::boottime::BootTime;
+use crate::process::helper::guard::Deadlines;
 use crate::process::signals::Signals;
-use crate::process::stage::guard::Deadlines;
 use crate::process::waiting;
 use crate::term::problem::{Code, OwnCode, Problem};
 

@@ -9,8 +9,8 @@ use std::{io, thread};
 use crate::cmd::register::entry::News;
 use crate::process::boottime::BootTime;
 use crate::process::child;
-use crate::process::stage::Setup;
-use crate::process::stage::guard::{Deadlines, Settings};
+use crate::process::helper::Setup;
+use crate::process::helper::guard::{Deadlines, Settings};
 use crate::term::exit::Exit;
 use crate::term::output::{Output, Voice};
 

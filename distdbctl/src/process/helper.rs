@@ -53,7 +53,7 @@ impl Setup {
     }
 
     /// A command that runs this program as the helper `name`.
-    fn stage(&self, name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
+    fn command(&self, name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
         // Whatever has become of the file that we were started from.
         let mut command = Command::new("/proc/self/exe");
         let settings = serde_json::to_string(settings).expect("numbers serialize");
@@ -102,7 +102,7 @@ impl Launch {
         let (parent, on_orphaned) = (getpid().as_raw(), on_orphaned as i32);
         let launch =
             Self { parent, on_orphaned, gate: theirs.as_ref().map(AsRawFd::as_raw_fd), setup };
-        let mut command = launch.setup.stage(LAUNCH, &launch, words);
+        let mut command = launch.setup.command(LAUNCH, &launch, words);
         configure(&mut command);
         let process = command.spawn()?;
         Ok(Launched { pid: pid_of(&process), process, gate })

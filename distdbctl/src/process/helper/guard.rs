@@ -45,8 +45,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::forward::Forward;
+use crate::process::helper::{self, GUARD, Launch, Launched, Setup, offspring, take_over};
 use crate::process::signals::Signals;
-use crate::process::stage::{self, GUARD, Launch, Launched, Setup, offspring, take_over};
 use crate::process::waiting;
 use crate::term::exit::Exit;
 use crate::term::output::{Output, Voice};
@@ -86,7 +86,7 @@ impl Settings {
 
     /// The guard of a command, to be spawned.
     pub(crate) fn command(&self, words: &[OsString]) -> Command {
-        self.setup.stage(GUARD, self, words)
+        self.setup.command(GUARD, self, words)
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn run(settings: &Settings, words: &[OsString]) -> Exit {
         Ok(guard) => guard.watch(),
         Err(error) => {
             let program = words.first().cloned().unwrap_or_default();
-            Output::speaking(settings.setup.voice).fail(&stage::not_run(&program, &error))
+            Output::speaking(settings.setup.voice).fail(&helper::not_run(&program, &error))
         }
     }
 }
