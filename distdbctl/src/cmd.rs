@@ -41,7 +41,6 @@ mod trust;
 mod txn;
 mod watch;
 
-use crate::client::Client;
 use crate::cmd::args::Args;
 use crate::cmd::bundle::Debugging;
 use crate::cmd::cluster::flags::Member;
@@ -50,6 +49,7 @@ use crate::cmd::conflicts::{Conflicts, Resolve};
 use crate::cmd::history::History;
 use crate::cmd::lease::Lease;
 use crate::cmd::status::StatusFlags;
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;

@@ -4,11 +4,10 @@
 //!
 //! - [`cmd`] reads the command line, and has a file for each group of commands, with its flags.
 //! - [`tools`] are the commands that test, measure and observe: `check`, `bench`, `trace`, `top`.
-//! - [`client`] finds the nodes that a command names, and sends them requests.
 //! - [`process`] runs and supervises users' commands.
-//! - [`term`] prints results, errors and the manual, and has the exit codes.
+//! - [`term`] prints results, errors and the manual, and has the exit codes. It also adapts the
+//!   client library to a command: flags choose the nodes, and Ctrl-C ends a wait.
 
-mod client;
 mod cmd;
 mod process;
 mod term;
@@ -18,7 +17,8 @@ use std::process::ExitCode;
 
 use crate::cmd::guess::Guesses;
 use crate::cmd::{args, help};
-use crate::process::{helper, interrupt, signals};
+use crate::process::{helper, signals};
+use crate::term::interrupt;
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode};
 

@@ -4,7 +4,6 @@ pub(crate) mod boottime;
 pub(crate) mod child;
 pub(crate) mod forward;
 pub(crate) mod helper;
-pub(crate) mod interrupt;
 pub(crate) mod signals;
 pub(crate) mod terminal;
 pub(crate) mod waiting;

@@ -1,13 +1,18 @@
-//! What a user types and sees: the flags that commands share, output, errors and exit codes.
+//! What a user types and sees: the flags that commands share, the client that they configure,
+//! Ctrl-C, output, errors and exit codes.
 
 pub(crate) mod answer;
 pub(crate) mod arguments;
+pub(crate) mod client;
 pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod flags;
+pub(crate) mod interrupt;
 pub(crate) mod logins;
 pub(crate) mod manual;
+pub(crate) mod outage;
 pub(crate) mod output;
 pub(crate) mod problem;
 pub(crate) mod quoting;
 pub(crate) mod replacement;
+pub(crate) mod state_file;

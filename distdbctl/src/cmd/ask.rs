@@ -6,9 +6,9 @@ use std::sync::Arc;
 use common::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
-use crate::client::{Client, decode};
 use crate::cmd::flags::Once;
 use crate::term::answer::Answer;
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;

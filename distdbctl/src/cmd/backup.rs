@@ -20,10 +20,10 @@ use common::ops::failure::ErrorCode;
 use common::ops::request::{Call, Request};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::client::{Client, decode};
 use crate::cmd::backup::flags::{Backup, Look};
 use crate::cmd::backup::format2::Migrated;
 use crate::term::arguments;
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -6,10 +6,10 @@ mod words;
 
 use serde::de::IgnoredAny;
 
-use crate::client::decode;
 use crate::cmd::batch::script::Script;
 use crate::cmd::command::Batch;
 use crate::cmd::pipeline::{self, Outcome, Refused};
+use crate::term::client::decode;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

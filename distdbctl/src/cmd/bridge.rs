@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use distdb_client::raw::discovery;
 
-use crate::client::connection::Connection;
-use crate::client::connection::remote::Greeting;
-use crate::client::sockets;
+use crate::term::client::connection::Connection;
+use crate::term::client::connection::remote::Greeting;
+use crate::term::client::sockets;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -10,7 +10,7 @@ use common::ops::request::Request;
 use common::ops::status::Members;
 use serde_json::{Map, json};
 
-use crate::client::{Client, ask_each, sockets};
+use crate::term::client::{Client, ask_each, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -8,8 +8,8 @@ use common::text;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::client::{Client, decode};
 use crate::process::waiting;
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;

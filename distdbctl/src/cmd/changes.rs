@@ -15,11 +15,11 @@ use common::ops::request::Request;
 use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
-use crate::client::Client;
-use crate::client::outage::Outage;
 use crate::process::signals::Signals;
 use crate::process::waiting;
+use crate::term::client::Client;
 use crate::term::flags::Globals;
+use crate::term::outage::Outage;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
 

@@ -17,12 +17,12 @@ use common::ops::status::{Check, Health};
 use common::ops::trust::Invite;
 use common::time::millis;
 
-use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::cluster::flags::{Change, Explain, Member, Mode, Sync, Wait};
 use crate::cmd::{status, trust};
 use crate::term::answer::{Answer, Said, Text};
 use crate::term::arguments;
+use crate::term::client::Client;
 use crate::term::problem::{Code, OwnCode, Problem};
 
 pub(super) fn member(member: Member) -> Result<Ask, Problem> {

@@ -11,9 +11,9 @@ use common::ops::request::{Call, OPERATION_NAMES, Request};
 use common::ops::status::Members;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Client, Deadline, decode, sockets};
 use crate::cmd::args::Args;
 use crate::cmd::help::pages;
+use crate::term::client::{Client, Deadline, decode, sockets};
 use crate::term::escape;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;

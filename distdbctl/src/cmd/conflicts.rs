@@ -10,12 +10,12 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::Request;
 use common::ops::{keys, reply};
 
-use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Source;
 use crate::cmd::{items, kv, siblings};
 use crate::term::answer::{self, Said, Text};
 use crate::term::arguments;
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::{OwnCode, Problem};

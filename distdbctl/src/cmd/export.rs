@@ -18,8 +18,8 @@ use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
 use serde::{Deserialize, Serialize};
 
-use crate::client::{Client, decode};
 use crate::cmd::kv;
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Freshness;
 use crate::term::output::Output;

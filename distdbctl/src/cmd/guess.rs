@@ -18,10 +18,10 @@ use common::ops::reply::{Get, List};
 use common::ops::request::{Call, Request};
 use serde::de::DeserializeOwned;
 
-use crate::client::{Client, Deadline, decode};
 use crate::cmd::args::Args;
 use crate::cmd::args::habits::line::Line;
 use crate::term::answer;
+use crate::term::client::{Client, Deadline, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

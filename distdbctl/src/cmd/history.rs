@@ -12,12 +12,12 @@ use common::ops::reply::{self, Compacted, Difference, Version};
 use common::ops::request::Request;
 use common::time::millis;
 
-use crate::client::{Client, decode};
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Once;
 use crate::cmd::{items, kv};
 use crate::term::answer::{self, Said, Text, or_dash};
 use crate::term::arguments::{self, duration};
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;

@@ -19,7 +19,6 @@ use common::ops::request::Request;
 use common::value::Value;
 use nix::sys::signal::Signal;
 
-use crate::client::Client;
 use crate::cmd::hold::charge::{Charge, Ending};
 use crate::cmd::hold::claim::{Claim, Outcome};
 use crate::cmd::hold::flags::Elect;
@@ -30,6 +29,7 @@ use crate::process::signals::{self, Signals};
 use crate::process::{child, waiting};
 use crate::term::answer::{Said, Text};
 use crate::term::arguments;
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::{Output, Voice};

@@ -25,7 +25,6 @@ use common::ops::reply;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::client::{Client, decode};
 use crate::cmd::import::documents::{Documents, Piece};
 use crate::cmd::import::entries::Entries;
 use crate::cmd::import::flags::{Import, OnConflict, Origin};
@@ -35,6 +34,7 @@ use crate::cmd::import::target::{Pending, Target};
 use crate::cmd::kv;
 use crate::cmd::pipeline::{self, Next, Outcome, Refused, Source, WINDOW};
 use crate::term::answer::{Answer, Text};
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

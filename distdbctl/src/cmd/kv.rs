@@ -20,7 +20,6 @@ use common::time::millis;
 use common::value::Value;
 use serde::Serialize;
 
-use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::{Guard, PutGuard, Source, When, Writing};
 use crate::cmd::items::{listed, written};
@@ -28,6 +27,7 @@ use crate::cmd::ranges::{self, Bounds, SortBy};
 use crate::cmd::siblings;
 use crate::term::answer::{self, Answer, Said, Text};
 use crate::term::arguments;
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Freshness;
 use crate::term::output::Output;

@@ -11,14 +11,14 @@ use common::ops::locks;
 use common::ops::reply::Holder;
 use common::ops::request::{Call, Request};
 
-use crate::client::outage::Outage;
-use crate::client::{Client, decode};
 use crate::cmd::ask::Ask;
 use crate::process::waiting;
 use crate::term::answer::{self, Said, Text};
 use crate::term::arguments;
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
+use crate::term::outage::Outage;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
 

@@ -11,13 +11,13 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::time::millis;
 
-use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Once;
-use crate::process::interrupt;
 use crate::term::answer::{Said, Text};
 use crate::term::arguments::duration;
+use crate::term::client::Client;
 use crate::term::exit::Exit;
+use crate::term::interrupt;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
 

@@ -10,12 +10,12 @@ use common::ops::reply;
 use common::ops::request::Request;
 use common::value::Value;
 
-use crate::client::Client;
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Writing;
 use crate::cmd::{items, kv};
 use crate::term::answer::{Said, Text};
 use crate::term::arguments;
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;

@@ -18,7 +18,6 @@ use common::ops::reply::{Get, Written};
 use common::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
-use crate::client::Client;
 use crate::cmd::hold::charge::Ending;
 use crate::cmd::hold::flags::Claim;
 use crate::cmd::hold::{self, Held, Wanted};
@@ -28,6 +27,7 @@ use crate::cmd::once::period::Record;
 use crate::process::child;
 use crate::term::answer;
 use crate::term::arguments::{self, duration};
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

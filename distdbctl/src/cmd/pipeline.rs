@@ -31,9 +31,9 @@ use common::text::Decoder;
 use distdb_client::raw::Channel;
 use serde::Deserialize;
 
-use crate::client::session::running::Running;
-use crate::client::{Client, decode};
 use crate::cmd::pipeline::sender::Sender;
+use crate::term::client::session::running::Running;
+use crate::term::client::{Client, decode};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};

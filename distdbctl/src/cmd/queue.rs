@@ -31,10 +31,10 @@ use common::ops::request::Request;
 use common::ops::status::Status;
 use serde::Serialize;
 
-use crate::client::Client;
 use crate::cmd::kv;
 use crate::cmd::queue::flags::Push;
 use crate::term::answer::{self, Said, Text};
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

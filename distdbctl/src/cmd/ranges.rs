@@ -13,11 +13,11 @@ use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 use serde::Serialize;
 
-use crate::client::{Client, decode};
 use crate::cmd::ask::Ask;
 use crate::cmd::items::{self, cells};
 use crate::term::answer::{self, Answer, Said, Text};
 use crate::term::arguments;
+use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::words;
 use crate::term::output::Output;

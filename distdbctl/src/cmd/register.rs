@@ -19,7 +19,6 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use nix::errno::Errno;
 
-use crate::client::Client;
 use crate::cmd::hold::charge::Charge;
 use crate::cmd::job_flags::{name, shell_line};
 use crate::cmd::kv;
@@ -31,6 +30,7 @@ use crate::process::child;
 use crate::process::helper::guard::Deadlines;
 use crate::process::signals::Signals;
 use crate::term::arguments::{self, duration, duration_or_zero, ttl};
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -11,9 +11,9 @@ use common::ops::request::Request;
 use common::ops::status::{MemberStatus, PeerState, PeerStatus, RaftStatus, Status, Suspicion};
 use common::ops::urls::{ListedMember, MemberList};
 
-use crate::client::{self, Client, decode, sockets};
 use crate::cmd::ask::Ask;
 use crate::term::answer::{Said, Text, or_dash};
+use crate::term::client::{self, Client, decode, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -10,11 +10,11 @@ use common::ops::trust::{
     Invite, Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn,
 };
 
-use crate::client::Client;
 use crate::cmd::ask::Ask;
-use crate::process::interrupt;
 use crate::term::answer::{Said, Text, or_dash};
+use crate::term::client::Client;
 use crate::term::exit::Exit;
+use crate::term::interrupt;
 use crate::term::output::Output;
 use crate::term::problem::{OwnCode, Problem};
 

@@ -22,7 +22,6 @@ use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
 
-use crate::client::{Client, Deadline};
 use crate::cmd::watch::cursor::Cursor;
 use crate::cmd::watch::flags::{Deliver, Watch};
 use crate::cmd::watch::handing::{Batch, Hand};
@@ -31,6 +30,7 @@ use crate::cmd::watch::stream::{Item, Stream};
 use crate::process::signals::End;
 use crate::process::{child, waiting};
 use crate::term::arguments;
+use crate::term::client::{Client, Deadline};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

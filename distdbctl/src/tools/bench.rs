@@ -21,8 +21,8 @@ use common::time::millis;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::Serialize;
 
-use crate::client::{Client, sockets};
 use crate::term::answer::{Said, Text};
+use crate::term::client::{Client, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -22,11 +22,11 @@ use nix::sys::termios::{
 };
 use serde::Deserialize;
 
-use crate::client::{Client, decode};
 use crate::process::signals::{End, Signals};
 use crate::process::waiting;
 use crate::term::answer::{Said, Text};
 use crate::term::arguments::duration;
+use crate::term::client::{Client, decode};
 use crate::term::escape::visible;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;

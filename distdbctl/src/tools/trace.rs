@@ -16,9 +16,9 @@ use common::ops::trace;
 use event::{Event, Names};
 use serde_json::Value;
 
-use crate::client::{self, sockets};
 use crate::term::answer::{Said, Text};
 use crate::term::arguments::duration;
+use crate::term::client::{self, sockets};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -11,10 +11,10 @@ use common::ops::failure::ErrorCode;
 use common::ops::request::Request;
 use common::time::{Time, millis};
 
-use crate::client::Client;
 use crate::cmd::backup::folder::Directory;
 use crate::cmd::backup::look::unreadable;
 use crate::cmd::backup::{piece, report};
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -19,6 +19,7 @@
 //! - Without a majority the daemon lists no leases, so a stale backup has neither them nor locks.
 //! - The daemon shows only the first holder of a lock, and no `once` ids. Notes count the rest.
 
+mod bulk;
 mod changes;
 mod locks;
 
@@ -47,11 +48,11 @@ use common::time::millis;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use crate::client::bulk::{BATCH_MAX, Bulk};
-use crate::client::{Client, decode};
+use crate::cmd::backup::format2::bulk::{BATCH_MAX, Bulk};
 use crate::cmd::backup::format2::changes::{Changes, Noted};
 use crate::cmd::backup::format2::locks::{Names, data_directory, lock_names};
-use crate::process::interrupt;
+use crate::term::client::{Client, decode};
+use crate::term::interrupt;
 use crate::term::problem::{Code, OwnCode, Problem};
 
 /// How often the copy is begun: a failover, a change of modes or a compaction spoils one.

@@ -10,12 +10,12 @@ use common::ops::request::Call;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::client::decode;
 use crate::cmd::args::CommandReader;
 use crate::cmd::ask::{Ask, View};
 use crate::cmd::call;
 use crate::cmd::pipeline::Asked;
 use crate::term::answer::Answer;
+use crate::term::client::decode;
 use crate::term::exit::Exit;
 use crate::term::flags::Format;
 use crate::term::output::Output;

@@ -9,12 +9,12 @@ use common::ops::request::Request;
 use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
-use crate::client::Client;
 use crate::cmd::hold::held_lease::{HeldLease, not_renewed};
 use crate::cmd::hold::holder;
 use crate::process::boottime::{Alarm, BootTime};
 use crate::process::signals::Signals;
 use crate::process::waiting;
+use crate::term::client::Client;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
 

@@ -15,11 +15,11 @@ use common::time::millis;
 use distdb_client::raw::Clock;
 use serde::de::DeserializeOwned;
 
-use crate::client::{Client, Deadline};
 use crate::process::boottime::BootTime;
 use crate::process::helper::guard::Deadlines;
 use crate::process::signals::Signals;
 use crate::process::waiting;
+use crate::term::client::{Client, Deadline};
 use crate::term::problem::{Code, OwnCode, Problem};
 
 /// A live node accepts a connection at once.

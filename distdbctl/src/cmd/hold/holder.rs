@@ -8,9 +8,9 @@ use common::ops::locks::Leader;
 use common::ops::reply::Holder;
 use common::ops::request::{Call, Request};
 
-use crate::client::decode;
-use crate::client::{Client, Deadline};
 use crate::term::answer;
+use crate::term::client::decode;
+use crate::term::client::{Client, Deadline};
 
 /// The answer only improves a message, and no lease is renewed while we wait for it.
 const LOOKUP_MAX: Duration = Duration::from_millis(500);

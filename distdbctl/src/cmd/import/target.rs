@@ -12,11 +12,11 @@ use common::ops::reply;
 use common::ops::request::{Call, Request};
 use common::value::Value;
 
-use crate::client::Client;
 use crate::cmd::export::modes;
 use crate::cmd::import::entries::Entry;
 use crate::cmd::import::flags::OnConflict;
 use crate::cmd::pipeline::Asked;
+use crate::term::client::Client;
 use crate::term::problem::{Code, Problem};
 
 /// The cluster that takes the keys.

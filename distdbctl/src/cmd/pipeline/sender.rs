@@ -11,9 +11,9 @@ use common::ops::Id;
 use common::ops::request::Call;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::client::session::running::Running;
 use crate::cmd::pipeline::written::Written;
 use crate::cmd::pipeline::{Asked, Next, Pending, Source};
+use crate::term::client::session::running::Running;
 
 /// The size of the write buffer.
 const WRITE_BYTES: usize = 64 * 1024;

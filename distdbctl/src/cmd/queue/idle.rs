@@ -10,13 +10,13 @@ use common::ops::reply::{Delete, Written};
 use common::ops::request::Request;
 use common::ops::txn::TXN_OPS_MAX;
 
-use crate::client::{Client, Deadline};
 use crate::cmd::changes::{Changes, Woke};
 use crate::cmd::hold;
 use crate::cmd::queue::Queue;
 use crate::cmd::queue::position::{Plan, Position};
 use crate::cmd::queue::view::View;
 use crate::process::signals::Signals;
+use crate::term::client::{Client, Deadline};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};

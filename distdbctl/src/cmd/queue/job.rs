@@ -12,7 +12,6 @@ use common::ops::request::Request;
 use common::ops::txn::Txn;
 use common::time::millis;
 
-use crate::client::Client;
 use crate::cmd::hold::charge::Charge;
 use crate::cmd::hold::held_lease::HeldLease;
 use crate::cmd::queue::flags::Take;
@@ -20,6 +19,7 @@ use crate::cmd::queue::{DELAYED, Queue};
 use crate::cmd::{hold, kv};
 use crate::process::signals::Signals;
 use crate::term::answer;
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;

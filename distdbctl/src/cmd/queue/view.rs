@@ -14,8 +14,8 @@ use common::ops::keys::{Moment, Range};
 use common::ops::reply::{Item, List};
 use common::ops::request::Request;
 
-use crate::client::Client;
 use crate::cmd::queue::Queue;
+use crate::term::client::Client;
 use crate::term::problem::{Code, Problem};
 
 /// Each list has the oldest first.

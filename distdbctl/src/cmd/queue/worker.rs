@@ -8,7 +8,6 @@ use common::ops::reply::TxnDone;
 use common::ops::request::Request;
 use common::ops::txn::Txn;
 
-use crate::client::Client;
 use crate::cmd::changes::Woke;
 use crate::cmd::hold;
 use crate::cmd::hold::held_lease::HeldLease;
@@ -20,6 +19,7 @@ use crate::cmd::queue::position::Plan;
 use crate::cmd::queue::view::View;
 use crate::process::signals::{End, Signals};
 use crate::process::{child, waiting};
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
 use crate::term::output::Output;

@@ -23,11 +23,11 @@ use common::time::millis;
 use common::value::Value;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::client::{Client, Deadline};
 use crate::cmd::changes::Changes;
 use crate::cmd::kv;
 use crate::cmd::register::presence::Presence;
 use crate::term::answer;
+use crate::term::client::{Client, Deadline};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};

@@ -12,9 +12,9 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use serde::de::IgnoredAny;
 
-use crate::client::Client;
 use crate::cmd::changes::SELECTIONS_MAX;
 use crate::term::answer;
+use crate::term::client::Client;
 use crate::term::problem::{Code, Problem};
 
 /// Keys and their values, read on demand.

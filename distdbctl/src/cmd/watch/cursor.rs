@@ -13,9 +13,9 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use serde::{Deserialize, Serialize};
 
-use crate::client::Client;
-use crate::client::kept::Kept;
+use crate::term::client::Client;
 use crate::term::problem::{Code, OwnCode, Problem};
+use crate::term::state_file::StateFile;
 
 /// How often an idle watch saves its position, so that compaction does not overtake it.
 const QUIET: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const QUIET: Duration = Duration::from_secs(10);
 /// The file and its content.
 #[derive(Debug)]
 pub(super) struct Cursor {
-    kept: Kept,
+    state_file: StateFile,
     /// Kept open to hold the lock.
     file: File,
     stored: Stored,
@@ -54,32 +54,31 @@ impl Cursor {
     }
 
     fn open_for(path: &Path, cluster: &str) -> Result<Self, Problem> {
-        let kept =
-            Kept { path: path.into(), name: "cursor", purpose: "cursor file for this watch" };
-        let file = kept.lock(Duration::ZERO).map_err(|error| {
+        let state_file =
+            StateFile { path: path.into(), name: "cursor", purpose: "cursor file for this watch" };
+        let file = state_file.lock(Duration::ZERO).map_err(|error| {
             if error.kind() == ErrorKind::TimedOut {
                 let message = format!("{} is in use by another watch", path.display());
                 let problem = Problem::from(Failure::new(ErrorCode::Busy, message));
                 return problem.with_hint("stop that watch, or use another file");
             }
-            let problem = kept.unwritable(&error);
+            let problem = state_file.unwritable(&error);
             let is_missing = error.kind() == ErrorKind::NotFound;
             Problem {
                 code: if is_missing { Code::Own(OwnCode::Input) } else { problem.code },
                 ..problem
             }
         })?;
-        let stored: Option<Stored> = kept.read(&file)?;
+        let stored: Option<Stored> = state_file.read(&file)?;
         if let Some(stored) = stored.as_ref().filter(|stored| stored.cluster != cluster) {
             let theirs = &stored.cluster;
-            return Err(
-                kept.foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}"))
-            );
+            return Err(state_file
+                .foreign(&format!("it belongs to cluster {theirs}, but this is {cluster}")));
         }
         let is_new = stored.is_none();
         let new = || Stored { cluster: cluster.to_owned(), revision: 0, last: None };
         let stored = stored.unwrap_or_else(new);
-        Ok(Self { kept, file, stored, is_new, written_at: Instant::now() })
+        Ok(Self { state_file, file, stored, is_new, written_at: Instant::now() })
     }
 
     /// The last revision that was handled, if any was.
@@ -100,8 +99,8 @@ impl Cursor {
             return Ok(());
         }
         (self.stored.revision, self.stored.last) = (revision, last);
-        let replaced = self.kept.replace(&self.file, &self.stored, true);
-        self.file = replaced.map_err(|error| self.kept.unwritable(&error))?;
+        let replaced = self.state_file.replace(&self.file, &self.stored, true);
+        self.file = replaced.map_err(|error| self.state_file.unwritable(&error))?;
         (self.is_new, self.written_at) = (false, Instant::now());
         Ok(())
     }

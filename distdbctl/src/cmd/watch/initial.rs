@@ -10,7 +10,7 @@ use common::ops::span::Span;
 use common::ops::watching::{EventKind, WatchEvent};
 use serde::Deserialize;
 
-use crate::client::{Client, decode};
+use crate::term::client::{Client, decode};
 use crate::term::problem::Problem;
 
 /// A list of what is there.

@@ -11,9 +11,9 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::watching::{WatchBegun, WatchEvent};
 use distdb_client::raw::Clock;
 
-use crate::client::outage::Outage;
-use crate::client::{Client, Deadline};
 use crate::cmd::watch::Wish;
+use crate::term::client::{Client, Deadline};
+use crate::term::outage::Outage;
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};
 

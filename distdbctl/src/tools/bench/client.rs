@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::client::connection::Connection;
+use crate::term::client::connection::Connection;
 use crate::term::flags::Globals;
 use crate::term::problem::Problem;
 

@@ -20,8 +20,8 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use serde::Serialize;
 use serde::de::IgnoredAny;
 
-use crate::client::connection::Connection;
-use crate::client::decode;
+use crate::term::client::connection::Connection;
+use crate::term::client::decode;
 use crate::term::flags::Globals;
 use crate::term::problem::{OwnCode, Problem};
 use crate::tools::bench::flags::Bench;

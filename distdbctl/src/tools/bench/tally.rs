@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use serde::de::IgnoredAny;
 
-use crate::client::decode;
+use crate::term::client::decode;
 use crate::term::problem::Problem;
 
 /// Where in an answer `"ok":true` must be found.

@@ -13,8 +13,8 @@ use nix::sys::socket::{getsockopt, sockopt};
 use nix::unistd::Pid;
 use serde::de::DeserializeOwned;
 
-use crate::client::connection::Connection;
-use crate::client::{Client, decode, sockets};
+use crate::term::client::connection::Connection;
+use crate::term::client::{Client, decode, sockets};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};

@@ -20,8 +20,8 @@ use common::ops::request::Request;
 use distdb_client::raw::Clock;
 use judge::Known;
 
-use crate::client::Client;
 use crate::process::waiting;
+use crate::term::client::Client;
 use crate::term::problem::Problem;
 use crate::tools::check::nodes::Asked;
 use crate::tools::check::report::{Findings, Verdict};

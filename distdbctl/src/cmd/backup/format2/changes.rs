@@ -14,8 +14,8 @@ use common::ops::watching::EventKind;
 use distdb_client::raw::{Channel, Lost};
 use serde::Deserialize;
 
-use crate::client::bulk::Bulk;
-use crate::client::decode;
+use crate::cmd::backup::format2::bulk::Bulk;
+use crate::term::client::decode;
 use crate::term::problem::Problem;
 
 /// What is needed of any line on the connection of the watches.

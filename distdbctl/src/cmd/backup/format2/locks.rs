@@ -10,7 +10,7 @@ use common::key::Key;
 use common::ops::locks::Sharing;
 use nix::sys::socket::{getsockopt, sockopt};
 
-use crate::client::Client;
+use crate::term::client::Client;
 
 /// Possible names of locks, each with how its claims share it, by their leases. That is `None` if
 /// the records disagree: the log also has requests that changed nothing, and claims that have ended.

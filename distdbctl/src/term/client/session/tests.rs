@@ -17,9 +17,9 @@ use common::ops::request::{Call, Request};
 use common::value::Value;
 use proptest::prelude::*;
 
-use crate::client::Client;
-use crate::client::session::file::SessionFile;
 use crate::cmd::args::{self, Args};
+use crate::term::client::Client;
+use crate::term::client::session::file::SessionFile;
 use crate::term::exit::Exit;
 
 fn seen(dots: &[(u64, u64)], revision: u64) -> Seen {

@@ -8,8 +8,8 @@ use common::ops::reply::ReplyLine;
 use common::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::client::connection::Connection;
-use crate::client::{Client, decode};
+use crate::term::client::connection::Connection;
+use crate::term::client::{Client, decode};
 use crate::term::problem::Problem;
 
 /// The most requests that are sent at once. The node holds their answers in memory.

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 use common::client::session::Seen;
 use common::ops::request::Request;
 
-use crate::client::session::file::SessionFile;
+use crate::term::client::session::file::SessionFile;
 use crate::term::problem::Problem;
 
 /// A session in memory, which may be ahead of its file.

@@ -5,11 +5,8 @@
 //! commands drive a state machine of `common::client` with [`Client::turn`], or send and receive
 //! themselves.
 
-pub(crate) mod bulk;
 pub(crate) mod connection;
 pub(crate) mod decode;
-pub(crate) mod kept;
-pub(crate) mod outage;
 pub(crate) mod session;
 pub(crate) mod sockets;
 #[cfg(test)]
@@ -32,9 +29,9 @@ use common::ops::status::Hello;
 use distdb_client::raw::{self, Clock, Link, Lost};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::client::connection::{Connection, Route};
-use crate::client::decode::{reply, result};
-use crate::client::session::file::SessionFile;
+use crate::term::client::connection::{Connection, Route};
+use crate::term::client::decode::{reply, result};
+use crate::term::client::session::file::SessionFile;
 use crate::term::flags::Globals;
 use crate::term::problem::{Code, OwnCode, Problem};
 

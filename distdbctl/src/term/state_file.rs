@@ -31,7 +31,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(1);
 
 /// A file by its name.
 #[derive(Debug, Clone)]
-pub(crate) struct Kept {
+pub(crate) struct StateFile {
     pub(crate) path: PathBuf,
     /// The kind of file, for messages.
     pub(crate) name: &'static str,
@@ -47,7 +47,7 @@ struct Line<T> {
     state: T,
 }
 
-impl Kept {
+impl StateFile {
     /// Opens the file itself, whatever it is, without waiting for the other end of a pipe.
     pub(crate) fn open(&self, create: bool) -> io::Result<File> {
         let mut options = OpenOptions::new();

@@ -16,11 +16,11 @@ use common::ops::failure::Applied;
 use common::ops::request::Call;
 use distdb_client::raw::{self, Channel, Lost, OpenError, Transport};
 
-use crate::client::connection::probe::Probe;
-use crate::client::connection::remote::Ssh;
-use crate::client::sockets;
-use crate::process::interrupt;
+use crate::term::client::connection::probe::Probe;
+use crate::term::client::connection::remote::Ssh;
+use crate::term::client::sockets;
 use crate::term::flags::Globals;
+use crate::term::interrupt;
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};
 

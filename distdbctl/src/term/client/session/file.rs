@@ -11,15 +11,15 @@ use common::identity::ClusterId;
 use nix::unistd::{AccessFlags, access};
 use serde::{Deserialize, Serialize};
 
-use crate::client::kept::Kept;
 use crate::term::problem::Problem;
+use crate::term::state_file::StateFile;
 
 /// A process that holds the lock for longer is stopped, or its disk hangs.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The file of a session.
 #[derive(Debug, Clone)]
-pub(crate) struct SessionFile(Kept);
+pub(crate) struct SessionFile(StateFile);
 
 /// The content of the file.
 #[derive(Serialize, Deserialize)]
@@ -32,7 +32,7 @@ struct Stored {
 
 impl SessionFile {
     pub(crate) fn new(path: PathBuf) -> Self {
-        Self(Kept { path, name: "session", purpose: "session file" })
+        Self(StateFile { path, name: "session", purpose: "session file" })
     }
 
     /// Loads the session. Fails now, before any request, if it could not be saved later.
