@@ -26,6 +26,7 @@ use crate::term::arguments;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Globals;
+use crate::term::interrupt;
 use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
 use crate::term::replacement::destination::Destination;
@@ -64,7 +65,7 @@ fn once(
     }
     let mut file = path.map(replacement).transpose()?;
     // Ctrl-C must not leave half a file behind.
-    let _ = client.connect(Awaits::Known, client.deadline())?.catch_interrupts();
+    client.connect(Awaits::Known, client.deadline())?.interrupt_by(interrupt::catch);
     let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
     if !output.has_spectator() {
         bar.set_draw_target(ProgressDrawTarget::hidden());

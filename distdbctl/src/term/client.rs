@@ -7,6 +7,7 @@
 
 pub(crate) mod connection;
 pub(crate) mod decode;
+mod route;
 pub(crate) mod session;
 pub(crate) mod sockets;
 #[cfg(test)]
@@ -29,8 +30,9 @@ use common::ops::status::Hello;
 use distdb_client::raw::{self, Clock, Link, Lost};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::term::client::connection::{Connection, Route};
+use crate::term::client::connection::Connection;
 use crate::term::client::decode::{reply, result};
+use crate::term::client::route::Route;
 use crate::term::client::session::file::SessionFile;
 use crate::term::flags::Globals;
 use crate::term::problem::{Code, OwnCode, Problem};

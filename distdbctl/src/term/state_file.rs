@@ -115,8 +115,8 @@ impl StateFile {
     ) -> io::Result<File> {
         let path = fs::canonicalize(&self.path)?;
         let mut name = path.file_name().unwrap_or_default().to_owned();
-        // Where a cursor is, nobody else writes, and a process that was killed leaves one file at most. A
-        // session may be in /tmp: a name that others can guess they can also take.
+        // Nobody else writes beside a cursor, and a fixed name leaves at most one stale file. A
+        // session may be in /tmp, where others could take a name that they can guess.
         let suffix =
             if is_synced { "new".into() } else { format!("{:016x}", rand::random::<u64>()) };
         name.push(format!(".{suffix}"));

@@ -1,64 +1,35 @@
-//! The library's connection, with what a command adds to it: Ctrl-C, `--host`, and hints that name
-//! flags.
+//! The library's connection, with what a command adds to it: `--host`, and hints that name flags.
 
 mod probe;
 pub(crate) mod remote;
 
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use common::client::{Error, ErrorKind};
 use common::ops::Id;
 use common::ops::failure::Applied;
 use common::ops::request::Call;
-use distdb_client::raw::{self, Channel, Lost, OpenError, Transport};
+use distdb_client::raw::{self, Channel, Lost, OpenError};
 
 use crate::term::client::connection::probe::Probe;
 use crate::term::client::connection::remote::Ssh;
 use crate::term::client::sockets;
 use crate::term::flags::Globals;
-use crate::term::interrupt;
-use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};
 
-/// How a command reaches the nodes that its flags name.
-#[derive(Debug, Clone)]
-pub(crate) struct Route {
-    pub(crate) globals: Arc<Globals>,
-    /// Whether Ctrl-C is caught once a write is sent, so that its outcome can be reported.
-    pub(crate) guards_writes: bool,
-}
-
-impl Transport for Route {
-    type Channel = Connection;
-
-    fn sockets(&self) -> Result<Vec<PathBuf>, Error> {
-        Ok(sockets::several(&self.globals)?)
-    }
-
-    fn open(&self, socket: &Path, deadline: Instant) -> Result<Connection, Error> {
-        let connection = Connection::open(&self.globals, socket, deadline)?;
-        Ok(Connection { guards_writes: self.guards_writes, ..connection })
-    }
-
-    fn pause(&self, duration: Duration) -> Result<(), Error> {
-        interrupt::pause(duration).map_err(|_| Error::new(ErrorKind::Interrupted, "interrupted"))
-    }
-
-    fn on_absent(&self, error: &Error) {
-        let (what, timeout) = (error.message(), humantime::format_duration(self.globals.timeout));
-        Output::new(&self.globals).note(&format!("{what}; waiting for it for up to {timeout}"));
-    }
-}
+/// Makes a descriptor that ends each wait once it is readable.
+type Interrupter = fn() -> io::Result<OwnedFd>;
 
 /// A connection to a node, on this machine or through `ssh`.
 #[derive(Debug)]
 pub(crate) struct Connection {
     inner: raw::Connection,
-    guards_writes: bool,
+    /// Called before each write.
+    write_interrupter: Option<Interrupter>,
     /// Both only with `--host`.
     ssh: Option<Ssh>,
     probe: Option<Probe>,
@@ -73,7 +44,7 @@ impl Connection {
             let stream = raw::open(path, globals.daemon_user.as_deref(), deadline);
             (raw::Connection::new(stream.map_err(|it| not_open(it, path, globals))?, path), None)
         };
-        Ok(Self { inner, guards_writes: false, ssh, probe: None })
+        Ok(Self { inner, write_interrupter: None, ssh, probe: None })
     }
 
     /// Begins or ends the probing of a remote connection. It needs a node that reads further lines.
@@ -102,10 +73,16 @@ impl Connection {
         self.inner.accept_long_lines();
     }
 
-    /// Catches Ctrl-C, so that a message can be printed before exiting.
-    pub(crate) fn catch_interrupts(&mut self) -> io::Result<()> {
-        self.inner.interrupt_by(interrupt::catch()?);
-        Ok(())
+    /// Lets waits be interrupted. If that fails, they only can't report their interruption.
+    pub(crate) fn interrupt_by(&mut self, interrupter: Interrupter) {
+        if let Ok(descriptor) = interrupter() {
+            self.inner.interrupt_by(descriptor);
+        }
+    }
+
+    /// The same from the first write on.
+    pub(super) fn interrupt_writes_by(&mut self, interrupter: Interrupter) {
+        self.write_interrupter = Some(interrupter);
     }
 
     fn has_given_up(&self) -> bool {
@@ -140,9 +117,8 @@ impl Channel for Connection {
     }
 
     fn send_call(&mut self, call: &Call, deadline: Instant) -> Result<(), (Lost, Applied)> {
-        if self.guards_writes && call.request.may_change() {
-            // Without it, Ctrl-C still ends the process, only that nothing is said of the write.
-            let _ = self.catch_interrupts();
+        if let Some(interrupter) = self.write_interrupter.filter(|_| call.request.may_change()) {
+            self.interrupt_by(interrupter);
         }
         let is_long = call.request.is_long();
         self.set_probing(is_long);

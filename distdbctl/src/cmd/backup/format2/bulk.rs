@@ -10,6 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::term::client::connection::Connection;
 use crate::term::client::{Client, decode};
+use crate::term::interrupt;
 use crate::term::problem::Problem;
 
 /// The most requests that are sent at once. The node holds their answers in memory.
@@ -31,7 +32,7 @@ impl Bulk {
         let mut bulk = Self { client: client.another() };
         let connection = bulk.connection()?;
         connection.accept_long_lines();
-        let _ = connection.catch_interrupts();
+        connection.interrupt_by(interrupt::catch);
         Ok(bulk)
     }
 

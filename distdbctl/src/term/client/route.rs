@@ -1,0 +1,47 @@
+//! What a command adds to the library's way of connecting: Ctrl-C, and a note while it waits.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use common::client::{Error, ErrorKind};
+use distdb_client::raw::Transport;
+
+use crate::term::client::connection::Connection;
+use crate::term::client::sockets;
+use crate::term::flags::Globals;
+use crate::term::interrupt;
+use crate::term::output::Output;
+
+/// How a command reaches the nodes that its flags name.
+#[derive(Debug, Clone)]
+pub(crate) struct Route {
+    pub(crate) globals: Arc<Globals>,
+    /// Whether Ctrl-C is caught once a write is sent, so that its outcome can be reported.
+    pub(crate) guards_writes: bool,
+}
+
+impl Transport for Route {
+    type Channel = Connection;
+
+    fn sockets(&self) -> Result<Vec<PathBuf>, Error> {
+        Ok(sockets::several(&self.globals)?)
+    }
+
+    fn open(&self, socket: &Path, deadline: Instant) -> Result<Connection, Error> {
+        let mut connection = Connection::open(&self.globals, socket, deadline)?;
+        if self.guards_writes {
+            connection.interrupt_writes_by(interrupt::catch);
+        }
+        Ok(connection)
+    }
+
+    fn pause(&self, duration: Duration) -> Result<(), Error> {
+        interrupt::pause(duration).map_err(|_| Error::new(ErrorKind::Interrupted, "interrupted"))
+    }
+
+    fn on_absent(&self, error: &Error) {
+        let (what, timeout) = (error.message(), humantime::format_duration(self.globals.timeout));
+        Output::new(&self.globals).note(&format!("{what}; waiting for it for up to {timeout}"));
+    }
+}
