@@ -319,7 +319,7 @@ Apply(n, i) ==
     /\ repeated' = IF i \in mem[n].applied THEN repeated \cup {<<n, i>>} ELSE repeated
 
 \* n receives write i from a peer.  What it has is a duplicate; what comes too
-\* early waits if there is room, and else is dropped and will be sent again.
+\* early waits if there is space, and else is dropped and will be sent again.
 Deliver(n, from, i) ==
     LET duplicate == Seen(i, mem[n].clock) /\ Bug # "RetryWithoutDedupe"
         takes == ~duplicate /\ (Fits(n, i) \/ Seen(i, mem[n].clock))

@@ -180,7 +180,7 @@ History(n, r) ==
     IF Bug = "DeleteAtFloorLost" /\ r = Floor(n)
     THEN {e \in Wanted(r) : e[2] # "delete"} ELSE Wanted(r)
 
-HasRoom == Len(channel) < Buffer
+HasSpace == Len(channel) < Buffer
 
 (***************************************************************************)
 (* The watch at its node.                                                  *)
@@ -221,7 +221,7 @@ Live(r, events) ==
     IF below \/ early \/ events = {}
     THEN /\ watch' = moved
          /\ UNCHANGED <<channel, trail>>
-    ELSE IF HasRoom
+    ELSE IF HasSpace
     THEN /\ watch' = moved
          /\ channel' = Append(channel, Events(r, events))
          /\ UNCHANGED trail
@@ -243,7 +243,7 @@ Apply(n) ==
        ELSE UNCHANGED <<watch, channel, trail>>
     /\ UNCHANGED <<log, cut, client, spent>>
 
-\* The next revision of a watch that catches up, as there is room.  A chunk of
+\* The next revision of a watch that catches up, as there is space.  A chunk of
 \* several is several such steps, with nothing between them.  Where the floor
 \* has passed it, the watch ends.
 Pump(n) ==
@@ -257,7 +257,7 @@ Pump(n) ==
        THEN /\ watch' = NoWatch
             /\ channel' = Append(channel, Compacted(next, Floor(n)))
             /\ Note("passed")
-       ELSE /\ HasRoom \/ events = {}
+       ELSE /\ HasSpace \/ events = {}
             /\ watch' = [watch EXCEPT !.next = next + 1,
                              !.synced = next + 1 > Revision(n) \/ Bug = "SyncedEarly"]
             /\ channel' =
@@ -273,7 +273,7 @@ Pump(n) ==
 \* program it is, so that silence means something (see GiveUp).
 TellProgress(n) ==
     LET mark == IF watch.synced \/ Bug = "ProgressAhead" THEN Revision(n) ELSE watch.next - 1 IN
-    /\ Marks /\ watch.node = n /\ HasRoom
+    /\ Marks /\ watch.node = n /\ HasSpace
     /\ n \notin cut \/ Bug = "MarksWhenCutOff"
     /\ mark > watch.marked
     /\ watch' = [watch EXCEPT !.marked = mark]

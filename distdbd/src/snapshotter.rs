@@ -186,7 +186,7 @@ mod tests {
             snapshotter.write(owner, snapshot);
         }
         for expected in [(Kind::Raft, 9), (Kind::Causal, 20)] {
-            let outcome = outcomes.recv().await.expect("it runs").expect("room");
+            let outcome = outcomes.recv().await.expect("it runs").expect("free space");
             assert_eq!(outcome, (expected.0, Some(expected.1)));
         }
         let names = fs::read_dir(dir.path()).expect("a directory");

@@ -119,14 +119,14 @@ mod tests {
     fn a_trace_goes_on_where_a_killed_process_has_left_it() {
         let dir = tempfile::tempdir().expect("a directory");
         let (path, name) = (dir.path().join("trace"), "n1".parse().expect("a name"));
-        let mut trace = Trace::open(&path).expect("room");
+        let mut trace = Trace::open(&path).expect("free space");
         assert_eq!(trace.clock, 0);
-        trace.write((&name, NodeId(1)), Duration::ZERO, &started(7)).expect("room");
+        trace.write((&name, NodeId(1)), Duration::ZERO, &started(7)).expect("free space");
         let whole = std::fs::read_to_string(&path).expect("there");
-        std::fs::write(&path, format!("{whole}{{\"v\":2,\"l")).expect("room");
+        std::fs::write(&path, format!("{whole}{{\"v\":2,\"l")).expect("free space");
         let mut trace = Trace::open(&path).expect("it is one");
         assert_eq!(trace.clock, 7);
-        trace.write((&name, NodeId(1)), Duration::ZERO, &started(8)).expect("room");
+        trace.write((&name, NodeId(1)), Duration::ZERO, &started(8)).expect("free space");
         let both = std::fs::read_to_string(&path).expect("there");
         assert_eq!(both, format!("{whole}{}", whole.replace("\"lc\":7", "\"lc\":8")));
     }
@@ -136,7 +136,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("trace");
         for theirs in ["precious", "precious\n", "{\"v\":1}\n"] {
-            std::fs::write(&path, theirs).expect("room");
+            std::fs::write(&path, theirs).expect("free space");
             assert!(Trace::open(&path).is_err());
             assert_eq!(std::fs::read_to_string(&path).expect("there"), theirs);
         }

@@ -170,7 +170,7 @@ allow() {
     as nobody put k v
 }
 
-@test "one user's flood leaves room for the others" {
+@test "one user's flood leaves capacity for the others" {
     start_single
     allow @70000 read,write
     # It sends without end, and never reads.

@@ -268,7 +268,7 @@ item_comes_back() {
     wait "$helper"
 }
 
-@test "queue: an item that can't be moved for lack of room blocks no other" {
+@test "queue: an item that can't be moved for lack of space blocks no other" {
     start_node small --bootstrap --quota 1M
     export DISTDB_NODE=small
     head -c 600000 /dev/zero | ctl queue push jobs
@@ -299,7 +299,7 @@ item_comes_back() {
 @test "once: a job whose result could not be stored is not run" {
     start_node small --bootstrap --quota 1M
     export DISTDB_NODE=small
-    # It is written again before the run, and there is no room for that.
+    # It is written again before the run, and there is no space for that.
     head -c 600000 /dev/zero | ctl put once/n
     expect 75 ctl once n --per 1d -- touch ran
     [ ! -e ran ]

@@ -148,7 +148,7 @@ status_of() {
     [ "$(md5sum data-node1/*)" = "$before" ]
 }
 
-@test "D4: a full disk refuses writes with 75, serves reads, and goes on when there is room" {
+@test "D4: a full disk refuses writes with 75, serves reads, and goes on when there is space" {
     mkdir small
     mount -t tmpfs -o size=1m tmpfs small 2>/dev/null || skip 'mounting takes root'
     data_dir=$dir/small/data

@@ -75,9 +75,9 @@ impl Names {
             Input::Stop => "stop".to_owned(),
             Input::Retire => "retire".to_owned(),
             Input::Durable(_) => "the sync has ended".to_owned(),
-            Input::Disk(free_space) => format!("the disk has room: {free_space:?}"),
+            Input::Disk(free_space) => format!("free space on the disk: {free_space:?}"),
             Input::SnapshotWritten(index) => format!("snapshot {index} is written"),
-            Input::SnapshotLacking(kind) => format!("no room for a snapshot of {kind:?}"),
+            Input::SnapshotLacking(kind) => format!("no space for a snapshot of {kind:?}"),
             Input::CausalWritten(position) => format!("causal snapshot {position} is written"),
             Input::SnapshotReceived(Snapshot::Causal(_)) => "a snapshot of causal mode".to_owned(),
             Input::SnapshotReceived(Snapshot::Raft(snapshot)) => {

@@ -137,7 +137,7 @@ impl SimulatedDisk {
         self.capacity = bytes;
     }
 
-    /// Leaves room for so many bytes beside the files that there are.
+    /// Leaves space for so many bytes beside the files that there are.
     pub fn leave_free(&mut self, bytes: u64) {
         self.capacity = self.used + bytes;
     }
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn a_crash_loses_sectors_that_were_not_synced() {
         let mut disk = SimulatedDisk::default();
-        disk.create("f", 2_000).expect("room");
+        disk.create("f", 2_000).expect("free space");
         disk.write("f", 100, &[1; 1_000]).expect("a file");
         disk.sync("f").expect("a file");
         disk.write("f", 500, &[2; 1_000]).expect("a file");
@@ -280,10 +280,10 @@ mod tests {
     fn a_crash_may_bring_removed_files_back() {
         let mut disk = SimulatedDisk::default();
         for file in ["a", "b", "c", "d"] {
-            disk.create(file, 1).expect("room");
+            disk.create(file, 1).expect("free space");
         }
         disk.remove("a").expect("a file");
-        disk.create("e", 1).expect("room");
+        disk.create("e", 1).expect("free space");
         for file in ["b", "c", "d"] {
             disk.remove(file).expect("a file");
         }
@@ -308,11 +308,11 @@ mod tests {
     #[test]
     fn a_full_disk_takes_nothing_and_loses_nothing() {
         let mut disk = SimulatedDisk::default();
-        disk.create("f", 100).expect("room");
+        disk.create("f", 100).expect("free space");
         disk.set_capacity(150);
         assert_eq!(disk.create("g", 100).map_err(|e| e.kind()), Err(io::ErrorKind::StorageFull));
-        disk.write("f", 0, &[1; 100]).expect("it has its room");
+        disk.write("f", 0, &[1; 100]).expect("its space is reserved");
         disk.remove("f").expect("a file");
-        disk.create("g", 100).expect("room again");
+        disk.create("g", 100).expect("free space again");
     }
 }

@@ -101,7 +101,7 @@ pub struct Pace {
 /// Why a process can't start.
 #[derive(Debug)]
 pub enum StartError {
-    /// There is no room for what it must write before.
+    /// There is no space for what it must write before.
     Full,
     /// What its disk has can't be read: a disk that only crashes makes no such thing.
     Broken(String),
@@ -298,7 +298,7 @@ impl Host {
     ///
     /// # Panics
     ///
-    /// A node that has a log took something for which there is no room.
+    /// A node that has a log took something for which there is no space.
     pub fn submit(
         &mut self,
         now: Time,
@@ -353,7 +353,7 @@ impl Host {
     ///
     /// # Panics
     ///
-    /// A node that has a log took something for which there is no room.
+    /// A node that has a log took something for which there is no space.
     pub fn commit(&mut self, effects: Effects<Node>) -> io::Result<Outbox<Node>> {
         let storage = &mut self.process().storage;
         expect_free_space(storage.wal_bytes() > 0, effects.commit(storage))
@@ -369,7 +369,7 @@ impl Host {
 
 fn expect_free_space<T>(has_log: bool, outcome: io::Result<T>) -> io::Result<T> {
     let is_surprised = has_log && outcome.as_ref().is_err_and(is_full);
-    assert!(!is_surprised, "what a node takes finds room");
+    assert!(!is_surprised, "what a node takes finds space");
     outcome
 }
 

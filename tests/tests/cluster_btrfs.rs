@@ -33,7 +33,7 @@ fn files_of_an_earlier_version_are_prepared_for_a_full_btrfs_disk() {
         let path = entry.expect("it can be read").path();
         if !path.ends_with("LOCK") {
             let bytes = fs::read(&path).expect("a file");
-            fs::remove_file(&path).and_then(|()| fs::write(&path, bytes)).expect("there is room");
+            fs::remove_file(&path).and_then(|()| fs::write(&path, bytes)).expect("there is space");
         }
     }
     cluster.restart(0);
@@ -73,7 +73,7 @@ fn start(data_dir: &Path) -> LocalCluster {
     cluster.add_at(data_dir.to_owned(), &[]);
     cluster.leader();
     for key in ["one", "two", "kept"] {
-        cluster.client(0).put(key, "v").expect("there is room");
+        cluster.client(0).put(key, "v").expect("there is space");
     }
     cluster
 }

@@ -154,7 +154,7 @@ fn five_leader_changes_do_not_change_when_a_lease_ends() {
     );
 }
 
-/// D5: a quota refuses what grows and never what makes room, and service comes back by itself.
+/// D5: a quota refuses what grows and never what frees space, and service comes back by itself.
 #[test]
 fn a_full_quota_takes_deletions_and_opens_again() {
     let flags = ["--quota", "300K", "--history-age", "1s"];
@@ -175,7 +175,7 @@ fn a_full_quota_takes_deletions_and_opens_again() {
     listed.expect("reads go on");
     assert_eq!(client.delete("k0"), Ok(1));
     assert_eq!(client.delete("k1"), Ok(1));
-    eventually("there is room again", || client.put("again", &large).is_ok());
+    eventually("there is space again", || client.put("again", &large).is_ok());
 }
 
 /// T4: who keeps a lease alive is told when it has ended.

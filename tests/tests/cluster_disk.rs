@@ -70,12 +70,12 @@ fn a_leader_whose_disk_is_full_hands_over() {
         let behind = cluster.client(full).get("nope").expect_err("writes went on without it");
         assert_eq!(behind.code, ErrorCode::Behind, "{behind:?}");
         disk.free_up();
-        eventually("it has room", || !cluster.client(full).status().disk_full);
+        eventually("it has space", || !cluster.client(full).status().disk_full);
     });
     load.judge(&cluster);
 }
 
-/// D4: where nobody has room, writes are refused and reads are served, until there is room again.
+/// D4: where nobody has space, writes are refused and reads are served, until there is space again.
 #[test]
 fn a_single_node_waits_for_space() {
     Mount::small(2 * 1024).iter().for_each(waits_for_space);
@@ -92,7 +92,7 @@ fn waits_for_space(disk: &Mount) {
     cluster.add_at(disk.path().join("data"), &[]);
     cluster.leader();
     let mut client = cluster.client(0);
-    client.put("before", "v").expect("there is room");
+    client.put("before", "v").expect("there is space");
     disk.fill();
     let value = "v".repeat(4 * 1024);
     eventually("the disk is full", || {
@@ -114,7 +114,7 @@ fn waits_for_space(disk: &Mount) {
 }
 
 /// D4: nodes without a free byte start again, elect a leader, and serve reads; and all goes on by
-/// itself when there is room.
+/// itself when there is space.
 #[test]
 fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
     let disks: Option<Vec<_>> = (0..3).map(|_| Mount::small(2 * 1024)).collect();
@@ -124,7 +124,7 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
         cluster.add_at(disk.path().join("data"), &[]);
     }
     cluster.wait_voters(3);
-    cluster.client(cluster.leader()).put("before", "v").expect("there is room");
+    cluster.client(cluster.leader()).put("before", "v").expect("there is space");
     disks.iter().for_each(Mount::fill);
     let value = "v".repeat(4 * 1024);
     let is_refused = |cluster: &LocalCluster| {
@@ -148,7 +148,7 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
 }
 
 /// D4: what a node lacks may be more than its disk takes: it takes what fits, and the rest when there
-/// is room.
+/// is space.
 #[test]
 fn a_node_that_catches_up_on_a_nearly_full_disk_waits_for_space() {
     let Some(disk) = Mount::small(32 * 1024) else { return };
@@ -189,7 +189,7 @@ fn join_with_small_disk(value: &str) {
     let mut cluster = LocalCluster::empty(Mode::Raft, FLAGS);
     let leader = cluster.add();
     for n in 0..20 {
-        cluster.client(leader).put(&format!("k{n}"), value).expect("the leader has room");
+        cluster.client(leader).put(&format!("k{n}"), value).expect("the leader has space");
     }
     let small = cluster.add_at(disk.path().join("data"), &[]);
     eventually("it says what it lacks", || {
@@ -200,7 +200,7 @@ fn join_with_small_disk(value: &str) {
         })
     });
     for n in 0..20 {
-        cluster.client(leader).delete(&format!("k{n}")).expect("it needs no room");
+        cluster.client(leader).delete(&format!("k{n}")).expect("it needs no space");
     }
     let compact = Request::Compact(Compact::Older(0));
     let compacted: Outcome<Compacted> = cluster.client(leader).ask(compact);

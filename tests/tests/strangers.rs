@@ -193,7 +193,7 @@ fn a_newcomer_does_not_join_whoever_sits_at_the_address() {
     assert_eq!(cluster.client(node).status().cluster, None);
 }
 
-/// Connections that say nothing have a bound, and the oldest of them makes room.
+/// Connections that say nothing have a bound, and the oldest of them is closed.
 #[test]
 fn who_says_nothing_shuts_out_nobody() {
     let mut cluster = LocalCluster::start(1, Mode::Raft);

@@ -352,7 +352,7 @@ mod tests {
         };
         let mut piece = Piece::default();
         for key in ["a", "b"] {
-            piece.push(event(key)).expect("there is room");
+            piece.push(event(key)).expect("it fits");
         }
         let events = piece.take();
         for (id, more, mode) in [

@@ -40,7 +40,8 @@ pub enum Input<M, S> {
     CausalWritten(u64),
     /// There was not enough space for this kind of snapshot.
     SnapshotLacking(Kind),
-    /// A client has read enough that its watches can continue.
+    /// A client's connection is writable again, so its watches can continue. The name is released,
+    /// and a variant can't have an alias.
     Room { connection: u64 },
     /// The operating system's clock, in milliseconds since 1970.
     Wall(u64),

@@ -98,7 +98,8 @@ pub struct Append {
     /// The latest round of reads (thesis §6.4). Never used twice in a term.
     pub round: u64,
     /// Whether the cluster accepts writes. If it has no space for them, a member whose disk is full
-    /// still stores these entries: without it there is no majority.
+    /// still stores these entries: without it there is no majority. This name and
+    /// [`Appended::room`] are released, and a field can't have an alias.
     pub has_room: bool,
 }
 

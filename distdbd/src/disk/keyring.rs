@@ -135,7 +135,7 @@ mod tests {
         let mut ring = Keyring::open(dir.path(), None).expect("a key");
         let old = ring.used.public;
         ring.settle(old).expect("new")().expect("renamed");
-        let new = ring.make_next().expect("a key")().expect("room");
+        let new = ring.make_next().expect("a key")().expect("free space");
         assert_eq!(ring.make_next().expect("a key")().ok(), Some(new));
         assert_eq!(used(Keys { current: old, next: Some(new) }), Some(old));
         assert_eq!(used(Keys::of(new)), Some(new));

@@ -76,10 +76,10 @@ fn names(path: &Path) -> Vec<String> {
 fn r23_what_was_saved_is_found_again() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut storage, _) = open(dir.path());
-    storage.save(&[identity()]).expect("room");
+    storage.save(&[identity()]).expect("free space");
     for index in 1..=200 {
-        assert!(!storage.reserve(0, u64::MAX).expect("room").is_full());
-        storage.save(&[Record::Raft(entry(index))]).expect("room");
+        assert!(!storage.reserve(0, u64::MAX).expect("free space").is_full());
+        storage.save(&[Record::Raft(entry(index))]).expect("free space");
     }
     drop(storage);
     let (_, found) = open(dir.path());
@@ -99,7 +99,7 @@ fn a_segment_is_allocated_beside_the_running_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
     let (mut disk, _synced) = queued::QueuedDisk::start(disk).expect("a thread");
-    assert!(!disk.prepare("wal-1", 8 << 20).expect("room"));
+    assert!(!disk.prepare("wal-1", 8 << 20).expect("free space"));
     disk.create("wal-1", 9 << 20).expect("it takes over what it has begun");
     disk.write("wal-1", 0, b"first").expect("queued");
     assert!(!dir.path().join("wal-1").exists(), "the writer gives it its name");
@@ -108,7 +108,7 @@ fn a_segment_is_allocated_beside_the_running_node() {
     let metadata = fs::metadata(dir.path().join("wal-1")).expect("a file");
     assert_eq!(metadata.len(), 9 << 20);
     assert!(metadata.blocks() * 512 >= 9 << 20);
-    while !disk.prepare("wal-2", 1 << 20).expect("room") {
+    while !disk.prepare("wal-2", 1 << 20).expect("free space") {
         thread::yield_now();
     }
     disk.wait();
@@ -120,7 +120,7 @@ fn a_segment_is_allocated_beside_the_running_node() {
 fn a_segment_that_is_replaced_while_it_is_written_is_lost() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut storage, _) = open(dir.path());
-    storage.save(&[identity(), Record::Raft(entry(1))]).expect("room");
+    storage.save(&[identity(), Record::Raft(entry(1))]).expect("free space");
     assert_eq!(storage.disk().lost_file(false), None);
     let [segment, copy] = ["wal-0000000000000001", "copy"].map(|name| dir.path().join(name));
     fs::copy(&segment, &copy).and_then(|_| fs::rename(&copy, &segment)).expect("replaced");
@@ -141,7 +141,7 @@ fn d6_a_directory_in_use_is_refused() {
 fn d8_a_foreign_and_a_damaged_directory_are_refused_untouched() {
     let dir = tempfile::tempdir().expect("a directory");
     let (mut storage, _) = open(dir.path());
-    storage.save(&[identity()]).expect("room");
+    storage.save(&[identity()]).expect("free space");
     drop(storage);
     let file = dir.path().join("node");
     let bytes = fs::read(&file).expect("a record");
@@ -172,15 +172,15 @@ fn r18_a_snapshot_arrives_whole_or_not_at_all() {
     fs::create_dir(&from).expect("made");
     fs::create_dir(&to).expect("made");
     let sent = snapshot_at(7);
-    let bytes = snapshot::write(&from, OWNER, &sent, true).expect("room");
+    let bytes = snapshot::write(&from, OWNER, &sent, true).expect("free space");
     let mut frames = Vec::new();
     let mut file = snapshot::frames(&from, OWNER, 7).expect("its own");
     file.read_to_end(&mut frames).expect("read");
     assert_eq!(frames.len() as u64 + 64, bytes);
     let receiver = Owner { node: NodeId(3), ..OWNER };
     let receive = |parts: &[&[u8]]| {
-        let mut incoming = Incoming::begin(&to, receiver, true).expect("room");
-        parts.iter().for_each(|part| incoming.write(part).expect("room"));
+        let mut incoming = Incoming::begin(&to, receiver, true).expect("free space");
+        parts.iter().for_each(|part| incoming.write(part).expect("free space"));
         incoming.finish()
     };
     let (most, rest) = frames.split_at(frames.len() - 3);

@@ -305,7 +305,7 @@ mod tests {
             configuration: Configuration::alone(NodeId(2), name(), key().public),
             state,
         };
-        snapshot::write(dir, OWNER, &snapshot, false).expect("room");
+        snapshot::write(dir, OWNER, &snapshot, false).expect("free space");
         snapshot
     }
 
@@ -336,12 +336,12 @@ mod tests {
         let (sender, mut receiver) = connected();
         let file = snapshot::frames(&from, OWNER, 7).expect("its own");
         let sending = thread::spawn(move || sender.send(7, file, || true));
-        let mut incoming = Incoming::begin(&to, RECEIVER, false).expect("room");
+        let mut incoming = Incoming::begin(&to, RECEIVER, false).expect("free space");
         receiver.receive(&mut incoming, || ()).expect("it comes");
         let received = incoming.finish().expect("whole");
         assert_eq!((received.last, received.state), (sent.last, sent.state));
         assert!(!sending.is_finished(), "it has not been acknowledged");
-        receiver.acknowledge(7).expect("room in the socket");
+        receiver.acknowledge(7).expect("space in the socket");
         sending.join().expect("no panic").expect("acknowledged");
     }
 
@@ -350,9 +350,9 @@ mod tests {
     fn s3_a_snapshot_that_breaks_off_is_neither_kept_nor_acknowledged() {
         let dir = tempfile::tempdir().expect("a directory");
         let (mut sender, mut receiver) = connected();
-        sender.stream.write_all(&sender.tls.seal(b"not all")).expect("room in the socket");
+        sender.stream.write_all(&sender.tls.seal(b"not all")).expect("space in the socket");
         drop(sender);
-        let mut incoming = Incoming::begin(dir.path(), RECEIVER, false).expect("room");
+        let mut incoming = Incoming::begin(dir.path(), RECEIVER, false).expect("free space");
         receiver.receive(&mut incoming, || ()).expect("it comes");
         assert!(incoming.finish().is_err());
         assert_eq!(std::fs::read_dir(dir.path()).expect("a directory").count(), 0);

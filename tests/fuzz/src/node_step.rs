@@ -234,7 +234,7 @@ impl Life {
     }
 
     fn write<C: Content>(&mut self, snapshot: &C) {
-        // One for which there is no room is written again later, here never.
+        // One for which there is no space is written again later, here never.
         if self.host.write_snapshot(snapshot).is_ok() {
             self.inbox.push(Input::written(C::KIND, Some(snapshot.mark())));
         }
@@ -282,7 +282,7 @@ fn deliver(outbox: Outbox<Node>) -> Vec<Task> {
             Message::Probe(probe) => probe.is_plausible(),
         };
         assert!(is_plausible, "a sound node sends {:?}", envelope.message);
-        // It has room in a frame, or this panics.
+        // It fits in a frame, or this panics.
         frame::encode(&envelope.message, &mut Vec::new());
     }
     for (_, answer) in outbox.answers {

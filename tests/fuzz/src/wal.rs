@@ -66,7 +66,7 @@ fn open_again(files: &Files, history: &History, kept: usize) {
     let mut shorter = history.clone();
     shorter.commits.truncate(kept);
     let commit = shorter.last_words();
-    storage.save(&commit).expect("room");
+    storage.save(&commit).expect("free space");
     shorter.commits.push(commit);
     assert_eq!(opened(files).expect("nothing is damaged").found(&shorter), kept + 1);
 }
@@ -146,7 +146,7 @@ fn write(source: &mut Source<'_>) -> (Files, History) {
     let mut storage = open(&files).expect("nothing is there").0;
     let broadcast = broadcast::Record::bootstrap(NodeId(1), name(), ClusterId(7));
     let identity = Identity { broadcast, mode: Mode::Raft, founder: false };
-    storage.save(&[Record::Identity(Box::new(identity))]).expect("room");
+    storage.save(&[Record::Identity(Box::new(identity))]).expect("free space");
     for _ in 0..usize::from(source.byte()) % COMMITS_MAX {
         let kind = source.byte();
         let mut records = Vec::new();
@@ -162,7 +162,7 @@ fn write(source: &mut Source<'_>) -> (Files, History) {
             storage.reserve(0, u64::MAX).expect("nothing fails");
         }
         let before = files.all();
-        storage.save(&records).expect("room");
+        storage.save(&records).expect("free space");
         history.positions.push(first_difference(&before, &files.all()).expect("it was written"));
         history.commits.push(records);
     }

@@ -18,7 +18,7 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// In memory, with room for so many KiB.
+    /// In memory, with space for so many KiB.
     pub fn small(kib: usize) -> Option<Self> {
         Self::small_in(Path::new("/tmp"), kib)
     }
@@ -33,7 +33,7 @@ impl Mount {
         ran(&mut command).then_some(mount)
     }
 
-    /// On a disk whose power can be cut, with room for so many MiB.
+    /// On a disk whose power can be cut, with space for so many MiB.
     pub fn disk(mib: u64) -> Option<Self> {
         Self::disk_in(Path::new("/tmp"), mib)
     }
@@ -77,11 +77,11 @@ impl Mount {
         self.dir.path().join("mnt")
     }
 
-    /// Takes all room that is left.
+    /// Takes all space that is left.
     pub fn fill(&self) {
         let mut ballast = File::options();
         let ballast = ballast.create(true).append(true).open(self.ballast());
-        let mut ballast = ballast.expect("a file without content takes no room");
+        let mut ballast = ballast.expect("a file without content takes no space");
         for size in [64 * 1024, 4 * 1024, 1] {
             let piece = vec![1; size];
             let full = loop {

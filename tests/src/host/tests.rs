@@ -47,7 +47,7 @@ impl Alone {
 
     fn take(&mut self, inputs: impl IntoIterator<Item = common::node::Input>) {
         let (early, effects) = self.host.step(self.now, inputs).expect("it can be full, not fail");
-        let late = self.host.commit(effects).expect("what was taken has room");
+        let late = self.host.commit(effects).expect("what was taken has space");
         for (id, answer) in early.answers.into_iter().chain(late.answers) {
             let Answer::Reply(_, outcome) = answer else { panic!("nobody watches") };
             self.answers.insert(id.sequence, (self.now, outcome));
@@ -79,7 +79,7 @@ impl Alone {
     fn ok(&mut self, line: String) -> Reply {
         let id = self.ask([line]);
         self.pass(Duration::from_millis(100));
-        self.answers.remove(&id).expect("it is alone").1.expect("there is room")
+        self.answers.remove(&id).expect("it is alone").1.expect("there is space")
     }
 }
 

@@ -23,7 +23,7 @@ pub(super) enum Mischief {
     /// The end of a machine's pause.
     Resume(usize),
     FillDisk,
-    /// There is room on the disk of a machine again.
+    /// There is space on the disk of a machine again.
     FreeDisk(usize),
     RemoveMember,
     Transfer,

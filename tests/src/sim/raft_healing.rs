@@ -86,7 +86,7 @@ impl World {
         self.become_one()
     }
 
-    /// D4: where no disk has room, writes are refused; and after a restart of all there is a leader
+    /// D4: where no disk has space, writes are refused; after a restart of all there is a leader
     /// again, who serves what was written.
     fn live_without_space(&mut self) -> Result<(), Violation> {
         let mut up = self.our_indices();
@@ -137,7 +137,7 @@ impl World {
                     .map(drop)?,
             }
         }
-        Err(violation("life without room", format!("{what}: {last:?}")))
+        Err(violation("life without space", format!("{what}: {last:?}")))
     }
 
     /// All nodes hold what was committed, and clients were told so.

@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// There is room on it again.
+    /// There is space on it again.
     pub(super) fn free_disk(&mut self, victim: usize) {
         self.machines[victim].host.disk_mut().set_capacity(u64::MAX);
         if self.is_chaos {

@@ -361,7 +361,7 @@ impl<'a> Mischief<'a> {
         self.last(1_000, 4_000);
         disk.free_up();
         let cluster = &scene.machines.cluster;
-        wait_until("it has room", Duration::from_secs(60), || {
+        wait_until("it has space", Duration::from_secs(60), || {
             !cluster.client(SMALL).status().disk_full
         });
         true

@@ -8,7 +8,7 @@ const SMALL: usize = 1_000;
 
 fn fill(cluster: &mut Cluster, node: u64, writes: usize) {
     for n in 0..writes {
-        cluster.put(node, &format!("fill/{n:04}"), "some text that takes room in the log");
+        cluster.put(node, &format!("fill/{n:04}"), "some text that takes space in the log");
     }
 }
 

@@ -236,7 +236,7 @@ impl Watches {
             if watch.selection.contains(key) && told.insert(key) {
                 let change = holder.newest(key);
                 if follower.shape.kinds.contains(change.kind) {
-                    piece.push(change.to_event(false)).expect("a line has room for it");
+                    piece.push(change.to_event(false)).expect("it fits in a line");
                 }
             }
         }

@@ -54,9 +54,9 @@ fn reopened(storage: Storage<MemoryDisk>) -> (Storage<MemoryDisk>, Found) {
 /// A node in raft mode with entries up to `last` in its log.
 fn with_entries(last: u64) -> Storage<MemoryDisk> {
     let (mut storage, ..) = open(MemoryDisk::default()).expect("empty");
-    storage.save(&[identity(Mode::Raft)]).expect("room");
+    storage.save(&[identity(Mode::Raft)]).expect("free space");
     for index in 1..=last {
-        storage.save(&[Record::Raft(entry(index))]).expect("room");
+        storage.save(&[Record::Raft(entry(index))]).expect("free space");
     }
     storage
 }
@@ -77,7 +77,7 @@ fn snapshot(index: u64) -> Snapshot {
 }
 
 fn write_snapshot<C: Content>(storage: &mut Storage<MemoryDisk>, content: &C) {
-    try_to_write_snapshot(storage, content).expect("room");
+    try_to_write_snapshot(storage, content).expect("free space");
 }
 
 fn try_to_write_snapshot<C: Content>(
@@ -104,7 +104,7 @@ fn what_was_saved_is_found_again() {
 #[test]
 fn a_node_in_broadcast_mode_has_no_log() {
     let (mut storage, ..) = open(MemoryDisk::default()).expect("empty");
-    storage.save(&[identity(Mode::Broadcast)]).expect("room");
+    storage.save(&[identity(Mode::Broadcast)]).expect("free space");
     assert_eq!(storage.reserve(0, u64::MAX).expect("nothing to reserve"), FreeSpace::Free);
     let (storage, found) = reopened(storage);
     assert_eq!(storage.disk().files().expect("names"), [RECORD]);
@@ -122,17 +122,17 @@ fn d1_an_interrupted_first_start_is_finished() {
     let wal = wal.expect("a segment");
     for state in 0..3 {
         let mut disk = MemoryDisk::default();
-        disk.replace(RECORD, &held).expect("room");
-        disk.replace("node.new", b"half").expect("room");
+        disk.replace(RECORD, &held).expect("free space");
+        disk.replace("node.new", b"half").expect("free space");
         if state > 0 {
-            disk.create(&wal, SEGMENT_BYTES).expect("room");
+            disk.create(&wal, SEGMENT_BYTES).expect("free space");
         }
         if state > 1 {
             disk.write(&wal, 0, whole.bytes(&wal)).expect("a file");
         }
         let (mut storage, found, _) = open(disk).expect("it goes on");
         assert!(found.identity.is_some() && found.records.is_empty());
-        storage.save(&[Record::Raft(entry(1))]).expect("room");
+        storage.save(&[Record::Raft(entry(1))]).expect("free space");
         let (_, found) = reopened(storage);
         assert_eq!(found.records, [entry(1)], "state {state}");
     }
@@ -144,7 +144,7 @@ fn d1_an_interrupted_first_start_is_finished() {
 fn d4_a_record_takes_no_more_space_and_has_a_copy() {
     let mut storage = with_entries(1);
     storage.disk.set_free_bytes(0);
-    storage.save(&[identity(Mode::Raft)]).expect("it has its room");
+    storage.save(&[identity(Mode::Raft)]).expect("its space is reserved");
     let (storage, _) = reopened(storage);
     let mut disk = storage.disk;
     let [first, second] = [20, 128 * 1024 + 20];
@@ -167,11 +167,11 @@ fn the_record_grows_once_for_the_most_members_with_the_longest_names() {
         });
     }
     let mut storage = with_entries(1);
-    storage.save(&[Record::Identity(large.clone())]).expect("room");
+    storage.save(&[Record::Identity(large.clone())]).expect("free space");
     let (mut storage, _) = reopened(storage);
     storage.disk.set_free_bytes(0);
     large.broadcast.incarnation = large.broadcast.incarnation.next();
-    storage.save(&[Record::Identity(large.clone())]).expect("it has its room");
+    storage.save(&[Record::Identity(large.clone())]).expect("its space is reserved");
     storage.disk.flip(RECORD, 20, 0);
     assert_eq!(open(storage.disk).expect("the copy is whole").1.identity, Some(*large));
 }
@@ -206,9 +206,9 @@ fn r18_the_newest_snapshot_is_found_and_the_others_go() {
     }
     let leftovers = ["snapshot-000000000000000d.new", "node.new"];
     for file in leftovers {
-        storage.disk.replace(file, b"half").expect("room");
+        storage.disk.replace(file, b"half").expect("free space");
     }
-    storage.disk.replace("notes.new", b"somebody's").expect("room");
+    storage.disk.replace("notes.new", b"somebody's").expect("free space");
     let (mut storage, found) = reopened(storage);
     let read = found.snapshot.expect("a snapshot");
     assert_eq!((read.last, &read.state), (snapshot(12).last, &snapshot(12).state));
@@ -241,7 +241,7 @@ fn r18_a_damaged_snapshot_is_refused() {
         assert!(error.to_string().contains(&file), "byte {byte}: {error}");
     }
     let short = storage.disk.bytes(&file)[..length - 1].to_vec();
-    storage.disk.replace(&file, &short).expect("room");
+    storage.disk.replace(&file, &short).expect("free space");
     assert!(matches!(open(storage.disk), Err(StorageError::Damaged { offset: 1.., .. })));
 }
 
@@ -259,7 +259,7 @@ fn m4_another_name_is_refused() {
 fn d3_a_cut_is_told() {
     let mut storage = with_entries(1);
     storage.disk.set_syncs(false);
-    storage.save(&[Record::Raft(entry(2))]).expect("room");
+    storage.save(&[Record::Raft(entry(2))]).expect("free space");
     let mut first = true;
     storage.disk.crash(|| std::mem::take(&mut first));
     storage.disk.set_syncs(true);

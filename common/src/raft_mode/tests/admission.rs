@@ -55,13 +55,13 @@ fn a_follower_without_space_is_sent_heartbeats_alone() {
     assert!(cluster.raft(3).falls_behind());
     assert!(
         cluster.raft(3).lacked_bytes() > 0,
-        "the disk must have room for that, or it is sent in vain"
+        "the disk must have space for that, or it is sent in vain"
     );
     cluster.step(3, Input::Disk(FreeSpace::Free));
     cluster.beat(1);
     cluster.beat(1);
     assert_eq!(cluster.raft(3).lacked_bytes(), 0);
-    assert_eq!(cluster.log(3), cluster.log(1), "it has room, and all that it lacked");
+    assert_eq!(cluster.log(3), cluster.log(1), "it has space, and all that it lacked");
     assert!(!cluster.raft(3).falls_behind());
 }
 
@@ -127,7 +127,7 @@ fn a_leader_without_space_hands_over_to_a_voter_that_has_some() {
     cluster.beat(1);
     cluster.step(1, FULL);
     all_live(&mut cluster);
-    assert!(cluster.raft(1).leads(), "a snapshot may be about to make room");
+    assert!(cluster.raft(1).leads(), "a snapshot may be about to free space");
     (0..15).for_each(|_| all_live(&mut cluster));
     assert!(cluster.raft(3).leads());
 }

@@ -70,7 +70,7 @@ struct History {
 impl History {
     fn new() -> Self {
         let mut disk = MemoryDisk::default();
-        let wal = Wal::create(&mut disk, OWNER, SEGMENT_BYTES).expect("room");
+        let wal = Wal::create(&mut disk, OWNER, SEGMENT_BYTES).expect("free space");
         let (count, released) = Default::default();
         Self { disk, wal, synced: Vec::new(), count, released }
     }
@@ -90,7 +90,7 @@ impl History {
             Of::Anew => Some(self.released.raft),
         };
         let record = (marks.raft, marks.causal, behind, value);
-        self.wal.append(&mut self.disk, &record, extent(&record)).expect("room");
+        self.wal.append(&mut self.disk, &record, extent(&record)).expect("free space");
         record
     }
 
@@ -115,7 +115,7 @@ impl History {
             }
             Step::Reserve => {
                 assert_eq!(
-                    self.wal.reserve(&mut self.disk, 0, u64::MAX).expect("room"),
+                    self.wal.reserve(&mut self.disk, 0, u64::MAX).expect("free space"),
                     FreeSpace::Free
                 );
             }

@@ -20,14 +20,14 @@ fn open(disk: &mut MemoryDisk) -> Result<Opened, StorageError> {
 
 fn created() -> (MemoryDisk, Wal) {
     let mut disk = MemoryDisk::default();
-    let wal = Wal::create(&mut disk, OWNER, SEGMENT_BYTES).expect("room");
+    let wal = Wal::create(&mut disk, OWNER, SEGMENT_BYTES).expect("free space");
     (disk, wal)
 }
 
 fn filled(frames: u64) -> (MemoryDisk, Wal) {
     let (mut disk, mut wal) = created();
     for n in 1..=frames {
-        wal.append(&mut disk, &payload(n), raft(n)).expect("room");
+        wal.append(&mut disk, &payload(n), raft(n)).expect("free space");
     }
     (disk, wal)
 }
@@ -49,7 +49,7 @@ fn crashed_in_append(
 ) -> (MemoryDisk, u64) {
     let (mut disk, mut wal) = filled(frames);
     disk.set_syncs(false);
-    wal.append(&mut disk, record, raft(0)).expect("room");
+    wal.append(&mut disk, record, raft(0)).expect("free space");
     disk.crash(keep);
     disk.set_syncs(true);
     (disk, frames)
@@ -79,7 +79,7 @@ fn d3_a_torn_tail_is_cut_and_written_over() {
         assert_eq!(frames.len(), if kept == 3 || kept == 7 { 2 } else { 1 }, "kept {kept:b}");
         let is_in_part = kept & 3 != 0 && kept & 3 != 3;
         assert_eq!(torn.is_some(), is_in_part, "kept {kept:b}");
-        wal.append(&mut disk, &payload(5), raft(5)).expect("room");
+        wal.append(&mut disk, &payload(5), raft(5)).expect("free space");
         let (_, frames, _) = open(&mut disk).expect("sound");
         assert_eq!(frames.last(), Some(&payload(5)));
     }
@@ -90,7 +90,7 @@ fn d3_a_torn_tail_is_cut_and_written_over() {
 #[test]
 fn d3_every_flipped_bit_is_damage() {
     let (mut disk, mut wal) = filled(1);
-    wal.append(&mut disk, &vec![0_u8; 2_000], raft(2)).expect("room");
+    wal.append(&mut disk, &vec![0_u8; 2_000], raft(2)).expect("free space");
     let written = usize::try_from(wal.offset).expect("small");
     for byte in 0..written {
         let mut damaged = disk.clone();
@@ -126,10 +126,10 @@ fn d3_a_missing_sector_in_the_middle_is_damage() {
 #[test]
 fn d3_a_missing_head_in_the_middle_is_damage() {
     let (mut disk, mut wal) = created();
-    wal.append(&mut disk, &vec![1_u8; 414], raft(1)).expect("room");
+    wal.append(&mut disk, &vec![1_u8; 414], raft(1)).expect("free space");
     assert_eq!(wal.offset, SECTOR_BYTES as u64);
-    wal.append(&mut disk, &payload(2), raft(2)).expect("room");
-    wal.append(&mut disk, &payload(3), raft(3)).expect("room");
+    wal.append(&mut disk, &payload(2), raft(2)).expect("free space");
+    wal.append(&mut disk, &payload(3), raft(3)).expect("free space");
     disk.write(&name(1), SECTOR_BYTES as u64, &[0; SECTOR_BYTES]).expect("a file");
     let outcome = open(&mut disk);
     assert!(matches!(outcome, Err(StorageError::Damaged { offset: 512, .. })));
@@ -170,7 +170,7 @@ fn a_segment_that_was_begun_in_part_is_no_damage() {
         let (mut wal, frames, torn) = open(&mut disk).expect("no damage");
         assert_eq!(frames.len() as u64, before + u64::from(kept == 3));
         assert_eq!(torn.is_some(), kept == 1 || kept == 2, "kept {kept:b}");
-        wal.append(&mut disk, &payload(7), raft(7)).expect("room");
+        wal.append(&mut disk, &payload(7), raft(7)).expect("free space");
         let (_, frames, _) = open(&mut disk).expect("sound");
         assert_eq!(frames.last(), Some(&payload(7)));
     }
@@ -184,7 +184,7 @@ fn r23_what_was_read_is_durable_after_opening() {
         for has_failed in [false, true] {
             let (mut disk, mut wal) = filled(frames - 1);
             disk.set_syncs(false);
-            wal.append(&mut disk, &payload(frames), raft(frames)).expect("room");
+            wal.append(&mut disk, &payload(frames), raft(frames)).expect("free space");
             if has_failed {
                 disk.fail_sync();
             }
@@ -201,10 +201,10 @@ fn r23_what_was_read_is_durable_after_opening() {
 #[test]
 fn a_frame_longer_than_a_segment_gets_one_of_its_own() {
     let (mut disk, mut wal) = filled(3);
-    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("room"), FreeSpace::Free);
+    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("free space"), FreeSpace::Free);
     let long = vec![3_u8; 20_000];
-    wal.append(&mut disk, &long, raft(4)).expect("room");
-    wal.append(&mut disk, &payload(5), raft(5)).expect("room");
+    wal.append(&mut disk, &long, raft(4)).expect("free space");
+    wal.append(&mut disk, &payload(5), raft(5)).expect("free space");
     let (_, frames, _) = open(&mut disk).expect("sound");
     assert_eq!(frames[3..], [long, payload(5)]);
 }
@@ -227,7 +227,7 @@ fn d7_segments_behind_the_mark_go_and_the_rest_is_found_again() {
 #[test]
 fn r1_the_last_frame_is_never_released() {
     let (mut disk, mut wal) = filled(5);
-    wal.space_for(&mut disk, 4_000).expect("room");
+    wal.space_for(&mut disk, 4_000).expect("free space");
     wal.release(&mut disk, Kind::Raft, 99).expect("removed");
     let (_, frames, _) = open(&mut disk).expect("sound");
     assert_eq!(frames.last(), Some(&payload(5)));
@@ -257,10 +257,10 @@ fn d4_a_full_disk_is_noticed_before_the_segment_is() {
     let (mut disk, mut wal) = filled(3);
     disk.set_free_bytes(0);
     assert!(wal.reserve(&mut disk, 0, u64::MAX).expect("full is no failure").is_full());
-    wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is room for this");
+    wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is space for this");
     assert!(wal.reserve(&mut disk, 0, u64::MAX).expect("full is no failure").is_full());
     disk.set_free_bytes(1 << 20);
-    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("room again"), FreeSpace::Free);
+    assert_eq!(wal.reserve(&mut disk, 0, u64::MAX).expect("free space again"), FreeSpace::Free);
     assert!(disk.has(&name(2)));
     let (wal, ..) = open(&mut disk).expect("sound");
     assert_eq!(wal.spare_bytes, SEGMENT_BYTES);
@@ -282,7 +282,7 @@ fn d4_what_was_announced_finds_space() {
             let long = vec![3_u8; usize::try_from(announced).expect("short")];
             wal.append(&mut disk, &long, raft(2)).expect("it was announced");
         }
-        wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is room for this");
+        wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is space for this");
     }
 }
 
@@ -291,7 +291,7 @@ fn d4_what_was_announced_finds_space() {
 fn a_stray_file_is_left_alone() {
     for stray in ["wal-2", "wal-+000000000000002", "wal-000000000000000A", "wal-"] {
         let (mut disk, _) = filled(3);
-        disk.create(stray, 10).expect("room");
+        disk.create(stray, 10).expect("free space");
         let (_, frames, torn) = open(&mut disk).expect("sound");
         assert_eq!((frames.len(), torn), (3, None), "{stray}");
         assert!(disk.has(stray));
@@ -309,7 +309,7 @@ fn d4_what_was_reserved_is_given_out_but_for_the_votes() {
         wal.append(&mut disk, &vec![1_u8; bytes], raft(0)).expect("it was given out");
     }
     for _ in 0..5 {
-        wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is room for this");
+        wal.append(&mut disk, &b"a vote".to_vec(), raft(0)).expect("there is space for this");
     }
 }
 
@@ -334,7 +334,7 @@ fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {
         match wal.reserve(&mut disk, 0, bytes_max).expect("full is no failure") {
             FreeSpace::Reserve(left) => break left,
             FreeSpace::Free | FreeSpace::Tight => {
-                wal.append(&mut disk, &[7_u8; 16], raft(1)).expect("there is room");
+                wal.append(&mut disk, &[7_u8; 16], raft(1)).expect("there is space");
             }
         }
     };

@@ -43,7 +43,7 @@ impl Profile {
         }
         if is_on(dice) {
             self.disk_full = period(dice);
-            // The least that a daemon takes: there must be room for some votes.
+            // The least that a daemon takes: there must be space for some votes.
             self.segment_bytes = 65_536;
         }
         if is_on(dice) {

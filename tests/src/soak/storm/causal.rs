@@ -29,7 +29,7 @@ pub(super) fn wait_for_the_future(stage: &Stage) {
     });
     thread::scope(|scope| {
         scope.spawn(|| ask_all(&cluster.socket(0), puts));
-        // A daemon without room for all reads on only when some are done.
+        // A daemon at its memory budget reads on only when some are done.
         thread::sleep(Duration::from_secs(3));
         cluster.heal();
     });

@@ -36,7 +36,7 @@ pub(super) type Tally = BTreeMap<Option<ErrorCode>, u64>;
 ///
 /// # Panics
 ///
-/// If a line is too long, or if who was refused for want of room can't rely on it.
+/// If a line is too long, or if who was refused as overloaded can't rely on it.
 pub(super) fn ask_all(socket: &Path, calls: impl Iterator<Item = Call> + Send) -> Tally {
     let mut tally = Tally::new();
     let Ok(stream) = UnixStream::connect(socket) else { return tally };

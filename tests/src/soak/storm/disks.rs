@@ -28,7 +28,7 @@ fn write(stage: &Stage, node: usize, folder: &str, megabytes: usize) {
     ask_all(&stage.cluster.socket(node), puts.map(|put| Call { timeout, ..Call::new(put) }));
 }
 
-/// A follower has no room: the others go on, rest when they may, and say what is wrong.
+/// A follower has no space: the others go on, rest when they may, and say what is wrong.
 pub(super) fn fill_a_follower(stage: &mut Stage) {
     let cluster = &stage.cluster;
     let (leader, victim) = (cluster.leader(), cluster.followers()[0]);
@@ -53,8 +53,8 @@ pub(super) fn fill_a_follower(stage: &mut Stage) {
     stage.disks[victim].free_up();
 }
 
-/// A node comes back to a disk that has hardly any room for what it has missed. In the end there is
-/// room for it three times: in the log, and in two snapshots.
+/// A node comes back to a disk that has hardly any space for what it has missed. In the end there
+/// is space for it three times: in the log, and in two snapshots.
 pub(super) fn catch_up_without_space(stage: &mut Stage) {
     let victim = stage.cluster.followers()[0];
     stage.look();
@@ -83,7 +83,7 @@ pub(super) fn restart_without_space(stage: &mut Stage) {
     stage.disks[victim].free_up();
 }
 
-/// Nobody has room, and the leader starts anew: what there is can be read.
+/// Nobody has space, and the leader starts anew: what there is can be read.
 pub(super) fn fill_all(stage: &mut Stage) {
     let leader = stage.cluster.leader();
     write(stage, leader, "before", 1);
@@ -102,7 +102,7 @@ pub(super) fn fill_all(stage: &mut Stage) {
             stage.look();
             let get = Request::get(key("before/0"), Some(Read::Linearizable));
             let read: Outcome<Get> = stage.cluster.client(node).ask(get);
-            // The last writes may have found room with a majority only.
+            // The last writes may have found space with a majority only.
             let is_behind = read.as_ref().is_err_and(|failure| failure.code == ErrorCode::Behind);
             behind += usize::from(is_behind);
             is_behind || read.is_ok_and(|get| get.found)

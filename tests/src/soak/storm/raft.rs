@@ -81,7 +81,7 @@ fn grant(stage: &Stage, ttl_ms: u64) -> LeaseId {
     let grant = Request::LeaseGrant(LeaseGrant::new(ttl_ms));
     let leader = stage.cluster.leader();
     let lease: Outcome<Lease> = stage.cluster.client(leader).ask(grant);
-    lease.expect("there is room for one").lease
+    lease.expect("the quota allows one").lease
 }
 
 /// One revision removes what makes a line of any length, with what was there before.
@@ -118,7 +118,7 @@ pub(super) fn propose_while_cut_off(stage: &Stage) {
     let cluster = &stage.cluster;
     let leader = cluster.leader();
     let member = cluster.name(leader).to_owned();
-    // The first are short: other entries in their places must not make room for what follows.
+    // The first are short: other entries in their places must not free the budget for the next.
     let puts = (0..PROPOSED).map(|number| {
         let bytes = if number < SHORT { 1 } else { VALUE_BYTES_MAX };
         let put = Request::put(key(&format!("lost{number}")), value(bytes));

@@ -10,7 +10,7 @@ pub(super) fn is_saved(lines: &[&Line], at: usize) -> Result<bool, String> {
     for other in later {
         match other.ev.as_str() {
             "SaveSnapshot" if other.number("index")? == index => return Ok(true),
-            // It found no room.
+            // It found no space.
             "TakeSnapshot" => return Ok(false),
             "Restart" => return Ok(other.entry_id("base")?.index >= index),
             _ => {}

@@ -28,7 +28,7 @@ pub(super) fn founded() -> Storage<MemoryDisk> {
 }
 
 pub(super) fn save(storage: &mut Storage<MemoryDisk>, records: &[Record]) {
-    storage.save(records).expect("room");
+    storage.save(records).expect("free space");
 }
 
 #[test]
@@ -262,7 +262,7 @@ fn d7_the_newest_of_each_kind_is_found_and_the_others_go() {
         write_snapshot(&mut storage, &causal_tests::snapshot(position));
     }
     let leftover = "causal-000000000000000d.new";
-    storage.disk.replace(leftover, b"half").expect("room");
+    storage.disk.replace(leftover, b"half").expect("free space");
     let (mut storage, found) = reopened(storage);
     let read = found.causal_snapshot.expect("a snapshot");
     assert_eq!(causal_tests::parts(&read), causal_tests::parts(&causal_tests::snapshot(20)));
@@ -293,6 +293,6 @@ fn d8_a_damaged_causal_snapshot_is_refused() {
         assert!(error.to_string().contains(&file), "byte {byte}: {error}");
     }
     let short = storage.disk.bytes(&Kind::Causal.name(5)).to_vec();
-    storage.disk.replace(&file, &short).expect("room");
+    storage.disk.replace(&file, &short).expect("free space");
     assert!(matches!(open(storage.disk), Err(StorageError::Damaged { .. })), "it goes up to 5");
 }

@@ -70,7 +70,7 @@ impl Daemon {
             inputs.drain(..).for_each(|input| self.node.step(self.now, input, &mut effects));
             self.node.flush(self.now, &mut effects);
             let early = effects.take_early();
-            let late = effects.commit(&mut self.storage).expect("room");
+            let late = effects.commit(&mut self.storage).expect("free space");
             for task in early.tasks.into_iter().chain(late.tasks) {
                 inputs.extend(self.carry_out(task));
             }
