@@ -135,3 +135,29 @@ explains() {
     eventually grep -q after seen
     [ "$(wc -l <logins)" = 2 ]
 }
+
+@test "members meet although each look-up of their names waits for a silent name server" {
+    unshare --mount true 2>/dev/null || skip "only root can replace /etc/resolv.conf"
+    mkdir named
+    cat >named/distdbd <<END
+#!/bin/sh
+exec unshare --mount sh -c 'for file in hosts resolv.conf nsswitch.conf; do
+    mount --bind "$PWD/\$file" "/etc/\$file" || exit; done; exec "\$@"' - "$bin/distdbd" "\$@"
+END
+    chmod +x named/distdbd
+    ln -s "$bin/distdbctl" named
+    local bin=$PWD/named mode=raft net=127.$((RANDOM % 200 + 1)).$((RANDOM % 200))
+    printf '%s\n' "$net.1 one.test" "$net.2 two.test" >hosts
+    # The file answers only after the server's silence, which is longer than a handshake may take.
+    printf '%s\n' "nameserver $net.53" 'search .' 'options timeout:3 attempts:1' >resolv.conf
+    echo 'hosts: dns files' >nsswitch.conf
+    background socat -u "UDP4-RECV:53,bind=$net.53" CREATE:questions
+    eventually test -e questions
+    listen=$net.1:7101 start_single --advertise one.test:7101
+    listen=$net.2:7101 start_node node2 --join "$(invite node1)" --advertise two.test:7101
+    eventually grep -q 'a node has joined' node1.log
+    eventually has_voters node1 2
+    ctl --node node2 put k v
+    grep -a one questions >/dev/null
+    grep -a two questions >/dev/null
+}
