@@ -218,9 +218,10 @@ bench: build ## measure a cluster of three on this machine, compared with etcd i
 	cargo build --release --locked $(PROGRAMS) -p distdb-client --example throughput
 	@DISTDB_BIN=$(RELEASE) tests/bench.sh
 
-bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin links, compared with etcd if it is installed; 3 minutes; ONLY=link
-	@.ci/tools jq strace
+bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin and lossy links, compared with etcd if it is installed; 4 minutes; ONLY=link
+	@.ci/tools jq socat strace
 	@mkdir -p $(RELEASE) && rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
+	@rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/far_link.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-slow.sh $(if $(ONLY),"$(ONLY)")
 
 bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute

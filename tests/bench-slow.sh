@@ -271,6 +271,59 @@ thin_put() {
     cells[$program]=$(timed "${program}_put" big <"$scene/value")
 }
 
+# A far link: three nodes, whose packets take 75 ms, and of which 1 % are lost in each direction.
+
+make_far_link() {
+    local n
+    launch link far_link "$scene" 75 1
+    patiently test -S "$scene/link.sock"
+    for n in 1 2 3; do
+        ip netns add "$namespace-$n" && namespaces+=("$namespace-$n")
+        inside $n ip link set lo up
+        launch "tun$n" ip netns exec "$namespace-$n" socat "TUN:10.77.0.$n/24,tun-name=far,iff-no-pi,iff-up" \
+            "UNIX-SENDTO:$scene/link.sock,bind=$scene/$n.sock"
+        patiently test -S "$scene/$n.sock"
+    done
+}
+
+# Writers of all three modes run together, so that the links carry all kinds of messages.
+far_writers() {
+    local n term losses mode writers=()
+    make_far_link
+    distdb_first
+    for n in 2 3; do distdb_inside $n --join "$(distdbctl --node node1 member invite 2>/dev/null)"; done
+    patiently has_voters 3 || { cells[$1]='no cluster' && return; }
+    for mode in causal broadcast; do distdbctl --node node1 mode set $mode/ $mode >/dev/null; done
+    term=$(distdb_term) losses=$(lost_links)
+    for mode in raft causal broadcast; do
+        far_load $mode >"$scene/$mode.json" &
+        writers+=($!)
+    done
+    wait "${writers[@]}"
+    cells[$1]=$(jq -rs --argjson elections $(($(distdb_term) - term)) --argjson lost $(($(lost_links) - losses)) '
+        "\(.[0].p50_us / 1000 | round) ms, \(map(.failures) | add) fail",
+        "\($elections) elections, \($lost) links lost"' "$scene"/{raft,causal,broadcast}.json)
+}
+
+# Broadcast mode waits for no peer, so its writer pauses by itself.
+far_load() {
+    local seconds=$((4 * BENCH_SECONDS)) flags=(--clients 64) failures=0 end
+    if [ "$1" = broadcast ]; then
+        for ((end = SECONDS + seconds; SECONDS < end; )); do
+            distdbctl --node node2 put broadcast/key value >/dev/null || failures=$((failures + 1))
+            sleep 0.05
+        done
+        echo "{\"failures\": $failures}" && return
+    fi
+    [ "$1" = raft ] || flags=(--clients 8 --acks all)
+    distdbctl bench --keep --duration $seconds --timeout 5s -o json --node node1,node2,node3 --key-prefix "$1/" \
+        "${flags[@]}" 2>/dev/null
+}
+
+lost_links() {
+    cat "$scene"/node?.log | grep -c 'peer disconnected' || true
+}
+
 # Takes a scene with its arguments, and then the name and the target of each of its rows.
 rows() {
     local play program at=1 programs=(distdb)
@@ -281,6 +334,8 @@ rows() {
     if [[ ${play[0]} == thin_* ]]; then
         ! hash etcd etcdctl 2>/dev/null || programs+=(etcd)
         can_make_links || { programs=() && skipped+=("$1"); }
+    elif [[ ${play[0]} == far_* ]]; then
+        { can_make_links && [ -c /dev/net/tun ]; } || { programs=() && skipped+=("$1"); }
     else
         ! hash etcd 2>/dev/null || programs+=(etcd)
     fi
@@ -312,8 +367,11 @@ rows 'slow_disks stale 300 0 0' \
     "the leader's syncs 300 ms: put" '<= 30 ms' \
     "the leader's syncs 300 ms: slowest stale get there" '<= 50 ms'
 rows 'slow_disks - 700 700 700' 'all syncs 700 ms' 'no election, no failure'
-rows thin_join 'a 2 Mbit/s link: join with 6,000 small keys' '<= 10 s'
+rows thin_join 'a 2 Mbit/s link: join with 6,000 small keys' '<= 10 s, <= 1.7 MB'
 rows thin_put 'a 5 Mbit/s link to a needed voter: one put of 1 MB' '<= 4 s'
+rows far_writers \
+    'links of 150 ms round trip and 1 % loss: put' 'no failure' \
+    'the same links' 'no election'
 for name in "${skipped[@]}"; do
     echo "skipped '$name': it needs root, ip and tc, for network namespaces" >&2
 done
