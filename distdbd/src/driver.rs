@@ -24,14 +24,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use common::cluster::joining::Reception;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use common::raft::Raft;
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use common::time::{Time, millis};
-use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -47,7 +46,7 @@ use crate::driver::explaining::Explaining;
 use crate::driver::waiting::{Waiting, Wake};
 use crate::event_sink::EventSink;
 use crate::fault::Faults;
-use crate::peers::{PeerInput, Peers, View};
+use crate::peers::{Newcomer, PeerInput, Peers, View};
 use crate::process::{EndSignals, Supervisor};
 use crate::snapshotter::{Snapshotter, Written};
 use crate::watchdog;
@@ -103,7 +102,7 @@ pub(crate) struct Driver {
     pub(crate) peers: Peers,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
     /// Nodes that have asked to join, and wait for the answer.
-    pub(crate) newcomers: VecDeque<oneshot::Sender<Reception>>,
+    pub(crate) newcomers: VecDeque<Newcomer>,
     /// The secrets of the invitations that are being made.
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
     pub(crate) drained: Arc<Notify>,
@@ -288,8 +287,8 @@ impl Driver {
                 self.newcomers.push_back(answer);
                 self.node.step(now, Input::Newcomer(hello, ticket), effects);
             }
-            PeerInput::Reception(reception) => {
-                self.node.step(now, Input::Reception(reception), effects);
+            PeerInput::Receptions(all) => {
+                all.into_iter().for_each(|it| self.node.step(now, Input::Reception(it), effects));
             }
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
             PeerInput::Asked(answer) => drop(answer.send(self.node.knowledge().into_report())),

@@ -65,6 +65,9 @@ const ANY_LINK: u64 = 0;
 /// read.
 const INPUTS_MAX: usize = 64;
 
+/// A node that waits for the answer to its request to join. A welcome comes with further members.
+pub(crate) type Newcomer = oneshot::Sender<(Reception, Vec<Member>)>;
+
 /// Inputs from peers.
 #[derive(Debug)]
 pub(crate) enum PeerInput {
@@ -79,9 +82,9 @@ pub(crate) enum PeerInput {
     /// Its connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
-    Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: oneshot::Sender<Reception> },
-    /// A member has answered this node's request to join.
-    Reception(Reception),
+    Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: Newcomer },
+    /// A member has answered this node's request to join. All are saved together.
+    Receptions(Vec<Reception>),
     /// The member that was dialled at this address says that this node was removed.
     Removed(String),
     /// A member asks for this node's report.
@@ -122,7 +125,7 @@ impl PeerInput {
             | Self::Knocked(_)
             | Self::Down { .. }
             | Self::Newcomer { .. }
-            | Self::Reception(_)
+            | Self::Receptions(_)
             | Self::Removed(_)
             | Self::Asked(_)
             | Self::Surveyed(_)
@@ -265,13 +268,13 @@ pub(crate) struct Shared {
     pub(crate) files: Files,
     /// Held while a member is asked to let this node join.
     joining: Arc<tokio::sync::Mutex<()>>,
-    /// A place to receive one snapshot at a time.
+    /// A permit to receive one snapshot at a time.
     pub(crate) receiving: Arc<Semaphore>,
     /// Whether the last of these did not fit on the disk.
     pub(crate) lacks_space: Arc<AtomicBool>,
-    /// Places for checking the addresses of joining nodes.
+    /// Permits for checking the addresses of joining nodes.
     probes: Arc<Semaphore>,
-    /// Places for long frames.
+    /// Permits for long frames.
     pub(crate) long_frames: Arc<Semaphore>,
     /// Notified when the backlog of a link has shrunk.
     pub(crate) drained: Arc<Notify>,

@@ -118,6 +118,15 @@ fn a_donor_may_die_or_stop_in_the_middle() {
 /// A member welcomes a node, and dies before it has told that node and the others of each other.
 #[test]
 fn a_new_node_outlives_the_member_that_welcomed_it() {
+    outlive_the_welcome(false);
+}
+
+#[test]
+fn it_does_so_after_a_restart_of_its_own() {
+    outlive_the_welcome(true);
+}
+
+fn outlive_the_welcome(restarts: bool) {
     let mut cluster = LocalCluster::start(2, Mode::Broadcast);
     // It never gives up waiting for a ready member.
     let flags = ["--join", &cluster.invite(1, "node3"), "--election-timeout", "1m"];
@@ -128,9 +137,14 @@ fn a_new_node_outlives_the_member_that_welcomed_it() {
     cluster.pause(0);
     cluster.fault(1, FaultKind::Drop(1.0), &[]);
     let newcomer = cluster.add_stranger();
-    cluster.launch_at(newcomer, "127.0.0.1:0".to_owned(), flags);
-    eventually("it is welcomed", || cluster.logged(newcomer).contains("learned of a member"));
+    cluster.launch_at(newcomer, "127.0.0.1:0".to_owned(), flags.clone());
+    // It dials only after the welcome is on its disk.
+    eventually("it is welcomed", || cluster.logged(newcomer).contains("peer connected"));
     cluster.kill(1);
+    if restarts {
+        cluster.kill(newcomer);
+        cluster.launch_at(newcomer, "127.0.0.1:0".to_owned(), flags);
+    }
     cluster.resume(0);
     cluster.wait(newcomer, Condition::Synced);
     assert_eq!(cluster.client(newcomer).get("name"), Ok(Some("alice".to_owned())));

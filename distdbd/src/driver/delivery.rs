@@ -4,6 +4,8 @@ use std::io;
 use std::mem::take;
 use std::time::Duration;
 
+use common::cluster::joining::Reception;
+use common::cluster::members::Member;
 use common::identity::NodeId;
 use common::node::{Node, Snapshot, Submitted, Task};
 use common::ops::failure::Failure;
@@ -15,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::disk::writer::Synced;
 use crate::driver::{Driver, inviting};
-use crate::peers::{PeerInput, snapshot, verify};
+use crate::peers::{PeerInput, join, snapshot, verify};
 use crate::{directories, watchdog};
 
 /// How often to check whether a full disk has space again.
@@ -202,8 +204,11 @@ impl Driver {
             }
             Task::MakeKey => self.make_key(),
             Task::Receive(_, reception) => {
+                let is_welcome = matches!(reception, Reception::Welcome(_));
+                let is_named = |it: &&Member| is_welcome && self.node.is_connected(it.id);
+                let others = join::some_of(self.node.other_members().filter(is_named));
                 if let Some(answer) = self.newcomers.pop_front() {
-                    let _ = answer.send(reception); // Its connection may be gone.
+                    let _ = answer.send((reception, others)); // Its connection may be gone.
                 }
             }
             Task::Release(kind, mark) => {

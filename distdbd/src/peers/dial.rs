@@ -83,8 +83,6 @@ pub(crate) struct Dialler {
     events: mpsc::UnboundedReceiver<DialEvent>,
     targets: BTreeMap<Target, State>,
     linked: BTreeMap<NodeId, Incarnation>,
-    /// Whether this node has started without a cluster, and may not have been told all members yet.
-    awaits_members: bool,
 }
 
 impl Dialler {
@@ -94,7 +92,6 @@ impl Dialler {
         events: mpsc::UnboundedReceiver<DialEvent>,
     ) -> Self {
         Self {
-            awaits_members: shared.view().hello.cluster.is_none(),
             shared,
             seeds: Arc::new(seeds),
             events,
@@ -144,7 +141,6 @@ impl Dialler {
         let view = self.shared.view.borrow_and_update().clone();
         let has_joined = view.hello.cluster.is_some();
         let is_whole = view.members.values().all(|member| member.linked_at.is_some());
-        self.awaits_members &= view.members.len() <= 1 && (view.is_new || !is_whole);
         let crowd_pause = crowd_pause(view.members.len());
         let mut wanted: BTreeMap<Target, String> = BTreeMap::new();
         if has_joined {
@@ -275,10 +271,9 @@ impl Dialler {
 
     fn spawn(&self, target: Target, address: String) {
         let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
-        let is_stranded = self.awaits_members && self.has_joined() && self.linked.is_empty();
         tokio::spawn(async move {
             let outcome = match target {
-                Target::Seed(_) => join::ask(&address, &seeds, &shared, is_stranded).await,
+                Target::Seed(_) => join::ask(&address, &seeds, &shared).await,
                 Target::Member(node) => attempt(node, &address, &shared).await,
             };
             if let Err(HandshakeError::Removed) = outcome {

@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use common::cluster::generation::Generation;
-use common::cluster::hello::{HelloError, Purpose};
-use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal};
+use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Purpose};
+use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal, Welcome};
+use common::cluster::members::Member;
 use common::identity::{NodeId, PublicKey};
 use common::invitation::Ticket;
 use common::invitation::token::Token;
 use common::peer::frame::Kind;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -28,6 +30,30 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// How long each side waits for a disk: a decision is saved before it is sent, and before it is
 /// used. That takes up to two syncs.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// The most bytes for [`Response::others`]: a frame of a handshake also has the decision itself.
+const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
+
+/// A decision as it is sent. Daemons of version 0.2.0 ignore the other members.
+#[derive(Serialize, Deserialize)]
+struct Response {
+    #[serde(flatten)]
+    decision: Decision,
+    /// With a welcome: further members, in case its sender fails before it has listed them all.
+    /// The token can't replace their keys, because a removed member knows it, too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    others: Vec<Member>,
+}
+
+/// As many of these members as fit into a [`Response`].
+pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Member> {
+    let mut bytes = 0;
+    let fitting = members.take_while(|member| {
+        bytes += serde_json::to_vec(member).expect("strings and numbers serialize").len() + 1;
+        bytes <= OTHERS_BYTES_MAX
+    });
+    fitting.cloned().collect()
+}
 
 /// Where a node asks to join, and with what.
 #[derive(Default)]
@@ -50,21 +76,18 @@ impl Seeds {
 }
 
 /// Asks at an address until there is an answer. Only one address is asked at a time.
-///
-/// A node `is_stranded` if it has lost the member that welcomed it before that one listed the
-/// others. It knows no other member's key, so it relies on its token again.
 pub(super) async fn ask(
     address: &str,
     seeds: &Seeds,
     shared: &Shared,
-    is_stranded: bool,
 ) -> Result<(), HandshakeError> {
     let _turn = shared.joining.lock().await;
     check_introduction(address, seeds, &shared.view()).await?;
     let begun = Instant::now();
     while begun.elapsed() < PATIENCE {
         let ours = shared.view().with_purpose(Purpose::Join);
-        let reception = match apply(address, seeds, &ours, is_stranded).await? {
+        let (reception, others) = apply(address, seeds, &ours).await?;
+        let reception = match reception {
             Reception::Wait => {
                 let pause = (begun.elapsed() / 4).clamp(ASK_PAUSE_MIN, ASK_PAUSE_MAX);
                 tokio::time::sleep(pause).await;
@@ -79,7 +102,8 @@ pub(super) async fn ask(
             it @ (Reception::Welcome(_) | Reception::Refused(_) | Reception::Removed) => it,
         };
         let is_welcome = matches!(reception, Reception::Welcome(_));
-        let _ = shared.inputs.send(PeerInput::Reception(reception)).await;
+        let others = if ours.hello.cluster.is_none() { others } else { Vec::new() };
+        let _ = shared.inputs.send(PeerInput::Receptions(with_others(reception, others))).await;
         if is_welcome {
             // The hello to the next address must name this cluster.
             let (mut views, has_joined) = (shared.views(), |it: &View| it.hello.cluster.is_some());
@@ -88,6 +112,14 @@ pub(super) async fn ask(
         return Ok(());
     }
     Err(HandshakeError::Undecided)
+}
+
+/// To the core, each member that a welcome names has welcomed this node, too.
+fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
+    let Reception::Welcome(welcome) = reception else { return vec![reception] };
+    let Welcome { cluster, mode, host } = *welcome;
+    let from = |host| Reception::Welcome(Box::new(Welcome { cluster, mode, host }));
+    std::iter::once(host).chain(others).map(from).collect()
 }
 
 /// Fails if the operator has introduced a member from before a recovery that this node continues.
@@ -123,13 +155,12 @@ async fn apply(
     address: &str,
     seeds: &Seeds,
     ours: &View,
-    is_stranded: bool,
-) -> Result<Reception, HandshakeError> {
+) -> Result<(Reception, Vec<Member>), HandshakeError> {
     let mut channel = Channel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
     // A member believes no token's proof: a removed member can still make that.
     let is_known = seeds.trust(channel.peer, ours);
-    if ours.hello.cluster.is_some() && !is_known && !is_stranded {
+    if ours.hello.cluster.is_some() && !is_known {
         return Err(HandshakeError::Another);
     }
     let token = seeds
@@ -143,7 +174,7 @@ async fn apply(
         proof: proof::of_newcomer(&secret, &binding),
     });
     channel.say(Kind::Application, &Application { hello: ours.hello.clone(), claim }).await?;
-    let Decision { reception, proof } =
+    let Response { decision: Decision { reception, proof }, others } =
         channel.hear_within(SAVING_TIME_MAX, |it| it.json_of(Kind::Decision)).await?;
     let is_proven = token
         .zip(proof)
@@ -153,7 +184,7 @@ async fn apply(
         Reception::Wait => true,
         Reception::Refused(refusal) => !refusal.reason.contains(char::is_control),
     };
-    if is_believed { Ok(reception) } else { Err(HandshakeError::Unproven) }
+    if is_believed { Ok((reception, others)) } else { Err(HandshakeError::Unproven) }
 }
 
 /// Checks the proof of a node that wants to join, and lets the core answer.
@@ -184,10 +215,10 @@ pub(super) async fn receive(
     let _ =
         shared.inputs.send(PeerInput::Newcomer { hello: Box::new(hello), ticket, answer }).await;
     let reception = tokio::time::timeout(SAVING_TIME_MAX, answered).await;
-    let reception = reception.ok().and_then(Result::ok).ok_or(HandshakeError::Silent)?;
-    let decision = Decision { reception, proof };
-    channel.say(Kind::Decision, &decision).await?;
-    match (decision.reception, ticket.filter(|_| is_new)) {
+    let (reception, others) = reception.ok().and_then(Result::ok).ok_or(HandshakeError::Silent)?;
+    let response = Response { decision: Decision { reception, proof }, others };
+    channel.say(Kind::Decision, &response).await?;
+    match (response.decision.reception, ticket.filter(|_| is_new)) {
         (Reception::Refused(Refusal { reason, is_final: true }), _) => {
             return Err(HandshakeError::Denied(format!("{name}: {reason}")));
         }
@@ -197,4 +228,38 @@ pub(super) async fn receive(
         (_, _) => {}
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use common::cluster::hello::ADDRESS_BYTES_MAX;
+    use common::identity::{ClusterId, Keys, NAME_BYTES_MAX};
+    use common::modes::Mode;
+    use common::peer::frame;
+
+    use super::*;
+
+    #[test]
+    fn the_longest_welcome_fits_into_a_frame_that_a_released_daemon_reads() {
+        let key = PublicKey([255; 32]);
+        let longest = |address_bytes| Member {
+            id: NodeId(u64::MAX),
+            name: "n".repeat(NAME_BYTES_MAX).parse().expect("it is a name"),
+            address: "a".repeat(address_bytes),
+            epoch: u64::MAX,
+            keys: Keys { current: key, next: Some(key) },
+        };
+        for address_bytes in 1..=ADDRESS_BYTES_MAX {
+            let (cluster, host) = (ClusterId(u64::MAX), longest(ADDRESS_BYTES_MAX));
+            let welcome = Box::new(Welcome { cluster, mode: Mode::Broadcast, host });
+            let decision = Decision { reception: Reception::Welcome(welcome), proof: Some(key.0) };
+            let others = some_of(vec![longest(address_bytes); 100].iter());
+            assert!(others.len() >= 2);
+            let mut bytes = Vec::new();
+            let response = Response { decision: decision.clone(), others };
+            frame::encode_json(Kind::Decision, &response, &mut bytes);
+            let frame = frame::decode(&bytes, HELLO_BYTES_MAX).expect("sound").expect("whole");
+            assert_eq!(frame.json_of(Kind::Decision), Ok(decision));
+        }
+    }
 }
