@@ -43,6 +43,7 @@ mod members;
 pub mod metrics;
 pub mod needs;
 pub mod number;
+pub mod put_many;
 pub mod range_watch;
 #[cfg(test)]
 mod recorded;

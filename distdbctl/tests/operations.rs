@@ -26,7 +26,8 @@ fn generated_operations_are_up_to_date() {
     let mut next = 0;
     while let Some(name) = reader.objects.get(next).cloned() {
         // Other objects are parts of answers, which may have the names of requests.
-        let rows = if name == "Assign" { reader.request(&name) } else { reader.by_hand(&name) };
+        let is_request = ["Assign", "PlainPut"].contains(&name.as_str());
+        let rows = if is_request { reader.request(&name) } else { reader.by_hand(&name) };
         let rows = rows.unwrap_or_else(|| reader.answer(&name));
         page += &format!("\n### {name}\n{TABLE}{rows}");
         next += 1;
@@ -122,9 +123,15 @@ impl<'a> Reader<'a> {
             rest.split_once("\n}")?.0.split_once(&format!("\n    {name}("))?.1.split_once(") {")
         });
         let Some((required, optional)) = definition else { return self.by_hand(name) };
-        let required = required.split(", ").filter(|line| !line.is_empty());
+        // With comments, each field has a line of its own.
+        let inline = required.split(", ").filter(|line| !line.is_empty());
+        let required = match required.contains('\n') {
+            true => items(required),
+            false => inline.map(|line| Item { line, ..Item::default() }).collect(),
+        };
+        let required = required.into_iter();
         let required =
-            required.map(|line| Item { comment: "Required.".into(), attribute: "", line });
+            required.map(|it| Item { comment: format!("Required. {}", it.comment), ..it });
         let optional = items(optional).into_iter().filter(|it| it.attribute != "#[doc(hidden)]");
         let rows = required.chain(optional).map(|Item { mut comment, line, .. }| {
             let (field, rest) = line.split_once(": ").expect("a field");

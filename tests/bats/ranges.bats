@@ -32,6 +32,26 @@ result() {
     [[ $output == *'"bad_request"'* ]]
 }
 
+@test "put_many gives each put a revision, and stores all or none" {
+    start_single
+    export DISTDB_NODE=node1
+    ctl mode set c/ causal
+    lease=$(result put '{"key":"own","value":"v","ttl_ms":600000}' .lease)
+    before=$(of node1 status revision)
+    expect 65 ctl call put_many '{"puts":[]}'
+    expect 65 ctl call put_many '{"puts":[{"key":"a","value":"0"},{"key":"c/k","value":"0"}]}'
+    [[ $output == *mode_mismatch* ]]
+    # The first put would end the lease that the second one names.
+    run ctl call put_many '{"puts":[{"key":"own","value":"0"},{"key":"a","value":"0","lease":"'"$lease"'"}]}'
+    [[ $output == *lease_lost* ]]
+    holds node1 own v
+    asked='{"once":"id","puts":[{"key":"a","value":"1"},{"key":"b","value":"2"},{"key":"a","value":"3"}]}'
+    [ "$(result put_many "$asked" '[.revision, .duplicate]')" = "[$((before + 3)),null]" ]
+    [ "$(result put_many "$asked" '[.revision, .duplicate]')" = "[$((before + 3)),true]" ]
+    [ "$(result scan '{"end":"c"}' "[.items[] | [.value, .create_revision - $before, .version]]")" = '[["3",1,2],["2",2,1]]' ]
+    [ "$(result get "{\"key\":\"a\",\"revision\":$((before + 2))}" .value)" = 1 ]
+}
+
 @test "every member shows the client URLs of all, until a member is removed" {
     start_cluster 3
     export DISTDB_NODE=node1

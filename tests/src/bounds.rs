@@ -78,6 +78,7 @@ impl Bounds<'_> {
             "scan" | "delete_range" | "transact" | "watch_range" | "progress" | "member_urls" => {
                 self.of_ranges(op)
             }
+            "put_many" => self.put_many(),
             "watch" => Request::Watch(Watch {
                 selection: self.selection(),
                 from: self.maybe_number(),

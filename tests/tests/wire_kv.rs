@@ -114,6 +114,10 @@ fn the_operations_of_version_2_keep_their_bytes() {
         (r#"{"op":"delete_range","start":"a","end":"b","previous":true}"#, "1d 01 0161 010162 01"),
         (r#"{"op":"member_urls","urls":["h://a"]}"#, "1e 01 05683a2f2f61 00"),
         (
+            r#"{"op":"put_many","puts":[{"key":"k","value":"v","lease":"7"},{"key":"l","value":""}]}"#,
+            "1f 02 016b 0176 0107 016c 00 00",
+        ),
+        (
             r#"{"op":"transact","if":[{"key":"k","target":"mod","is":"<","to":3}],
                 "then":[{"op":"put","key":"k","keep_value":true,"lease":"7"}],
                 "else":[{"op":"transact","else":[{"op":"incr","key":"k"}]},

@@ -283,6 +283,7 @@ impl State {
     ) -> Result<Outcome, Refused> {
         match LogOp::of(request).ok_or(Refused::Unreadable)? {
             LogOp::Put(put) => self.put(put, step),
+            LogOp::PutMany(many) => self.put_many(many, step),
             LogOp::Delete(delete) => self.delete(delete, step),
             LogOp::Incr(incr) => self.incr(&incr.key, incr.delta, step),
             LogOp::Txn(txn) => self.txn(txn, step),

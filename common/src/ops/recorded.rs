@@ -15,10 +15,11 @@ use crate::ops::reply::ReplyLine;
 use crate::ops::request::{Call, OPERATION_NAMES, reread};
 use crate::ops::watching::WatchLine;
 
-const RECORDINGS: [&str; 3] = [
+const RECORDINGS: [&str; 4] = [
     include_str!("../../tests/golden/answers-0.1.ndjson"),
     include_str!("../../tests/golden/answers-0.2.ndjson"),
     include_str!("../../tests/golden/answers-ranges.ndjson"),
+    include_str!("../../tests/golden/answers-put-many.ndjson"),
 ];
 
 /// A new field without a default fails here: it makes the answer unreadable or, in a flattened

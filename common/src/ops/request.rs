@@ -23,6 +23,7 @@ use crate::ops::keys::{
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::members::{Group, Member as _, Members, Object};
 use crate::ops::needs::Need;
+use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 #[doc(hidden)]
 pub use crate::ops::released::OPERATIONS;
@@ -278,6 +279,9 @@ operations! {
     /// Sets the URLs at which clients reach the gateway beside this node.
     /// `{"op":"member_urls","urls":["http://127.0.0.1:2379"]}`
     "member_urls" MemberUrls(MemberUrls) -> urls::UrlsSet: Write needs Urls,
+    /// Stores values in raft mode with one log entry, each at a revision of its own.
+    /// `{"op":"put_many","puts":[{"key":"a","value":"1"},{"key":"b","value":"2"}]}`
+    "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`

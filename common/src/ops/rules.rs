@@ -90,6 +90,7 @@ impl Request {
     pub fn stores(&self) -> bool {
         match self {
             Self::Put(_)
+            | Self::PutMany(_)
             | Self::Incr(_)
             | Self::Add(_)
             | Self::Resolve(_)
@@ -160,6 +161,7 @@ impl Request {
             | Self::DeleteRange(_)
             | Self::Scan(_)
             | Self::MemberUrls(_)
+            | Self::PutMany(_)
             | Self::Compact(_)
             | Self::History(_)
             | Self::Diff(_)
@@ -264,6 +266,9 @@ impl Request {
                 let compared = it.comparisons().map(|it| it.span.cover());
                 compared.chain(it.steps().filter_map(|step| Some(step.span()?.cover()))).collect()
             }
+            Self::PutMany(it) => {
+                it.puts.iter().map(|put| Selection::Key(put.key.clone())).collect()
+            }
             _ => self.span().map(Span::cover).into_iter().collect(),
         }
     }
@@ -354,6 +359,7 @@ impl Request {
             Self::Txn(txn) => txn.check(),
             Self::Transact(it) => it.check(),
             Self::MemberUrls(it) => it.check(),
+            Self::PutMany(it) => it.check(),
             Self::AccessAllow(allow) => allow.check(),
             Self::AccessCheck(inquiry) => check_who(&inquiry.who),
             Self::MemberInvite(invite) => invite.check(),

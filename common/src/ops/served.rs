@@ -16,6 +16,7 @@ use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
+use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 use crate::ops::request::Request;
 use crate::ops::scan::{DeleteRange, Scan};
@@ -79,6 +80,7 @@ served! {
         Transact(&'a Transaction),
         DeleteRange(&'a DeleteRange),
         MemberUrls(&'a MemberUrls),
+        PutMany(&'a PutMany),
         Compact(&'a Compact),
         LeaseGrant(&'a LeaseGrant),
         LeaseRevoke(&'a NamedLease),

@@ -30,6 +30,7 @@ const FEATURES: &[Feature] = &[
         name: "setting client URLs",
         is_used_by: |it| matches!(it, Request::MemberUrls(_)),
     },
+    Feature { version: 2, name: "put_many", is_used_by: |it| matches!(it, Request::PutMany(_)) },
     Feature { version: 2, name: "a value of more than 1 MiB", is_used_by: Request::has_long_value },
     Feature {
         version: 2,

@@ -1,6 +1,7 @@
 //! Operations on ranges, and general transactions.
 
 use common::ops::compare::{Relation, Target};
+use common::ops::put_many::{PUTS_MAX, PlainPut, PutMany};
 use common::ops::range_watch::{Progress, WatchRange};
 use common::ops::request::Request;
 use common::ops::scan::{DeleteRange, Scan, Sort};
@@ -28,6 +29,15 @@ impl Bounds<'_> {
                 Request::MemberUrls(MemberUrls::new(vec![url; count]))
             }
         }
+    }
+
+    /// Few large values, or as many puts as can be and one more.
+    pub(super) fn put_many(&mut self) -> Request {
+        let count = self.dice.pick(&[0, 1, 2, 3, PUTS_MAX, PUTS_MAX + 1]);
+        let put = |_| {
+            PlainPut::new(self.key(), if count < 4 { self.value() } else { Default::default() })
+        };
+        Request::PutMany(PutMany::new((0..count).map(put).collect()))
     }
 
     /// It stays within one folder.

@@ -11,6 +11,7 @@ use common::ops::admin::ModeSet;
 use common::ops::compare::{Compare, Conditions, Relation, Target};
 use common::ops::keys::{Compact, Delete, Get, Incr, Put, Range, Selection};
 use common::ops::locks::{LeaseGrant, NamedLease, Unlock};
+use common::ops::put_many::PlainPut;
 use common::ops::request::Request;
 use common::ops::txn::Txn;
 
@@ -43,6 +44,7 @@ impl Model {
     fn do_asked(&mut self, request: &Request) -> Done {
         match request {
             Request::Put(put) => self.put(put),
+            Request::PutMany(many) => self.put_many(&many.puts),
             Request::Delete(delete) => self.delete(delete),
             Request::Incr(Incr { key, delta, .. }) => {
                 let value = self.add(key, *delta)?;
@@ -100,6 +102,20 @@ impl Model {
         self.store(key, value.as_bytes(), lease);
         let lease = lease.filter(|_| ttl_ms.is_some());
         Ok(Outcome::Put { revision: self.close_with_deletions(), previous, lease })
+    }
+
+    /// The same as one put after another, on a copy.
+    fn put_many(&mut self, puts: &[PlainPut]) -> Done {
+        for PlainPut { key, lease, .. } in puts {
+            self.check_mode(key)?;
+            lease.map(|lease| self.running(lease)).transpose()?;
+        }
+        let (mut after, mut last) = (self.clone(), Outcome::Refused(Refused::Unreadable));
+        for PlainPut { key, value, lease, .. } in puts.iter().cloned() {
+            last = after.put(&Put { lease, ..Put::new(key, value) })?;
+        }
+        *self = after;
+        Ok(last)
     }
 
     fn delete(&mut self, delete: &Delete) -> Done {

@@ -83,6 +83,7 @@ impl State {
                 return !steps
                     .any(|it| matches!(it, Step::Put(put) if !self.owns(actor, put.lease)));
             }
+            Request::PutMany(it) => return it.puts.iter().all(|put| self.owns(actor, put.lease)),
             Request::Put(put) => put.lease,
             Request::LeaseRevoke(it) | Request::LeaseKeepAlive(it) => Some(it.lease),
             Request::Lock(lock) | Request::Elect(lock) => Some(lock.lease),

@@ -8,6 +8,7 @@ use crate::kv::state::{Execution, State};
 use crate::kv::store::{Item, Writing};
 use crate::ops::compare::Conditions;
 use crate::ops::keys::{Delete, Put, Selection};
+use crate::ops::put_many::{PlainPut, PutMany};
 use crate::ops::watching::EventKind;
 
 impl State {
@@ -26,6 +27,31 @@ impl State {
         let before = self.store_at(key.clone(), value.as_bytes(), lease, revision, &step.author);
         let previous = before.filter(|_| *previous).as_ref().map(Item::value);
         Ok(Outcome::Put { revision, previous, lease: put.ttl_ms.and(lease) })
+    }
+
+    pub(super) fn put_many(
+        &mut self,
+        many: &PutMany,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        many.check().map_err(|_| Refused::Unreadable)?;
+        let mut may_undo = false;
+        for PlainPut { key, lease, .. } in &many.puts {
+            self.check_raft(key.as_str())?;
+            let lease = lease.map(|id| self.leases.get(id).ok_or(Refused::NoLease)).transpose()?;
+            // An earlier put may end such a lease, by replacing its only key.
+            may_undo |= lease.is_some_and(|lease| lease.is_own);
+        }
+        let before = may_undo.then(|| Box::new(self.clone()));
+        for PlainPut { key, value, lease } in &many.puts {
+            if lease.is_some_and(|id| self.leases.get(id).is_none()) {
+                *self = *before.expect("only a key's own lease ends with a put");
+                return Err(Refused::NoLease);
+            }
+            self.revision += 1;
+            self.store_at(key.clone(), value.as_bytes(), *lease, self.revision, &step.author);
+        }
+        Ok(Outcome::Put { revision: self.revision, previous: None, lease: None })
     }
 
     /// Removes all these keys that exist, at one revision.

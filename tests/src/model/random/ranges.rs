@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use common::ops::keys::Incr;
+use common::ops::put_many::{PlainPut, PutMany};
 use common::ops::request::Request;
 use common::ops::scan::{DeleteRange, Scan, Sort};
 use common::ops::span::Span;
@@ -18,8 +19,17 @@ pub(super) fn any_of_ranges() -> BoxedStrategy<Request> {
     prop_oneof![
         1 => any_delete().prop_map(Request::DeleteRange),
         6 => any_transaction(2).prop_map(Request::Transact),
+        2 => vec(any_plain_put(), 1..4).prop_map(PutMany::new).prop_map(Request::PutMany),
     ]
     .boxed()
+}
+
+fn any_plain_put() -> impl Strategy<Value = PlainPut> {
+    (any_key(), any_value(), option::weighted(0.3, any_lease())).prop_map(|(key, value, lease)| {
+        let mut put = PlainPut::new(key, value);
+        put.lease = lease;
+        put
+    })
 }
 
 fn any_span() -> impl Strategy<Value = Span> {
