@@ -52,6 +52,24 @@ follow() {
     background post "$2" "$3" --no-buffer --output "$1"
 }
 
+# together PATH BODY...: sends requests that the gateway finds all at once, and prints the answers.
+together() {
+    local body fd fds=()
+    kill -STOP "${pids[gateway]}"
+    for body in "${@:2}"; do
+        exec {fd}<>"/dev/tcp/127.0.0.1/$port"
+        # Unlike printf, cat sends it in one piece.
+        printf 'POST /v3/%s HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s' "$1" ${#body} "$body" >request
+        cat request >&"$fd"
+        fds+=("$fd")
+    done
+    kill -CONT "${pids[gateway]}"
+    for fd in "${fds[@]}"; do
+        sed '1,/^\r$/d' <&"$fd"
+        exec {fd}<&-
+    done
+}
+
 has_metric() {
     fetch metrics | grep -x "distdb_etcd_$1" >/dev/null
 }
@@ -81,6 +99,30 @@ long_put() {
     answers_with '{"etcdserver":"3.5.*","etcdcluster":"3.5.0"}' fetch version
     answers_with '{"health":"true","reason":""}' fetch health
     has_metric 'calls_total{method="Put",code="Ok"} 1'
+}
+
+@test "concurrent puts share log entries, and each call gets its own revision, value or error" {
+    start_single
+    start_gateway --advertise none
+    ctl mode set c/ causal
+    mapfile -t puts < <(jq -nc 'range(70) | {key: "k\(.)" | @base64, value: "v\(.)" | @base64}')
+    before=$(of node1 status commit_index)
+    together kv/put "${puts[@]}" | jq -r .header.revision >revisions
+    [ $(($(of node1 status commit_index) - before)) -lt 35 ]
+    [ "$(sort -u revisions | wc -l)" = 70 ]
+    mapfile -t gets < <(jq -nc 'range(70) | {key: "k\(.)" | @base64}')
+    together kv/range "${gets[@]}" >found
+    [ "$(jq -r '.kvs[].mod_revision' found)" = "$(cat revisions)" ]
+    [ "$(jq -r '.kvs[].value | @base64d' found)" = "$(printf 'v%d\n' {0..69})" ]
+
+    [ "$(together kv/put "${puts[0]}" '{"key":"aw==","lease":7}' "${puts[1]}" | jq .code | xargs)" = 'null 5 null' ]
+    [ "$(together kv/put "${puts[0]}" "{\"key\":\"$(b64 c/k)\"}" | jq .code | xargs)" = 'null 9' ]
+    [ "$(together kv/range "${gets[@]:0:2}" '{"key":"aw=="}' | jq -r '.kvs[0].version' | xargs)" = '3 2 null' ]
+
+    # Three of these values don't fit into one answer of the daemon.
+    head -c 1000000 /dev/zero | tr '\0' v | ctl put k
+    together kv/range '{"key":"aw=="}'{,,,} >found
+    [ "$(jq -r '"\(.count):\(.more):\(.kvs[0].value | length)"' found | uniq -c | xargs)" = '4 1:null:1333336' ]
 }
 
 @test "with --advertise none, the member lists no client URL" {
@@ -325,6 +367,10 @@ certify() {
     start_gateway
     answers_with '{"header":*' post kv/put "{\"key\":\"$(b64 app/k)\"}"
     fails kv/put "{\"key\":\"$(b64 secret)\"}" 403 7 'etcdserver: permission denied'
+    for path in kv/put kv/range; do
+        [ "$(together $path "{\"key\":\""{"$(b64 app/k)","$(b64 secret)"}'"}' | jq .code | xargs)" = 'null 7' ]
+    done
+    holds node1 secret 1
     fails kv/compaction '{"revision":2}' 403 7 'etcdserver: permission denied'
     answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"AA=="}'
     follow denied watch "{\"create_request\":{\"key\":\"$(b64 secret)\"}}"

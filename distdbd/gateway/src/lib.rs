@@ -12,7 +12,7 @@
 //!
 //! # Invariants
 //!
-//! - The gateway holds no data. Each write of a client is one atomic request to the daemon.
+//! - The gateway holds no data. Each write of a client is in one atomic request to the daemon.
 //! - A write whose outcome is unknown fails with "request timed out", whatever else went wrong.
 //! - A watch delivers each change once and in order. Progress is never ahead of the events.
 //! - Without a serving daemon the port is closed, so that clients move to another member.

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use common::client::Error;
 use common::ops::failure::ErrorCode;
+use common::ops::put_many::PlainPut;
 use common::ops::request::{Call, Request};
+use common::ops::scan::Scan;
 use common::ops::status::{RaftStatus, Status as NodeStatus};
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use distdb_client::Config;
@@ -15,6 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::api::batching::Batches;
 use crate::metrics::{self, Held};
 use crate::proto::ResponseHeader;
 use crate::status::Status;
@@ -44,6 +47,8 @@ pub(crate) struct Node {
     /// The daemon stops reading a connection while many long answers are due on it. So each kind of
     /// request has its own: see [`lane_of`].
     lanes: [Client; 5],
+    pub(crate) puts: Batches<PlainPut>,
+    pub(crate) reads: Batches<Scan>,
     pub(crate) leadership: watch::Sender<Leadership>,
     /// Cancelled when the port closes.
     pub(crate) stopping: CancellationToken,
@@ -67,6 +72,8 @@ impl Node {
             revision: status.revision.into(),
             was_refused: AtomicBool::new(false),
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
+            puts: Batches::default(),
+            reads: Batches::default(),
             leadership: watch::Sender::new(Leadership::Known),
             stopping: CancellationToken::new(),
             settings,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use common::client::Error;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::{Compact, Read};
+use common::ops::put_many::PlainPut;
 use common::ops::reply::Compacted;
 use common::ops::request::Request;
 use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
@@ -13,7 +14,7 @@ use common::value::Value;
 
 use crate::api::range::{self, Reader};
 use crate::api::validation::{Op, check_size};
-use crate::api::{keys, lease};
+use crate::api::{batching, keys, lease};
 use crate::node::Context;
 use crate::proto::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
@@ -36,13 +37,8 @@ pub(crate) async fn range(
     Op::Range(&request).check()?;
     let mut restarts = if request.revision > 0 { 0 } else { RESTARTS_MAX };
     loop {
-        let mut scan = range::scan_of(&request)?;
-        scan.read = request.serializable.then_some(Read::Stale);
-        let (page, revision) = match request.serializable {
-            true => Box::pin(read_locally(&context, scan.clone())).await?,
-            false => context.ask_at(Request::Scan(scan.clone())).await?,
-        };
-        match Reader::new(&context).complete(page, || Ok(scan)).await {
+        let (page, revision) = first_page(&context, &request).await?;
+        match Reader::new(&context).complete(page, || scan_of(&request)).await {
             Err(status) if status == Status::COMPACTED && restarts > 0 => restarts -= 1,
             found => {
                 let header = context.node.header(revision);
@@ -50,6 +46,29 @@ pub(crate) async fn range(
             }
         }
     }
+}
+
+fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
+    let mut scan = range::scan_of(request)?;
+    scan.read = request.serializable.then_some(Read::Stale);
+    Ok(scan)
+}
+
+/// With the revision of the state that has answered. The rare ways are boxed, because each call's
+/// future is copied several times.
+async fn first_page(context: &Context, request: &RangeRequest) -> Result<(Page, u64), Status> {
+    let scan = scan_of(request)?;
+    if request.serializable {
+        return Ok(Box::pin(read_locally(context, scan)).await?);
+    }
+    if scan.span.key().is_some()
+        && scan.revision.is_none()
+        && let Some(outcome) = batching::join(context, scan).await
+    {
+        return Ok(outcome?);
+    }
+    let alone = Box::pin(context.ask_at(Request::Scan(scan_of(request)?)));
+    Ok(alone.await?)
 }
 
 /// Reads without a majority. As in etcd, it sees the writes that this member has answered.
@@ -78,6 +97,27 @@ pub(crate) async fn catch_up(context: &Context) -> Result<(), Status> {
 
 pub(crate) async fn put(context: Context, request: PutRequest) -> Result<PutResponse, Status> {
     Op::Put(&request).check().and(check_size(&request))?;
+    if let Some(put) = plain_put(&request)?
+        && let Some(revision) = batching::join(&context, put).await
+    {
+        return Ok(PutResponse { header: context.node.header(revision?), prev_kv: None });
+    }
+    Box::pin(put_alone(context, request)).await
+}
+
+/// The put for a batch, if it can be in one.
+fn plain_put(request: &PutRequest) -> Result<Option<PlainPut>, Status> {
+    let has_options = request.prev_kv || request.ignore_value || request.ignore_lease;
+    if has_options || request.value.len() > batching::VALUE_BYTES_MAX {
+        return Ok(None);
+    }
+    let value = Value::try_from(request.value.clone()).map_err(|_| Status::TOO_LARGE)?;
+    let mut put = PlainPut::new(keys::key(&request.key)?, value);
+    put.lease = keys::lease(request.lease);
+    Ok(Some(put))
+}
+
+async fn put_alone(context: Context, request: PutRequest) -> Result<PutResponse, Status> {
     // The operation `put` would also write to keys that are not in raft mode.
     let transaction = Transaction::of([put_step(&request)?]);
     let mut done: Transacted = match context.ask(Request::Transact(transaction)).await {

@@ -1,0 +1,201 @@
+//! Sends the plain puts, or the reads of one key, of concurrent calls as one request.
+//!
+//! That saves the daemons a log entry, or a line, for each call. No call waits for company: a batch
+//! has the calls that were ready in the same round of the runtime. A call that is alone, or whose
+//! batch is refused because of one of its parts, makes a request of its own.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use common::client::{Error, ErrorKind};
+use common::ops::failure::{Applied, ErrorCode};
+use common::ops::put_many::{PlainPut, PutMany};
+use common::ops::reply::Written;
+use common::ops::request::Request;
+use common::ops::scan::{Page, Scan};
+use common::ops::transaction::{Step, StepDone, Transacted, Transaction};
+use tokio::sync::oneshot;
+
+use crate::node::{Context, Node};
+
+/// The most calls of a batch.
+const CALLS_MAX: usize = 64;
+
+/// The longest value in a batch. A full one fits into a line, even if each byte is escaped.
+pub(super) const VALUE_BYTES_MAX: usize = 4 * 1024;
+
+/// The timeouts of the calls in a batch differ by less than this. The batch has the longest.
+const TIMEOUT_STEP: Duration = Duration::from_millis(100);
+
+/// The calls that wait for the end of the round, by their timeouts in steps.
+#[derive(Debug)]
+pub(crate) struct Batches<P: Part>(Mutex<BTreeMap<u128, Batch<P>>>);
+
+#[derive(Debug)]
+struct Batch<P: Part> {
+    parts: Vec<P>,
+    callers: Vec<oneshot::Sender<Outcome<P>>>,
+    timeout: Duration,
+}
+
+/// `None` if nothing was done, and the call has to ask by itself.
+type Outcome<P> = Option<Result<<P as Part>::Done, Error>>;
+
+/// What one call adds to a batch.
+pub(crate) trait Part: Sized + Send + 'static {
+    type Done: std::fmt::Debug + Send;
+
+    fn batches(node: &Node) -> &Batches<Self>;
+
+    /// Makes the request. Returns the results in the order of the parts.
+    fn ask(
+        context: &Context,
+        parts: Vec<Self>,
+    ) -> impl Future<Output = Result<Vec<Self::Done>, Error>> + Send;
+}
+
+impl<P: Part> Default for Batches<P> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<P: Part> Default for Batch<P> {
+    fn default() -> Self {
+        Self { parts: Vec::new(), callers: Vec::new(), timeout: Duration::ZERO }
+    }
+}
+
+impl<P: Part> Batches<P> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u128, Batch<P>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Adds a call's part to the next batch, and waits for its result.
+pub(super) async fn join<P: Part>(context: &Context, part: P) -> Outcome<P> {
+    // The sender is dropped only if the task has panicked, or the process ends.
+    let lost = || Error::new(ErrorKind::Interrupted, "the gateway has dropped the request");
+    add(context, part).await.unwrap_or_else(|_| Some(Err(lost().with_applied(Applied::Unknown))))
+}
+
+fn add<P: Part>(context: &Context, part: P) -> oneshot::Receiver<Outcome<P>> {
+    let (caller, outcome) = oneshot::channel();
+    let step = context.timeout.as_millis() / TIMEOUT_STEP.as_millis();
+    let mut batches = P::batches(&context.node).lock();
+    let batch = batches.entry(step).or_insert_with(|| {
+        // A new task runs after those that are ready already.
+        tokio::spawn(end_round::<P>(Arc::clone(&context.node), step));
+        Batch::default()
+    });
+    batch.parts.push(part);
+    batch.callers.push(caller);
+    batch.timeout = batch.timeout.max(context.timeout);
+    if batch.parts.len() == CALLS_MAX {
+        tokio::spawn(take(batch).send(Arc::clone(&context.node)));
+    }
+    outcome
+}
+
+async fn end_round<P: Part>(node: Arc<Node>, step: u128) {
+    let batch = P::batches(&node).lock().remove(&step).expect("only this task removes it");
+    if batch.parts.len() > 1 {
+        return Box::pin(batch.send(node)).await;
+    }
+    batch.callers.into_iter().for_each(|caller| drop(caller.send(None)));
+}
+
+impl<P: Part> Batch<P> {
+    async fn send(self, node: Arc<Node>) {
+        let Self { parts, mut callers, timeout } = self;
+        let context = Context { node, timeout };
+        let all_have_left = async {
+            for caller in &mut callers {
+                caller.closed().await;
+            }
+        };
+        let outcome = tokio::select! {
+            biased;
+            () = all_have_left => return,
+            outcome = P::ask(&context, parts) => outcome,
+        };
+        let (mut results, error) = match outcome {
+            Ok(results) => (results.into_iter(), None),
+            Err(error) => (Vec::new().into_iter(), Some(error).filter(concerns_all)),
+        };
+        for caller in callers {
+            // It may have left.
+            let _ = caller.send(results.next().map(Ok).or_else(|| error.clone().map(Err)));
+        }
+    }
+}
+
+/// Whether no part would fare better alone, or must not be sent again.
+fn concerns_all(error: &Error) -> bool {
+    use ErrorCode::{Denied, LeaseLost, ModeMismatch, NotReady, Quota, TooLarge, UnknownOp};
+    // A key is not ready while its mode changes.
+    let of_a_part = [Denied, LeaseLost, ModeMismatch, NotReady, Quota, TooLarge, UnknownOp];
+    error.applied() != Applied::No || !error.code().is_some_and(|code| of_a_part.contains(&code))
+}
+
+/// A put results in its revision.
+impl Part for PlainPut {
+    type Done = u64;
+
+    fn batches(node: &Node) -> &Batches<Self> {
+        &node.puts
+    }
+
+    async fn ask(context: &Context, puts: Vec<Self>) -> Result<Vec<u64>, Error> {
+        let earlier = puts.len() as u64 - 1;
+        let last = context.ask::<Written>(Request::PutMany(PutMany::new(puts))).await?.revision;
+        Ok((last - earlier..=last).collect())
+    }
+}
+
+/// A linearizable read results in its first page, and the revision of the state.
+impl Part for Scan {
+    type Done = (Page, u64);
+
+    fn batches(node: &Node) -> &Batches<Self> {
+        &node.reads
+    }
+
+    async fn ask(context: &Context, scans: Vec<Self>) -> Result<Vec<(Page, u64)>, Error> {
+        let transaction = Transaction::of(scans.into_iter().map(Step::Scan));
+        let done: Transacted = context.ask(Request::Transact(transaction)).await?;
+        let pages = done.results.into_iter().map_while(|result| {
+            if let StepDone::Scan(page) = result { Some((page, done.revision)) } else { None }
+        });
+        Ok(pages.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::key::Key;
+    use common::ops::request::Call;
+    use common::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX};
+    use common::value::Value;
+
+    use super::*;
+
+    #[test]
+    fn a_put_of_unknown_outcome_is_never_sent_again_alone() {
+        let error = Error::new(ErrorKind::Node(ErrorCode::LeaseLost), "");
+        assert!(!concerns_all(&error));
+        assert!(concerns_all(&error.with_applied(Applied::Unknown)));
+    }
+
+    #[test]
+    fn a_full_batch_fits_into_a_line() {
+        let key = Key::try_from("\"".repeat(KEY_BYTES_MAX).as_str()).expect("it is a key");
+        let value = Value::try_from(vec![1; VALUE_BYTES_MAX]).expect("it is short");
+        let request = Request::PutMany(PutMany::new(vec![PlainPut::new(key, value); CALLS_MAX]));
+        let line = Call::new(request.clone()).to_line();
+        assert!(line.len() < LINE_BYTES_MAX);
+        assert_eq!(Call::parse(line.trim_ascii_end()).map(|call| call.request), Ok(request));
+    }
+}
