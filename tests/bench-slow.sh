@@ -286,42 +286,51 @@ make_far_link() {
     done
 }
 
-# Writers of all three modes run together, so that the links carry all kinds of messages.
+# Writers of all three modes run together, so that the links carry all kinds of messages. Elections
+# and lost links count from the start of the first node.
 far_writers() {
-    local n term losses mode writers=()
+    local n mode term loads=(leader followers causal broadcast) writers=()
     make_far_link
     distdb_first
+    term=$(distdb_term)
     for n in 2 3; do distdb_inside $n --join "$(distdbctl --node node1 member invite 2>/dev/null)"; done
     patiently has_voters 3 || { cells[$1]='no cluster' && return; }
     for mode in causal broadcast; do distdbctl --node node1 mode set $mode/ $mode >/dev/null; done
-    term=$(distdb_term) losses=$(lost_links)
-    for mode in raft causal broadcast; do
-        far_load $mode >"$scene/$mode.json" &
+    for n in "${loads[@]}"; do
+        far_load "$n" >"$scene/$n.json" &
         writers+=($!)
     done
     wait "${writers[@]}"
-    cells[$1]=$(jq -rs --argjson elections $(($(distdb_term) - term)) --argjson lost $(($(lost_links) - losses)) '
-        "\(.[0].p50_us / 1000 | round) ms, \(map(.failures) | add) fail",
-        "\($elections) elections, \($lost) links lost"' "$scene"/{raft,causal,broadcast}.json)
+    # Both ends of a link report its loss.
+    cells[$1]=$(cd "$scene" && jq -rs --argjson elections $(($(distdb_term) - term)) \
+        --argjson lost $((($(times_logged 'peer disconnected') + 1) / 2)) \
+        --argjson missed "$(times_logged 'missed writes')" '
+        if length < 4 then error("a writer has not run") else . end |
+        (.[0:2] | map(.p50_us / 1000 | round)) as [$leader, $follower] |
+        "\($leader) ms; \($follower) ms; \(map(.failures) | add + $missed) fail",
+        "\($elections) elections, \($lost) links lost"' "${loads[@]/%/.json}")
 }
 
-# Broadcast mode waits for no peer, so its writer pauses by itself.
 far_load() {
-    local seconds=$((4 * BENCH_SECONDS)) flags=(--clients 64) failures=0 end
-    if [ "$1" = broadcast ]; then
-        for ((end = SECONDS + seconds; SECONDS < end; )); do
-            distdbctl --node node2 put broadcast/key value >/dev/null || failures=$((failures + 1))
-            sleep 0.05
-        done
-        echo "{\"failures\": $failures}" && return
-    fi
-    [ "$1" = raft ] || flags=(--clients 8 --acks all)
-    distdbctl bench --keep --duration $seconds --timeout 5s -o json --node node1,node2,node3 --key-prefix "$1/" \
-        "${flags[@]}" 2>/dev/null
+    local seconds=$((4 * BENCH_SECONDS)) flags failures=0 end
+    case $1 in
+        leader) flags=(--node node1 --clients 22) ;;
+        followers) flags=(--node 'node2,node3' --clients 42) ;;
+        causal) flags=(--node 'node1,node2,node3' --clients 8 --acks all) ;;
+        # This mode waits for no peer, so its writer pauses by itself.
+        broadcast)
+            for ((end = SECONDS + seconds; SECONDS < end; )); do
+                distdbctl --node node2 put broadcast/key value >/dev/null || failures=$((failures + 1))
+                sleep 0.05
+            done
+            echo "{\"failures\": $failures}" && return
+            ;;
+    esac
+    distdbctl bench --keep --duration $seconds --timeout 5s -o json --key-prefix "$1/" "${flags[@]}" 2>/dev/null
 }
 
-lost_links() {
-    cat "$scene"/node?.log | grep -c 'peer disconnected' || true
+times_logged() {
+    cat "$scene"/node?.log | grep -c "$1" || true
 }
 
 # Takes a scene with its arguments, and then the name and the target of each of its rows.
@@ -370,8 +379,8 @@ rows 'slow_disks - 700 700 700' 'all syncs 700 ms' 'no election, no failure'
 rows thin_join 'a 2 Mbit/s link: join with 6,000 small keys' '<= 10 s, <= 1.7 MB'
 rows thin_put 'a 5 Mbit/s link to a needed voter: one put of 1 MB' '<= 4 s'
 rows far_writers \
-    'links of 150 ms round trip and 1 % loss: put' 'no failure' \
-    'the same links' 'no election'
+    '150 ms, 1 % loss on all links: put at leader; follower' 'no failure' \
+    "the same links, for $((4 * BENCH_SECONDS)) s and without a reader" 'no election'
 for name in "${skipped[@]}"; do
-    echo "skipped '$name': it needs root, ip and tc, for network namespaces" >&2
+    echo "skipped '$name': it needs root, ip, tc and /dev/net/tun, for network namespaces" >&2
 done
