@@ -14,7 +14,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::term::Stamp;
 
-/// The most invitations that are kept. Closed ones stay until their place is needed, so that a
+/// The most invitations that are kept. Closed ones stay until their space is needed, so that a
 /// refusal can say why.
 pub const INVITATIONS_MAX: usize = 256;
 

@@ -38,7 +38,7 @@ pub enum Event {
         /// Numbers this node's writes.
         number: u64,
         key: Key,
-        /// The write's place in logical time.
+        /// The write's position in logical time.
         version: Version,
         deleted: bool,
     },
@@ -48,7 +48,7 @@ pub enum Event {
         /// Numbers the writes of `from`.
         number: u64,
         key: Key,
-        /// The write's place in logical time.
+        /// The write's position in logical time.
         version: Version,
         /// Whether the key now holds it. If not, it holds a later one.
         won: bool,
@@ -123,12 +123,12 @@ pub enum Event {
     Follow { term: u64, leader: NodeId },
     /// Raft: a command is in the leader's log.
     Propose {
-        /// Its place in the log.
+        /// Its position in the log.
         entry: EntryId,
     },
     /// Raft: a configuration is in the leader's log.
     ProposeConfiguration {
-        /// Its place in the log.
+        /// Its position in the log.
         index: u64,
         voters: Vec<NodeId>,
         /// Voters and learners.
@@ -200,7 +200,7 @@ pub enum Event {
     InstallSnapshot { last: EntryId },
     /// Raft: a configuration is committed.
     Members {
-        /// Its place in the log.
+        /// Its position in the log.
         index: u64,
         /// The number of voters.
         voters: usize,

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::sizes::SEGMENT_BYTES_MIN;
 
-/// The place of a node's files. After a failure it is unknown what the files contain, and the node
+/// A node's data directory. After a failure it is unknown what the files contain, and the node
 /// must not go on. The exception is an error of [`Disk::create`] or [`Disk::prepare`] that
 /// [`is_full`]: these leave nothing behind.
 ///
@@ -70,7 +70,7 @@ pub trait Disk {
     }
 }
 
-/// A place to save one kind of records.
+/// Saves one kind of records.
 pub trait Save<R> {
     /// Makes the records of a commit durable, in order.
     ///

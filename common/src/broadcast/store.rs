@@ -18,7 +18,7 @@ pub struct Write {
 /// The latest write of a key, without the key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The write's place in logical time.
+    /// The write's position in logical time.
     pub version: Version,
     /// The clock of the write that created the key.
     pub created: u64,

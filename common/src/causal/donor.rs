@@ -154,7 +154,7 @@ impl Gift {
         Message::SyncTree { session, clock, lamport, tops: self.store.tree().tops() }
     }
 
-    /// The next chunk after a place.
+    /// The next chunk after a position.
     fn chunk(&self, after: Option<Cursor>) -> SyncChunk {
         let (mut entries, mut bytes, mut last) = (Vec::new(), 0, None);
         let mut left = self.store.behind(after.as_ref());

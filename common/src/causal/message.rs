@@ -65,7 +65,7 @@ pub enum Message {
         session: u64,
         /// The buckets; only in the first of these requests.
         buckets: Option<BucketSet>,
-        /// The last place that the asker has.
+        /// The last position that the asker has.
         after: Option<Cursor>,
     },
     /// A part of the sender's state, in the order of keys.
@@ -113,7 +113,7 @@ pub struct SyncChunk {
     pub after: Option<Cursor>,
     /// The versions in the requested buckets.
     pub entries: Vec<(Key, Version)>,
-    /// The last place that was checked; `None` in the last part.
+    /// The last position that was checked; `None` in the last part.
     pub last: Option<Cursor>,
 }
 

@@ -24,7 +24,7 @@ impl Cursor {
         Self { key: key.clone(), dot: version.dot }
     }
 
-    /// Whether a version is at this place or before it.
+    /// Whether a version is at this position or before it.
     pub fn reaches(&self, key: &Key, version: &Version) -> bool {
         (key, version.dot) <= (&self.key, self.dot)
     }

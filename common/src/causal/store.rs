@@ -140,7 +140,7 @@ impl Store {
         self.from(prefix, after.map(Key::as_str)).skip_while(move |(key, _)| Some(*key) == after)
     }
 
-    /// The versions of all keys after the place `after`.
+    /// The versions of all keys after the position `after`.
     pub fn behind<'a>(
         &'a self,
         after: Option<&'a Cursor>,

@@ -11,7 +11,7 @@ pub const CLOCK_MAX: u64 = (1 << 53) - 1;
 /// node will ever make.
 pub const CLOCK_PEER_MAX: u64 = 1 << 52;
 
-/// A write's place in logical time: Lamport's clock, ties broken by the node (Lamport 1978).
+/// A write's position in logical time: Lamport's clock, ties broken by the node (Lamport 1978).
 ///
 /// Ordered by the fields from the top. The incarnation keeps versions unique: a node that restarts
 /// has forgotten the clock of writes that no peer got, and could give it out again.

@@ -17,7 +17,7 @@ const LOGGED_MEMBERS_MAX_AT_1: usize = 64;
 /// The same without a log: released daemons ignore further members.
 const UNLOGGED_MEMBERS_MAX_AT_1: usize = 128;
 
-/// Checks that a cluster at `version` has a place for one more than its `members`. If not, the
+/// Checks that a cluster at `version` has space for one more than its `members`. If not, the
 /// newcomer keeps asking.
 pub(crate) fn check(members: usize, version: u32, has_log: bool) -> Result<(), Refusal> {
     let at_1 = if has_log { LOGGED_MEMBERS_MAX_AT_1 } else { UNLOGGED_MEMBERS_MAX_AT_1 };

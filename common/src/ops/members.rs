@@ -103,7 +103,7 @@ pub(super) use kinds::key_failure;
 #[derive(Debug, Default)]
 pub(crate) struct Members<'a> {
     left: Vec<(Cow<'a, str>, Json<'a>)>,
-    /// For a nested object: its place in the line.
+    /// For a nested object: its position in the line.
     path: String,
     /// Whether the object has more values than are read.
     pub(super) is_cut: bool,

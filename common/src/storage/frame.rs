@@ -230,7 +230,7 @@ fn written(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// The head at the beginning of `bytes`, if it is valid at this place.
+/// The head at the beginning of `bytes`, if it is valid at this position.
 fn head(bytes: &[u8], location: Location, offset: usize) -> Option<Head> {
     let bytes = bytes.first_chunk::<HEAD_BYTES>()?;
     (short(bytes, 28) == location.crc(offset, bytes)).then(|| Head {

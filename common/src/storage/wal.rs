@@ -81,7 +81,7 @@ struct Segment {
 /// Reads a payload, and returns its extent; `None` if it is invalid.
 type Each<'a> = dyn FnMut(&[u8]) -> Option<Extent> + 'a;
 
-/// The place of a frame that was removed because it was never synced.
+/// The position of a frame that was removed because it was never synced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Torn {
     pub(crate) file: String,

@@ -342,7 +342,7 @@ mod tests {
         const REPLIES: usize = LINES / 5;
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let (_read_half, write_half) = ours.into_split();
-        let flow = Flow::new(&Arc::new(Budget::new(1)), 0).expect("a place");
+        let flow = Flow::new(&Arc::new(Budget::new(1)), 0).expect("a permit");
         flow.outstanding.store(REPLIES, Ordering::Relaxed);
         flow.watch_lines.store(LINES - REPLIES, Ordering::Relaxed);
         flow.watch_bytes.store((LINES - REPLIES) * LINE_BYTES, Ordering::Relaxed);

@@ -60,7 +60,7 @@ pub(crate) async fn accept(listener: TcpListener, shared: Shared, handshakes_max
 }
 
 /// The unfinished handshake that is closed to admit one from `source`: the oldest of the address
-/// with the most. No address gets more than half of the places.
+/// with the most. No address gets more than half of the permits.
 fn one_too_many<T>(open: &[(IpAddr, T)], source: IpAddr, open_max: usize) -> Option<usize> {
     let count = |of: &IpAddr| open.iter().filter(|(source, _)| source == of).count();
     let greedy = match count(&source) {

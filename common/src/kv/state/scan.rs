@@ -100,7 +100,7 @@ impl State {
         Ok(Rows { items, keys_only: scan.keys_only, count, more, cut, revision: None })
     }
 
-    /// The key after which a scan continues, if its place in the order depends on what it holds.
+    /// The key after which a scan continues, if its position in the order depends on what it holds.
     fn last_told<'a>(&'a self, scan: &'a Scan) -> Result<Option<Row<'a>>, Refused> {
         let Some(key) = scan.after.as_ref().filter(|_| scan.sort != Sort::Key) else {
             return Ok(None);

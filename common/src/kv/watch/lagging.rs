@@ -30,7 +30,7 @@ impl TimeSlice {
     }
 }
 
-/// A place in history.
+/// A position in history.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Position {
     /// All revisions before this one were sent.

@@ -86,7 +86,7 @@ fn d3_a_torn_tail_is_cut_and_written_over() {
 }
 
 /// D3: a flipped bit in synced data is never taken for a torn frame, even if the value is full of
-/// zeros. The log is not changed then, and the error names the place.
+/// zeros. The log is not changed then, and the error names the position.
 #[test]
 fn d3_every_flipped_bit_is_damage() {
     let (mut disk, mut wal) = filled(1);
@@ -103,7 +103,7 @@ fn d3_every_flipped_bit_is_damage() {
 }
 
 /// D3: if there are later frames, in the same segment or the next, no sector of a synced frame may
-/// be missing. The error names the place.
+/// be missing. The error names the position.
 #[test]
 fn d3_a_missing_sector_in_the_middle_is_damage() {
     for (frames, segment, sectors) in [(4, 1, 5), (9, 2, 5), (11, 1, 8), (11, 2, 8)] {

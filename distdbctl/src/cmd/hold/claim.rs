@@ -26,7 +26,7 @@ const NOTE_AFTER: Duration = Duration::from_millis(300);
 pub(super) enum Outcome {
     /// It is ours, under this token.
     Held(u64),
-    /// The lease has ended before: the place in the queue is lost.
+    /// The lease has ended before: the position in the queue is lost.
     Lapsed,
     /// A signal came first.
     Interrupted(Signal),

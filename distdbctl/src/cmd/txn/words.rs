@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::escapes;
 
-/// An error or a warning, and the place in the text that it is about. Both numbers begin at 1.
+/// An error or a warning, and the position in the text that it is about. Both numbers begin at 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Remark {
     pub(super) line: usize,

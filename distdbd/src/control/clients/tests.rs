@@ -14,7 +14,7 @@ use super::*;
 fn connect(clients: &mut Clients, connection: u64) -> (UnixStream, Arc<Flow>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (_, write_half) = ours.into_split();
-    let flow = Flow::new(&clients.budget, 0).expect("a place");
+    let flow = Flow::new(&clients.budget, 0).expect("a permit");
     let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
     tokio::spawn(writer.run());
     clients.open(connection, Client::new(outlet, Arc::clone(&flow), None));

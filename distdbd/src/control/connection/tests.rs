@@ -11,7 +11,7 @@ fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<Budget>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (inputs, driver) = mpsc::channel(1_000);
     let (node, budget) = ("node1".parse().expect("a name"), Arc::new(Budget::new(1)));
-    let (peer, flow) = (Peer::of(&ours).expect("ids"), Flow::new(&budget, 0).expect("a place"));
+    let (peer, flow) = (Peer::of(&ours).expect("ids"), Flow::new(&budget, 0).expect("a permit"));
     tokio::spawn(serve(ours, peer, flow, 1, node, inputs, &TaskTracker::new()));
     (theirs, driver, budget)
 }
