@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use common::invitation::token::Token;
 use common::modes::Mode;
 use common::ops::Id;
 use common::ops::condition::Condition;
@@ -118,32 +119,57 @@ fn a_donor_may_die_or_stop_in_the_middle() {
 /// A member welcomes a node, and dies before it has told that node and the others of each other.
 #[test]
 fn a_new_node_outlives_the_member_that_welcomed_it() {
-    outlive_the_welcome(false);
+    outlive_the_welcome(None);
 }
 
 #[test]
 fn it_does_so_after_a_restart_of_its_own() {
-    outlive_the_welcome(true);
+    outlive_the_welcome(Some(Also::Restarts));
 }
 
-fn outlive_the_welcome(restarts: bool) {
+#[test]
+fn it_does_so_through_a_member_that_was_away_at_the_welcome() {
+    outlive_the_welcome(Some(Also::OtherIsAway));
+}
+
+#[test]
+fn it_does_so_through_a_member_that_its_token_does_not_name() {
+    outlive_the_welcome(Some(Also::OtherIsUnnamed));
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Also {
+    Restarts,
+    OtherIsAway,
+    OtherIsUnnamed,
+}
+
+fn outlive_the_welcome(also: Option<Also>) {
     let mut cluster = LocalCluster::start(2, Mode::Broadcast);
+    let mut token: Token = cluster.invite(1, "node3").parse().expect("it is a token");
+    if also == Some(Also::OtherIsUnnamed) {
+        token.addresses.truncate(1);
+    }
     // It never gives up waiting for a ready member.
-    let flags = ["--join", &cluster.invite(1, "node3"), "--election-timeout", "1m"];
+    let flags = ["--join", &token.to_string(), "--election-timeout", "1m"];
     let flags = flags.map(str::to_owned).to_vec();
     // The write follows the invitation on the link.
     cluster.client(1).put("name", "alice").expect("ready");
     cluster.wait_converged();
     cluster.pause(0);
+    if also == Some(Also::OtherIsAway) {
+        eventually("it is missed", || cluster.logged(1).contains("peer disconnected"));
+    }
     cluster.fault(1, FaultKind::Drop(1.0), &[]);
     let newcomer = cluster.add_stranger();
     cluster.launch_at(newcomer, "127.0.0.1:0".to_owned(), flags.clone());
     // It dials only after the welcome is on its disk.
     eventually("it is welcomed", || cluster.logged(newcomer).contains("peer connected"));
     cluster.kill(1);
-    if restarts {
+    if also == Some(Also::Restarts) {
         cluster.kill(newcomer);
         cluster.launch_at(newcomer, "127.0.0.1:0".to_owned(), flags);
+        eventually("it restarts", || cluster.logged(newcomer).contains("started incarnation=2"));
     }
     cluster.resume(0);
     cluster.wait(newcomer, Condition::Synced);

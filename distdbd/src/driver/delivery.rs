@@ -5,7 +5,6 @@ use std::mem::take;
 use std::time::Duration;
 
 use common::cluster::joining::Reception;
-use common::cluster::members::Member;
 use common::identity::NodeId;
 use common::node::{Node, Snapshot, Submitted, Task};
 use common::ops::failure::Failure;
@@ -205,8 +204,9 @@ impl Driver {
             Task::MakeKey => self.make_key(),
             Task::Receive(_, reception) => {
                 let is_welcome = matches!(reception, Reception::Welcome(_));
-                let is_named = |it: &&Member| is_welcome && self.node.is_connected(it.id);
-                let others = join::some_of(self.node.other_members().filter(is_named));
+                let mut others: Vec<_> = self.node.other_members().filter(|_| is_welcome).collect();
+                others.sort_by_key(|member| !self.node.is_connected(member.id));
+                let others = join::some_of(others.into_iter());
                 if let Some(answer) = self.newcomers.pop_front() {
                     let _ = answer.send((reception, others)); // Its connection may be gone.
                 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::cluster::hello::HelloError;
 use common::identity::{Incarnation, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -271,10 +272,20 @@ impl Dialler {
 
     fn spawn(&self, target: Target, address: String) {
         let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
+        let keeps_failing = self.targets.get(&target).is_some_and(|it| it.pause == PAUSE_MAX);
+        let is_stranded = keeps_failing && self.linked.is_empty() && seeds.token.is_some();
         tokio::spawn(async move {
             let outcome = match target {
                 Target::Seed(_) => join::ask(&address, &seeds, &shared).await,
-                Target::Member(node) => attempt(node, &address, &shared).await,
+                Target::Member(node) => match attempt(node, &address, &shared).await {
+                    // The member that welcomed this node has failed before it told this one.
+                    Err(HandshakeError::RefusedBy(refused))
+                        if is_stranded && refused.reason == HelloError::Stranger.to_string() =>
+                    {
+                        join::ask(&address, &seeds, &shared).await
+                    }
+                    outcome => outcome,
+                },
             };
             if let Err(HandshakeError::Removed) = outcome {
                 let _ = shared.inputs.send(PeerInput::Removed(address)).await;
