@@ -62,7 +62,8 @@ impl Meter {
 
     /// Begins to time a request whose line was read at `read_at`.
     pub(crate) fn begin(&mut self, request: &Request, read_at: Instant) -> Stopwatch {
-        let (op, kind) = (request.name(), request.kind());
+        let only_reads = request.kind() == Kind::Write && !request.is_write();
+        let (op, kind) = (request.name(), if only_reads { Kind::Read } else { request.kind() });
         let key = request.key().cloned().map(Selection::Key);
         if let Some(keys) = key.or_else(|| request.selections().into_iter().next()) {
             if self.recent.len() == RECENT_MAX {

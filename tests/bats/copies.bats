@@ -86,6 +86,7 @@ copy_node1() {
     eventually refute ctl --node node1 health
     expect 69 ctl --node node1 put k lost --timeout 300ms
     [[ $stderr == *'deleted or replaced'* ]]
+    [[ $(ctl --node node1 call transact '{"then":[{"op":"scan","key":"k"}]}') == *kept* ]]
     ctl --node node1 backup saved
     mode=raft start_node new --restore saved
     eventually holds new k kept

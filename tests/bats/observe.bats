@@ -18,8 +18,9 @@ http() {
     writes=$(metric distdb_write_duration_seconds_count)
     fill node1 20
     ctl --node node1 get key00001
+    ctl --node node1 call transact '{"then":[{"op":"scan","key":"key00001"}]}'
     [ "$(metric distdb_write_duration_seconds_count)" = $((writes + 20)) ]
-    [ "$(metric 'distdb_read_duration_seconds_bucket{le="+Inf"}')" = 1 ]
+    [ "$(metric 'distdb_read_duration_seconds_bucket{le="+Inf"}')" = 2 ]
     [ "$(metric distdb_keys)" = 20 ]
     ctl --node node1 metrics >all
     [ "$(grep -c '^# TYPE' all)" -le 30 ]

@@ -61,7 +61,7 @@ impl Loss {
                 let next = Some(ADVICE.to_owned());
                 Reply::Explain(Box::new(host().explanation(false, verdict, facts, next)))
             }
-            _ if matches!(request.kind(), Kind::Write | Kind::Lead) => {
+            _ if request.is_write() || request.kind() == Kind::Lead => {
                 return Some(Err(Failure::new(ErrorCode::NotReady, what).with_hint(ADVICE)));
             }
             _ => return None,
