@@ -134,9 +134,8 @@ impl<P: Part> Batch<P> {
 
 /// Whether no part would fare better alone, or must not be sent again.
 fn concerns_all(error: &Error) -> bool {
-    use ErrorCode::{Denied, LeaseLost, ModeMismatch, NotReady, Quota, TooLarge, UnknownOp};
-    // A key is not ready while its mode changes.
-    let of_a_part = [Denied, LeaseLost, ModeMismatch, NotReady, Quota, TooLarge, UnknownOp];
+    use ErrorCode::{Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp};
+    let of_a_part = [Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp];
     error.applied() != Applied::No || !error.code().is_some_and(|code| of_a_part.contains(&code))
 }
 

@@ -64,6 +64,8 @@ async fn first_page(context: &Context, request: &RangeRequest) -> Result<(Page, 
     if scan.span.key().is_some()
         && scan.revision.is_none()
         && let Some(outcome) = batching::join(context, scan).await
+        // The rest of a cut page could be compacted meanwhile. Alone, one key always fits.
+        && !outcome.as_ref().is_ok_and(|(page, _)| page.cut)
     {
         return Ok(outcome?);
     }
