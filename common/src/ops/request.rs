@@ -280,7 +280,7 @@ operations! {
     /// `{"op":"member_urls","urls":["http://127.0.0.1:2379"]}`
     "member_urls" MemberUrls(MemberUrls) -> urls::UrlsSet: Write needs Urls,
     /// Stores values in raft mode with one log entry, each at a revision of its own.
-    /// `{"op":"put_many","puts":[{"key":"a","value":"1"},{"key":"b","value":"2"}]}`
+    /// `{"op":"put_many","puts":[{"key":"a","value":"1"}]}`
     "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
