@@ -105,9 +105,9 @@ long_put() {
     start_single
     start_gateway --advertise none
     ctl mode set c/ causal
-    mapfile -t puts < <(jq -nc 'range(70) | {key: "k\(.)" | @base64, value: "v\(.)" | @base64}')
+    mapfile -t writes < <(jq -nc 'range(70) | {key: "k\(.)" | @base64, value: "v\(.)" | @base64}')
     before=$(of node1 status commit_index)
-    together kv/put "${puts[@]}" | jq -r .header.revision >revisions
+    together kv/put "${writes[@]}" | jq -r .header.revision >revisions
     [ $(($(of node1 status commit_index) - before)) -lt 35 ]
     [ "$(sort -u revisions | wc -l)" = 70 ]
     mapfile -t gets < <(jq -nc 'range(70) | {key: "k\(.)" | @base64}')
@@ -115,8 +115,8 @@ long_put() {
     [ "$(jq -r '.kvs[].mod_revision' found)" = "$(cat revisions)" ]
     [ "$(jq -r '.kvs[].value | @base64d' found)" = "$(printf 'v%d\n' {0..69})" ]
 
-    [ "$(together kv/put "${puts[0]}" '{"key":"aw==","lease":7}' "${puts[1]}" | jq .code | xargs)" = 'null 5 null' ]
-    [ "$(together kv/put "${puts[0]}" "{\"key\":\"$(b64 c/k)\"}" | jq .code | xargs)" = 'null 9' ]
+    [ "$(together kv/put "${writes[0]}" '{"key":"aw==","lease":7}' "${writes[1]}" | jq .code | xargs)" = 'null 5 null' ]
+    [ "$(together kv/put "${writes[0]}" "{\"key\":\"$(b64 c/k)\"}" | jq .code | xargs)" = 'null 9' ]
     [ "$(together kv/range "${gets[@]:0:2}" '{"key":"aw=="}' | jq -r '.kvs[0].version' | xargs)" = '3 2 null' ]
 
     # Three of these values don't fit into one answer of the daemon.
