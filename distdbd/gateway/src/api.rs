@@ -1,6 +1,5 @@
 //! etcd's services, in terms of the daemon's operations. A handler knows neither gRPC nor JSON.
 
-pub(crate) mod batching;
 pub(crate) mod cluster;
 pub(crate) mod election;
 mod keys;

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  client ─▶ server ────▶ wire ───────▶ api ─────────────▶ node ─▶ control socket
-//!            TLS, HTTP    gRPC, JSON    etcd's semantics   retries, headers
+//!            TLS, HTTP    gRPC, JSON    etcd's semantics   retries, batches, headers
 //! ```
 //!
 //! - [`proto`] has etcd's messages, and [`status`] its errors.

@@ -1,5 +1,7 @@
 //! The node behind the gateway, for as long as its daemon is serving.
 
+pub(crate) mod batching;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -17,8 +19,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::api::batching::Batches;
 use crate::metrics::{self, Held};
+use crate::node::batching::Batches;
 use crate::proto::ResponseHeader;
 use crate::status::Status;
 
@@ -47,8 +49,8 @@ pub(crate) struct Node {
     /// The daemon stops reading a connection while many long answers are due on it. So each kind of
     /// request has its own: see [`lane_of`].
     lanes: [Client; 5],
-    pub(crate) puts: Batches<PlainPut>,
-    pub(crate) reads: Batches<Scan>,
+    puts: Batches<PlainPut>,
+    reads: Batches<Scan>,
     pub(crate) leadership: watch::Sender<Leadership>,
     /// Cancelled when the port closes.
     pub(crate) stopping: CancellationToken,

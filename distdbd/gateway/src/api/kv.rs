@@ -14,8 +14,8 @@ use common::value::Value;
 
 use crate::api::range::{self, Reader};
 use crate::api::validation::{Op, check_size};
-use crate::api::{batching, keys, lease};
-use crate::node::Context;
+use crate::api::{keys, lease};
+use crate::node::{Context, batching};
 use crate::proto::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse,
 };

@@ -24,7 +24,7 @@ use crate::node::{Context, Node};
 const CALLS_MAX: usize = 64;
 
 /// The longest value in a batch. A full one fits into a line, even if each byte is escaped.
-pub(super) const VALUE_BYTES_MAX: usize = 4 * 1024;
+pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 
 /// The timeouts of the calls in a batch differ by less than this. The batch has the longest.
 const TIMEOUT_STEP: Duration = Duration::from_millis(100);
@@ -75,7 +75,7 @@ impl<P: Part> Batches<P> {
 }
 
 /// Adds a call's part to the next batch, and waits for its result.
-pub(super) async fn join<P: Part>(context: &Context, part: P) -> Outcome<P> {
+pub(crate) async fn join<P: Part>(context: &Context, part: P) -> Outcome<P> {
     // The sender is dropped only if the task has panicked, or the process ends.
     let lost = || Error::new(ErrorKind::Interrupted, "the gateway has dropped the request");
     add(context, part).await.unwrap_or_else(|_| Some(Err(lost().with_applied(Applied::Unknown))))
