@@ -20,8 +20,18 @@ files=("${@/%/.bats}")
 [ $# -gt 0 ] || files=(*.bats)
 log=$cache/$commit/tests.tap
 
+entries_of() {
+    grep -vE '^(#|$)' "$compat/releases/$commit/$1" 2>/dev/null || true
+}
+
 excused() {
-    grep -vE '^(#|$)' "$compat/releases/$commit/wording.txt" 2>/dev/null || true
+    entries_of wording.txt
+}
+
+# Some released tests leave a daemon running.
+end_leftovers() {
+    { grep -lszxF "COMPAT_RUN=$$" /proc/[0-9]*/environ || true; } | cut -d/ -f3 |
+        xargs -r kill -KILL 2>/dev/null || true
 }
 
 if excused | grep -vxFf <(sed -n 's/^@test "\(.*\)" {$/\1/p' ./*.bats); then
@@ -33,11 +43,17 @@ jobs=${JOBS:-$((3 * $(nproc)))}
 options=(--tap --jobs "$jobs")
 [ "$jobs" = 1 ] || options+=(--no-parallelize-within-files)
 
-# Its exit code can't tell an excused failure from another, so the verdict is read from the log.
-bats "${options[@]}" "${files[@]}" 2>&1 |
-    tee "$log" | grep --line-buffered -v '^ok ' || true
+mapfile -t together < <(printf '%s\n' "${files[@]}" | grep -vxFf <(entries_of alone.txt))
+mapfile -t alone < <(printf '%s\n' "${files[@]}" | grep -xFf <(entries_of alone.txt))
+trap end_leftovers EXIT
 
-planned=$(sed -n 's/^1\.\.//p' "$log")
+# Its exit code can't tell an excused failure from another, so the verdict is read from the log.
+{
+    [ ${#together[@]} = 0 ] || COMPAT_RUN=$$ bats "${options[@]}" "${together[@]}" || true
+    [ ${#alone[@]} = 0 ] || COMPAT_RUN=$$ bats --tap "${alone[@]}"
+} 2>&1 | tee "$log" | grep --line-buffered -v '^ok ' || true
+
+planned=$(sed -n 's/^1\.\.//p' "$log" | awk '{ sum += $1 } END { print sum }')
 ran=$(grep -cE '^(not )?ok ' "$log" || true)
 failed=$(sed -n 's/^not ok [0-9]* //p' "$log" | sed 's/ # timeout after .*//')
 broken=$(grep -vxFf <(excused) <<<"$failed" || true)
