@@ -17,7 +17,7 @@ use tests::cluster::client::{Client, key, text};
 /// A client that can't send for so long is read no further.
 const STALL: Duration = Duration::from_secs(1);
 
-/// What others who do their worst may add to the time of one put in a hundred.
+/// What one put in a hundred may take, at most, while others do their worst.
 const PUT_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Many clients send the same, as far as it is taken. They stay, and read nothing.
@@ -104,8 +104,6 @@ fn a_restart_takes_little_more_memory_than_the_running_node() {
 #[test]
 fn the_worst_clients_take_no_more_memory_than_is_said_and_no_time_of_others() {
     let cluster = LocalCluster::start(1, Mode::Causal);
-    // It shows how long a busy machine or disk delays any daemon.
-    let unharmed = LocalCluster::start(1, Mode::Causal);
     let long = "x".repeat(VALUE_BYTES_MAX);
     let mut client = cluster.client(0);
     let put = client.put("long", &long).expect("it is served");
@@ -121,9 +119,8 @@ fn the_worst_clients_take_no_more_memory_than_is_said_and_no_time_of_others() {
         ("puts that wait for a write to come", 100, lines(10, &waiting)),
         ("answers that nobody reads", 20, lines(1_000, &unread)),
     ] {
-        let (harm, mut usual) = (|| drop(all_send(&cluster, clients, &bytes)), Duration::ZERO);
-        let time = put_time_during(&cluster, || usual = put_time_during(&unharmed, harm));
-        assert!(time <= usual + PUT_TIME_MAX, "{what}: a put takes {time:?}, against {usual:?}");
+        let time = put_time_during(&cluster, || drop(all_send(&cluster, clients, &bytes)));
+        assert!(time <= PUT_TIME_MAX, "{what}: a put of somebody else takes {time:?}");
         let peak = peak_bytes(&cluster);
         assert!(peak <= NODE_BYTES_MAX, "{what} take {peak} bytes");
     }
