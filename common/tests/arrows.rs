@@ -97,6 +97,7 @@ fn no_modules_of_a_program_import_one_another() {
     assert_no_circle("../distdbd/gateway/src", "crate::");
     assert_no_circle("../distdbctl/src", "crate::");
     assert_no_circle("../distdbctl/src/cmd", "crate::cmd::");
+    assert_no_circle("../distdbctl/src/tools/check", "crate::tools::check::");
     assert_no_circle("../distdbctl/src/term", "crate::term::");
 }
 

@@ -20,8 +20,8 @@ use crate::term::problem::Problem;
 use crate::tools::check::converge::{self, State};
 use crate::tools::check::diagram::{Shown, ms};
 use crate::tools::check::nodes::{Asked, Wire};
-use crate::tools::check::report::{Counts, Findings, Verdict, Violation};
-use crate::tools::check::run::{self, Gathered, Run, below};
+use crate::tools::check::report::{Findings, Verdict, Violation};
+use crate::tools::check::run::{self, Counts, Gathered, Run, below};
 
 use judge::Judge;
 

@@ -1,7 +1,6 @@
 //! Injects link and process faults during a run, and always heals them afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -11,18 +10,18 @@ use common::ops::request::Request;
 use common::ops::status::Status;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use rand::random_range;
 
 use crate::term::problem::Problem;
 use crate::tools::check::flags::Kind;
 use crate::tools::check::nodes::{Node, Wire};
-use crate::tools::check::run::{Run, below};
 
 /// How long a fault lasts, in milliseconds: some are over before anybody notices, some take an
 /// election and more.
-const LASTS_MS: (usize, usize) = (300, 3_000);
+const LASTS_MS: (u64, u64) = (300, 3_000);
 
 /// The pause between two faults.
-const REST_MS: (usize, usize) = (200, 800);
+const REST_MS: (u64, u64) = (200, 800);
 
 /// How often to check whether the run is over.
 const LOOK: Duration = Duration::from_millis(20);
@@ -55,24 +54,29 @@ pub(super) fn may_be_made(kinds: &[Kind], nodes: &[Node]) -> Result<(), Problem>
     Err(Problem::from(Failure::new(ErrorCode::Denied, message)).with_hint(hint))
 }
 
-/// Makes one fault after the other until `is_done`.
-pub(super) fn make(run: &Run, is_done: &AtomicBool) -> Made {
-    let mut harm = Harm { run, wire: run.wire(), stopped: Vec::new(), made: Made::default() };
-    let is_over = || is_done.load(Ordering::Relaxed) || run.stop.is_over();
-    let rest = |(least, most): (usize, usize)| {
-        let until = Instant::now() + Duration::from_millis((least + below(most - least)) as u64);
+/// Makes one fault after the other until `is_over`. `timeout` is that of a request.
+pub(super) fn make(
+    kinds: &[Kind],
+    nodes: &[Node],
+    timeout: Duration,
+    is_over: &dyn Fn() -> bool,
+) -> Made {
+    let wire = Wire::new(nodes, timeout);
+    let mut harm = Harm { kinds, nodes, timeout, wire, stopped: Vec::new(), made: Made::default() };
+    let rest = |(least, most): (u64, u64)| {
+        let until = Instant::now() + Duration::from_millis(random_range(least..most));
         while Instant::now() < until && !is_over() {
             thread::sleep(LOOK);
         }
     };
-    let mut kinds = Vec::new();
-    while !run.kinds.is_empty() && !is_over() {
+    let mut due = Vec::new();
+    while !kinds.is_empty() && !is_over() {
         rest(REST_MS);
         // Each kind comes before any comes again.
-        if kinds.is_empty() {
-            kinds.clone_from(&run.kinds);
+        if due.is_empty() {
+            due.extend_from_slice(kinds);
         }
-        let kind = kinds.swap_remove(below(kinds.len()));
+        let kind = due.swap_remove(random_range(0..due.len()));
         if !is_over() && harm.make(kind).is_some() {
             *harm.made.counts.entry(kind.as_str()).or_default() += 1;
             rest(LASTS_MS);
@@ -84,7 +88,9 @@ pub(super) fn make(run: &Run, is_done: &AtomicBool) -> Made {
 
 /// What is broken at the moment. Heals it when it is dropped.
 struct Harm<'a> {
-    run: &'a Run,
+    kinds: &'a [Kind],
+    nodes: &'a [Node],
+    timeout: Duration,
     wire: Wire,
     stopped: Vec<Pid>,
     made: Made,
@@ -100,27 +106,27 @@ impl Harm<'_> {
             Kind::Isolate => self.set(victim, FaultKind::Isolate, None, both),
             Kind::Partition => self.set(victim, FaultKind::Partition, Some(other?), both),
             Kind::OneWay => {
-                let way = if below(2) == 0 { Direction::In } else { Direction::Out };
+                let way = if rand::random() { Direction::In } else { Direction::Out };
                 self.set(victim, FaultKind::Isolate, None, way)
             }
             Kind::Delay => {
-                let delay = Duration::from_millis(10 + below(200) as u64);
+                let delay = Duration::from_millis(random_range(10..210));
                 self.set(victim, FaultKind::Delay(delay), None, both)
             }
             Kind::Drop => self.set(victim, FaultKind::Drop(0.3), None, both),
             Kind::Pause => {
-                let pid = self.run.nodes[victim].pid(self.run.timeout)?;
+                let pid = self.nodes[victim].pid(self.timeout)?;
                 kill(pid, Signal::SIGSTOP).ok()?;
                 self.stopped.push(pid);
                 Some(())
             }
             Kind::Kill => {
                 // A majority must stay, and a node that came back may be killed again.
-                let is_enough = 2 * (self.made.killed.len() + 1) < self.run.nodes.len();
+                let is_enough = 2 * (self.made.killed.len() + 1) < self.nodes.len();
                 if !is_enough && !self.made.has_killed(victim) {
                     return None;
                 }
-                let pid = self.run.nodes[victim].pid(self.run.timeout)?;
+                let pid = self.nodes[victim].pid(self.timeout)?;
                 kill(pid, Signal::SIGKILL).ok()?;
                 self.made.killed.insert(victim);
                 Some(())
@@ -130,16 +136,16 @@ impl Harm<'_> {
 
     /// Picks the leader half of the time, if there is one: that hurts most.
     fn victim(&mut self) -> usize {
-        let node = below(self.run.nodes.len());
+        let node = random_range(0..self.nodes.len());
         let status: Option<Status> = self.wire.ask(node, Request::Status).answered();
-        let leader = status.and_then(|status| status.leader).filter(|_| below(2) == 0);
+        let leader = status.and_then(|status| status.leader).filter(|_| rand::random());
         let leads = |node: &Node| Some(&node.name) == leader.as_ref();
-        self.run.nodes.iter().position(leads).unwrap_or(node)
+        self.nodes.iter().position(leads).unwrap_or(node)
     }
 
     fn other_than(&self, node: usize) -> Option<usize> {
-        let count = self.run.nodes.len();
-        (count > 1).then(|| (node + 1 + below(count - 1)) % count)
+        let count = self.nodes.len();
+        (count > 1).then(|| (node + random_range(1..count)) % count)
     }
 
     fn set(
@@ -149,7 +155,7 @@ impl Harm<'_> {
         peer: Option<usize>,
         direction: Direction,
     ) -> Option<()> {
-        let peers = peer.map(|peer| self.run.nodes[peer].name.to_string());
+        let peers = peer.map(|peer| self.nodes[peer].name.to_string());
         let fault = Fault { kind, peers: peers.into_iter().collect(), direction };
         self.wire.ask::<Faults>(node, Request::Fault(Some(fault))).answered().map(|_| ())
     }
@@ -159,10 +165,10 @@ impl Harm<'_> {
         for pid in std::mem::take(&mut self.stopped) {
             let _ = kill(pid, Signal::SIGCONT);
         }
-        for node in 0..self.run.nodes.len() {
+        for node in 0..self.nodes.len() {
             let deadline = Instant::now() + HEAL_TIME_MAX;
             while self.set(node, FaultKind::Heal, None, Direction::Both).is_none()
-                && self.run.nodes[node].pid(self.run.timeout).is_some()
+                && self.nodes[node].pid(self.timeout).is_some()
                 && Instant::now() < deadline
             {
                 thread::sleep(LOOK);
@@ -174,7 +180,7 @@ impl Harm<'_> {
 impl Drop for Harm<'_> {
     fn drop(&mut self) {
         // What nobody has broken needs no healing, and may be somebody else's.
-        if !self.run.kinds.is_empty() {
+        if !self.kinds.is_empty() {
             self.heal();
         }
     }

@@ -20,8 +20,8 @@ use crate::term::exit::Exit;
 use crate::term::problem::Problem;
 use crate::tools::check::diagram::Shown;
 use crate::tools::check::nodes::{Asked, Wire};
-use crate::tools::check::report::{Counts, Findings, Verdict, Violation};
-use crate::tools::check::run::{self, Run, below};
+use crate::tools::check::report::{Findings, Verdict, Violation};
+use crate::tools::check::run::{self, Counts, Run, below};
 
 /// The percentages of puts, gets and swaps; the rest are deletes.
 const PUTS: usize = 30;

@@ -11,7 +11,7 @@ use crate::term::exit::Exit;
 use crate::term::problem::Problem;
 use crate::tools::check::diagram::{self, Shown};
 use crate::tools::check::faults::Made;
-use crate::tools::check::run::Run;
+use crate::tools::check::run::{Counts, Run};
 
 /// What a check has found.
 #[derive(Debug)]
@@ -21,26 +21,6 @@ pub(super) struct Findings {
     pub(super) ran: Duration,
     pub(super) judged: Duration,
     pub(super) verdict: Verdict,
-}
-
-/// The number of operations by outcome.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct Counts {
-    pub(super) answered: u64,
-    pub(super) refused: u64,
-    pub(super) unknown: u64,
-}
-
-impl Counts {
-    pub(super) fn add(&mut self, other: Self) {
-        self.answered += other.answered;
-        self.refused += other.refused;
-        self.unknown += other.unknown;
-    }
-
-    fn all(self) -> u64 {
-        self.answered + self.refused + self.unknown
-    }
 }
 
 /// A run with fewer answers is inconclusive.

@@ -16,6 +16,7 @@ use common::ops::request::Request;
 use common::ops::status::{PeerState, Status};
 use common::value::Value;
 use nix::sys::signal::Signal;
+use serde::Serialize;
 
 use crate::process::signals::Signals;
 use crate::process::waiting;
@@ -25,7 +26,6 @@ use crate::term::problem::Problem;
 use crate::tools::check::faults::{self, Made};
 use crate::tools::check::flags::{Kind, Load};
 use crate::tools::check::nodes::{Node, Wire};
-use crate::tools::check::report::Counts;
 
 /// The default number of operations.
 const OPERATIONS: u64 = 10_000;
@@ -126,9 +126,11 @@ impl Run {
     pub(super) fn load(&self, client: impl Fn(usize, &Pace) + Sync) -> (Made, Duration) {
         let pace = Pace::new(self);
         let is_done = AtomicBool::new(false);
+        let is_over = || is_done.load(Ordering::Relaxed) || self.stop.is_over();
         let (client, pace) = (&client, &pace);
         thread::scope(|scope| {
-            let harm = scope.spawn(|| faults::make(self, &is_done));
+            let harm =
+                scope.spawn(|| faults::make(&self.kinds, &self.nodes, self.timeout, &is_over));
             let clients = 0..self.clients;
             let clients: Vec<_> =
                 clients.map(|number| scope.spawn(move || client(number, pace))).collect();
@@ -215,6 +217,26 @@ impl Run {
             thread::sleep(LOOK);
         }
         false
+    }
+}
+
+/// The number of operations by outcome.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(super) struct Counts {
+    pub(super) answered: u64,
+    pub(super) refused: u64,
+    pub(super) unknown: u64,
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, other: Self) {
+        self.answered += other.answered;
+        self.refused += other.refused;
+        self.unknown += other.unknown;
+    }
+
+    pub(super) fn all(self) -> u64 {
+        self.answered + self.refused + self.unknown
     }
 }
 

@@ -6,8 +6,7 @@ use common::ops::reply::{self, Delete};
 use common::ops::request::Request;
 
 use crate::tools::check::nodes::{Asked, Wire};
-use crate::tools::check::report::Counts;
-use crate::tools::check::run::{self, Gathered, Run, below};
+use crate::tools::check::run::{self, Counts, Gathered, Run, below};
 
 /// The percentage of puts; the rest are deletes.
 const PUTS: usize = 85;
