@@ -78,6 +78,7 @@ pub mod patch;
 mod peer;
 mod probed;
 mod read;
+mod receipt;
 pub mod record;
 mod recovery;
 mod repeated;

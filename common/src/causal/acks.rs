@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use crate::causal::receipt::Receipt;
 use crate::causal::{Causal, Effects, Timer};
 use crate::clock::context::Context;
 use crate::clock::{Dot, VectorClock};
@@ -10,7 +11,7 @@ use crate::identity::{NodeId, NodeName};
 use crate::observe::CausalDetail;
 use crate::ops::acks::Acks;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{Header, Reply};
+use crate::ops::reply::Header;
 use crate::protocol::held::Needs;
 use crate::protocol::waiting::Waiting;
 use crate::protocol::{Answer, RequestId};
@@ -42,7 +43,7 @@ struct Wait {
 /// The answer to a client once enough members have its write.
 #[derive(Debug)]
 struct Due {
-    reply: Reply,
+    receipt: Receipt,
     /// What the client has seen then. `None` means all that this node has, for a client that sent
     /// no context.
     seen: Option<Context>,
@@ -100,18 +101,18 @@ impl Causal {
         &mut self,
         request: RequestId,
         (acks, deadline): (Acks, Time),
-        (reply, dot): (Reply, Option<Dot>),
+        (receipt, dot): (Receipt, Option<Dot>),
         mut seen: Option<Context>,
         effects: &mut Effects,
     ) {
         if let Some(seen) = &mut seen {
             dot.into_iter().for_each(|dot| seen.add(dot));
             // The reply depends on this node's state, and no new write has that state as its past.
-            if dot.is_none() || reply.written().is_some_and(|written| written.duplicate) {
+            if dot.is_none() || receipt.duplicate {
                 seen.wait_for(&self.clock);
             }
         }
-        let answer = Due { reply, seen };
+        let answer = Due { receipt, seen };
         let Some(dot) = dot.filter(|dot| self.holders(*dot).count() < self.needed(acks)) else {
             self.answer_awaited(request, (dot, acks), answer, effects);
             return;
@@ -196,17 +197,14 @@ impl Causal {
                 CausalDetail::Answer { dot, needed, holders }
             });
         }
-        let names = Some(dot.map_or_else(Vec::new, |dot| self.names(dot)));
+        let names = dot.map_or_else(Vec::new, |dot| self.names(dot));
         // Later writes may be waiting for the disk; this answer need not.
         let (clock, lamport) = (&self.durable.clock, self.durable.lamport);
         let is_durable = dot.is_some_and(|dot| clock.contains(dot))
-            && !answer.reply.written().is_some_and(|written| written.duplicate)
+            && !answer.receipt.duplicate
             && answer.seen.as_ref().is_none_or(|seen| seen.is_covered_by(clock));
         let clock = if is_durable { clock } else { &self.clock };
-        let context = Some(context_of(answer.seen, clock));
-        let mut reply = answer.reply;
-        let written = reply.written_mut().expect("it answers a write");
-        (written.acks, written.context) = (names, context);
+        let reply = answer.receipt.into_reply(names, context_of(answer.seen, clock));
         if !is_durable {
             return effects.answer(request, Answer::Reply(self.header(None), Ok(reply)));
         }

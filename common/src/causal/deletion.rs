@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use crate::access::Actor;
-use crate::causal::request::{Cause, Job, delete_reply};
+use crate::causal::receipt::{Action, Receipt};
+use crate::causal::request::{Cause, Job};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
 use crate::causal::{Causal, Effects};
@@ -148,7 +149,7 @@ impl Causal {
             context.iter_mut().for_each(|context| context.wait_for(&self.clock));
             // Others may have written the key since then.
             let revision = last.map_or(self.lamport, |(_, revision)| revision);
-            let done = (delete_reply(deleted, revision), last.map(|(dot, _)| dot));
+            let done = (Receipt::new(Action::Deleted(deleted), revision), last.map(|(dot, _)| dot));
             self.answer_when_acknowledged(request, acks, done, context, effects);
             self.parked.wake(request.connection);
         } else {

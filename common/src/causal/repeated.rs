@@ -1,6 +1,7 @@
 //! Checks whether a request can be carried out, and whether it already was.
 
 use crate::causal::Causal;
+use crate::causal::receipt::{Action, Receipt};
 use crate::causal::request::{Done, Job};
 use crate::causal::resolver;
 use crate::key::Key;
@@ -8,8 +9,8 @@ use crate::kv::outcome::Outcome;
 use crate::kv::session::{Known, forgotten, too_many_clients};
 use crate::modes::Resolver;
 use crate::ops::failure::{Applied, ErrorCode, Failure, Refusals, disk_full};
-use crate::ops::reply::{Count, Delete, Reply, Written};
 use crate::ops::request::Request;
+use crate::ops::served::CausalWrite;
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 use crate::time::Time;
 
@@ -90,18 +91,16 @@ impl Causal {
 
     /// The answer to a request that was already carried out. For a counter it has the current
     /// value, not the old one.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others are answered as a put")]
-    pub(super) fn told_again(&self, outcome: Outcome, request: &Request) -> Done {
+    pub(super) fn told_again(&self, outcome: Outcome, write: &CausalWrite) -> Done {
         let Outcome::Originated { dot, revision, deleted } = outcome else {
             unreachable!("what is remembered is of this mode")
         };
-        let written = Written { duplicate: true, ..Written::at(revision) };
-        let reply = match request {
-            Request::Incr(it) => Reply::Count(Count { value: self.count_of(&it.key), written }),
-            Request::Delete(_) | Request::Remove(_) => Reply::Delete(Delete { deleted, written }),
-            _ => Reply::Put(written),
+        let action = match write {
+            CausalWrite::Incr(it) => Action::Counted(self.count_of(&it.key)),
+            CausalWrite::Delete(_) | CausalWrite::Remove(_) => Action::Deleted(deleted),
+            CausalWrite::Put(_) | CausalWrite::Add(_) | CausalWrite::Resolve(_) => Action::Put,
         };
-        (reply, Some(dot))
+        (Receipt { action, revision, duplicate: true }, Some(dot))
     }
 
     pub(super) fn count_of(&self, key: &Key) -> i64 {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::access::Actor;
 use crate::causal::deletion::DELETIONS_MAX;
 use crate::causal::read::SIBLINGS_BYTES_MAX;
+use crate::causal::receipt::{Action, Receipt};
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
 use crate::causal::{Causal, Effects, hybrid, resolver};
@@ -19,7 +20,6 @@ use crate::observe::{Arrival, Basis};
 use crate::ops::acks::Acks;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{self, Selection};
-use crate::ops::reply::{Count, Delete, Reply, Written};
 use crate::ops::request::{Call, Request};
 use crate::ops::rules::unknown;
 use crate::ops::served::CausalWrite;
@@ -65,8 +65,8 @@ impl Change {
     }
 }
 
-/// The reply to a request, and its last write, if it made any.
-pub(super) type Done = (Reply, Option<Dot>);
+/// What a request has done, and its last write, if it made any.
+pub(super) type Done = (Receipt, Option<Dot>);
 
 /// A request to write.
 pub(super) struct Job {
@@ -127,9 +127,13 @@ impl Causal {
         let seen = call.request.context().cloned();
         let finds_nothing = self.finds_nothing(&call.request);
         let job = Job { id, actor: call.actor(), acks, deadline, tag, seen };
-        let outcome = self.check_write(now, &job, &call.request).and_then(|known| match known {
-            Some(outcome) => Ok(Some(self.told_again(outcome, &call.request))),
-            None => self.write_as_asked(now, &job, call.request, effects),
+        let outcome = self.check_write(now, &job, &call.request).and_then(|known| {
+            let name = call.request.name();
+            let write = CausalWrite::of(call.request).ok_or_else(|| unknown(name))?;
+            match known {
+                Some(outcome) => Ok(Some(self.told_again(outcome, &write))),
+                None => self.write_as_asked(now, &job, write, effects),
+            }
         });
         match outcome {
             Ok(Some(done)) => {
@@ -142,16 +146,15 @@ impl Causal {
         }
     }
 
-    /// Returns the reply and the write; `None` if the reply comes later.
+    /// Returns the receipt and the write; `None` if the reply comes later.
     fn write_as_asked(
         &mut self,
         now: Time,
         job: &Job,
-        request: Request,
+        write: CausalWrite,
         effects: &mut Effects,
     ) -> Result<Option<Done>, Failure> {
-        let name = request.name();
-        let change = match CausalWrite::of(request).ok_or_else(|| unknown(name))? {
+        let change = match write {
             CausalWrite::Put(put) => self.put(put.key, put.value, put.context.as_ref())?,
             CausalWrite::Resolve(it) => self.put(it.key, it.value, it.context.as_ref())?,
             CausalWrite::Incr(it) => return self.incr(now, job, it.key, it.delta, effects),
@@ -182,7 +185,7 @@ impl Causal {
             }
         };
         let (dot, revision) = self.write(now, change, &job.cause(0), effects);
-        Ok(Some((Reply::Put(Written::at(revision)), Some(dot))))
+        Ok(Some((Receipt::new(Action::Put, revision), Some(dot))))
     }
 
     /// A put replaces the versions that its client has seen; without a context, all that this node
@@ -250,8 +253,7 @@ impl Causal {
         let change = Change::of(key.clone(), Some(value), held, Basis::Share, is_own);
         let (dot, revision) = self.write(now, change, &job.cause(0), effects);
         let value = self.count_of(&key);
-        let reply = Count { value, written: Written::at(revision) };
-        Ok(Some((Reply::Count(reply), Some(dot))))
+        Ok(Some((Receipt::new(Action::Counted(value), revision), Some(dot))))
     }
 
     /// Whether the versions to remove do not exist, seen by the client or not.
@@ -269,10 +271,10 @@ impl Causal {
     /// Removes versions, if there are any.
     fn delete_one(&mut self, now: Time, job: &Job, change: Change, effects: &mut Effects) -> Done {
         if change.replaces.is_empty() {
-            return (delete_reply(0, self.lamport), None);
+            return (Receipt::new(Action::Deleted(0), self.lamport), None);
         }
         let (dot, revision) = self.write(now, change, &job.cause(1), effects);
-        (delete_reply(1, revision), Some(dot))
+        (Receipt::new(Action::Deleted(1), revision), Some(dot))
     }
 
     /// Deletes the versions of a key with these dots.
@@ -373,8 +375,4 @@ fn check_space(held: &[Version], change: &Change) -> Result<(), Failure> {
     );
     Err(Failure::new(ErrorCode::Quota, message)
         .with_hint("run distdbctl conflicts resolve KEY VALUE, or put the key without a context"))
-}
-
-pub(super) fn delete_reply(deleted: u64, revision: u64) -> Reply {
-    Reply::Delete(Delete { deleted, written: Written::at(revision) })
 }

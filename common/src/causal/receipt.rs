@@ -1,0 +1,39 @@
+//! What a write has done. Its reply is built only when the acknowledgements are known, too.
+
+use crate::identity::NodeName;
+use crate::ops::reply::{Count, Delete, Reply, Written};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Receipt {
+    pub(super) action: Action,
+    pub(super) revision: u64,
+    /// Whether an earlier request with the same id has done it.
+    pub(super) duplicate: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Action {
+    Put,
+    /// So many keys or elements.
+    Deleted(u64),
+    /// Up or down to this value.
+    Counted(i64),
+}
+
+impl Receipt {
+    pub(super) fn new(action: Action, revision: u64) -> Self {
+        Self { action, revision, duplicate: false }
+    }
+
+    /// The reply to a client with this `context`, whose write the members of `acks` have.
+    pub(super) fn into_reply(self, acks: Vec<NodeName>, context: String) -> Reply {
+        let Self { action, revision, duplicate } = self;
+        let (acks, context) = (Some(acks), Some(context));
+        let written = Written { acks, context, duplicate, ..Written::at(revision) };
+        match action {
+            Action::Put => Reply::Put(written),
+            Action::Deleted(deleted) => Reply::Delete(Delete { deleted, written }),
+            Action::Counted(value) => Reply::Count(Count { value, written }),
+        }
+    }
+}
