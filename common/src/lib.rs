@@ -10,7 +10,7 @@
 //! Each imports only from those below it; a test compares this table with the code.
 //!
 //! ```text
-//! client: the logic of a client: retries, sessions, paging, watches, leases, locks
+//! client: the logic of a client: retries, sessions, paging, pipelines, watches, leases, locks
 //! node: one node: routes each key to its mode, serves watches, keeps its files
 //! backup: writes the contents of a node to a file, and restores them
 //! broadcast, causal, raft_mode: the three modes (labs 1 to 3); none of them imports another
@@ -37,6 +37,7 @@
 //! - **What a mode does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
 //!   [`raft_mode`] for clients. The documentation of [`raft_mode`] names its three parts.
 //! - **A fact for `status` or `explain` that only the daemon has**: [`node::HostFacts`].
+//! - **A reply that only the daemon can build**: [`protocol::ReplyFacts`].
 //! - **What a restart finds**: [`node::files`] over [`storage`].
 //! - **A size limit**: [`sizes`], where the limits are derived from one another.
 //!

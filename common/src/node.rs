@@ -11,6 +11,7 @@
 
 mod advice;
 mod backup;
+mod delegation;
 mod explain;
 pub mod files;
 mod free_space;
@@ -49,7 +50,6 @@ use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
 use crate::node::guard::Guard;
-use crate::node::mixed::Mixed;
 use crate::node::probing::Probing;
 use crate::node::syncing::Syncing;
 use crate::node::wait::Waits;
@@ -57,7 +57,7 @@ use crate::ops::backup::LastBackup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Header;
 use crate::protocol::held::Needs;
-use crate::protocol::{self, Answer, Effects, Protocol};
+use crate::protocol::{self, Answer, Delegated, Effects, Protocol};
 use crate::raft::{self, Raft};
 use crate::raft_mode::{self, RaftMode};
 use crate::storage::snapshot::Kind;
@@ -185,7 +185,10 @@ pub struct Node {
     /// The digest of the mode table when the watches were last compared with it.
     modes_watched: u64,
     waits: Waits,
-    mixed: Mixed,
+    /// See [`Self::delegate_replies`].
+    delegates: bool,
+    /// The replies for the driver since the last commit.
+    delegated: Vec<(Needs, Delegated)>,
     guard: Guard,
     /// Lamport's: counts steps, and is above that of every message received.
     clock: u64,
@@ -264,7 +267,7 @@ impl Node {
             Input::Abandoned(request) => {
                 self.watches.forget(request);
                 self.waits.forget(request);
-                self.mixed.forget(request);
+                self.delegated.retain(|(_, it)| it.request != request);
                 self.guard.forget(request);
                 self.syncing.held.abandon(request);
                 self.step_all(now, &input, effects);
@@ -325,7 +328,7 @@ impl Node {
         let membership = Membership::recover(config.clone(), record);
         let mut broadcast = Replica::new(config.clone(), &membership);
         broadcast.restore(keys);
-        let (watches, waits, mixed) = Default::default();
+        let (watches, waits, delegated) = Default::default();
         let (wall, modes_watched, clock) = Default::default();
         let mut node = Self {
             config,
@@ -340,7 +343,8 @@ impl Node {
             watches,
             modes_watched,
             waits,
-            mixed,
+            delegates: false,
+            delegated,
             guard: Guard::default(),
             clock,
             free_space: FreeSpace::Free,

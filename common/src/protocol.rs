@@ -7,11 +7,13 @@
 //! [`crate::node::Node::submit`] instead: then the node holds the effects until [`Input::Durable`].
 
 pub mod allowance;
+mod delegated;
 pub(crate) mod held;
 mod input;
 mod nested;
 pub(crate) mod waiting;
 
+pub use delegated::{Delegated, ReplyFacts};
 pub use held::Group;
 pub use input::Input;
 
@@ -257,15 +259,6 @@ impl<P: Protocol> Effects<P> {
             self.answer_needs.extend(needs.next().filter(|_| is_kept));
             is_kept
         });
-    }
-
-    /// The answer to `request` has been amended, and may show anything that clients can see.
-    pub(crate) fn hold_answer(&mut self, request: RequestId) {
-        let early = self.early.answers.extract_if(.., |(to, _)| *to == request);
-        self.answers.extend(early);
-        self.answer_needs.resize(self.answers.len(), Needs::Visible);
-        let all = self.answer_needs.iter_mut().zip(&self.answers);
-        all.filter(|(_, (to, _))| *to == request).for_each(|(needs, _)| *needs = Needs::Visible);
     }
 
     /// Takes what may leave before the commit.

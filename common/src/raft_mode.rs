@@ -23,6 +23,7 @@
 mod answer;
 mod clients;
 mod clock;
+mod contribution;
 mod leadership;
 mod look_up;
 pub mod message;
@@ -40,6 +41,7 @@ mod work;
 #[doc(hidden)]
 pub use RaftMode as Desk;
 pub use answer::{awaits, has_keys};
+pub(crate) use contribution::{Content, Contribution};
 pub(crate) use look_up::compacted;
 pub(crate) use outcome::refused;
 pub(crate) use replay::Replay;
@@ -60,10 +62,12 @@ use crate::kv::state::{Applied, State};
 use crate::modes::change::ModeChange;
 use crate::observe::Event;
 use crate::ops::Id;
+use crate::ops::request::Call;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
 use crate::raft::{self, Raft, RecoverError, Standing, Way};
 use crate::raft_mode::clients::Clients;
+use crate::raft_mode::contribution::Form;
 use crate::raft_mode::leadership::{Leadership, Leading, holds_writes};
 use crate::raft_mode::message::{Answered, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
@@ -113,12 +117,7 @@ impl Protocol for RaftMode {
         let before = effects.observed();
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
-            Input::Request { id, call } => {
-                if self.clients.on_request(id, call, &mut Responder::early(&self.replica, effects))
-                {
-                    self.route(now, id, effects);
-                }
-            }
+            Input::Request { id, call } => self.on_request(now, id, call, Form::Reply, effects),
             Input::Abandoned(request) => self.clients.on_abandoned(request),
             Input::Wall(unix_ms) => self.replica.on_wall(now, unix_ms),
             Input::SnapshotReceived(snapshot) => self.on_snapshot(now, *snapshot, effects),
@@ -232,6 +231,38 @@ impl RaftMode {
     /// Its recent changes, for continuous backups.
     pub(crate) fn journal(&mut self) -> &mut Journal {
         self.replica.journal()
+    }
+
+    /// A step with a list, a backup or an invitation whose reply the caller builds. Its success
+    /// comes from [`Self::take_contributions`].
+    pub(crate) fn contribute(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        call: Call,
+        effects: &mut Effects,
+    ) {
+        self.replica.begin_step(now);
+        let before = effects.observed();
+        self.on_request(now, id, call, Form::Contribution, effects);
+        self.trace_state(before, effects);
+    }
+
+    pub(crate) fn take_contributions(&mut self) -> Vec<Contribution> {
+        self.clients.take_contributions()
+    }
+
+    fn on_request(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        call: Call,
+        form: Form,
+        effects: &mut Effects,
+    ) {
+        if self.clients.on_request(id, call, form, &mut Responder::early(&self.replica, effects)) {
+            self.route(now, id, effects);
+        }
     }
 
     /// A node asks this member to join the cluster.

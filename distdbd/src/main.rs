@@ -284,7 +284,7 @@ fn core(
         seed: rand::random(),
         is_traced: args.trace.is_some(),
     };
-    let node = Node::replay(config, found, storage).map_err(|error| {
+    let mut node = Node::replay(config, found, storage).map_err(|error| {
         let is_unread = matches!(error, ReplayError::Storage(_));
         let what =
             if is_unread { "can't read the log" } else { "the data directory is inconsistent" };
@@ -297,6 +297,7 @@ fn core(
              newer distdbd"
         )));
     }
+    node.delegate_replies();
     Ok(node)
 }
 

@@ -19,7 +19,7 @@ use crate::ops::bytes;
 use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
 use crate::ops::scan::RangeDeleted;
 use crate::ops::transaction::Transacted;
-use crate::ops::trust::{Invited, Withdrawn};
+use crate::ops::trust::Withdrawn;
 use crate::ops::urls::UrlsSet;
 use crate::sizes::{ANSWER_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
@@ -210,9 +210,6 @@ impl Outcome {
             Self::Revoked { deleted, revision } => {
                 Reply::Revoked(Revoked { deleted, revision, duplicate })
             }
-            Self::Invited(invitation, index) => {
-                Reply::Invited(Invited { token: String::new(), invitation, index })
-            }
             Self::Withdrawn(invitation) => Reply::Withdrawn(Withdrawn { invitation }),
             Self::BackedUp(unix_ms) => Reply::BackedUp(BackedUp { unix_ms }),
             Self::ModeSet
@@ -222,6 +219,7 @@ impl Outcome {
             | Self::Originated { .. }
             | Self::Claimed { .. }
             | Self::Unlocked { .. }
+            | Self::Invited(..)
             | Self::Ticked => return None,
         })
     }

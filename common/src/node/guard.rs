@@ -16,7 +16,7 @@ use crate::ops::needs::{Limited, Need};
 use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::{Call, Request};
 use crate::ops::watching::{Events, WatchEvent, WatchLine};
-use crate::protocol::{Answer, Effects, RequestId};
+use crate::protocol::{Answer, Delegated, Effects, RequestId};
 use crate::raft_mode::refused;
 
 /// The open reads of users that rules may limit, now or later.
@@ -136,6 +136,13 @@ impl Node {
             }
         }
         let Guard { open, ended, .. } = &mut self.guard;
+        self.delegated.retain(|(needs, Delegated { request, header, .. })| {
+            let verdict = open.remove(request).map(|mut read| read.judge(&rules));
+            let Some(Err(failure)) = verdict else { return true };
+            let denial = Answer::Reply(header.clone(), Err(failure));
+            effects.needing(*needs, |effects| effects.answer(*request, denial));
+            false
+        });
         let mut parts = Parts::default();
         effects.retain_answers(|id, answer| {
             let Some(read) = open.get_mut(&id) else { return true };

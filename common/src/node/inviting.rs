@@ -8,8 +8,8 @@ use crate::kv::outcome::{Distrust, Refused};
 use crate::node::Node;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;
-use crate::ops::trust::{Invite, Invited, OpenInvitations, Withdraw, Withdrawn};
-use crate::protocol::Effects;
+use crate::ops::trust::{Invite, OpenInvitations, Withdraw, Withdrawn};
+use crate::protocol::{Effects, ReplyFacts};
 use crate::raft_mode::refused;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
@@ -32,7 +32,7 @@ impl Node {
         now: Time,
         invite: &Invite,
         effects: &mut Effects<Self>,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<ReplyFacts, Failure> {
         let (now, all) = (self.stamp(now), self.invitations());
         if let Some(oldest) = all.next_dropped().filter(|it| it.closed(now, None).is_none()) {
             let hint = format!("distdbctl member withdraw {}", oldest.verifier.id());
@@ -43,7 +43,7 @@ impl Node {
         let made = invite.made(number, now);
         self.with_membership(effects, |it| it.spread(made));
         let invitation = invite.verifier.id();
-        Ok(Reply::Invited(Invited { token: String::new(), invitation, index: 0 }))
+        Ok(ReplyFacts::Invited { invitation, index: 0 })
     }
 
     pub(super) fn withdraw(

@@ -1,7 +1,5 @@
 //! Lists of keys that belong to several modes: their pages are merged into one.
 
-use std::collections::BTreeMap;
-
 use crate::key::Key;
 use crate::kv::page::{LIST_BYTES_MAX, line_bytes};
 use crate::modes::Mode;
@@ -10,49 +8,27 @@ use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, at_most};
 use crate::ops::reply::{Header, Item, List, Reply, Served};
-use crate::protocol::{Answer, Effects, RequestId};
+use crate::protocol::Answer;
 
 /// How long a client should wait for a node that lacks writes of its session.
 const BEHIND_RETRY_MS: u64 = 20;
 
-/// Lists of which Raft answers one part.
-#[derive(Debug, Default)]
-pub(super) struct Mixed {
-    asked: BTreeMap<RequestId, Range>,
-}
-
-impl Mixed {
-    pub(super) fn expect(&mut self, request: RequestId, range: Range) {
-        self.asked.insert(request, range);
-    }
-
-    pub(super) fn forget(&mut self, request: RequestId) {
-        self.asked.remove(&request);
-    }
-}
-
 impl Node {
-    /// Adds this node's own keys to the lists that Raft has just answered.
-    pub(super) fn complete_lists(&mut self, effects: &mut Effects<Self>) {
-        if self.mixed.asked.is_empty() {
-            return;
+    /// Whether the keys of a range may be in several modes when its list is answered.
+    pub(super) fn may_span_modes(&self, range: &Range) -> bool {
+        // The session may have seen that these keys are now in another mode.
+        let known = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().revision);
+        match self.mode_of_all(&range.prefix) {
+            Ok(mode) => mode == Mode::Raft && range.min_revision > known,
+            Err(failure) => failure.code == ErrorCode::ModeMismatch,
         }
-        let mut open = std::mem::take(&mut self.mixed.asked);
-        let mut amended = Vec::new();
-        effects.amend_answers(|request, answer| {
-            let Some(range) = open.remove(&request) else { return };
-            if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) {
-                return; // All its keys are still in raft mode.
-            }
-            let Answer::Reply(header, outcome) = answer else { return };
-            let Ok(Reply::List(replicated)) = outcome else { return };
-            *outcome = self.add_own(&range, replicated.clone()).map(Reply::List);
-            amended.push(request);
-            // The answer is only as fresh as its oldest part.
-            *header = Header { mode: None, served: Some(Served::Local), ..header.clone() };
-        });
-        amended.into_iter().for_each(|request| effects.hold_answer(request));
-        self.mixed.asked = open;
+    }
+
+    /// The answer to a list, from the header and the page of raft mode.
+    pub(super) fn mixed_list(&self, header: Header, range: &Range, replicated: List) -> Answer {
+        // The answer is only as fresh as its oldest part.
+        let header = Header { mode: None, served: Some(Served::Local), ..header };
+        Answer::Reply(header, self.add_own(range, replicated).map(Reply::List))
     }
 
     /// The page of Raft's keys, with this node's keys in the other modes added.

@@ -133,7 +133,7 @@ impl Node {
         let step =
             |inner: &mut Effects<RaftMode>| inner.needing(Needs::Raft, |it| step(raft_mode, it));
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
-        let removed = raft_mode.take_removed();
+        let (removed, contributions) = (raft_mode.take_removed(), raft_mode.take_contributions());
         if let Some(causal) = &mut self.causal
             && raft_mode.knows_modes()
         {
@@ -147,7 +147,7 @@ impl Node {
             self.watches.advance(state.revision, &state.history, tell);
         });
         self.end_other_modes(told, effects);
-        self.complete_lists(effects);
+        contributions.into_iter().for_each(|it| self.on_contribution(it, effects));
         if let Some(removed) = removed {
             self.membership.retire(&removed);
         }

@@ -6,7 +6,6 @@ use crate::node::Node;
 use crate::node::host::HostFacts;
 use crate::node::mismatch::{check_once, check_short};
 use crate::ops::admin::Cancel;
-use crate::ops::backup::BackupPiece;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Element, Range, Resolve, Selection};
 use crate::ops::reply::Reply;
@@ -15,7 +14,7 @@ use crate::ops::rules::unknown;
 use crate::ops::served::NodeOp;
 use crate::ops::watching::EventKinds;
 use crate::protocol::held::Needs;
-use crate::protocol::{Answer, Effects, Input, RequestId};
+use crate::protocol::{Answer, Effects, Input, ReplyFacts, RequestId};
 use crate::raft_mode::{self, RaftMode};
 use crate::time::Time;
 
@@ -34,7 +33,7 @@ impl Node {
         if let Request::MemberUrls(it) = &mut call.request {
             it.member = Some(self.config.node);
         }
-        if let Some(target) = self.route(id, &call.request) {
+        if let Some(target) = self.route(&call.request) {
             return self.pass_on(now, id, call, target, effects);
         }
         let needs = needs_of(&call.request);
@@ -45,7 +44,7 @@ impl Node {
     }
 
     /// The mode that serves a request; `None` if no protocol does. See [`crate::ops::served`].
-    fn route(&mut self, id: RequestId, request: &Request) -> Option<Result<Mode, Failure>> {
+    fn route(&self, request: &Request) -> Option<Result<Mode, Failure>> {
         use Request as R;
         let has_log = self.raft_mode.is_some();
         let lacks_log = !has_log && self.cluster().is_some();
@@ -66,7 +65,7 @@ impl Node {
             | R::Remove(Element { key, .. })
             | R::Resolve(Resolve { key, .. }) => self.mode_to_merge(request.name(), key),
             R::Conflicts(it) => self.mode_to_merge_all("conflicts", &it.prefix),
-            R::List(range) => self.mode_to_list(id, range),
+            R::List(range) => self.mode_to_list(range),
             R::Sync(sync) => self.mode_to_sync(sync.prefix.as_deref(), sync.dry_run),
             R::ModeSet(set) => self.check_mode_set(&set.prefix, set.rule).map(|()| Mode::Raft),
             // Without a log, gossip tells who is a member, and the version.
@@ -112,6 +111,9 @@ impl Node {
         });
         match target {
             Ok(Mode::Broadcast) => self.step_broadcast(now, Input::Request { id, call }, effects),
+            Ok(Mode::Raft) if self.needs_contribution(&call.request) => {
+                self.with_raft_mode(effects, |it, inner| it.contribute(now, id, call, inner));
+            }
             Ok(Mode::Raft) => self.step_raft_mode(now, Input::Request { id, call }, effects),
             Ok(Mode::Causal) => self.step_causal(now, Input::Request { id, call }, effects),
             Err(failure) => effects.answer(id, Answer::Reply(self.header(), Err(failure))),
@@ -123,19 +125,12 @@ impl Node {
         request.newest_feature().map_or(Ok(()), |feature| feature.check(self.cluster_version()))
     }
 
-    /// The mode that answers a list. Keys in other modes are added later.
-    fn mode_to_list(&mut self, id: RequestId, range: &Range) -> Result<Mode, Failure> {
-        // The session may have seen that these keys are now in another mode.
-        let known = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().revision);
-        let may_change = known.is_some() && range.min_revision > known;
-        match self.mode_of_all(&range.prefix) {
-            Err(failure) if failure.code == ErrorCode::ModeMismatch => {}
-            Ok(Mode::Raft) if may_change => {}
-            Err(failure) => return Err(failure),
-            Ok(_) => return self.mode_to_read(&range.prefix, range.read),
+    /// The mode that serves a list. If there may be several, raft mode contributes first.
+    fn mode_to_list(&self, range: &Range) -> Result<Mode, Failure> {
+        if self.may_span_modes(range) {
+            return Ok(Mode::Raft);
         }
-        self.mixed.expect(id, range.clone());
-        Ok(Mode::Raft)
+        self.mode_of(&range.prefix).and_then(|_| self.mode_to_read(&range.prefix, range.read))
     }
 
     /// The mode that would do a write. One that would be refused may get any.
@@ -261,11 +256,13 @@ impl Node {
         let Some(op) = NodeOp::of(call.request) else { return Some(Err(unknown(name))) };
         Some(match op {
             NodeOp::Hello => Ok(Reply::Hello(Box::new(self.greet(false, None)))),
-            NodeOp::MemberInvite(invite) => self.invite(now, &invite, effects),
+            NodeOp::MemberInvite(invite) => {
+                self.invite(now, &invite, effects).map(|it| self.reply_from(id, it)).transpose()?
+            }
             NodeOp::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
             NodeOp::Invitations => Ok(self.open_invitations(now)),
             NodeOp::AccessCheck(inquiry) => self.inquire(&inquiry),
-            NodeOp::Backup(_) => Ok(Reply::Backup(BackupPiece::default())),
+            NodeOp::Backup(asked) => Ok(self.reply_from(id, ReplyFacts::BackupAllowed(asked))?),
             NodeOp::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
             NodeOp::Live => Ok(self.live(now)),
             NodeOp::Cancel(Cancel { target }) => {

@@ -24,7 +24,7 @@ use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;
 use crate::protocol::held::{Held, Needs, Saving, Wait};
-use crate::protocol::{Effects, Group, Input, Outbox, Protocol};
+use crate::protocol::{Delegated, Effects, Group, Input, Outbox, Protocol};
 use crate::raft::Raft;
 use crate::storage::Save;
 use crate::time::Time;
@@ -42,6 +42,8 @@ const RECENT: Duration = Duration::from_secs(10);
 pub struct Submitted {
     /// What may leave now.
     pub outbox: Outbox<Node>,
+    /// The requests that the driver answers now; see [`Node::delegate_replies`].
+    pub delegated: Vec<Delegated>,
     /// The records that were given to the storage, if any. The driver passes this to
     /// [`Input::Durable`] when they are synced, and then calls [`Node::submit`] again.
     pub group: Option<Group>,
@@ -106,14 +108,16 @@ impl Node {
         let identity = Wait::of(&self.membership);
         let raft = self.raft().map_or(Wait::Over, |raft| raft.wait(is_busy));
         let causal = self.causal.as_ref().map_or(Wait::Over, Causal::wait);
-        let outbox = self.syncing.held.pass(effects, |needs| match needs {
+        let wait = |needs| match needs {
             Needs::Nothing => Wait::Over,
             Needs::Identity => identity,
             Needs::Raft => raft,
             Needs::Causal => causal,
             Needs::Visible => identity.max(causal),
-        });
-        Ok(Submitted { outbox, group })
+        };
+        let outbox = self.syncing.held.pass(effects, wait);
+        let delegated = self.syncing.held.pass_delegated(std::mem::take(&mut self.delegated), wait);
+        Ok(Submitted { outbox, delegated, group })
     }
 
     /// Whether the next sync waits for more entries of Raft's log. Nothing else waits for company.

@@ -11,7 +11,7 @@ use crate::cluster::membership::Membership;
 use crate::identity::NodeId;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::Reply;
-use crate::protocol::{Answer, Effects, Outbox, Protocol, Recipients, RequestId};
+use crate::protocol::{Answer, Delegated, Effects, Outbox, Protocol, Recipients, RequestId};
 use crate::sizes::LISTS_MAX;
 
 /// The most messages or answers that wait for one group. Only a disk that hangs gets this far.
@@ -80,6 +80,7 @@ pub(crate) struct Held<P: Protocol> {
 
 struct Stage<P: Protocol> {
     outbox: Outbox<P>,
+    delegated: Vec<Delegated>,
     /// The connections that have answers in it.
     connections: BTreeSet<u64>,
     /// The requests whose answers in it are pages of keys.
@@ -97,6 +98,7 @@ impl<P: Protocol> Default for Held<P> {
     fn default() -> Self {
         let stage = |_| Stage {
             outbox: Outbox::default(),
+            delegated: Vec::new(),
             connections: BTreeSet::new(),
             pages: BTreeSet::new(),
         };
@@ -125,6 +127,18 @@ impl<P: Protocol> Held<P> {
             self.outbox(wait(needs)).tasks.push(task);
         }
         std::mem::take(self.outbox(Wait::Over))
+    }
+
+    /// The same for the replies that the driver builds.
+    pub(crate) fn pass_delegated(
+        &mut self,
+        delegated: Vec<(Needs, Delegated)>,
+        wait: impl Fn(Needs) -> Wait,
+    ) -> Vec<Delegated> {
+        for (needs, it) in delegated {
+            self.stages[wait(needs) as usize].delegated.push(it);
+        }
+        std::mem::take(&mut self.stages[Wait::Over as usize].delegated)
     }
 
     fn pass_answers(
@@ -176,14 +190,17 @@ impl<P: Protocol> Held<P> {
         let running = &mut self.stages[Wait::Running as usize];
         running.connections.clear();
         running.pages.clear();
+        let delegated = std::mem::take(&mut running.delegated);
+        self.stages[Wait::Over as usize].delegated.extend(delegated);
         let released = std::mem::take(self.outbox(Wait::Running));
         self.outbox(Wait::Over).append(released);
     }
 
     /// Nobody reads the answers to `request` any more.
     pub(crate) fn abandon(&mut self, request: RequestId) {
+        self.stages.iter_mut().for_each(|stage| stage.delegated.retain(|it| it.request != request));
         let has_it = |stage: &&mut Stage<P>| stage.connections.contains(&request.connection);
-        for Stage { outbox, connections, pages } in self.stages.iter_mut().filter(has_it) {
+        for Stage { outbox, connections, pages, .. } in self.stages.iter_mut().filter(has_it) {
             outbox.answers.retain(|(to, _)| *to != request);
             pages.remove(&request);
             if outbox.answers.iter().all(|(to, _)| to.connection != request.connection) {
@@ -285,17 +302,16 @@ mod tests {
     }
 
     #[test]
-    fn answers_keep_their_needs_when_others_are_dropped_or_held() {
+    fn answers_keep_their_needs_when_others_are_dropped() {
         let mut effects = Effects::default();
         let needs = [Needs::Nothing, Needs::Causal, Needs::Nothing, Needs::Nothing];
         (0..).zip(needs).for_each(|(number, needs)| add(&mut effects, needs, number, number));
         effects.answer_early(request(4, 4), line());
         effects.retain_answers(|to, _| to.sequence != 0);
-        [3, 4].into_iter().for_each(|number| effects.hold_answer(request(number, number)));
         let mut held = Held::default();
-        assert_eq!(pass(&mut held, effects), [2]);
+        assert_eq!(pass(&mut held, effects), [4, 2, 3]);
         held.release();
-        assert_eq!(pass(&mut held, Effects::default()), [1, 3, 4]);
+        assert_eq!(pass(&mut held, Effects::default()), [1]);
     }
 
     /// The sequence numbers of the answers that leave while a causal write is being synced.

@@ -35,13 +35,14 @@ use crate::ops::cluster::Transferred;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Claimed, Header, Reply, Served, Unlocked};
 use crate::ops::request::{Call, Request};
-use crate::protocol::RequestId;
+use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::log::Entry;
 use crate::raft_mode::answer::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::clients::forwarding::Forwarding;
 use crate::raft_mode::clients::grants::Grants;
 use crate::raft_mode::clients::pending::{Pending, Requests};
 use crate::raft_mode::clients::reads::Reads;
+use crate::raft_mode::contribution::{Content, Contribution, Form};
 use crate::raft_mode::message::{Answered, Ask};
 use crate::raft_mode::outcome::{incomparable, refused};
 use crate::raft_mode::query::{Query, check_reached};
@@ -65,6 +66,8 @@ pub(super) struct Clients {
     forwarding: Forwarding,
     reads: Reads,
     grants: Grants,
+    /// The node takes them after each step.
+    contributions: Vec<Contribution>,
 }
 
 /// What this node has to do for a request, as the leader.
@@ -78,8 +81,8 @@ pub(super) enum Duty {
 impl Clients {
     /// `draw` is a random number.
     pub(super) fn new(draw: u64) -> Self {
-        let (requests, reads, grants) = Default::default();
-        Self { requests, forwarding: Forwarding::new(draw), reads, grants }
+        let (requests, reads, grants, contributions) = Default::default();
+        Self { requests, forwarding: Forwarding::new(draw), reads, grants, contributions }
     }
 
     /// Answers a request at once, or keeps it. Returns whether it needs the leader.
@@ -87,9 +90,10 @@ impl Clients {
         &mut self,
         id: RequestId,
         call: Call,
+        form: Form,
         out: &mut Responder<'_>,
     ) -> bool {
-        self.accept(id, call, out).unwrap_or_else(|failure| {
+        self.accept(id, call, form, out).unwrap_or_else(|failure| {
             out.answer(id, out.replica().header(None), Err(failure));
             false
         })
@@ -99,6 +103,7 @@ impl Clients {
         &mut self,
         id: RequestId,
         call: Call,
+        form: Form,
         out: &mut Responder<'_>,
     ) -> Result<bool, Failure> {
         let replica = out.replica();
@@ -115,13 +120,13 @@ impl Clients {
         work.check_size()?;
         let session = match freshness {
             Freshness::Stale => {
-                read_local(id, &work, Served::Stale, out);
+                self.read_local(id, &work, form, Served::Stale, out);
                 return Ok(false);
             }
             Freshness::Session(revision) | Freshness::Seen(revision)
                 if replica.has_reached(revision) =>
             {
-                read_local(id, &work, Served::Session, out);
+                self.read_local(id, &work, form, Served::Session, out);
                 return Ok(false);
             }
             Freshness::Session(revision) | Freshness::Seen(revision) => Some(revision),
@@ -133,7 +138,7 @@ impl Clients {
         }
         self.requests.add(
             id,
-            Pending::new(name, work, feature, session, lock),
+            Pending::new(name, work, form, feature, session, lock),
             replica.now() + timeout,
         );
         if let Some(revision) = session {
@@ -203,6 +208,10 @@ impl Clients {
     /// The requests that no leader has. The caller routes or defers each.
     pub(super) fn take_waiting(&mut self) -> BTreeSet<RequestId> {
         self.requests.take_waiting()
+    }
+
+    pub(super) fn take_contributions(&mut self) -> Vec<Contribution> {
+        std::mem::take(&mut self.contributions)
     }
 
     /// Leaves a request for the next commit.
@@ -413,6 +422,9 @@ impl Clients {
                 let reply = Reply::Unlocked(Unlocked { released, duplicate });
                 self.on_unlocked(id, reply, out);
             }
+            Outcome::Invited(invitation, index) => {
+                self.on_facts(id, ReplyFacts::Invited { invitation, index }, out);
+            }
             other => match other.into_reply(duplicate) {
                 Some(reply) => self.succeed(id, reply, out),
                 // No correct leader answers a client's write like this.
@@ -454,10 +466,60 @@ impl Clients {
         let Some(pending) = self.take(id) else { return };
         let Work::Read(query) = &pending.work else { return };
         let seen = pending.session.unwrap_or(0);
-        let outcome = replica.check_standing().and_then(|()| check_reached(replica, seen));
-        let outcome = outcome.and_then(|()| query.answer(replica));
         let served = if pending.session.is_some() { Served::Session } else { Served::Linearizable };
-        out.answer(id, replica.header(Some(served)), outcome);
+        let header = replica.header(Some(served));
+        match replica.check_standing().and_then(|()| check_reached(replica, seen)) {
+            Ok(()) => self.read(id, query, pending.form, header, out),
+            Err(failure) => out.answer(id, header, Err(failure)),
+        }
+    }
+
+    /// Answers from this node's state. That is committed, so the answer may be sent at once.
+    fn read_local(
+        &mut self,
+        id: RequestId,
+        work: &Work,
+        form: Form,
+        served: Served,
+        out: &mut Responder<'_>,
+    ) {
+        let (replica, Work::Read(query)) = (out.replica(), work) else { return };
+        let header = replica.header(Some(served));
+        if replica.knows_modes() {
+            self.read(id, query, form, header, out);
+        } else {
+            out.answer(id, header, Err(replica.no_state()));
+        }
+    }
+
+    fn read(
+        &mut self,
+        request: RequestId,
+        query: &Query,
+        form: Form,
+        header: Header,
+        out: &mut Responder<'_>,
+    ) {
+        let (replica, way) = (out.replica(), out.way());
+        match (form == Form::Contribution).then(|| query.contribute(replica)).flatten() {
+            Some(Ok(content)) => {
+                self.contributions.push(Contribution { request, header, way, content });
+            }
+            Some(Err(failure)) => out.answer(request, header, Err(failure)),
+            None => out.answer(request, header, query.answer(replica)),
+        }
+    }
+
+    fn on_facts(&mut self, request: RequestId, facts: ReplyFacts, out: &mut Responder<'_>) {
+        let Some(pending) = self.take(request) else { return };
+        let (header, way) = (header_of(&pending, out.replica()), out.way());
+        match pending.form {
+            Form::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
+            Form::Contribution => {
+                let content = Content::Facts(facts);
+                self.contributions.push(Contribution { request, header, way, content });
+            }
+        }
     }
 
     fn on_claimed(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut Responder<'_>) {
@@ -512,13 +574,9 @@ impl Clients {
         self.reply(id, Ok(reply), out);
     }
 
-    /// Answers a request. The leader may tell the outcome of a write before this node has applied
-    /// it; the header's revision must then still be at least that of the reply.
     fn reply(&mut self, id: RequestId, outcome: Result<Reply, Failure>, out: &mut Responder<'_>) {
         if let Some(pending) = self.take(id) {
-            let header = out.replica().header(None);
-            let revision = header.revision.max(Some(pending.judged_at));
-            out.answer(id, Header { revision, ..header }, outcome);
+            out.answer(id, header_of(&pending, out.replica()), outcome);
         }
     }
 
@@ -532,12 +590,11 @@ impl Clients {
     }
 }
 
-/// Answers from this node's state. That is committed, so the answer may be sent at once.
-fn read_local(id: RequestId, work: &Work, served: Served, out: &mut Responder<'_>) {
-    let (replica, Work::Read(query)) = (out.replica(), work) else { return };
-    let outcome =
-        if replica.knows_modes() { query.answer(replica) } else { Err(replica.no_state()) };
-    out.answer(id, replica.header(Some(served)), outcome);
+/// The leader may tell the outcome of a write before this node has applied it; the header's revision
+/// must then still be at least that of the reply.
+fn header_of(pending: &Pending, replica: &Replica) -> Header {
+    let header = replica.header(None);
+    Header { revision: header.revision.max(Some(pending.judged_at)), ..header }
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use crate::kv::state::State;
 use crate::kv::{lease, store};
 use crate::ops::access::{AccessRules, By};
 use crate::ops::admin::ModeSet;
-use crate::ops::backup::BackupPiece;
 use crate::ops::bytes::{self, ESCAPE_BYTES};
 use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -22,6 +21,7 @@ use crate::ops::request::Request;
 use crate::ops::rules::unknown;
 use crate::ops::served::QueryOp;
 use crate::ops::trust::OpenInvitations;
+use crate::protocol::ReplyFacts;
 use crate::raft_mode::outcome::refused;
 use crate::raft_mode::replica::Replica;
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
@@ -73,8 +73,7 @@ pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Fai
         QueryOp::AccessList => {
             Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
         }
-        // The state is fresh enough now. The daemon takes it, with the keys of other modes.
-        QueryOp::Backup(_) => Reply::Backup(BackupPiece::default()),
+        QueryOp::Backup(asked) => ReplyFacts::BackupAllowed(asked.clone()).into_bare_reply(),
     })
 }
 
@@ -90,7 +89,7 @@ fn get(replica: &Replica, Get { key, at, .. }: &Get) -> Result<reply::Get, Failu
     Ok(reply::Get::of(held.map(|item| Item::from(item.row(key)))))
 }
 
-fn list(replica: &Replica, range: &Range) -> Result<reply::List, Failure> {
+pub(super) fn list(replica: &Replica, range: &Range) -> Result<reply::List, Failure> {
     let state = replica.state();
     if let Some(at) = range.at {
         let rows = rows_at(state, range, revision_at(replica, at)?);

@@ -42,6 +42,10 @@ impl<'a> Responder<'a> {
         Responder::new(self.replica, Way::Late, self.effects)
     }
 
+    pub(super) fn way(&self) -> Way {
+        self.way
+    }
+
     /// The state that the answers are about.
     pub(super) fn replica(&self) -> &'a Replica {
         self.replica

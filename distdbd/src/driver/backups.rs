@@ -26,8 +26,6 @@ const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 /// The backups of all connections.
 #[derive(Debug)]
 pub(crate) struct Backups {
-    /// Those that wait until the state is fresh enough.
-    pub(super) asked: BTreeMap<RequestId, Backup>,
     threads: BTreeMap<u64, Sender<(RequestId, Order)>>,
     /// The revision of each connection's last backup.
     revisions: BTreeMap<u64, u64>,
@@ -41,12 +39,7 @@ enum Order {
 
 impl Backups {
     pub(crate) fn new(pieces: tokio::sync::mpsc::Sender<ClientInput>) -> Self {
-        Self {
-            asked: BTreeMap::new(),
-            threads: BTreeMap::new(),
-            revisions: BTreeMap::new(),
-            pieces,
-        }
+        Self { threads: BTreeMap::new(), revisions: BTreeMap::new(), pieces }
     }
 
     /// Begins a backup. Its first piece is the answer to the request.
@@ -90,7 +83,6 @@ impl Backups {
     pub(super) fn on_closed(&mut self, connection: u64) {
         self.threads.remove(&connection);
         self.revisions.remove(&connection);
-        self.asked.retain(|request, _| request.connection != connection);
     }
 }
 

@@ -7,10 +7,11 @@ use std::time::Duration;
 use common::cluster::joining::Reception;
 use common::identity::NodeId;
 use common::node::{Node, Snapshot, Submitted, Task};
+use common::ops::backup::Backup;
 use common::ops::failure::Failure;
-use common::ops::reply::Reply;
-use common::ops::trust::Invited;
-use common::protocol::{Answer, Effects, Group, Input, Outbox, Protocol, RequestId};
+use common::protocol::{
+    Answer, Delegated, Effects, Group, Input, Outbox, Protocol, ReplyFacts, RequestId,
+};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ impl Driver {
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
         self.check_free_space(0, &mut effects)?;
         let (now, was_syncing) = (self.now(), self.node.is_syncing());
-        let Submitted { mut outbox, group, .. } = match self.loss.has_happened() {
+        let Submitted { mut outbox, delegated, group, .. } = match self.loss.has_happened() {
             true => self.node.submit(now, effects, &mut self.loss)?,
             false => self.node.submit(now, effects, &mut self.storage)?,
         };
@@ -49,6 +50,7 @@ impl Driver {
         if begins_early {
             self.begin_writing(group);
         }
+        outbox.answers.extend(delegated.into_iter().filter_map(|it| self.reply(it)));
         self.answer_all(outbox.answers);
         outbox.tasks.into_iter().try_for_each(|task| self.begin(task))?;
         self.clients.meter.has_synced = false;
@@ -150,10 +152,16 @@ impl Driver {
     #[inline]
     fn answer(&mut self, request: RequestId, answer: Answer) {
         let ended = match answer {
-            Answer::Reply(header, outcome) => match self.reply(request, outcome).transpose() {
-                Some(outcome) => self.clients.answer(request, Answer::Reply(header, outcome)),
-                None => return,
-            },
+            Answer::Reply(header, outcome) => {
+                self.secrets.remove(&request);
+                let is_in_doubt = self.loss.has_happened() && self.clients.is_write(request);
+                let outcome = if is_in_doubt {
+                    self.loss.check_write(&outcome).and(outcome)
+                } else {
+                    outcome
+                };
+                self.clients.answer(request, Answer::Reply(header, outcome))
+            }
             Answer::Watch(line) => self.clients.tell(request, line),
         };
         if let Some(ended) = ended {
@@ -162,30 +170,24 @@ impl Driver {
         }
     }
 
-    /// Builds the client's reply from the core's outcome and the facts that only the daemon has.
-    /// `None` if the reply comes later.
-    fn reply(
-        &mut self,
-        request: RequestId,
-        outcome: Result<Reply, Failure>,
-    ) -> Result<Option<Reply>, Failure> {
-        let (backup, secret) = (self.backups.asked.remove(&request), self.secrets.remove(&request));
-        if self.loss.has_happened() && self.clients.is_write(request) {
-            self.loss.check_write(&outcome)?;
-        }
-        Ok(match (outcome?, backup, secret) {
-            // The core has only confirmed that the client may read, and that the state is fresh.
-            (_, Some(asked), _) => {
-                let source = self.node.backup_source(self.now())?;
-                self.backups.begin(request, asked, source)?;
-                self.node.keep_changes_after(self.backups.oldest_revision());
-                None
+    /// Builds a reply from the core's facts and those that only the daemon has. `None` if the reply
+    /// comes later, or its client has left.
+    fn reply(&mut self, delegated: Delegated) -> Option<(RequestId, Answer)> {
+        let Delegated { request, header, facts, .. } = delegated;
+        let outcome = match facts {
+            ReplyFacts::Invited { invitation, index } => {
+                Ok(inviting::reply(invitation, index, *self.secrets.get(&request)?, &self.node))
             }
-            (Reply::Invited(Invited { invitation, index, .. }), None, Some(secret)) => {
-                Some(inviting::reply(invitation, index, secret, &self.node))
-            }
-            (reply, None, _) => Some(reply),
-        })
+            ReplyFacts::BackupAllowed(asked) => Err(self.begin_backup(request, asked).err()?),
+        };
+        Some((request, Answer::Reply(header, outcome)))
+    }
+
+    fn begin_backup(&mut self, request: RequestId, asked: Backup) -> Result<(), Failure> {
+        let source = self.node.backup_source(self.now())?;
+        self.backups.begin(request, asked, source)?;
+        self.node.keep_changes_after(self.backups.oldest_revision());
+        Ok(())
     }
 
     /// Begins a task in the background, or does it at once if that takes no time.

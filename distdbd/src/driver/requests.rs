@@ -4,7 +4,7 @@ use common::node::Node;
 use common::ops::failure::Failure;
 use common::ops::metrics::Metrics;
 use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
+use common::ops::request::Call;
 use common::ops::served::DaemonOp;
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 
@@ -22,9 +22,6 @@ impl Driver {
         }
         audit::log(&self.node, &mut call);
         if DaemonOp::of(&call.request).is_none() {
-            if let Request::Backup(backup) = &call.request {
-                self.backups.asked.insert(id, backup.clone());
-            }
             return self.node.step(self.now(), Input::Request { id, call }, effects);
         }
         let outcome = self.node.permit(&mut call).and_then(|()| self.serve(id, &call));

@@ -1,9 +1,10 @@
 use super::*;
+use crate::access::{Actor, User};
 use crate::modes::Mode;
 use crate::node::mismatch::tests::{Void, founder};
 use crate::ops::reply::Reply;
 use crate::ops::request::Call;
-use crate::protocol::{Answer, RequestId};
+use crate::protocol::{Answer, ReplyFacts, RequestId};
 use crate::sizes::{UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The only node of a cluster, whose syncs end when a test says so.
@@ -14,12 +15,14 @@ struct Driven {
     requests: u64,
     /// By connection.
     answers: Vec<(u64, Answer)>,
+    facts: Vec<ReplyFacts>,
 }
 
 impl Driven {
     fn start(mode: Mode) -> Self {
         let (node, now) = (founder(mode), Time::default());
-        let mut it = Self { node, group: None, now, requests: 0, answers: Vec::new() };
+        let mut it =
+            Self { node, group: None, now, requests: 0, answers: Vec::new(), facts: Vec::new() };
         it.step(Input::Start);
         it.sync_all();
         it
@@ -30,6 +33,7 @@ impl Driven {
         self.node.step(now, input, &mut effects);
         let submitted = self.node.submit(now, effects, &mut Void).expect("nothing can fail");
         self.group = submitted.group.or(self.group);
+        self.facts.extend(submitted.delegated.into_iter().map(|it| it.facts));
         let answers = submitted.outbox.answers.into_iter();
         self.answers.extend(answers.map(|(id, answer)| (id.connection, answer)));
     }
@@ -227,4 +231,53 @@ fn a_causal_read_does_not_wait_for_a_sync_of_the_other_log() {
     it.put(2, "k", "v");
     it.ask(3, r#"{"op":"get","key":"other"}"#);
     assert_eq!(it.answered(), [3]);
+}
+
+#[test]
+fn an_invitation_and_a_backup_are_either_delegated_or_answered_once_durable() {
+    for (mode, delegates) in
+        [Mode::Raft, Mode::Broadcast].map(|it| [(it, false), (it, true)]).concat()
+    {
+        let mut it = Driven::start(mode);
+        if delegates {
+            it.node.delegate_replies();
+        }
+        it.ask(1, r#"{"op":"member_invite"}"#);
+        assert!(it.facts.is_empty() && it.answers.is_empty(), "{mode:?}");
+        it.sync_all();
+        it.ask(2, r#"{"op":"backup"}"#);
+        match (&it.facts[..], &it.answers[..]) {
+            ([ReplyFacts::Invited { .. }, ReplyFacts::BackupAllowed(_)], []) if delegates => {}
+            ([], [(1, first), (2, second)]) if !delegates => {
+                assert!(matches!(first, Answer::Reply(_, Ok(Reply::Invited(_)))));
+                assert!(matches!(second, Answer::Reply(_, Ok(Reply::Backup(_)))));
+            }
+            other => panic!("{mode:?}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn an_abandoned_request_is_not_delegated() {
+    let mut it = Driven::start(Mode::Broadcast);
+    it.node.delegate_replies();
+    it.ask(1, r#"{"op":"member_invite"}"#);
+    it.step(Input::Abandoned(RequestId { connection: 1, sequence: it.requests }));
+    it.sync_all();
+    assert_eq!(it.facts, []);
+}
+
+#[test]
+fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
+    let mut it = Driven::start(Mode::Raft);
+    it.node.delegate_replies();
+    it.ask(1, r#"{"op":"access_allow","who":"bob","rights":["read"],"yes":true}"#);
+    let actor = Actor::new(7, "alice", &it.node.config.name);
+    let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());
+    let call = Call { user, ..Call::parse(br#"{"op":"backup"}"#).expect("a request") };
+    let (id, mut effects) = (RequestId { connection: 2, sequence: 0 }, Effects::default());
+    it.node.step(it.now, Input::Request { id, call }, &mut effects);
+    it.sync_all();
+    let is_denial = |(_, answer): &(u64, Answer)| matches!(answer, Answer::Reply(_, Err(it)) if it.code == ErrorCode::Denied);
+    assert!(it.facts.is_empty() && it.answers.iter().any(is_denial), "{:?}", it.answers);
 }

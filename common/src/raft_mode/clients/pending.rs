@@ -22,6 +22,7 @@ use crate::ops::Id;
 use crate::ops::version::Feature;
 use crate::protocol::RequestId;
 use crate::protocol::waiting::Waiting;
+use crate::raft_mode::contribution::Form;
 use crate::raft_mode::query::Query;
 use crate::raft_mode::work::Work;
 use crate::term::Index;
@@ -49,6 +50,7 @@ pub(super) struct Pending {
     /// A cancelled claim is withdrawn as soon as it is in the log.
     pub(super) is_cancelled: bool,
     pub(super) work: Work,
+    pub(super) form: Form,
     /// What it uses that version 1 lacks.
     pub(super) feature: Option<&'static Feature>,
     /// For a session's read: the revision that the state must reach.
@@ -71,6 +73,7 @@ impl Pending {
     pub(super) fn new(
         name: Option<Id>,
         work: Work,
+        form: Form,
         feature: Option<&'static Feature>,
         session: Option<u64>,
         lock: Option<(Key, LeaseId)>,
@@ -79,6 +82,7 @@ impl Pending {
             name,
             is_cancelled: false,
             work,
+            form,
             feature,
             session,
             index: None,

@@ -1,0 +1,63 @@
+//! Replies for which no single mode knows enough. Each is built once, by the node or by its driver,
+//! from what the modes contribute.
+
+use crate::modes::Mode;
+use crate::node::Node;
+use crate::ops::reply::Reply;
+use crate::ops::request::Request;
+use crate::protocol::held::Needs;
+use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
+use crate::raft::Way;
+use crate::raft_mode::{Content, Contribution};
+
+impl Node {
+    /// Leaves the successful replies to `member_invite` and `backup` to the driver, which must use
+    /// [`Self::submit`], and answer [`super::Submitted::delegated`]. Without this call, the node
+    /// answers them itself, with no token and no data.
+    pub fn delegate_replies(&mut self) {
+        self.delegates = true;
+    }
+
+    /// Whether raft mode only contributes to the reply.
+    pub(super) fn needs_contribution(&self, request: &Request) -> bool {
+        if let Request::List(range) = request {
+            return !request.takes_consensus() && self.may_span_modes(range);
+        }
+        self.delegates && matches!(request, Request::MemberInvite(_) | Request::Backup(_))
+    }
+
+    pub(super) fn on_contribution(
+        &mut self,
+        contribution: Contribution,
+        effects: &mut Effects<Self>,
+    ) {
+        let Contribution { request, header, way, content } = contribution;
+        let needs = if way == Way::Early { Needs::Nothing } else { Needs::Raft };
+        match content {
+            Content::Facts(facts) => {
+                self.delegated.push((needs, Delegated { request, header, facts }));
+            }
+            // All its keys are still in raft mode.
+            Content::Page(range, page) if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) => {
+                let answer = Answer::Reply(header, Ok(Reply::List(page)));
+                match way {
+                    Way::Early => effects.answer_early(request, answer),
+                    Way::Late => effects.needing(needs, |it| it.answer(request, answer)),
+                }
+            }
+            Content::Page(range, page) => {
+                let answer = self.mixed_list(header, &range, page);
+                effects.needing(Needs::Visible, |it| it.answer(request, answer));
+            }
+        }
+    }
+
+    /// The reply in a cluster without a log; `None` if the driver builds it.
+    pub(super) fn reply_from(&mut self, request: RequestId, facts: ReplyFacts) -> Option<Reply> {
+        if !self.delegates {
+            return Some(facts.into_bare_reply());
+        }
+        self.delegated.push((Needs::Visible, Delegated { request, header: self.header(), facts }));
+        None
+    }
+}

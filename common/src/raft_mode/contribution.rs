@@ -1,0 +1,29 @@
+//! What raft mode contributes to a reply that the node or its driver builds.
+
+use crate::ops::keys::Range;
+use crate::ops::reply::{Header, List};
+use crate::protocol::{ReplyFacts, RequestId};
+use crate::raft::Way;
+
+/// In which form the success of a request is wanted. A failure is always a reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    Reply,
+    Contribution,
+}
+
+/// A request that has succeeded in raft mode, and is not answered yet.
+#[derive(Debug)]
+pub(crate) struct Contribution {
+    pub(crate) request: RequestId,
+    pub(crate) header: Header,
+    pub(crate) way: Way,
+    pub(crate) content: Content,
+}
+
+#[derive(Debug)]
+pub(crate) enum Content {
+    /// The keys of a range that are in raft mode.
+    Page(Box<Range>, List),
+    Facts(ReplyFacts),
+}
