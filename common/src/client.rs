@@ -4,6 +4,7 @@
 //! - [`retry`] repeats a request where that is safe, and knows whether a failed write was applied.
 //! - [`session`] remembers what a client has seen, so that no node shows it an older state.
 //! - [`pages`] continues a list at the revision of its first page.
+//! - [`pipeline`] keeps many requests in flight on one connection.
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
 //!
@@ -20,6 +21,7 @@ mod error;
 pub mod lease;
 pub mod lock;
 pub mod pages;
+pub mod pipeline;
 mod policy;
 pub mod retry;
 pub mod session;

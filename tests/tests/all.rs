@@ -2,6 +2,7 @@
 //! beside those of other files. `cargo test -p tests --test all cluster_raft::` runs one file.
 
 mod client_library;
+mod client_raw;
 mod cluster_btrfs;
 mod cluster_causal;
 mod cluster_causal_away;

@@ -8,17 +8,28 @@ use crate::ops::reply::{Header, ReplyLine};
 
 /// Parses a successful reply with its header; a failure becomes an error.
 pub fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Error> {
+    let reply = parse(line)?;
+    let Some(failure) = reply.error else { return Ok(reply) };
+    let revision = revision_refused(&reply.header, &failure);
+    Err(Error::from_parts(ErrorKind::Node(failure.code), revision, failure))
+}
+
+/// Parses a reply as the node gave it. Only a line that is no reply is an error.
+pub fn outcome<R: DeserializeOwned>(line: &[u8]) -> Result<(Header, Result<R, Failure>), Error> {
+    let ReplyLine { header, result, error, .. } = parse(line)?;
+    match (result, error) {
+        (Some(result), None) => Ok((header, Ok(result))),
+        (None, Some(failure)) => Ok((header, Err(failure))),
+        (Some(_), Some(_)) | (None, None) => Err(contradictory()),
+    }
+}
+
+fn parse<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Error> {
     // One check of the whole line is faster than serde's check of each string.
     let text = str::from_utf8(line).map_err(serde_json::Error::custom);
     let reply: ReplyLine<R> = text.and_then(serde_json::from_str).map_err(|it| unreadable(&it))?;
-    match &reply.error {
-        None if reply.ok && reply.result.is_some() => Ok(reply),
-        None => Err(contradictory()),
-        Some(failure) => {
-            let revision = revision_refused(&reply.header, failure);
-            Err(Error::from_parts(ErrorKind::Node(failure.code), revision, failure.clone()))
-        }
-    }
+    let is_reply = reply.error.is_some() || reply.ok && reply.result.is_some();
+    if is_reply { Ok(reply) } else { Err(contradictory()) }
 }
 
 /// The result of such a line.

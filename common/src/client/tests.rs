@@ -167,6 +167,23 @@ fn each_watch_of_a_connection_resumes_at_its_own_revision() {
     assert_eq!(from_of(&sent(&mut watches, 100)), [None]);
 }
 
+#[test]
+fn watches_that_are_asked_for_their_positions_resume_there_on_the_same_connection() {
+    let mut watches = watches(2, false);
+    sent(&mut watches, 0);
+    feed(&mut watches, 0, [begun(3), begun(3)]).unwrap();
+    watches.ask_for_positions(at(0));
+    let names: Vec<_> = sent(&mut watches, 0).iter().map(|call| call.request.name()).collect();
+    assert_eq!(names, ["cancel"; 2]);
+    let done = json!({ "ok": true, "header": { "node": "n" }, "result": { "cancelled": true } });
+    let end = |id, resume| json!({ "id": id, "end": true, "resume": resume });
+    let lines = [change(4, "k", false), end(0, 9), done.clone(), end(1, 7)];
+    assert_eq!(keys(feed(&mut watches, 0, lines).unwrap()), ["4 k"]);
+    watches.on_line(at(0), done.to_string().as_bytes()).unwrap();
+    let Some(Output::Send(call, _)) = watches.output() else { panic!("it does not resume") };
+    assert_eq!((from_of(&[*call]), watches.resume(1)), (vec![Some(9)], Some(7)));
+}
+
 /// W6: history that is not kept is never skipped in silence.
 #[test]
 fn a_compacted_revision_ends_the_watch() {
@@ -176,6 +193,19 @@ fn a_compacted_revision_ends_the_watch() {
         sent(&mut watches, 0);
         assert_eq!(feed(&mut watches, 0, lines).unwrap_err().code(), Some(ErrorCode::Compacted));
     }
+}
+
+#[test]
+fn skipping_compacted_changes_moves_only_the_watches_that_are_behind() {
+    let mut watches = watches(2, false);
+    sent(&mut watches, 0);
+    let end = json!({ "id": 1, "end": true, "resume": 4, "error": refusal("compacted")["error"] });
+    feed(&mut watches, 0, [begun(3), begun(3), change(8, "k", false), end]).unwrap_err();
+    watches.skip_to(at(0), 6);
+    assert!(!watches.has_delivered(5), "a change is waiting");
+    feed(&mut watches, 0, []).unwrap();
+    assert_eq!((watches.has_delivered(5), watches.has_delivered(6)), (true, false));
+    assert_eq!(from_of(&sent(&mut watches, 0)), [Some(9)]);
 }
 
 /// W8: a node that is cut off shows it by its silence alone.

@@ -16,12 +16,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::client::watch::position::Position;
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
 use crate::key::Key;
 use crate::ops::Id;
-use crate::ops::admin::FilteredWatch;
+use crate::ops::admin::{Cancel, FilteredWatch};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, Read, Selection};
 use crate::ops::request::{Call, Request};
@@ -74,6 +75,8 @@ enum Phase {
     /// This watch was asked for then; those before it have begun.
     Asked(usize, Time),
     Running,
+    /// All watches were cancelled then. So many replies and last lines have yet to come.
+    Cancelled(usize, Time),
 }
 
 /// What tells the lines of several watches apart.
@@ -124,6 +127,48 @@ impl Watches {
         (self.phase, self.heard_at, self.is_silent) = (Phase::Resting(at), at, false);
     }
 
+    /// Whether all changes of raft mode up to this revision have been output.
+    pub fn has_delivered(&self, revision: u64) -> bool {
+        self.all.iter().all(|(_, position)| position.resume() > Some(revision))
+            && !self.outputs.iter().any(|it| matches!(it, Output::Event(Event::Changes(..))))
+    }
+
+    /// Goes on after the error `compacted`, without the changes before `floor`. The driver must
+    /// have closed the connection.
+    pub fn skip_to(&mut self, now: Time, floor: u64) {
+        for (request, position) in &mut self.all {
+            let from = position.resume().or_else(|| *start_of(request)?);
+            if from.is_some_and(|from| from < floor) {
+                position.skip_to(floor);
+            }
+        }
+        self.phase = Phase::Resting(now);
+    }
+
+    /// Brings [`Self::resume`] up to date at a node that reports no progress, such as one without a
+    /// leader. The last line of a watch says how far it has come, so running watches are cancelled,
+    /// and resumed on the same connection.
+    pub fn ask_for_positions(&mut self, now: Time) {
+        let count = self.all.len();
+        if !self.is_running() || count == 0 {
+            return;
+        }
+        for watch in 0..count {
+            self.send(count + watch, Request::Cancel(Cancel::new(Id::Unsigned(watch as u64))));
+        }
+        self.phase = Phase::Cancelled(2 * count, now);
+    }
+
+    /// Counts a line that a cancellation has caused. Returns whether one was expected.
+    fn on_cancelled(&mut self, now: Time) -> bool {
+        let Phase::Cancelled(left, _) = self.phase else { return false };
+        self.phase = Phase::Cancelled(left - 1, now);
+        if left == 1 {
+            self.ask(now, 0);
+        }
+        true
+    }
+
     fn ask(&mut self, now: Time, watch: usize) {
         let Some((request, position)) = self.all.get(watch) else {
             self.phase = Phase::Running;
@@ -133,9 +178,13 @@ impl Watches {
         if let Some(from) = start_of(&mut request) {
             *from = position.resume().or(*from);
         }
-        let call = Call { id: Some(Id::Unsigned(watch as u64)), ..Call::new(request) };
-        self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
+        self.send(watch, request);
         self.phase = Phase::Asked(watch, now);
+    }
+
+    fn send(&mut self, id: usize, request: Request) {
+        let call = Call { id: Some(Id::Unsigned(id as u64)), ..Call::new(request) };
+        self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
     }
 
     fn leave(&mut self, until: Time) {
@@ -192,6 +241,9 @@ impl Watches {
                     self.leave(now);
                     return Ok(());
                 }
+                if error.is_none() && self.on_cancelled(now) {
+                    return Ok(());
+                }
                 let ended = || Failure::new(ErrorCode::ShuttingDown, "the node ended the watch");
                 self.on_error(now, error.unwrap_or_else(ended).into())?;
             }
@@ -211,9 +263,16 @@ impl Machine for Watches {
 
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
         let unreadable = |error| decode::unreadable(&error);
+        let is_reply = || serde_json::from_slice(line).map(|it: Outline| it.ok.is_some());
+        if matches!(self.phase, Phase::Cancelled(..)) && is_reply().map_err(unreadable)? {
+            if let Err(error) = decode::result::<IgnoredAny>(line) {
+                return self.on_error(now, error);
+            }
+            self.on_cancelled(now);
+            return Ok(());
+        }
         if let Phase::Asked(watch, _) = self.phase
-            && (watch == 0
-                || serde_json::from_slice::<Outline>(line).map_err(unreadable)?.ok.is_some())
+            && (watch == 0 || is_reply().map_err(unreadable)?)
         {
             return match decode::result(line) {
                 Ok(begun) => self.on_begun(now, watch, begun),
@@ -244,7 +303,9 @@ impl Machine for Watches {
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         match self.phase {
             Phase::Resting(until) if now >= until => self.ask(now, 0),
-            Phase::Asked(_, at) if now.since(at) >= self.policy.timeout => {
+            Phase::Asked(_, at) | Phase::Cancelled(_, at)
+                if now.since(at) >= self.policy.timeout =>
+            {
                 let message = "the node did not confirm the start of the watch";
                 self.on_error(now, Failure::new(ErrorCode::Timeout, message).into())?;
             }
@@ -257,7 +318,7 @@ impl Machine for Watches {
                     self.tell(Event::Silent);
                 }
             }
-            Phase::Resting(_) | Phase::Asked(..) | Phase::Running => {}
+            Phase::Resting(_) | Phase::Asked(..) | Phase::Running | Phase::Cancelled(..) => {}
         }
         Ok(())
     }
@@ -269,7 +330,7 @@ impl Machine for Watches {
     fn wake_at(&self) -> Option<Time> {
         let next = match self.phase {
             Phase::Resting(until) => Some(until),
-            Phase::Asked(_, at) => Some(at + self.policy.timeout),
+            Phase::Asked(_, at) | Phase::Cancelled(_, at) => Some(at + self.policy.timeout),
             Phase::Running => None,
         };
         next.into_iter().chain(self.silent_at()).min()

@@ -48,8 +48,7 @@ impl Client {
     /// A client that connects when it is first used.
     pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
-        let link = Link::new(Local(config.clone()), config.sockets().to_vec(), config.policy());
-        Self { link: Mutex::new(link), session: Session::new(&config), config }
+        Self { link: Mutex::new(config.link()), session: Session::new(&config), config }
     }
 
     /// A clone whose requests have this timeout.

@@ -81,6 +81,12 @@ impl Config {
         &self.sockets
     }
 
+    /// A link to these nodes, for distdb's own programs.
+    #[doc(hidden)]
+    pub fn link(&self) -> raw::Link<Local> {
+        raw::Link::new(Local(self.clone()), self.sockets.to_vec(), self.policy())
+    }
+
     pub(crate) fn policy(&self) -> Policy {
         let mut policy = Policy::new(self.timeout, raw::random());
         policy.has_others = self.sockets.len() > 1;
@@ -96,7 +102,7 @@ impl<P: AsRef<Path>> From<P> for Config {
 
 /// The transport of the library's own clients.
 #[derive(Debug, Clone)]
-pub(crate) struct Local(pub(crate) Config);
+pub struct Local(pub(crate) Config);
 
 impl Transport for Local {
     type Channel = Connection;

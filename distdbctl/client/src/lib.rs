@@ -66,6 +66,8 @@ pub use common::ops::failure::{Applied, ErrorCode};
 pub use common::ops::request::op;
 pub use common::ops::watching::EventKind;
 pub use config::Config;
+#[doc(hidden)]
+pub use config::Local;
 pub use data::{Entry, Put, Range, Written};
 pub use lease::Lock;
 pub use txn::{Compare, Op, OpResult, Txn, TxnResult};

@@ -1,18 +1,27 @@
 //! The layers below the clients, for distdb's own programs: sockets, lines and clocks. They are not
 //! part of the stable interface.
+//!
+//! - [`Link`] sends a request with retries or once, pipelines requests, and runs a watch or a lease.
+//! - [`Writer`] feeds a link's pipeline from another thread.
+//! - [`Counting`] generates load.
+//! - [`Connection`] carries lines as they are.
 
 mod clock;
 mod connection;
+mod counting;
 pub mod discovery;
 mod link;
 mod socket;
+mod writer;
 
 pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, Lost};
+pub use counting::{Counting, Replies, WatchLines};
 pub use link::{Link, Transport};
 #[cfg(feature = "tokio")]
 pub(crate) use link::{open_any, pauses};
 pub use socket::{OpenError, open};
+pub use writer::Writer;
 
 use common::client::retry::RequestIds;
 

@@ -11,9 +11,10 @@
 //! receiver, so answers are always read, and the two ends cannot deadlock.
 
 mod sender;
-mod written;
+mod source;
 
-use std::collections::BTreeMap;
+pub(super) use source::{Next, Refused, Source};
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -23,17 +24,13 @@ use std::thread;
 use std::time::Duration;
 
 use common::client::retry::Awaits;
-use common::key::Key;
-use common::ops::Id;
-use common::ops::failure::{Applied, Failure};
-use common::ops::request::{Call, Request};
+use common::ops::failure::Applied;
 use common::text::Decoder;
-use distdb_client::raw::Channel;
-use serde::Deserialize;
+use distdb_client::raw::{Channel, Writer};
 
-use crate::cmd::pipeline::sender::Sender;
+use crate::cmd::pipeline::sender::{Pending, Sender};
+use crate::term::client::Client;
 use crate::term::client::session::running::Running;
-use crate::term::client::{Client, decode};
 use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};
@@ -45,96 +42,14 @@ pub(super) const WINDOW: usize = 256;
 /// How long to wait for the next line of an input that is ready.
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
-/// What a line asks for.
-#[derive(Debug)]
-pub(super) enum Asked {
-    /// A request of ours.
-    Command(Box<Call>),
-    /// A line of the protocol as it came, but for its id.
-    Line { line: Vec<u8>, may_change: bool },
-}
-
-impl Asked {
-    fn may_change(&self) -> bool {
-        match self {
-            Self::Command(call) => call.request.may_change(),
-            Self::Line { may_change, .. } => *may_change,
-        }
-    }
-
-    /// The one key that it is about, as far as is known.
-    fn key(&self) -> Option<&Key> {
-        match self {
-            Self::Command(call) => call.request.key(),
-            Self::Line { .. } => None,
-        }
-    }
-
-    /// Whether it adds to the current value instead of replacing it.
-    fn adds(&self) -> bool {
-        let Self::Command(call) = self else { return false };
-        matches!(call.request, Request::Incr(_) | Request::Add(_))
-    }
-}
-
 /// A file or stdin.
 pub(super) type Input = Decoder<Box<dyn Read + Send>>;
-
-/// Where the requests come from.
-pub(super) trait Source: Send + 'static {
-    /// What the caller needs to know of a request when its answer comes.
-    type Known: Send + 'static;
-
-    /// Whether `next` would not wait for the input. Before it does, all requests are sent.
-    fn is_ready(&self) -> bool;
-
-    /// Reads a little further. A request is sent with this id.
-    fn next(&mut self, id: u64) -> Next<Self::Known>;
-}
-
-/// What a step through the input has brought.
-pub(super) enum Next<T> {
-    Ask(Asked, T),
-    /// A comment, or a part of something longer.
-    Nothing,
-    Refused(Refused),
-    /// The input can't be read any further.
-    Broken(Problem),
-    End,
-}
-
-/// A line that is not a valid request.
-pub(super) struct Refused {
-    pub(super) problem: Problem,
-    pub(super) is_json: bool,
-    /// Whether the rest of the input is left out.
-    pub(super) is_last: bool,
-}
 
 /// The outcome of a line. `T` is the caller's data about it.
 pub(super) enum Outcome<T> {
     /// The node's reply, success or failure.
     Answered(T, Vec<u8>),
     Refused(Refused),
-}
-
-/// A line of input, on its way from the sender to the receiver.
-enum Pending<T> {
-    /// It was sent, and will be answered.
-    Sent {
-        id: u64,
-        known: T,
-        may_change: bool,
-    },
-    Refused(Refused),
-    /// The input can't be read any further.
-    Unreadable(Problem),
-}
-
-impl<T> Pending<T> {
-    fn may_change(&self) -> bool {
-        matches!(self, Self::Sent { may_change: true, .. })
-    }
 }
 
 /// Opens the file, or stdin.
@@ -165,14 +80,14 @@ pub(super) fn run<S: Source>(
 ) -> Result<(), Problem> {
     let mut client = Client::new(globals)?;
     let session = client.session()?.map(Running::begin).map(Arc::new);
-    let writer = client.connect(Awaits::Known, client.deadline())?.writer();
+    let writer = Writer::of(client.connect(Awaits::Known, client.deadline())?.connection());
     let writer = writer.map_err(|error| unreadable(&error))?;
     let (queue, pending) = sync_channel(WINDOW);
     let (answered, taken) = mpsc::channel();
     let sender = Sender::new(writer, (queue, taken), globals.timeout, session.clone());
     // Not joined: it may be waiting for input that nobody needs any more.
     thread::spawn(move || sender.run(source));
-    let answers = Answers { client, answered, early: BTreeMap::new(), session: session.clone() };
+    let answers = Answers { client, answered, session: session.clone() };
     let outcome = take_all(&pending, answers, output, &mut take);
     let outcome = outcome.map_err(|problem| match problem.code {
         Code::Own(OwnCode::ClosedPipe) if !problem.may_be_applied() => {
@@ -196,7 +111,7 @@ fn take_all<T>(
             Pending::Refused(refused) => Outcome::Refused(refused),
             Pending::Unreadable(problem) => return Err(problem),
             Pending::Sent { id, known, may_change } => {
-                let reply = answers.answer(id, output);
+                let reply = answers.client.answer(id, || show(answers.session.as_deref(), output));
                 let reply = reply.map_err(|problem| abandoned(problem, may_change, pending))?;
                 if let Some(session) = &answers.session {
                     session.note(&reply)?;
@@ -223,21 +138,12 @@ fn abandoned<T>(problem: Problem, may_change: bool, pending: &Receiver<Pending<T
     Problem { message, ..problem }.applied(applied)
 }
 
-/// The answers, which may come in another order than the requests.
+/// The receiving half.
 struct Answers {
     client: Client,
     /// Notifies the sender of each answer.
     answered: mpsc::Sender<()>,
-    /// Those that came before their turn; never more than [`WINDOW`].
-    early: BTreeMap<u64, Vec<u8>>,
     session: Option<Arc<Running>>,
-}
-
-/// Which request a line answers.
-#[derive(Deserialize)]
-struct Answered {
-    id: Option<Id>,
-    error: Option<Failure>,
 }
 
 impl Answers {
@@ -251,39 +157,15 @@ impl Answers {
             Ok(next) => Ok(Some(next)),
             Err(TryRecvError::Disconnected) => Ok(None),
             Err(TryRecvError::Empty) => {
-                self.show(output)?;
+                show(self.session.as_deref(), output)?;
                 Ok(pending.recv().ok())
             }
         }
     }
+}
 
-    /// Saves the session, then flushes the output.
-    fn show(&self, output: &mut Output) -> Result<(), Problem> {
-        self.session.as_ref().map_or(Ok(()), |session| session.save())?;
-        output.flush()
-    }
-
-    fn answer(&mut self, id: u64, output: &mut Output) -> Result<Vec<u8>, Problem> {
-        if let Some(line) = self.early.remove(&id) {
-            return Ok(line);
-        }
-        let deadline = self.client.deadline();
-        loop {
-            if !self.client.connect(Awaits::Nobody, deadline)?.connection().has_buffered() {
-                self.show(output)?;
-            }
-            let line = self.client.receive(deadline)?;
-            let answered: Answered =
-                serde_json::from_slice(&line).map_err(|error| decode::unreadable(&error))?;
-            match (answered.id, answered.error) {
-                (Some(Id::Unsigned(its)), _) if its == id => return Ok(line),
-                (Some(Id::Unsigned(its)), _) => {
-                    self.early.insert(its, line);
-                }
-                // The node ends the connection, and says why.
-                (_, Some(failure)) => return Err(failure.into()),
-                (_, None) => {}
-            }
-        }
-    }
+/// Saves the session, then flushes the output.
+fn show(session: Option<&Running>, output: &mut Output) -> Result<(), Problem> {
+    session.map_or(Ok(()), Running::save)?;
+    output.flush()
 }

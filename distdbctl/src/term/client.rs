@@ -18,7 +18,7 @@ pub(crate) use distdb_client::raw::Deadline;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::client::retry::Awaits;
 use common::client::session::{Seen, concerns};
@@ -27,7 +27,7 @@ use common::ops::failure::Applied;
 use common::ops::reply::{Header, ReplyLine};
 use common::ops::request::{Call, OnceId, Request};
 use common::ops::status::Hello;
-use distdb_client::raw::{self, Clock, Link, Lost};
+use distdb_client::raw::{self, Clock, Link};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::term::client::connection::Connection;
@@ -199,8 +199,37 @@ impl Client {
 
     /// Asks without retrying.
     pub(crate) fn ask_once(&mut self, call: &Call, deadline: Deadline) -> Result<Vec<u8>, Problem> {
-        self.send(&Call { timeout: Some(deadline.remaining()), ..call.clone() }, deadline)?;
-        self.receive(deadline)
+        let call = Call { timeout: Some(deadline.remaining()), ..call.clone() };
+        Ok(self.link.ask_once(&call, deadline)?)
+    }
+
+    /// The same for requests that are in flight together. The replies are in their order.
+    pub(crate) fn ask_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, Problem> {
+        let timeout = Some(self.timeout());
+        let calls = requests.iter().map(|it| Call { timeout, ..Call::new(it.clone()) });
+        Ok(self.link.ask_all(calls.collect())?)
+    }
+
+    /// The reply to a pipelined request. `before_waiting` is called unless it has come.
+    pub(crate) fn answer(
+        &mut self,
+        id: u64,
+        before_waiting: impl FnOnce() -> Result<(), Problem>,
+    ) -> Result<Vec<u8>, Problem> {
+        if let Some(line) = self.link.answer_buffered(id)? {
+            return Ok(line);
+        }
+        before_waiting()?;
+        Ok(self.link.answer(id)?)
+    }
+
+    /// Runs a machine until its next event; `None` if there is none `until` then.
+    pub(crate) fn next_event<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        until: Instant,
+    ) -> Result<Option<M::Event>, Problem> {
+        Ok(self.link.next_event(machine, until)?)
     }
 
     /// Lets a machine do all that it can without waiting. Returns its next event.
@@ -244,11 +273,6 @@ impl Client {
     /// The next line, if it is there.
     pub(crate) fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Problem> {
         Ok(self.link.receive_ready()?)
-    }
-
-    /// Gives up a connection that has failed.
-    pub(crate) fn lose(&mut self, lost: Lost) -> Problem {
-        self.link.lose(lost).into()
     }
 
     /// Readable once something has come.

@@ -2,7 +2,6 @@
 //! follows the answer. One thread serves all clients, because the daemons under test share the
 //! processors with it.
 
-mod client;
 mod engine;
 mod fanout;
 pub(crate) mod flags;

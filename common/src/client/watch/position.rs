@@ -114,6 +114,12 @@ impl Position {
         }
     }
 
+    /// Gives up the changes before `floor`, with a revision that is partly received.
+    pub(super) fn skip_to(&mut self, floor: u64) {
+        self.open = Open::default();
+        self.advance(floor);
+    }
+
     /// The node has ended the watch. Returns whether that is because its keys have moved to raft
     /// mode, where it goes on.
     pub(super) fn on_end(&mut self, resume: u64, why: Option<&Failure>) -> bool {

@@ -145,7 +145,7 @@ impl Connection {
     }
 
     /// Waits until the socket can be read or written.
-    fn wait(&self, wanted: PollFlags, deadline: Option<Instant>) -> Result<(), Lost> {
+    pub(super) fn wait(&self, wanted: PollFlags, deadline: Option<Instant>) -> Result<(), Lost> {
         let mut watched = vec![PollFd::new(self.as_fd(), wanted)];
         watched.extend(self.interrupt.iter().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN)));
         loop {
@@ -176,17 +176,10 @@ impl Channel for Connection {
     fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (Lost, Applied)> {
         let mut sent = 0;
         while sent < line.len() {
-            let outcome = match self.stream().write(&line[sent..]) {
-                Ok(written) => {
-                    sent += written;
-                    Ok(())
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.wait(PollFlags::POLLOUT, Some(deadline))
-                }
-                Err(_) => Err(Lost::Closed),
-            };
+            let outcome = write_ready(self.stream(), &line[sent..]).and_then(|written| {
+                sent += written;
+                if written > 0 { Ok(()) } else { self.wait(PollFlags::POLLOUT, Some(deadline)) }
+            });
             if let Err(lost) = outcome {
                 // The node takes a last line without its newline, but no line without its end.
                 let is_complete = sent + 1 >= line.len();
@@ -210,4 +203,15 @@ impl Channel for Connection {
             Ok(_) | Err(_) => Err(Lost::Closed),
         }
     }
+}
+
+/// Writes what the socket takes at once, and returns how much that is.
+pub(super) fn write_ready(mut stream: &UnixStream, bytes: &[u8]) -> Result<usize, Lost> {
+    stream.write(bytes).or_else(|error| nothing_yet(&error))
+}
+
+/// No bytes, if the error only says to try again.
+pub(super) fn nothing_yet(error: &io::Error) -> Result<usize, Lost> {
+    let may_pass = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted);
+    if may_pass { Ok(0) } else { Err(Lost::Closed) }
 }

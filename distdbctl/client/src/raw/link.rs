@@ -6,12 +6,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use common::client::pipeline::Answers;
 use common::client::retry::{Attempts, Awaits, RequestIds, Step};
 use common::client::watch::CONNECT_MAX;
 use common::client::{Error, ErrorKind, Machine, Output, Patience, Policy};
+use common::ops::Id;
 use common::ops::failure::{Applied, ErrorCode};
 use common::ops::reply::ReplyLine;
 use common::ops::request::Call;
+use nix::poll::PollFlags;
 use serde::de::DeserializeOwned;
 
 use crate::raw::clock::{Clock, Deadline};
@@ -51,6 +54,8 @@ pub struct Link<T: Transport> {
     /// The index of the socket in use, or of the next to try.
     at: usize,
     channel: Option<T::Channel>,
+    /// Those of pipelined requests on `channel`.
+    answers: Answers,
     /// Whether the last request was applied, should no answer come.
     applied: Applied,
     /// Shared with [`Link::another`]: nodes remember each client for minutes.
@@ -62,7 +67,17 @@ impl<T: Transport> Link<T> {
     pub fn new(transport: T, sockets: Vec<PathBuf>, mut policy: Policy) -> Self {
         policy.has_others = sockets.len() > 1;
         let ids = Arc::new(Mutex::new(request_ids()));
-        Self { transport, policy, sockets, at: 0, channel: None, applied: Applied::No, ids }
+        let answers = Answers::default();
+        Self {
+            transport,
+            policy,
+            sockets,
+            at: 0,
+            channel: None,
+            answers,
+            applied: Applied::No,
+            ids,
+        }
     }
 
     /// A second link of the same client, which starts with this one's current node.
@@ -71,7 +86,8 @@ impl<T: Transport> Link<T> {
         let (transport, sockets, ids) =
             (self.transport.clone(), self.sockets.clone(), Arc::clone(&self.ids));
         let (policy, at) = (self.policy(), self.at);
-        Self { transport, policy, sockets, at, channel: None, applied: Applied::No, ids }
+        let answers = Answers::default();
+        Self { transport, policy, sockets, at, channel: None, answers, applied: Applied::No, ids }
     }
 
     /// Its settings.
@@ -142,9 +158,86 @@ impl<T: Transport> Link<T> {
         self.channel.take_if(|channel| channel.receive_ready().is_err());
         self.connect(attempts.awaits(), Deadline { node: clock.instant(attempts.deadline()) })?;
         let (call, due) = attempts.next_call(clock.now(), None);
-        let deadline = Deadline { node: clock.instant(due) };
+        self.ask_once(call, Deadline { node: clock.instant(due) })
+    }
+
+    /// Sends a call as it is, and does not retry. Returns the node's line, success or failure.
+    pub fn ask_once(&mut self, call: &Call, deadline: Deadline) -> Result<Vec<u8>, Error> {
         self.send(call, deadline)?;
         self.receive(deadline)
+    }
+
+    /// The same for calls that are in flight together. The lines are in the order of the calls, and
+    /// the timeout counts for each anew. Nothing is read until all calls are sent, so there must be
+    /// no more than the node reads ahead.
+    pub fn ask_all(&mut self, calls: Vec<Call>) -> Result<Vec<Vec<u8>>, Error> {
+        let (ids, mut lines) = (0..calls.len() as u64, Vec::new());
+        let may_change = calls.iter().any(|call| call.request.may_change());
+        for (id, call) in ids.clone().zip(calls) {
+            lines.extend(Call { id: Some(Id::Unsigned(id)), ..call }.to_line());
+        }
+        // The node may have got the first lines, even if it did not get the last.
+        let applied = if may_change { Applied::Unknown } else { Applied::No };
+        self.connect(Awaits::Nobody, self.deadline())?;
+        let sent = self.send_line(&lines, may_change, self.deadline());
+        let answers = sent.and_then(|()| ids.map(|id| self.answer(id)).collect());
+        answers.map_err(|error| error.with_applied(applied))
+    }
+
+    /// Waits up to the timeout for the answer to a pipelined request. Others are kept for later.
+    pub fn answer(&mut self, id: u64) -> Result<Vec<u8>, Error> {
+        let deadline = self.deadline();
+        loop {
+            if let Some(line) = self.answers.take(id) {
+                return Ok(line);
+            }
+            let line = self.receive(deadline)?;
+            self.on_answer(line)?;
+        }
+    }
+
+    /// The same, if it has been read ahead.
+    pub fn answer_buffered(&mut self, id: u64) -> Result<Option<Vec<u8>>, Error> {
+        loop {
+            let answer = self.answers.take(id);
+            if answer.is_some() || !self.channel().is_some_and(|it| it.connection().has_buffered())
+            {
+                return Ok(answer);
+            }
+            let Some(line) = self.receive_ready()? else { return Ok(None) };
+            self.on_answer(line)?;
+        }
+    }
+
+    fn on_answer(&mut self, line: Vec<u8>) -> Result<(), Error> {
+        self.answers.on_line(line).inspect_err(|_| self.channel = None)
+    }
+
+    /// Runs a machine until its next event; `None` if there is none `until` then.
+    pub fn next_event<M: Machine>(
+        &mut self,
+        machine: &mut M,
+        until: Instant,
+    ) -> Result<Option<M::Event>, Error> {
+        let clock = Clock::Monotonic;
+        loop {
+            let event = self.turn(machine, clock)?;
+            if event.is_some() || Instant::now() >= until {
+                return Ok(event);
+            }
+            self.wait(machine.wake_at().map_or(until, |at| clock.instant(at).min(until)))?;
+        }
+    }
+
+    /// Waits until something arrives, at most `until` then.
+    fn wait(&mut self, until: Instant) -> Result<(), Error> {
+        let Some(channel) = &self.channel else {
+            return self.transport.pause(until.saturating_duration_since(Instant::now()));
+        };
+        match channel.connection().wait(PollFlags::POLLIN, Some(until)) {
+            Ok(()) | Err(Lost::TimedOut) => Ok(()),
+            Err(lost) => Err(self.lose(lost)),
+        }
     }
 
     /// Lets a machine do all that it can without waiting. Returns its next event.
@@ -189,7 +282,7 @@ impl<T: Transport> Link<T> {
         let (mut pauses, mut tell_at) = (pauses(), Some(Instant::now() + SILENCE_MAX));
         while self.channel.is_none() {
             match self.open(deadline) {
-                Ok(channel) => self.channel = Some(channel),
+                Ok(channel) => (self.channel, self.answers) = (Some(channel), Answers::default()),
                 Err(error) => {
                     let pause = pauses.next().filter(|pause| *pause < deadline.remaining());
                     let Some(pause) = pause.filter(|_| awaits.is_worth_it(&error)) else {
@@ -259,9 +352,14 @@ impl<T: Transport> Link<T> {
     }
 
     /// Gives up a connection that has failed: a late answer must not be taken for the next one's.
-    pub fn lose(&mut self, lost: Lost) -> Error {
+    fn lose(&mut self, lost: Lost) -> Error {
         let channel = self.channel.take().expect("it was connected");
         channel.error(lost, self.policy.timeout).with_applied(self.applied)
+    }
+
+    /// The current connection, if there is one.
+    pub fn channel(&mut self) -> Option<&mut T::Channel> {
+        self.channel.as_mut()
     }
 
     /// Readable once something has come; `None` without a connection.

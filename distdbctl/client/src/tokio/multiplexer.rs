@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use common::ops::failure::{Applied, ErrorCode, Failure};
-use common::ops::{Id, OUTSTANDING_MAX};
-use serde::Deserialize;
+use common::client::pipeline::{id_of, refusal_in};
+use common::ops::OUTSTANDING_MAX;
+use common::ops::failure::{Applied, Failure};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
@@ -50,12 +50,6 @@ struct State {
     refusal: Option<Failure>,
     /// Since when requests have been waiting without any answer.
     silent_since: Option<Instant>,
-}
-
-#[derive(Deserialize)]
-struct Outline {
-    id: Option<Id>,
-    error: Option<Failure>,
 }
 
 impl Multiplexer {
@@ -184,23 +178,4 @@ impl Drop for Serving {
         state.lost.get_or_insert(Lost::Closed);
         (state.waiting, state.unsent) = Default::default();
     }
-}
-
-/// The id of an answer. Nodes write it first, so the rest need not be parsed twice.
-fn id_of(line: &[u8]) -> Option<u64> {
-    let leading = || {
-        let rest = line.strip_prefix(br#"{"id":"#)?;
-        let digits = &rest[..rest.iter().position(|byte| *byte == b',')?];
-        std::str::from_utf8(digits).ok()?.parse().ok()
-    };
-    leading().or_else(|| match serde_json::from_slice::<Outline>(line).ok()?.id? {
-        Id::Unsigned(id) => Some(id),
-        Id::Signed(_) | Id::Text(_) => None,
-    })
-}
-
-/// A refusal of the whole connection. It does not say which requests were read before.
-fn refusal_in(line: &[u8]) -> Option<Failure> {
-    let failure = serde_json::from_slice::<Outline>(line).ok()?.error;
-    failure.filter(|it| matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied))
 }

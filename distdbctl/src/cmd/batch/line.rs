@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
+use common::client::pipeline::Asked;
 use common::ops::Id;
 use common::ops::failure::Failure;
 use common::ops::reply::ReplyLine;
@@ -13,7 +14,6 @@ use serde_json::{Map, Value};
 use crate::cmd::args::CommandReader;
 use crate::cmd::ask::{Ask, View};
 use crate::cmd::call;
-use crate::cmd::pipeline::Asked;
 use crate::term::answer::Answer;
 use crate::term::client::decode;
 use crate::term::exit::Exit;

@@ -5,6 +5,7 @@
 
 use std::io::{BufRead, Read};
 
+use common::client::pipeline::Asked;
 use common::ops::failure::Failure;
 use common::sizes::{LINE_BYTES_MAX, VALUE_BYTES_MAX};
 use common::text::{self, CONVERT_HINT};
@@ -13,7 +14,7 @@ use crate::cmd::args::CommandReader;
 use crate::cmd::batch::line::{self, Told};
 use crate::cmd::batch::words::Words;
 use crate::cmd::nesting::Nesting;
-use crate::cmd::pipeline::{self, Asked, Input, Next, Refused, Source};
+use crate::cmd::pipeline::{self, Input, Next, Refused, Source};
 use crate::term::output::{Output, Voice};
 use crate::term::problem::Problem;
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use common::client::pipeline::Asked;
 use common::client::retry::Awaits;
 use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
@@ -15,7 +16,6 @@ use common::value::Value;
 use crate::cmd::export::modes;
 use crate::cmd::import::entries::Entry;
 use crate::cmd::import::flags::OnConflict;
-use crate::cmd::pipeline::Asked;
 use crate::term::client::Client;
 use crate::term::problem::{Code, Problem};
 

@@ -1,63 +1,63 @@
 //! Reads the input, and sends its requests.
 
-use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
 use std::time::Duration;
 
+use common::client::pipeline::{Asked, Order};
 use common::ops::Id;
 use common::ops::request::Call;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use distdb_client::raw::Writer;
 
-use crate::cmd::pipeline::written::Written;
-use crate::cmd::pipeline::{Asked, Next, Pending, Source};
+use crate::cmd::pipeline::source::{Next, Refused, Source};
 use crate::term::client::session::running::Running;
+use crate::term::problem::Problem;
 
-/// The size of the write buffer.
-const WRITE_BYTES: usize = 64 * 1024;
+/// A line of input, on its way from the sender to the receiver.
+pub(super) enum Pending<T> {
+    /// It was sent, and will be answered.
+    Sent {
+        id: u64,
+        known: T,
+        may_change: bool,
+    },
+    Refused(Refused),
+    /// The input can't be read any further.
+    Unreadable(Problem),
+}
+
+impl<T> Pending<T> {
+    pub(super) fn may_change(&self) -> bool {
+        matches!(self, Self::Sent { may_change: true, .. })
+    }
+}
 
 /// Why the sender stops early: nobody takes what it sends.
 struct Stop;
 
 /// The sending half.
 pub(super) struct Sender<T> {
-    stream: UnixStream,
-    unsent: Vec<u8>,
+    writer: Writer,
     queue: SyncSender<Pending<T>>,
     /// Has an element for each answer that the receiver has taken.
     answered: Receiver<()>,
     /// Requests without an answer, as far as is known.
     unanswered: usize,
-    /// Whether these may change something.
-    may_change: bool,
+    order: Order,
     timeout: Duration,
     session: Option<Arc<Running>>,
-    /// Keys that were written without an answer yet, where a session cares.
-    written: Written,
     id: u64,
 }
 
 impl<T> Sender<T> {
     pub(super) fn new(
-        stream: UnixStream,
+        writer: Writer,
         (queue, answered): (SyncSender<Pending<T>>, Receiver<()>),
         timeout: Duration,
         session: Option<Arc<Running>>,
     ) -> Self {
-        Self {
-            stream,
-            unsent: Vec::new(),
-            queue,
-            answered,
-            unanswered: 0,
-            may_change: false,
-            timeout,
-            session,
-            written: Written::default(),
-            id: 0,
-        }
+        let order = Order::new(session.is_some());
+        Self { writer, queue, answered, unanswered: 0, order, timeout, session, id: 0 }
     }
 
     /// Sends all requests. Once it returns, the queue has an end.
@@ -88,32 +88,20 @@ impl<T> Sender<T> {
         let may_change = asked.may_change();
         self.queue(Pending::Sent { id: self.id, known, may_change })?;
         let line = self.line(asked);
-        self.unsent.extend(line);
-        if self.unsent.len() < WRITE_BYTES { Ok(()) } else { self.flush() }
+        self.writer.send(&line).map_err(|_| Stop)
     }
 
-    /// The node may do reads before writes that were sent earlier, and the other way round. So
-    /// neither is sent while the other is unanswered: each line sees what those before it did.
-    ///
-    /// In a session, a write replaces the values that the session has seen. So a second write to a
-    /// key must wait for the answer to the first, or they would become siblings.
+    /// Waits for the earlier answers, if the request must see what those lines did.
     fn keep_order(&mut self, asked: &Asked) -> Result<(), Stop> {
-        let may_change = asked.may_change();
         self.unanswered -= self.answered.try_iter().count();
-        let is_twice = self.session.is_some() && self.written.overlaps(asked);
-        if may_change != self.may_change || is_twice {
+        if self.order.add(asked) {
             self.flush()?;
             while self.unanswered > 0 {
                 self.answered.recv().map_err(|_| Stop)?;
                 self.unanswered -= 1;
             }
-            self.may_change = may_change;
-            self.written = Written::default();
         }
         self.unanswered += 1;
-        if self.session.is_some() {
-            self.written.add(asked);
-        }
         Ok(())
     }
 
@@ -144,19 +132,6 @@ impl<T> Sender<T> {
     }
 
     fn flush(&mut self) -> Result<(), Stop> {
-        let mut rest = self.unsent.as_slice();
-        while !rest.is_empty() {
-            match self.stream.write(rest) {
-                Ok(written) => rest = &rest[written..],
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let mut writable = [PollFd::new(self.stream.as_fd(), PollFlags::POLLOUT)];
-                    let _ = poll(&mut writable, PollTimeout::NONE);
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return Err(Stop), // The receiver finds out, and says so.
-            }
-        }
-        self.unsent.clear();
-        Ok(())
+        self.writer.flush().map_err(|_| Stop) // The receiver finds out, and says so.
     }
 }

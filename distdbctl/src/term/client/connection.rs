@@ -58,11 +58,6 @@ impl Connection {
         }
     }
 
-    /// A second handle, for a thread of its own to write to.
-    pub(crate) fn writer(&self) -> io::Result<UnixStream> {
-        self.inner.stream().try_clone()
-    }
-
     /// The underlying socket.
     pub(crate) fn into_stream(self) -> UnixStream {
         self.inner.into_stream()

@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use common::ops::failure::{Applied, ErrorCode, Failure};
+use distdb_client::raw::{Counting, Replies};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 
+use crate::term::client::connection::Connection;
 use crate::term::flags::Globals;
 use crate::term::problem::{OwnCode, Problem};
-use crate::tools::bench::client::{Client, Pulled};
 use crate::tools::bench::load::Load;
 use crate::tools::bench::tally::Tally;
 
@@ -41,6 +42,26 @@ pub(super) struct Engine {
     /// The paused clients and when they resume, earliest first.
     resting: VecDeque<(Instant, usize)>,
     buffer: Vec<u8>,
+}
+
+/// A client, which has one request outstanding.
+#[derive(Debug)]
+struct Client {
+    /// Which of the sockets it is connected to, or tries next.
+    socket: usize,
+    connection: Option<Counting>,
+    request: Vec<u8>,
+    sent_at: Instant,
+}
+
+impl Client {
+    fn new(socket: usize) -> Self {
+        Self { socket, connection: None, request: Vec::new(), sent_at: Instant::now() }
+    }
+
+    fn is_waiting(&self) -> bool {
+        self.connection.as_ref().is_some_and(|connection| connection.unanswered() > 0)
+    }
 }
 
 /// When a run ends.
@@ -93,10 +114,10 @@ impl Engine {
 
     fn open(&mut self, at: usize, timeout: Duration) -> Result<(), Problem> {
         let client = &mut self.clients[at];
-        client.connect(&self.globals, &self.sockets[client.socket], timeout)?;
-        let event = EpollEvent::new(EpollFlags::EPOLLIN, at as u64);
-        let stream = client.stream.as_ref().expect("it was connected");
-        self.epoll.add(stream, event).map_err(broken)
+        let (path, deadline) = (&self.sockets[client.socket], Instant::now() + timeout);
+        let stream = Connection::open(&self.globals, path, deadline)?.into_stream();
+        let connection = client.connection.insert(Counting::new(stream));
+        self.epoll.add(connection, EpollEvent::new(EpollFlags::EPOLLIN, at as u64)).map_err(broken)
     }
 
     /// Sends the requests of `load` within `limits`, and calls `show` with the progress.
@@ -147,26 +168,22 @@ impl Engine {
             run.busy -= 1;
             return Ok(());
         }
-        client.begin(now);
-        self.push(at, run)
-    }
-
-    /// Sends as much of a request as the socket takes.
-    fn push(&mut self, at: usize, run: &mut Run<'_>) -> Result<(), Problem> {
-        let client = &mut self.clients[at];
-        let had_begun = client.has_begun();
-        if !client.push() {
+        client.sent_at = now;
+        let Some(connection) = &mut client.connection else {
             self.on_lost(at, run);
             return Ok(());
-        }
-        let is_sent = client.is_sent();
-        if !is_sent || had_begun {
-            let writable = if is_sent { EpollFlags::empty() } else { EpollFlags::EPOLLOUT };
-            let mut event = EpollEvent::new(EpollFlags::EPOLLIN | writable, at as u64);
-            let stream = client.stream.as_ref().expect("it was written to");
-            self.epoll.modify(stream, &mut event).map_err(broken)?;
+        };
+        match connection.send(&client.request, 1) {
+            Ok(()) if connection.is_sent() => {}
+            Ok(()) => self.listen(at, EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT)?,
+            Err(_) => self.on_lost(at, run),
         }
         Ok(())
+    }
+
+    fn listen(&self, at: usize, events: EpollFlags) -> Result<(), Problem> {
+        let connection = self.clients[at].connection.as_ref().expect("it was written to");
+        self.epoll.modify(connection, &mut EpollEvent::new(events, at as u64)).map_err(broken)
     }
 
     fn on_event(
@@ -176,32 +193,32 @@ impl Engine {
         run: &mut Run<'_>,
     ) -> Result<(), Problem> {
         let client = &mut self.clients[at];
-        if !client.is_sent() && events.contains(EpollFlags::EPOLLOUT) {
-            return self.push(at, run);
-        }
-        let (sent_at, was_waiting) = (client.sent_at, client.is_waiting);
-        match client.pull(&mut self.buffer) {
-            Pulled::Part => Ok(()),
-            // A client that rests or has ended is told why, too: the node closes the connection.
-            Pulled::Answer(_) | Pulled::Lost if !was_waiting => {
-                client.stream = None;
-                Ok(())
+        // A client that rests or has ended hears only that the node closes the connection.
+        client.connection.take_if(|connection| connection.unanswered() == 0);
+        let Some(connection) = &mut client.connection else { return Ok(()) };
+        if !connection.is_sent() && events.contains(EpollFlags::EPOLLOUT) {
+            match connection.send_rest(&client.request) {
+                Ok(()) if connection.is_sent() => self.listen(at, EpollFlags::EPOLLIN)?,
+                Ok(()) => {}
+                Err(_) => self.on_lost(at, run),
             }
-            Pulled::Answer(answer) => {
-                let now = Instant::now();
-                let is_success = run.tally.count(answer, now.duration_since(sent_at), now);
-                client.is_waiting = false;
-                if is_success {
-                    return self.begin(at, now, run);
+            return Ok(());
+        }
+        match connection.replies(&mut self.buffer) {
+            Ok(Replies { successes: 0, failures }) => {
+                for failure in failures {
+                    run.tally.fail(failure.into());
+                    self.resting.push_back((Instant::now() + REST, at));
                 }
-                self.resting.push_back((now + REST, at));
-                Ok(())
             }
-            Pulled::Lost => {
-                self.on_lost(at, run);
-                Ok(())
+            Ok(_) => {
+                let now = Instant::now();
+                run.tally.succeed(now.duration_since(client.sent_at), now);
+                self.begin(at, now, run)?;
             }
+            Err(_) => self.on_lost(at, run),
         }
+        Ok(())
     }
 
     /// The connection ended before the answer came.
@@ -214,7 +231,7 @@ impl Engine {
     fn leave_silent(&mut self, now: Instant, run: &mut Run<'_>) {
         for at in 0..self.clients.len() {
             let client = &self.clients[at];
-            if client.is_waiting && client.sent_at + run.limits.timeout < now {
+            if client.is_waiting() && client.sent_at + run.limits.timeout < now {
                 let path = self.sockets[client.socket].display();
                 let timeout = humantime::format_duration(run.limits.timeout);
                 let message = format!("no answer from {path} within {timeout}");
@@ -227,7 +244,7 @@ impl Engine {
     fn leave(&mut self, at: usize, problem: Problem, run: &mut Run<'_>) {
         run.tally.fail(problem.applied(run.limits.applied));
         let client = &mut self.clients[at];
-        (client.stream, client.is_waiting) = (None, false);
+        client.connection = None;
         client.socket = (client.socket + 1) % self.sockets.len();
         self.resting.push_back((Instant::now() + REST, at));
     }
@@ -238,7 +255,7 @@ impl Engine {
             && until <= now
         {
             self.resting.pop_front();
-            let is_connected = self.clients[at].stream.is_some();
+            let is_connected = self.clients[at].connection.is_some();
             if is_connected || run.is_over(now) || self.open(at, RECONNECT).is_ok() {
                 self.begin(at, now, run)?;
                 continue;

@@ -3,7 +3,6 @@
 //! work, and only looks for line ends; otherwise the benchmark would measure its own parser.
 
 use std::fmt;
-use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,7 +13,7 @@ use common::ops::admin::Watch;
 use common::ops::keys::Selection;
 use common::ops::request::{Call, Request};
 use common::value::Value;
-use distdb_client::raw::Channel;
+use distdb_client::raw::{Channel, Counting};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
 use serde::Serialize;
@@ -37,12 +36,6 @@ const LAG_PUTS: u64 = 128;
 
 /// How often to check whether the time is up.
 const TICK_MS: u16 = 50;
-
-/// In the line that ends a watch, and in no other: the values are letters.
-const END: &[u8] = b"\"end\":true";
-
-/// In the beginning of a put's answer.
-const OK: &[u8] = b"\"ok\":true";
 
 /// What was found.
 #[derive(Debug, Serialize)]
@@ -69,14 +62,11 @@ struct Fanout<'a> {
     bench: &'a Bench,
     epoll: Epoll,
     /// The writer's first, then the watchers'.
-    streams: Vec<UnixStream>,
+    connections: Vec<Counting>,
     buffer: Vec<u8>,
-    /// The part of an answer that has come.
-    answer: Vec<u8>,
-    /// What of the writer's requests was not sent yet.
-    unsent: Vec<u8>,
+    /// The last puts that the writer has begun to send.
+    lines: Vec<u8>,
     line: Vec<u8>,
-    outstanding: u64,
     puts: u64,
     events: u64,
     ended: u64,
@@ -126,12 +116,10 @@ impl<'a> Fanout<'a> {
         let mut fanout = Self {
             bench,
             epoll,
-            streams: Vec::new(),
+            connections: Vec::new(),
             buffer: vec![0; READ_BYTES],
-            answer: Vec::new(),
-            unsent: Vec::new(),
+            lines: Vec::new(),
             line: put.to_line(),
-            outstanding: 0,
             puts: 0,
             events: 0,
             ended: 0,
@@ -151,9 +139,9 @@ impl<'a> Fanout<'a> {
     }
 
     fn add(&mut self, stream: UnixStream) -> Result<(), Problem> {
-        let event = EpollEvent::new(EpollFlags::EPOLLIN, self.streams.len() as u64);
+        let event = EpollEvent::new(EpollFlags::EPOLLIN, self.connections.len() as u64);
         self.epoll.add(&stream, event).map_err(broken)?;
-        self.streams.push(stream);
+        self.connections.push(Counting::new(stream));
         Ok(())
     }
 
@@ -182,61 +170,39 @@ impl<'a> Fanout<'a> {
 
     fn is_complete(&self) -> bool {
         let expected = self.puts * u64::from(self.bench.watchers);
-        self.outstanding == 0 && self.events >= expected && self.unsent.is_empty()
+        self.connections[0].unanswered() == 0 && self.events >= expected
     }
 
     /// Keeps as many puts outstanding as there are to be clients, unless the watchers fall behind.
     fn write(&mut self) -> Result<(), Problem> {
         let clients = u64::from(self.bench.clients);
         let lag = self.puts.saturating_sub(self.events / u64::from(self.bench.watchers));
-        while self.outstanding < clients && (lag <= clients.max(LAG_PUTS) || self.ended > 0) {
-            self.unsent.extend_from_slice(&self.line);
-            self.outstanding += 1;
+        let writer = &mut self.connections[0];
+        // Answers arrive as events, and the socket is then writable again.
+        writer.send_rest(&self.lines).map_err(|_| gone())?;
+        let count = clients - writer.unanswered();
+        if count == 0 || !writer.is_sent() || lag > clients.max(LAG_PUTS) && self.ended == 0 {
+            return Ok(());
         }
-        while !self.unsent.is_empty() {
-            match (&self.streams[0]).write(&self.unsent) {
-                Ok(written) => drop(self.unsent.drain(..written)),
-                // Answers arrive as events, and the socket is then writable again.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(_) => return Err(gone()),
-            }
-        }
-        Ok(())
+        self.lines.clear();
+        (0..count).for_each(|_| self.lines.extend_from_slice(&self.line));
+        writer.send(&self.lines, count).map_err(|_| gone())
     }
 
+    /// Any failure is an error.
     fn read_answers(&mut self) -> Result<(), Problem> {
-        let read = read(&self.streams[0], &mut self.buffer)?;
-        let answers = count_successes(&mut self.answer, &self.buffer[..read])?;
-        self.outstanding -= answers.min(self.outstanding);
-        self.puts += answers;
-        Ok(())
+        let replies = self.connections[0].replies(&mut self.buffer).map_err(|_| gone())?;
+        self.puts += replies.successes;
+        replies.failures.into_iter().next().map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     fn read_events(&mut self, at: usize) -> Result<(), Problem> {
-        let read = read(&self.streams[at], &mut self.buffer)?;
-        let bytes = &self.buffer[..read];
-        let ended = memchr::memmem::find_iter(bytes, END).count() as u64;
-        self.events += (memchr::memchr_iter(b'\n', bytes).count() as u64).saturating_sub(ended);
-        self.ended += ended;
+        let lines = self.connections[at].watch_lines(&mut self.buffer).map_err(|_| gone())?;
+        self.events += lines.changes;
+        self.ended += lines.ends;
         self.last_event = Instant::now();
         Ok(())
     }
-}
-
-/// Counts the answers that `bytes` complete, and keeps the rest in `partial`. Any failure is an
-/// error.
-fn count_successes(partial: &mut Vec<u8>, bytes: &[u8]) -> Result<u64, Problem> {
-    partial.extend_from_slice(bytes);
-    let (mut start, mut count) = (0, 0);
-    for end in memchr::memchr_iter(b'\n', partial) {
-        let line = &partial[start..end];
-        if memchr::memmem::find(line, OK).is_none() {
-            decode::result::<IgnoredAny>(line)?;
-        }
-        (start, count) = (end + 1, count + 1);
-    }
-    partial.drain(..start);
-    Ok(count)
 }
 
 /// How many of all watchers a connection has.
@@ -265,14 +231,6 @@ fn watch(
     Ok(connection.into_stream())
 }
 
-fn read(mut stream: &UnixStream, buffer: &mut [u8]) -> Result<usize, Problem> {
-    match stream.read(buffer) {
-        Ok(read) if read > 0 => Ok(read),
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
-        Ok(_) | Err(_) => Err(gone()),
-    }
-}
-
 fn gone() -> Problem {
     Problem::new(OwnCode::Disconnected, "a node closed the connection or stopped responding")
 }
@@ -299,20 +257,6 @@ impl fmt::Display for Report {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_failed_put_counts_wherever_a_read_ends() {
-        let good = "{\"id\":0,\"ok\":true,\"result\":{}}\n";
-        let bad = r#"{"id":0,"ok":false,"error":{"code":"quota","message":"full"}}"#;
-        for (text, expected) in [(good.repeat(3), Some(3)), (format!("{good}{bad}\n{good}"), None)]
-        {
-            for at in 0..text.len() {
-                let (mut partial, parts) = (Vec::new(), <[_; 2]>::from(text.split_at(at)));
-                let counts = parts.map(|it| count_successes(&mut partial, it.as_bytes()).ok());
-                assert_eq!(counts.into_iter().sum::<Option<u64>>(), expected, "{at}");
-            }
-        }
-    }
 
     #[test]
     fn all_watchers_have_a_connection() {

@@ -4,13 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
-use serde::de::IgnoredAny;
 
-use crate::term::client::decode;
 use crate::term::problem::Problem;
-
-/// Where in an answer `"ok":true` must be found.
-const OK_BYTES_MAX: usize = 64;
 
 /// An hour: a longer latency counts as that.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
@@ -53,22 +48,10 @@ impl Tally {
         self.failures.values().sum()
     }
 
-    /// Counts an answer; whether it is a success. That is seen without parsing it: the requests
-    /// have no `id`, so `ok` comes first.
-    pub(super) fn count(&mut self, answer: &[u8], latency: Duration, now: Instant) -> bool {
-        let beginning = &answer[..answer.len().min(OK_BYTES_MAX)];
-        if !beginning.windows(9).any(|word| word == b"\"ok\":true") {
-            let problem = match decode::result::<IgnoredAny>(answer) {
-                Ok(_) => decode::contradictory(),
-                Err(problem) => problem,
-            };
-            self.fail(problem);
-            return false;
-        }
+    pub(super) fn succeed(&mut self, latency: Duration, now: Instant) {
         self.successes += 1;
         self.latencies.saturating_record(u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX));
         self.end_gap(now);
-        true
     }
 
     /// Counts a request that failed, or had no answer.
@@ -93,24 +76,21 @@ impl Tally {
 
 #[cfg(test)]
 mod tests {
+    use common::ops::failure::{Applied, ErrorCode, Failure};
+
     use super::*;
 
     #[test]
     fn failures_are_counted_by_their_code_and_fill_no_gap() {
         let started = Instant::now();
         let at = |ms| started + Duration::from_millis(ms);
-        let success = br#"{"ok":true,"header":{"node":"n"},"result":{}}"#;
-        let failure = |code: &str, applied: &str| {
-            format!(
-                r#"{{"ok":false,"header":{{"node":"n"}},"error":{{"code":"{code}","applied":"{applied}","message":"m"}}}}"#
-            )
-        };
+        let failure = |code, applied| Problem::from(Failure::new(code, "m")).applied(applied);
         let mut tally = Tally::new(started);
-        assert!(tally.count(success, Duration::from_millis(1), at(10)));
-        assert!(!tally.count(failure("leader_lost", "unknown").as_bytes(), Duration::ZERO, at(20)));
-        assert!(!tally.count(failure("no_leader", "no").as_bytes(), Duration::ZERO, at(30)));
-        assert!(!tally.count(failure("no_leader", "no").as_bytes(), Duration::ZERO, at(40)));
-        assert!(tally.count(success, Duration::from_millis(1), at(310)));
+        tally.succeed(Duration::from_millis(1), at(10));
+        tally.fail(failure(ErrorCode::LeaderLost, Applied::Unknown));
+        tally.fail(failure(ErrorCode::NoLeader, Applied::No));
+        tally.fail(failure(ErrorCode::NoLeader, Applied::No));
+        tally.succeed(Duration::from_millis(1), at(310));
         let tally = tally.finish(at(400));
         assert_eq!((tally.successes, tally.failed(), tally.unknown), (2, 3, 1));
         assert_eq!(tally.failures["no_leader"], 2);

@@ -1,14 +1,9 @@
 //! A dedicated connection that sends many reads to one node at once.
 
-use std::collections::BTreeMap;
-
 use common::client::retry::Awaits;
-use common::ops::Id;
-use common::ops::reply::ReplyLine;
-use common::ops::request::{Call, Request};
-use serde::de::{DeserializeOwned, IgnoredAny};
+use common::ops::request::Request;
+use serde::de::DeserializeOwned;
 
-use crate::term::client::connection::Connection;
 use crate::term::client::{Client, decode};
 use crate::term::interrupt;
 use crate::term::problem::Problem;
@@ -30,14 +25,15 @@ impl Bulk {
     /// Connects to the node of `client`, and catches Ctrl-C.
     pub(crate) fn open(client: &Client) -> Result<Self, Problem> {
         let mut bulk = Self { client: client.another() };
-        let connection = bulk.connection()?;
-        connection.accept_long_lines();
-        connection.interrupt_by(interrupt::catch);
-        Ok(bulk)
+        bulk.connect().map(|()| bulk)
     }
 
-    pub(crate) fn connection(&mut self) -> Result<&mut Connection, Problem> {
-        self.client.connect(Awaits::Known, self.client.deadline())
+    /// Connects unless it is connected, and sets the connection up.
+    pub(crate) fn connect(&mut self) -> Result<(), Problem> {
+        let connection = self.client.connect(Awaits::Known, self.client.deadline())?;
+        connection.accept_long_lines();
+        connection.interrupt_by(interrupt::catch);
+        Ok(())
     }
 
     pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, Problem> {
@@ -55,39 +51,11 @@ impl Bulk {
     ) -> Result<Vec<Answer<R>>, Problem> {
         let mut answers = Vec::with_capacity(requests.len());
         for batch in requests.chunks(BATCH_MAX) {
-            self.send((0..).zip(batch.iter().cloned()))?;
-            let mut lines = BTreeMap::new();
-            while lines.len() < batch.len() {
-                let line = self.receive()?;
-                let outline =
-                    serde_json::from_slice(&line).map_err(|it| decode::unreadable(&it))?;
-                let ReplyLine::<IgnoredAny> { id, error, .. } = outline;
-                // A line without an id refuses the whole connection.
-                let refusal = || error.map_or_else(decode::contradictory, Problem::from);
-                lines.insert(id.ok_or_else(refusal)?, line);
-            }
-            answers.extend(lines.into_values().map(|line| {
+            answers.extend(self.client.ask_all(batch)?.into_iter().map(|line| {
                 let reply = decode::reply(&line)?;
                 Ok((reply.result.expect("it is a success"), reply.header.revision.unwrap_or(0)))
             }));
         }
         Ok(answers)
-    }
-
-    /// Sends requests with their ids, and does not wait for the answers.
-    pub(crate) fn send(
-        &mut self,
-        requests: impl IntoIterator<Item = (u64, Request)>,
-    ) -> Result<(), Problem> {
-        let timeout = Some(self.client.timeout());
-        let call =
-            |(id, request)| Call { id: Some(Id::Unsigned(id)), timeout, ..Call::new(request) };
-        let lines: Vec<u8> = requests.into_iter().flat_map(|it| call(it).to_line()).collect();
-        self.client.send_line(&lines, false, self.client.deadline())
-    }
-
-    /// The next line. The timeout counts for each line anew.
-    pub(crate) fn receive(&mut self) -> Result<Vec<u8>, Problem> {
-        self.client.receive(self.client.deadline())
     }
 }

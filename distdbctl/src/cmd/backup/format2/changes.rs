@@ -3,38 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use common::client::watch::{Event, Watches};
 use common::key::Key;
 use common::modes::{Mode, ModeTable};
-use common::ops::Id;
-use common::ops::admin::{Cancel, Watch};
-use common::ops::failure::{ErrorCode, Failure};
+use common::ops::admin::Watch;
 use common::ops::keys::Selection;
 use common::ops::request::Request;
-use common::ops::watching::EventKind;
-use distdb_client::raw::{Channel, Lost};
-use serde::Deserialize;
+use common::ops::watching::{EventKind, WatchEvent};
+use distdb_client::raw::Clock;
 
 use crate::cmd::backup::format2::bulk::Bulk;
-use crate::term::client::decode;
 use crate::term::problem::Problem;
-
-/// What is needed of any line on the connection of the watches.
-#[derive(Deserialize)]
-struct Line {
-    id: Option<u64>,
-    error: Option<Failure>,
-    #[serde(default)]
-    events: Vec<Event>,
-    resume: Option<u64>,
-}
-
-#[derive(Deserialize)]
-struct Event {
-    key: Key,
-    #[serde(rename = "type")]
-    kind: EventKind,
-    revision: u64,
-}
 
 /// A change of a key in raft mode.
 pub(super) struct Noted {
@@ -47,10 +26,9 @@ pub(super) struct Noted {
 /// The changes of all keys in raft mode, from watches on a connection of their own.
 pub(super) struct Changes {
     daemon: Bulk,
-    /// The prefixes whose watches have not ended, by the watches' ids.
-    running: BTreeMap<u64, String>,
-    /// The last revision that is wanted, once it is known.
-    last: Option<u64>,
+    watches: Watches,
+    /// The last revision that is wanted.
+    last: u64,
     /// No change from this revision on was missed.
     pub(super) floor: u64,
     pub(super) of_keys: BTreeMap<Key, Vec<Noted>>,
@@ -61,9 +39,6 @@ impl Changes {
     /// Watches that are silent for this long have probably sent everything.
     const QUIET: Duration = Duration::from_millis(50);
 
-    /// The id of `cancel`, which no watch has.
-    const CANCEL: u64 = u64::MAX;
-
     /// A watch gets the changes of raft mode only if its prefix is in that mode, and then all.
     pub(super) fn begin(other: &Bulk, modes: &ModeTable, floor: u64) -> Result<Self, Problem> {
         let mut prefixes: Vec<String> = Vec::new();
@@ -72,45 +47,43 @@ impl Changes {
                 prefixes.push(prefix.clone());
             }
         }
-        let (daemon, running) = (Bulk::open(&other.client)?, (0..).zip(prefixes).collect());
-        let mut changes =
-            Self { daemon, running, last: None, floor, of_keys: BTreeMap::new(), count: 0 };
-        (0..changes.running.len() as u64).try_for_each(|id| changes.watch(id, floor))?;
-        Ok(changes)
+        let (daemon, of_keys) = (Bulk::open(&other.client)?, BTreeMap::new());
+        let watch = |prefix| Watch { from: Some(floor), ..Watch::new(Selection::Prefix(prefix)) };
+        let requests = prefixes.into_iter().map(watch).map(Request::Watch).collect();
+        let mut policy = daemon.client.policy();
+        policy.has_others = false; // Silence is no reason to leave this node.
+        let watches = Watches::new(Clock::Monotonic.now(), requests, policy);
+        let mut changes = Self { daemon, watches, last: u64::MAX, floor, of_keys, count: 0 };
+        changes.take_ready().map(|()| changes)
     }
 
-    fn watch(&mut self, id: u64, from: u64) -> Result<(), Problem> {
-        let prefix = self.running.get(&id).ok_or_else(decode::contradictory)?;
-        let watch = Watch { from: Some(from), ..Watch::new(Selection::Prefix(prefix.clone())) };
-        self.daemon.send([(id, Request::Watch(watch))])
-    }
-
-    /// Reads the lines that have come, but not for long: under load they never end.
+    /// Takes the changes that have come, but not for long: under load they never end. All watches
+    /// are running afterwards.
     pub(super) fn take_ready(&mut self) -> Result<(), Problem> {
         let until = Instant::now() + Self::QUIET;
-        while Instant::now() < until
-            && let Some(line) = self.daemon.client.receive_ready()?
-        {
-            self.take(&line)?;
+        while self.take(Instant::now())? && Instant::now() < until {}
+        while !self.watches.is_running() {
+            self.take(Instant::now() + Self::QUIET)?;
         }
         Ok(())
     }
 
-    /// Reads all changes up to a revision, and forgets later ones. A watch that is cancelled tells
-    /// how far it has got, and is resumed if that is not far enough.
+    /// Takes all changes up to a revision, and forgets later ones.
     pub(super) fn end_at(&mut self, last: u64) -> Result<(), Problem> {
-        self.last = Some(last);
-        while !self.running.is_empty() {
-            match self.daemon.connection()?.receive(Some(Instant::now() + Self::QUIET)) {
-                Ok(line) => self.take(&line)?,
-                Err(Lost::TimedOut) => {
-                    self.cancel(self.running.keys().copied().collect())?;
-                    let line = self.daemon.receive()?;
-                    self.take(&line)?;
-                }
-                Err(lost) => return Err(self.daemon.client.lose(lost)),
+        self.last = last;
+        let mut quiet_at = Instant::now() + Self::QUIET;
+        while !self.watches.has_delivered(last) {
+            let before = self.count;
+            self.take(quiet_at)?;
+            let is_quiet = self.count == before && Instant::now() >= quiet_at;
+            if is_quiet {
+                self.watches.ask_for_positions(Clock::Monotonic.now());
+            }
+            if is_quiet || self.count > before {
+                quiet_at = Instant::now() + Self::QUIET;
             }
         }
+        self.daemon.client.leave();
         self.of_keys.retain(|_, all| {
             all.retain(|it| it.revision <= last);
             !all.is_empty()
@@ -118,44 +91,38 @@ impl Changes {
         Ok(())
     }
 
-    fn cancel(&mut self, ids: Vec<u64>) -> Result<(), Problem> {
-        let cancel = |id| (Self::CANCEL, Request::Cancel(Cancel::new(Id::Unsigned(id))));
-        self.daemon.send(ids.into_iter().map(cancel))
+    /// Takes the next event of the watches. Returns whether there was one `until` then.
+    fn take(&mut self, until: Instant) -> Result<bool, Problem> {
+        match self.daemon.client.next_event(&mut self.watches, until) {
+            Ok(None) => return Ok(false),
+            Ok(Some(Event::Changes(_, changes))) => self.note(changes.events),
+            // Watches that were too slow resume on a new connection.
+            Ok(Some(Event::Begun(..))) => self.daemon.connect()?,
+            Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
+            Ok(Some(
+                Event::Progress(..) | Event::Behind(..) | Event::Silent | Event::Responding,
+            )) => {}
+            Err(problem) => self.skip_to(problem.floor.ok_or(problem)?.get())?,
+        }
+        Ok(true)
     }
 
-    fn take(&mut self, line: &[u8]) -> Result<(), Problem> {
-        let Line { id, error, events, resume } =
-            serde_json::from_slice(line).map_err(|it| decode::unreadable(&it))?;
-        let Some(id) = id else {
-            return Err(error.map_or_else(decode::contradictory, Problem::from));
-        };
-        if !self.running.contains_key(&id) {
-            return Ok(());
-        }
-        let reached = events.last().map(|it| it.revision).or(resume);
-        for Event { key, kind, revision } in events {
-            self.of_keys.entry(key).or_default().push(Noted {
-                revision,
-                kind,
-                position: self.count,
-            });
-            self.count += 1;
-        }
-        if self.last.zip(reached).is_some_and(|(last, reached)| reached > last) {
-            self.running.remove(&id);
-            return self.cancel(vec![id]);
-        }
-        match (error, resume) {
-            (Some(Failure { floor: Some(floor), .. }), _) => {
-                self.floor = self.floor.max(floor.get());
-                self.watch(id, floor.get())
+    fn note(&mut self, events: Vec<WatchEvent>) {
+        for WatchEvent { key, kind, revision, .. } in events {
+            if revision <= self.last {
+                let noted = Noted { revision, kind, position: self.count };
+                self.of_keys.entry(key).or_default().push(noted);
+                self.count += 1;
             }
-            (None | Some(Failure { code: ErrorCode::SlowConsumer, .. }), Some(from)) => {
-                self.watch(id, from)
-            }
-            (Some(failure), _) => Err(failure.into()),
-            (None, None) => Ok(()),
         }
+    }
+
+    /// Goes on after the changes that were compacted.
+    fn skip_to(&mut self, floor: u64) -> Result<(), Problem> {
+        self.floor = self.floor.max(floor);
+        self.daemon = Bulk::open(&self.daemon.client)?;
+        self.watches.skip_to(Clock::Monotonic.now(), floor);
+        Ok(())
     }
 
     /// The number of changes up to a revision.

@@ -176,7 +176,8 @@ fn serve(mut stream: &UnixStream, floor: u64) {
         ];
         let watched = changes.iter().filter(|it| op == "watch" && Some(it.0) >= from);
         let events = watched.map(|(revision, kind, key)| {
-            json!({ "id": id, "events": [{ "type": kind, "key": key, "revision": revision }] })
+            let event = json!({ "type": kind, "key": key, "revision": revision });
+            json!({ "id": id, "events": [event], "revision": revision })
         });
         let end = json!({ "id": request["target"], "end": true, "resume": 7 });
         let events = events.chain((op == "cancel").then_some(end));
