@@ -3,9 +3,8 @@
 use std::fs;
 
 use common::modes::Mode;
-use common::ops::Id;
 use common::ops::fault::FaultKind;
-use common::ops::request::{Call, Request};
+use common::ops::request::Request;
 use tests::cluster::client::{Client, key, text};
 use tests::cluster::{LocalCluster, eventually};
 
@@ -25,17 +24,8 @@ const GROWTH_BYTES_MAX: u64 = 50 * 1024 * 1024;
 fn write_all(client: &mut Client, round: usize) {
     let value = format!("{round:0VALUE_BYTES$}");
     for first in (0..KEYS).step_by(PIPELINED) {
-        let put = |number| {
-            let put = Request::put(key(&format!("fill/{number:06}")), text(&value));
-            // With an id it shares its sync with others.
-            Call { id: Some(Id::Unsigned(number as u64)), ..Call::new(put) }
-        };
-        let lines = (first..first + PIPELINED).flat_map(|number| put(number).to_line());
-        client.send(&lines.collect::<Vec<u8>>());
-        for _ in 0..PIPELINED {
-            let line = client.line().expect("an answer");
-            assert!(line.contains(r#""ok":true"#), "{line}");
-        }
+        let put = |number| Request::put(key(&format!("fill/{number:06}")), text(&value));
+        client.write_all((first..first + PIPELINED).map(put).collect());
     }
 }
 

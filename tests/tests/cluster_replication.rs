@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use common::invitation::token::Token;
 use common::modes::Mode;
-use common::ops::Id;
 use common::ops::condition::Condition;
 use common::ops::fault::FaultKind;
-use common::ops::request::{Call, Request};
+use common::ops::request::Request;
 use tests::cluster::client::{Client, key, text};
 use tests::cluster::{LocalCluster, eventually};
 
@@ -22,18 +21,8 @@ fn assert_within(took: Duration, bound: Duration, what: &str) {
 fn fill(client: &mut Client, count: usize) {
     let value = "v".repeat(256);
     for first in (0..count).step_by(500) {
-        let mut lines = Vec::new();
-        for number in first..first + 500 {
-            let put = Request::put(key(&format!("fill/{number:06}")), text(&value));
-            // With an id it does not wait for the one before, and shares a message with others.
-            let id = Some(Id::Unsigned(number as u64));
-            lines.extend(Call { id, ..Call::new(put) }.to_line());
-        }
-        client.send(&lines);
-        for _ in 0..500 {
-            let line = client.line().expect("an answer");
-            assert!(line.contains(r#""ok":true"#), "{line}");
-        }
+        let put = |number| Request::put(key(&format!("fill/{number:06}")), text(&value));
+        client.write_all((first..first + 500).map(put).collect());
     }
 }
 

@@ -1,22 +1,23 @@
-//! A client of one daemon: one connection of the library to its control socket. It never retries,
-//! so that a test sees each answer as the daemon gave it.
+//! A client of one daemon: the library's link, without retries and without a second connection, so
+//! that a test sees each answer as the daemon gave it.
 
 use std::io;
-use std::net::Shutdown;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use common::client::decode;
+use common::client::retry::Awaits;
 use common::key::Key;
 use common::ops::admin::Sync;
 use common::ops::condition::Condition;
 use common::ops::failure::Failure;
 use common::ops::keys::Selection;
-use common::ops::reply::{self, Delete, Get, Header, Item, ReplyLine, Synced, Waited};
+use common::ops::reply::{self, Delete, Get, Header, Item, Synced, Waited};
 use common::ops::request::{Call, Request};
 use common::ops::status::Status;
 use common::value::Value;
-use distdb_client::raw::{Channel, Connection, Lost};
+use distdb_client::raw::{Channel, Connection, Deadline, Link};
+use distdb_client::{Config, Local};
 use serde::de::DeserializeOwned;
 
 /// No daemon that is well leaves a request alone for so long, however busy the machine is.
@@ -28,8 +29,7 @@ pub type Outcome<R> = Result<R, Failure>;
 /// A connection. Any trouble with it is the test's end, unless the method is one that tries.
 #[derive(Debug)]
 pub struct Client {
-    connection: Connection,
-    patience: Duration,
+    link: Link<Local>,
 }
 
 impl Client {
@@ -40,9 +40,9 @@ impl Client {
 
     /// The same, for who waits up to `patience` for an answer.
     pub fn connect_with(socket: &Path, patience: Duration) -> io::Result<Self> {
-        let stream = UnixStream::connect(socket)?;
-        stream.set_nonblocking(true)?;
-        Ok(Self { connection: Connection::new(stream, socket), patience })
+        let mut link = Config::from(socket).timeout(patience).link();
+        link.connect(Awaits::Nobody, Deadline::after(ANSWER_TIME_MAX)).map_err(io::Error::other)?;
+        Ok(Self { link })
     }
 
     /// Sends bytes as they are.
@@ -52,32 +52,27 @@ impl Client {
 
     /// The same, where the daemon may hang up.
     pub fn try_send(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.connection.send(bytes, Instant::now() + self.patience).map_err(|(lost, _)| to_io(lost))
+        let deadline = self.link.deadline().node;
+        let sent = self.connection()?.send(bytes, deadline);
+        sent.map_err(|(lost, _)| io::Error::other(format!("{lost:?}")))
     }
 
-    /// Says that nothing more will be sent.
-    pub fn finish(&mut self) {
-        self.connection.stream().shutdown(Shutdown::Write).expect("connected");
-    }
-
-    /// The next line; none when the daemon has closed the connection.
+    /// The next line as it is; none when the daemon has closed the connection.
     pub fn line(&mut self) -> Option<String> {
-        self.receive().ok().map(|line| String::from_utf8_lossy(&line).into_owned())
+        let deadline = self.link.deadline().node;
+        let line = self.connection().ok()?.receive(Some(deadline)).ok()?;
+        Some(String::from_utf8_lossy(&line).into_owned())
     }
 
-    fn receive(&mut self) -> Result<Vec<u8>, Lost> {
-        self.connection.receive(Some(Instant::now() + self.patience))
+    fn connection(&mut self) -> io::Result<&mut Connection> {
+        self.link.channel().ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 
-    /// All that is left to read.
-    pub fn rest(&mut self) -> Vec<u8> {
-        let mut rest = Vec::new();
-        loop {
-            match self.receive() {
-                Ok(line) => rest.extend(line.into_iter().chain([b'\n'])),
-                Err(Lost::Closed) => return rest,
-                Err(lost) => panic!("the daemon did not close the connection: {lost:?}"),
-            }
+    /// Sends writes together, so that they share syncs and messages. All must succeed.
+    pub fn write_all(&mut self, writes: Vec<Request>) {
+        for line in self.link.ask_all(writes.into_iter().map(Call::new).collect()).expect("answers")
+        {
+            decode::result::<reply::Written>(&line).expect("it is written");
         }
     }
 
@@ -105,15 +100,9 @@ impl Client {
         &mut self,
         call: &Call,
     ) -> io::Result<(Header, Outcome<R>)> {
-        self.try_send(&call.to_line())?;
-        let line = String::from_utf8(self.receive().map_err(to_io)?).expect("JSON is UTF-8");
-        let reply: ReplyLine<R> = serde_json::from_str(&line).expect(&line);
-        let outcome = match (reply.result, reply.error) {
-            (Some(result), None) => Ok(result),
-            (None, Some(failure)) => Err(failure),
-            (Some(_), Some(_)) | (None, None) => panic!("neither result nor error: {line}"),
-        };
-        Ok((reply.header, outcome))
+        self.connection()?;
+        let line = self.link.ask_once(call, self.link.deadline()).map_err(io::Error::other)?;
+        Ok(decode::outcome(&line).unwrap_or_else(|it| panic!("{it}: {}", line.escape_ascii())))
     }
 
     /// Stores a value.
@@ -148,11 +137,6 @@ impl Client {
         let call = Call { timeout: Some(timeout), ..Call::new(Request::Wait(condition)) };
         self.try_ask(&call).expect("an answer")
     }
-}
-
-fn to_io(lost: Lost) -> io::Error {
-    if lost == Lost::TimedOut { io::ErrorKind::WouldBlock } else { io::ErrorKind::UnexpectedEof }
-        .into()
 }
 
 /// A key out of a literal.
