@@ -224,6 +224,16 @@ fn silence_is_reported_once_and_leads_to_another_node() {
     }
 }
 
+#[test]
+fn patient_watches_wait_for_a_slow_connection_and_a_silent_node() {
+    let mut watches = watches(1, true).patient();
+    watches.on_idle(at(0)).unwrap();
+    assert!(matches!(watches.output(), Some(Output::Send(_, it)) if it == policy(true).timeout));
+    feed(&mut watches, 0, [begun(1)]).unwrap();
+    watches.on_idle(at(0) + SILENCE_MAX).unwrap();
+    assert!(watches.is_running());
+}
+
 fn at(ms: u64) -> Time {
     Time(Duration::from_millis(ms))
 }

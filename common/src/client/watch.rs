@@ -62,6 +62,7 @@ pub enum Event {
 pub struct Watches {
     all: Vec<(Request, Position)>,
     policy: Policy,
+    connect_max: Duration,
     phase: Phase,
     heard_at: Time,
     is_silent: bool,
@@ -91,7 +92,8 @@ impl Watches {
     pub fn new(now: Time, requests: Vec<Request>, policy: Policy) -> Self {
         let all = requests.into_iter().map(|request| (request, Position::default())).collect();
         let (phase, outputs) = (Phase::Resting(now), VecDeque::new());
-        Self { all, policy, phase, heard_at: now, is_silent: false, outputs }
+        let connect_max = CONNECT_MAX;
+        Self { all, policy, connect_max, phase, heard_at: now, is_silent: false, outputs }
     }
 
     /// Takes over one watch that has just begun on the driver's connection.
@@ -101,6 +103,14 @@ impl Watches {
         position.on_begun(begun).expect("it has seen no other cluster");
         position.on_shown(begun.revision.unwrap_or(0));
         watches
+    }
+
+    /// For a driver that has nothing else to do: connecting may take the whole timeout, and silence
+    /// is no reason to leave a node.
+    #[must_use]
+    pub fn patient(mut self) -> Self {
+        (self.connect_max, self.policy.has_others) = (self.policy.timeout, false);
+        self
     }
 
     /// The revision from which a watch would resume; `None` before it has begun.
@@ -184,7 +194,7 @@ impl Watches {
 
     fn send(&mut self, id: usize, request: Request) {
         let call = Call { id: Some(Id::Unsigned(id as u64)), ..Call::new(request) };
-        self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
+        self.outputs.push_back(Output::Send(Box::new(call), self.connect_max));
     }
 
     fn leave(&mut self, until: Time) {

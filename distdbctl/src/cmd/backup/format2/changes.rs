@@ -50,9 +50,8 @@ impl Changes {
         let (daemon, of_keys) = (Bulk::open(&other.client)?, BTreeMap::new());
         let watch = |prefix| Watch { from: Some(floor), ..Watch::new(Selection::Prefix(prefix)) };
         let requests = prefixes.into_iter().map(watch).map(Request::Watch).collect();
-        let mut policy = daemon.client.policy();
-        policy.has_others = false; // Silence is no reason to leave this node.
-        let watches = Watches::new(Clock::Monotonic.now(), requests, policy);
+        let policy = daemon.client.policy();
+        let watches = Watches::new(Clock::Monotonic.now(), requests, policy).patient();
         let mut changes = Self { daemon, watches, last: u64::MAX, floor, of_keys, count: 0 };
         changes.take_ready().map(|()| changes)
     }
