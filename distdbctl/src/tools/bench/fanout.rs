@@ -67,6 +67,8 @@ struct Fanout<'a> {
     /// The last puts that the writer has begun to send.
     lines: Vec<u8>,
     line: Vec<u8>,
+    /// Whether `epoll` reports that the writer can send more.
+    awaits_writable: bool,
     puts: u64,
     events: u64,
     ended: u64,
@@ -120,6 +122,7 @@ impl<'a> Fanout<'a> {
             buffer: vec![0; READ_BYTES],
             lines: Vec::new(),
             line: put.to_line(),
+            awaits_writable: false,
             puts: 0,
             events: 0,
             ended: 0,
@@ -155,16 +158,27 @@ impl<'a> Fanout<'a> {
             } else if self.is_complete() || now >= self.last_event.max(end) + TAIL {
                 return Ok(());
             }
-            let count = match self.epoll.wait(&mut events, TICK_MS) {
-                Err(Errno::EINTR) => 0,
-                outcome => outcome.map_err(broken)?,
-            };
+            let count = self.wait(&mut events, now < end)?;
             for event in &events[..count] {
                 match usize::try_from(event.data()).expect("it is an index") {
                     0 => self.read_answers()?,
                     watcher => self.read_events(watcher)?,
                 }
             }
+        }
+    }
+
+    /// Waits up to a tick. A put that is partly sent has no answer that could end the wait.
+    fn wait(&mut self, events: &mut [EpollEvent], is_writing: bool) -> Result<usize, Problem> {
+        let is_blocked = is_writing && !self.connections[0].is_sent();
+        if std::mem::replace(&mut self.awaits_writable, is_blocked) != is_blocked {
+            let writable = if is_blocked { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
+            let mut event = EpollEvent::new(EpollFlags::EPOLLIN | writable, 0);
+            self.epoll.modify(&self.connections[0], &mut event).map_err(broken)?;
+        }
+        match self.epoll.wait(events, TICK_MS) {
+            Err(Errno::EINTR) => Ok(0),
+            outcome => outcome.map_err(broken),
         }
     }
 
@@ -178,7 +192,6 @@ impl<'a> Fanout<'a> {
         let clients = u64::from(self.bench.clients);
         let lag = self.puts.saturating_sub(self.events / u64::from(self.bench.watchers));
         let writer = &mut self.connections[0];
-        // Answers arrive as events, and the socket is then writable again.
         writer.send_rest(&self.lines).map_err(|_| gone())?;
         let count = clients - writer.unanswered();
         if count == 0 || !writer.is_sent() || lag > clients.max(LAG_PUTS) && self.ended == 0 {
@@ -256,7 +269,29 @@ impl fmt::Display for Report {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixListener;
+
+    use clap::{Args, Command, FromArgMatches};
+
     use super::*;
+
+    #[test]
+    fn a_put_that_fills_the_socket_goes_on_as_soon_as_the_node_has_read() {
+        let flags = ["bench", "--value-size=1M", "--clients=8"];
+        let matches = Bench::augment_args(Command::new("bench")).get_matches_from(flags);
+        let bench = Bench { connections: 0, ..Bench::from_arg_matches(&matches).unwrap() };
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("control.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        let mut fanout = Fanout::connect(&bench, &[path], &Globals::default()).unwrap();
+        let (mut node, _) = listener.accept().unwrap();
+        node.set_nonblocking(true).unwrap();
+        fanout.write().unwrap();
+        node.read_to_end(&mut Vec::new()).expect_err("it would block");
+        let woken = [true, false].map(|it| fanout.wait(&mut [EpollEvent::empty()], it).unwrap());
+        assert_eq!(woken, [1, 0]);
+    }
 
     #[test]
     fn all_watchers_have_a_connection() {
