@@ -168,20 +168,52 @@ fn each_watch_of_a_connection_resumes_at_its_own_revision() {
 }
 
 #[test]
-fn watches_that_are_asked_for_their_positions_resume_there_on_the_same_connection() {
-    let mut watches = watches(2, false);
-    sent(&mut watches, 0);
-    feed(&mut watches, 0, [begun(3), begun(3)]).unwrap();
+fn a_watch_of_a_replay_that_ends_or_is_compacted_resumes_alone_on_the_same_connection() {
+    let mut compacted = with_id(1, refusal("compacted"));
+    compacted["error"]["floor"] = json!(6);
+    let end = |error: &Json| json!({ "id": 1, "end": true, "resume": 4, "error": error });
+    for (line, from, skipped_to) in [
+        (end(&Json::Null), 4, 0),
+        (end(&refusal("slow_consumer")["error"]), 4, 0),
+        (end(&compacted["error"]), 6, 6),
+        (compacted, 6, 6),
+    ] {
+        let mut watches = replay();
+        watches.on_line(at(0), line.to_string().as_bytes()).unwrap();
+        let Some(Output::Send(call, _)) = watches.output() else { panic!("{line}") };
+        assert_eq!((from_of(&[*call]), watches.output()), (vec![Some(from)], None));
+        assert_eq!((watches.skipped_to(), watches.resume(0)), (skipped_to, Some(3)));
+    }
+}
+
+#[test]
+fn a_replay_learns_its_positions_by_cancelling() {
+    let mut watches = replay();
+    watches.ask_for_positions(at(0));
     watches.ask_for_positions(at(0));
     let names: Vec<_> = sent(&mut watches, 0).iter().map(|call| call.request.name()).collect();
     assert_eq!(names, ["cancel"; 2]);
-    let done = json!({ "ok": true, "header": { "node": "n" }, "result": { "cancelled": true } });
+    let done = |id| json!({ "id": id, "ok": true, "result": { "cancelled": true } });
     let end = |id, resume| json!({ "id": id, "end": true, "resume": resume });
-    let lines = [change(4, "k", false), end(0, 9), done.clone(), end(1, 7)];
-    assert_eq!(keys(feed(&mut watches, 0, lines).unwrap()), ["4 k"]);
-    watches.on_line(at(0), done.to_string().as_bytes()).unwrap();
-    let Some(Output::Send(call, _)) = watches.output() else { panic!("it does not resume") };
-    assert_eq!((from_of(&[*call]), watches.resume(1)), (vec![Some(9)], Some(7)));
+    for line in [change(4, "k", false), end(0, 9), done(2), end(1, 7), done(3)] {
+        watches.on_line(at(0), line.to_string().as_bytes()).unwrap();
+    }
+    assert!(!watches.has_delivered(6), "a change is waiting");
+    feed(&mut watches, 0, [with_id(0, begun(9)), with_id(1, begun(7))]).unwrap();
+    assert!(watches.is_running() && watches.has_delivered(6) && !watches.has_delivered(7));
+}
+
+/// On a thin link, a reply comes long after its request.
+#[test]
+fn a_replay_times_out_only_if_no_lines_come() {
+    let mut watches = replay();
+    watches.ask_for_positions(at(0));
+    feed(&mut watches, 4_000, [change(4, "k", false)]).unwrap();
+    for (ms, is_late) in [(8_999, false), (9_000, true)] {
+        watches.on_idle(at(ms)).unwrap();
+        let outputs: Vec<_> = std::iter::from_fn(|| watches.output()).collect();
+        assert_eq!(outputs.contains(&Output::Disconnect), is_late);
+    }
 }
 
 /// W6: history that is not kept is never skipped in silence.
@@ -193,19 +225,6 @@ fn a_compacted_revision_ends_the_watch() {
         sent(&mut watches, 0);
         assert_eq!(feed(&mut watches, 0, lines).unwrap_err().code(), Some(ErrorCode::Compacted));
     }
-}
-
-#[test]
-fn skipping_compacted_changes_moves_only_the_watches_that_are_behind() {
-    let mut watches = watches(2, false);
-    sent(&mut watches, 0);
-    let end = json!({ "id": 1, "end": true, "resume": 4, "error": refusal("compacted")["error"] });
-    feed(&mut watches, 0, [begun(3), begun(3), change(8, "k", false), end]).unwrap_err();
-    watches.skip_to(at(0), 6);
-    assert!(!watches.has_delivered(5), "a change is waiting");
-    feed(&mut watches, 0, []).unwrap();
-    assert_eq!((watches.has_delivered(5), watches.has_delivered(6)), (true, false));
-    assert_eq!(from_of(&sent(&mut watches, 0)), [Some(9)]);
 }
 
 /// W8: a node that is cut off shows it by its silence alone.
@@ -222,16 +241,6 @@ fn silence_is_reported_once_and_leads_to_another_node() {
         assert_eq!(outputs.last(), Some(&Output::Event(Event::Silent)));
         assert_eq!(watches.wake_at().is_some(), has_others);
     }
-}
-
-#[test]
-fn patient_watches_wait_for_a_slow_connection_and_a_silent_node() {
-    let mut watches = watches(1, true).patient();
-    watches.on_idle(at(0)).unwrap();
-    assert!(matches!(watches.output(), Some(Output::Send(_, it)) if it == policy(true).timeout));
-    feed(&mut watches, 0, [begun(1)]).unwrap();
-    watches.on_idle(at(0) + SILENCE_MAX).unwrap();
-    assert!(watches.is_running());
 }
 
 fn at(ms: u64) -> Time {
@@ -273,6 +282,20 @@ fn keep_alive() -> KeepAlive {
 fn watches(count: usize, has_others: bool) -> Watches {
     let request = Request::Watch(Watch::new(Selection::Prefix(String::new())));
     Watches::new(at(0), vec![request; count], policy(has_others))
+}
+
+/// Two watches that have begun at revision 3.
+fn replay() -> Watches {
+    let request = Request::Watch(Watch::new(Selection::Prefix(String::new())));
+    let mut watches = Watches::replay(at(0), vec![request; 2], policy(true));
+    assert_eq!(sent(&mut watches, 0).len(), 2, "they begin together");
+    feed(&mut watches, 0, [1, 0].map(|id| with_id(id, begun(3)))).unwrap();
+    watches
+}
+
+fn with_id(id: u64, mut line: Json) -> Json {
+    line["id"] = json!(id);
+    line
 }
 
 fn begun(from: u64) -> Json {

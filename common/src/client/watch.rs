@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use crate::client::watch::position::Position;
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
@@ -62,7 +61,10 @@ pub enum Event {
 pub struct Watches {
     all: Vec<(Request, Position)>,
     policy: Policy,
-    connect_max: Duration,
+    /// See [`Self::replay`].
+    is_replay: bool,
+    /// See [`Self::skipped_to`].
+    skipped_to: u64,
     phase: Phase,
     heard_at: Time,
     is_silent: bool,
@@ -76,13 +78,14 @@ enum Phase {
     /// This watch was asked for then; those before it have begun.
     Asked(usize, Time),
     Running,
-    /// All watches were cancelled then. So many replies and last lines have yet to come.
-    Cancelled(usize, Time),
+    /// A replay waits for so many replies, and has heard nothing since then.
+    Awaiting(usize, Time),
 }
 
 /// What tells the lines of several watches apart.
 #[derive(Deserialize)]
 struct Outline {
+    id: Option<Id>,
     ok: Option<bool>,
 }
 
@@ -92,8 +95,8 @@ impl Watches {
     pub fn new(now: Time, requests: Vec<Request>, policy: Policy) -> Self {
         let all = requests.into_iter().map(|request| (request, Position::default())).collect();
         let (phase, outputs) = (Phase::Resting(now), VecDeque::new());
-        let connect_max = CONNECT_MAX;
-        Self { all, policy, connect_max, phase, heard_at: now, is_silent: false, outputs }
+        let (is_replay, skipped_to) = (false, 0);
+        Self { all, policy, is_replay, skipped_to, phase, heard_at: now, is_silent: false, outputs }
     }
 
     /// Takes over one watch that has just begun on the driver's connection.
@@ -105,12 +108,13 @@ impl Watches {
         watches
     }
 
-    /// For a driver that has nothing else to do: connecting may take the whole timeout, and silence
-    /// is no reason to leave a node.
-    #[must_use]
-    pub fn patient(mut self) -> Self {
-        (self.connect_max, self.policy.has_others) = (self.policy.timeout, false);
-        self
+    /// Watches that read as much of one node's history as it keeps: they skip compacted changes.
+    ///
+    /// They race against compaction, so they begin together, and one that is compacted, too slow
+    /// or cancelled resumes alone, on the same connection.
+    pub fn replay(now: Time, requests: Vec<Request>, mut policy: Policy) -> Self {
+        policy.has_others = false;
+        Self { is_replay: true, ..Self::new(now, requests, policy) }
     }
 
     /// The revision from which a watch would resume; `None` before it has begun.
@@ -143,40 +147,29 @@ impl Watches {
             && !self.outputs.iter().any(|it| matches!(it, Output::Event(Event::Changes(..))))
     }
 
-    /// Goes on after the error `compacted`, without the changes before `floor`. The driver must
-    /// have closed the connection.
-    pub fn skip_to(&mut self, now: Time, floor: u64) {
-        for (request, position) in &mut self.all {
-            let from = position.resume().or_else(|| *start_of(request)?);
-            if from.is_some_and(|from| from < floor) {
-                position.skip_to(floor);
-            }
-        }
-        self.phase = Phase::Resting(now);
+    /// A replay has skipped no change from this revision on.
+    pub fn skipped_to(&self) -> u64 {
+        self.skipped_to
     }
 
-    /// Brings [`Self::resume`] up to date at a node that reports no progress, such as one without a
-    /// leader. The last line of a watch says how far it has come, so running watches are cancelled,
-    /// and resumed on the same connection.
+    /// Brings [`Self::resume`] of a replay up to date at a node that reports no progress, such as
+    /// one without a leader. The last line of a watch says how far it has come, so running watches
+    /// are cancelled and resumed.
     pub fn ask_for_positions(&mut self, now: Time) {
-        let count = self.all.len();
-        if !self.is_running() || count == 0 {
+        if !self.is_replay || !self.is_running() {
             return;
         }
-        for watch in 0..count {
-            self.send(count + watch, Request::Cancel(Cancel::new(Id::Unsigned(watch as u64))));
+        for watch in 0..self.all.len() {
+            let cancel = Request::Cancel(Cancel::new(Id::Unsigned(watch as u64)));
+            self.send(now, self.all.len() + watch, cancel);
         }
-        self.phase = Phase::Cancelled(2 * count, now);
     }
 
-    /// Counts a line that a cancellation has caused. Returns whether one was expected.
-    fn on_cancelled(&mut self, now: Time) -> bool {
-        let Phase::Cancelled(left, _) = self.phase else { return false };
-        self.phase = Phase::Cancelled(left - 1, now);
-        if left == 1 {
-            self.ask(now, 0);
+    fn begin(&mut self, now: Time) {
+        self.ask(now, 0);
+        if self.is_replay {
+            (1..self.all.len()).for_each(|watch| self.ask(now, watch));
         }
-        true
     }
 
     fn ask(&mut self, now: Time, watch: usize) {
@@ -188,13 +181,52 @@ impl Watches {
         if let Some(from) = start_of(&mut request) {
             *from = position.resume().or(*from);
         }
-        self.send(watch, request);
-        self.phase = Phase::Asked(watch, now);
+        self.send(now, watch, request);
     }
 
-    fn send(&mut self, id: usize, request: Request) {
+    fn send(&mut self, now: Time, id: usize, request: Request) {
         let call = Call { id: Some(Id::Unsigned(id as u64)), ..Call::new(request) };
-        self.outputs.push_back(Output::Send(Box::new(call), self.connect_max));
+        if self.is_replay {
+            self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
+            self.await_replies(now, self.awaited() + 1);
+        } else {
+            self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
+            self.phase = Phase::Asked(id, now);
+        }
+    }
+
+    fn awaited(&self) -> usize {
+        if let Phase::Awaiting(count, _) = self.phase { count } else { 0 }
+    }
+
+    fn await_replies(&mut self, now: Time, count: usize) {
+        self.phase = if count == 0 { Phase::Running } else { Phase::Awaiting(count, now) };
+    }
+
+    fn on_replay_reply(&mut self, now: Time, id: Option<&Id>, line: &[u8]) -> Result<(), Error> {
+        let Some(Id::Unsigned(id)) = id else {
+            let refusal = decode::result::<WatchBegun>(line).err();
+            return self.on_error(now, refusal.unwrap_or_else(decode::contradictory));
+        };
+        // The reply to a cancellation says nothing that the last line of its watch does not.
+        let Some(watch) = usize::try_from(*id).ok().filter(|it| *it < self.all.len()) else {
+            return Ok(());
+        };
+        match decode::result(line) {
+            Ok(begun) => self.on_begun(now, watch, begun),
+            Err(error) => self.on_replay_end(now, watch, Some(error)),
+        }
+    }
+
+    /// A watch of a replay was refused, or has ended.
+    fn on_replay_end(&mut self, now: Time, watch: usize, why: Option<Error>) -> Result<(), Error> {
+        if let Some(error) = why.filter(|it| it.code() != Some(ErrorCode::SlowConsumer)) {
+            let Some(floor) = error.compact_revision() else { return self.on_error(now, error) };
+            self.skipped_to = self.skipped_to.max(floor);
+            self.all[watch].1.skip_to(floor);
+        }
+        self.ask(now, watch);
+        Ok(())
     }
 
     fn leave(&mut self, until: Time) {
@@ -213,7 +245,6 @@ impl Watches {
         self.all[watch].1.on_begun(&begun)?;
         begun.revision.into_iter().for_each(|revision| self.on_shown(watch, revision));
         self.tell(Event::Begun(watch, begun));
-        self.ask(now, watch + 1);
         Ok(())
     }
 
@@ -251,8 +282,8 @@ impl Watches {
                     self.leave(now);
                     return Ok(());
                 }
-                if error.is_none() && self.on_cancelled(now) {
-                    return Ok(());
+                if self.is_replay {
+                    return self.on_replay_end(now, watch, error.map(Error::from));
                 }
                 let ended = || Failure::new(ErrorCode::ShuttingDown, "the node ended the watch");
                 self.on_error(now, error.unwrap_or_else(ended).into())?;
@@ -273,19 +304,20 @@ impl Machine for Watches {
 
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
         let unreadable = |error| decode::unreadable(&error);
-        let is_reply = || serde_json::from_slice(line).map(|it: Outline| it.ok.is_some());
-        if matches!(self.phase, Phase::Cancelled(..)) && is_reply().map_err(unreadable)? {
-            if let Err(error) = decode::result::<IgnoredAny>(line) {
-                return self.on_error(now, error);
+        let outline = || serde_json::from_slice::<Outline>(line).map_err(unreadable);
+        if self.is_replay {
+            let Outline { id, ok } = outline()?;
+            // Each line restarts the timeout: a reply may be queued behind megabytes of history.
+            self.await_replies(now, self.awaited().saturating_sub(usize::from(ok.is_some())));
+            if ok.is_some() {
+                return self.on_replay_reply(now, id.as_ref(), line);
             }
-            self.on_cancelled(now);
-            return Ok(());
         }
         if let Phase::Asked(watch, _) = self.phase
-            && (watch == 0 || is_reply().map_err(unreadable)?)
+            && (watch == 0 || outline()?.ok.is_some())
         {
             return match decode::result(line) {
-                Ok(begun) => self.on_begun(now, watch, begun),
+                Ok(begun) => self.on_begun(now, watch, begun).map(|()| self.ask(now, watch + 1)),
                 Err(error) => self.on_error(now, error),
             };
         }
@@ -312,8 +344,8 @@ impl Machine for Watches {
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         match self.phase {
-            Phase::Resting(until) if now >= until => self.ask(now, 0),
-            Phase::Asked(_, at) | Phase::Cancelled(_, at)
+            Phase::Resting(until) if now >= until => self.begin(now),
+            Phase::Asked(_, at) | Phase::Awaiting(_, at)
                 if now.since(at) >= self.policy.timeout =>
             {
                 let message = "the node did not confirm the start of the watch";
@@ -328,7 +360,7 @@ impl Machine for Watches {
                     self.tell(Event::Silent);
                 }
             }
-            Phase::Resting(_) | Phase::Asked(..) | Phase::Running | Phase::Cancelled(..) => {}
+            Phase::Resting(_) | Phase::Asked(..) | Phase::Running | Phase::Awaiting(..) => {}
         }
         Ok(())
     }
@@ -340,7 +372,7 @@ impl Machine for Watches {
     fn wake_at(&self) -> Option<Time> {
         let next = match self.phase {
             Phase::Resting(until) => Some(until),
-            Phase::Asked(_, at) | Phase::Cancelled(_, at) => Some(at + self.policy.timeout),
+            Phase::Asked(_, at) | Phase::Awaiting(_, at) => Some(at + self.policy.timeout),
             Phase::Running => None,
         };
         next.into_iter().chain(self.silent_at()).min()

@@ -24,16 +24,11 @@ pub(crate) struct Bulk {
 impl Bulk {
     /// Connects to the node of `client`, and catches Ctrl-C.
     pub(crate) fn open(client: &Client) -> Result<Self, Problem> {
-        let mut bulk = Self { client: client.another() };
-        bulk.connect().map(|()| bulk)
-    }
-
-    /// Connects unless it is connected, and sets the connection up.
-    pub(crate) fn connect(&mut self) -> Result<(), Problem> {
-        let connection = self.client.connect(Awaits::Known, self.client.deadline())?;
+        let mut client = client.another();
+        let connection = client.connect(Awaits::Known, client.deadline())?;
         connection.accept_long_lines();
         connection.interrupt_by(interrupt::catch);
-        Ok(())
+        Ok(Self { client })
     }
 
     pub(crate) fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, Problem> {

@@ -51,19 +51,15 @@ impl Changes {
         let watch = |prefix| Watch { from: Some(floor), ..Watch::new(Selection::Prefix(prefix)) };
         let requests = prefixes.into_iter().map(watch).map(Request::Watch).collect();
         let policy = daemon.client.policy();
-        let watches = Watches::new(Clock::Monotonic.now(), requests, policy).patient();
+        let watches = Watches::replay(Clock::Monotonic.now(), requests, policy);
         let mut changes = Self { daemon, watches, last: u64::MAX, floor, of_keys, count: 0 };
         changes.take_ready().map(|()| changes)
     }
 
-    /// Takes the changes that have come, but not for long: under load they never end. All watches
-    /// are running afterwards.
+    /// Takes the changes that have come, but not for long: under load they never end.
     pub(super) fn take_ready(&mut self) -> Result<(), Problem> {
         let until = Instant::now() + Self::QUIET;
         while self.take(Instant::now())? && Instant::now() < until {}
-        while !self.watches.is_running() {
-            self.take(Instant::now() + Self::QUIET)?;
-        }
         Ok(())
     }
 
@@ -92,16 +88,17 @@ impl Changes {
 
     /// Takes the next event of the watches. Returns whether there was one `until` then.
     fn take(&mut self, until: Instant) -> Result<bool, Problem> {
-        match self.daemon.client.next_event(&mut self.watches, until) {
-            Ok(None) => return Ok(false),
-            Ok(Some(Event::Changes(_, changes))) => self.note(changes.events),
-            // Watches that were too slow resume on a new connection.
-            Ok(Some(Event::Begun(..))) => self.daemon.connect()?,
-            Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
-            Ok(Some(
-                Event::Progress(..) | Event::Behind(..) | Event::Silent | Event::Responding,
-            )) => {}
-            Err(problem) => self.skip_to(problem.floor.ok_or(problem)?.get())?,
+        let event = self.daemon.client.next_event(&mut self.watches, until)?;
+        self.floor = self.floor.max(self.watches.skipped_to());
+        let Some(event) = event else { return Ok(false) };
+        match event {
+            Event::Changes(_, changes) => self.note(changes.events),
+            Event::Interrupted(error) => return Err(error.into()),
+            Event::Begun(..)
+            | Event::Progress(..)
+            | Event::Behind(..)
+            | Event::Silent
+            | Event::Responding => {}
         }
         Ok(true)
     }
@@ -114,14 +111,6 @@ impl Changes {
                 self.count += 1;
             }
         }
-    }
-
-    /// Goes on after the changes that were compacted.
-    fn skip_to(&mut self, floor: u64) -> Result<(), Problem> {
-        self.floor = self.floor.max(floor);
-        self.daemon = Bulk::open(&self.daemon.client)?;
-        self.watches.skip_to(Clock::Monotonic.now(), floor);
-        Ok(())
     }
 
     /// The number of changes up to a revision.
