@@ -217,7 +217,7 @@ impl<W: Write> Writer<W> {
 
     pub(super) fn add(&mut self, items: impl Iterator<Item = Item>) -> io::Result<()> {
         for item in items {
-            let chunk = postcard::to_extend(&item, std::mem::take(&mut self.chunk));
+            let chunk = postcard::to_io(&item, std::mem::take(&mut self.chunk));
             self.chunk = chunk.expect("an item has no unsized part");
             if self.chunk.len() >= CHUNK_BYTES {
                 self.flush()?;

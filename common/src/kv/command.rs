@@ -90,7 +90,7 @@ impl Command {
         // The log keeps these bytes, so they should have no spare capacity.
         let size = postcard::serialize_with_flavor(&(origin, self), Size::default());
         let bytes =
-            size.and_then(|size| postcard::to_extend(&(origin, self), Vec::with_capacity(size)));
+            size.and_then(|size| postcard::to_io(&(origin, self), Vec::with_capacity(size)));
         bytes.expect("a command has no unsized part").into()
     }
 }

@@ -69,8 +69,8 @@ pub struct Frame<'a> {
 /// Appends a frame with `message` in postcard.
 pub fn encode<M: Serialize>(message: &M, out: &mut Vec<u8>) {
     encode_with(Kind::Message, out, |out| {
-        *out = postcard::to_extend(message, std::mem::take(out))
-            .expect("a message has no unsized part");
+        *out =
+            postcard::to_io(message, std::mem::take(out)).expect("a message has no unsized part");
     });
 }
 
@@ -84,8 +84,8 @@ pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     encode_with(Kind::Clock, out, |out| {
         let bytes = std::mem::take(out);
         *out = match backup {
-            Some(backup) => postcard::to_extend(&(clock, backup), bytes),
-            None => postcard::to_extend(&clock, bytes),
+            Some(backup) => postcard::to_io(&(clock, backup), bytes),
+            None => postcard::to_io(&clock, bytes),
         }
         .expect("numbers have no unsized part");
     });

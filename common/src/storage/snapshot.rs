@@ -178,7 +178,7 @@ pub(crate) fn frames<H: Serialize, I: Serialize, S: Iterator<Item = I>>(
         let mut taken = 0;
         while chunk.len() < CHUNK_BYTES {
             let Some(item) = items.next() else { break };
-            chunk = postcard::to_extend(&item, chunk).expect("an item has no unsized part");
+            chunk = postcard::to_io(&item, chunk).expect("an item has no unsized part");
             taken += 1;
         }
         if taken == 0 {

@@ -175,7 +175,7 @@ impl Wal {
         }
         frame.clear();
         frame.resize(HEAD_BYTES, 0);
-        frame = postcard::to_extend(payload, frame).expect("a record has no unsized part");
+        frame = postcard::to_io(payload, frame).expect("a record has no unsized part");
         assert!(frame.len() <= RECORD_BYTES_MAX, "the core bounds what it persists at once");
         let segment = self.space_for(disk, frame.len().next_multiple_of(ALIGNMENT) as u64)?;
         let offset = usize::try_from(self.offset).expect("a segment fits into memory");
