@@ -11,6 +11,7 @@ pub(crate) mod keyring;
 mod lengths;
 mod nocow;
 mod open_file;
+mod pace;
 pub(crate) mod queued;
 pub(crate) mod snapshot;
 mod spare;

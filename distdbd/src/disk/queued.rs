@@ -216,6 +216,9 @@ impl Disk for QueuedDisk {
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         // Its handle would keep the space after the segment is removed.
         self.spare.take_if(|it| it.name == file);
+        if let Some(filling) = &mut self.filling {
+            filling.pace.on_logged(bytes.len());
+        }
         let (file, bytes) = (file.to_owned(), bytes.to_vec());
         self.queue(move |disk| disk.handle(&file)?.write_after_recovery(offset, &bytes));
         Ok(())

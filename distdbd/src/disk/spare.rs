@@ -7,8 +7,9 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 
 use nix::errno::Errno;
-use nix::fcntl::posix_fallocate;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
 
+use crate::disk::pace::{self, PIECE_BYTES, Pace};
 use crate::disk::temporary::Temporary;
 use crate::disk::writer::Change;
 
@@ -20,6 +21,7 @@ pub(super) struct Filling {
     bytes: u64,
     /// Tells when the space is reserved.
     reserved: Receiver<File>,
+    pub(super) pace: Pace,
     thread: JoinHandle<io::Result<Temporary>>,
 }
 
@@ -39,12 +41,13 @@ impl Filling {
         sync: bool,
     ) -> io::Result<Self> {
         let ((tell, reserved), own) = (mpsc::channel(), name.to_owned());
+        let (pace, pauses) = pace::start();
         let thread = thread::Builder::new().name("allocate".to_owned()).spawn(move || {
             let mut temporary = reserve(&directory, &own, bytes, sync)?;
             let _ = tell.send(temporary.file().try_clone()?); // The process may be ending.
-            fill(&mut temporary, bytes).map(|()| temporary)
+            fill(&mut temporary, bytes, || sync && pauses.wait(pace::PAUSE_MAX)).map(|()| temporary)
         })?;
-        Ok(Self { name: name.to_owned(), bytes, reserved, thread })
+        Ok(Self { name: name.to_owned(), bytes, reserved, pace, thread })
     }
 
     pub(super) fn is_finished(&self) -> bool {
@@ -53,7 +56,8 @@ impl Filling {
 
     /// Waits until the space is reserved, but for no sync. The change gives the file its name.
     pub(super) fn take(self) -> io::Result<(Spare, Change)> {
-        let Self { name, bytes, reserved, thread } = self;
+        let Self { name, bytes, reserved, pace, thread } = self;
+        drop(pace);
         let (file, own) = (reserved.recv(), name.clone());
         let change: Change = if file.is_err() || thread.is_finished() {
             let temporary = join(thread)?;
@@ -95,7 +99,7 @@ impl Spare {
 /// Creates a segment, and waits until it is durable.
 pub(super) fn create(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<()> {
     let mut temporary = reserve(directory, name, bytes, sync)?;
-    fill(&mut temporary, bytes)?;
+    fill(&mut temporary, bytes, || false)?;
     temporary.rename(name)
 }
 
@@ -116,13 +120,18 @@ fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
     Ok(attempts.find(|it| *it != Err(Errno::EINTR)).unwrap_or(Err(Errno::EINTR))?)
 }
 
-fn fill(temporary: &mut Temporary, bytes: u64) -> io::Result<()> {
-    static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
+/// Calls `pause` between the pieces; it returns whether they are still paced.
+fn fill(temporary: &mut Temporary, bytes: u64, pause: impl Fn() -> bool) -> io::Result<()> {
+    static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
     let mut left = bytes;
     while left > 0 {
         let piece = &ZEROS[..usize::try_from(left).unwrap_or(usize::MAX).min(ZEROS.len())];
         temporary.write(piece)?;
         left -= piece.len() as u64;
+        if left > 0 && pause() {
+            // This starts the writeback, without the cost of a sync.
+            let _ = posix_fadvise(temporary.file(), 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
+        }
     }
     Ok(())
 }
