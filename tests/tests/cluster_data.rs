@@ -4,20 +4,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use common::client::Machine;
-use common::client::watch::{Changes, Event, Watches};
 use common::modes::Mode;
-use common::ops::admin::Watch;
 use common::ops::failure::ErrorCode;
 use common::ops::fault::FaultKind;
-use common::ops::keys::{Put, Selection};
+use common::ops::keys::Put;
 use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
 use common::ops::reply::{self, Lease, Leases};
 use common::ops::request::{Call, Request, RequestTag};
-use distdb_client::raw::Clock;
-use distdb_client::{Config, Error, ErrorKind};
+use common::ops::watching::WatchLine;
 use tests::cluster::client::{key, text};
-use tests::cluster::transfers::Transfers;
+use tests::cluster::transfers::{Lines, Transfers};
 use tests::cluster::{LocalCluster, eventually};
 
 /// So that an election takes half a second.
@@ -94,31 +90,31 @@ fn write(sockets: &[std::path::PathBuf], count: u64) {
 
 /// Follows all of them, from node to node, and checks that none is missing or comes twice.
 fn follow(sockets: &[std::path::PathBuf], count: u64) {
-    let (from, progress) = (Some(1), Some(Duration::from_millis(100)));
-    let watch = Watch { from, progress, ..Watch::new(Selection::Prefix("w/".to_owned())) };
-    let (mut link, clock) = (Config::new(sockets).link(), Clock::Monotonic);
-    let mut watches = Watches::new(clock.now(), vec![Request::Watch(watch)], link.policy());
-    let (mut cursor, mut expected, mut heard) = (0, 1, Instant::now());
+    let (mut cursor, mut expected, mut node) = (0, 1, 0);
+    let mut heard = Instant::now();
     while expected <= count {
-        let until = heard + Duration::from_secs(120);
-        assert!(Instant::now() < until, "only {expected} of {count} came");
-        let event = link.next_event(&mut watches, until).expect("the watch goes on");
-        if let Some(Event::Progress(_, progress)) = event {
-            cursor = cursor.max(progress);
-        }
-        let Some(Event::Changes(_, Changes { events, revision, .. })) = event else { continue };
-        assert!(revision > cursor, "W3: {revision} comes behind {cursor}");
-        for event in events {
-            assert_eq!(event.revision, revision, "W7: a revision is one line");
-            let value = event.value.as_ref().expect("a put").as_str();
-            assert_eq!(value, expected.to_string(), "W3: a gap, or a repetition");
-            expected += 1;
-        }
-        (cursor, heard) = (revision, Instant::now());
+        assert!(heard.elapsed() < Duration::from_secs(120), "only {expected} of {count} came");
+        node = (node + 1) % sockets.len();
+        let Some(mut lines) = Lines::begin(&sockets[node], "w/", cursor + 1) else { continue };
         // Each node tells some, also while it is well.
-        if expected % 500 == 0 {
-            let left = Error::new(ErrorKind::Disconnected, "the test moves on");
-            watches.on_error(clock.now(), left).expect("it resumes");
+        for _ in 0..500 {
+            match lines.next_line() {
+                Some(WatchLine::Events { events, revision, .. }) => {
+                    assert!(revision > cursor, "W3: {revision} comes behind {cursor}");
+                    for event in events.iter() {
+                        assert_eq!(event.revision, revision, "W7: a revision is one line");
+                        let value = event.value.as_ref().expect("a put").as_str();
+                        assert_eq!(value, expected.to_string(), "W3: a gap, or a repetition");
+                        expected += 1;
+                    }
+                    (cursor, heard) = (revision, Instant::now());
+                }
+                Some(WatchLine::Progress { progress, .. }) => cursor = cursor.max(progress),
+                Some(WatchLine::End { .. }) | None => break,
+            }
+            if expected > count {
+                return;
+            }
         }
     }
 }

@@ -6,14 +6,15 @@
 //! (strict serializability), and with the history of the accounts.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use common::ops::admin::Watch;
 use common::ops::compare::{Compare, Relation, Target};
-use common::ops::keys::{self, Range};
-use common::ops::reply::{Get, Header, History, List, TxnDone};
+use common::ops::keys::{self, Range, Selection};
+use common::ops::reply::{Get, Header, History, List, ReplyLine, TxnDone};
 use common::ops::request::{Call, Request};
 use common::ops::txn::Txn;
 use serde::de::DeserializeOwned;
@@ -236,5 +237,34 @@ impl Teller<'_> {
         check_sum(&list);
         self.told.sums += 1;
         Some(())
+    }
+}
+
+/// The raw lines of a watch. The library would hide a revision that a daemon splits into two lines.
+#[derive(Debug)]
+pub struct Lines {
+    client: Client,
+}
+
+impl Lines {
+    /// Follows the keys of a prefix from a revision on, if the node lets it.
+    pub fn begin(socket: &Path, prefix: &str, from: u64) -> Option<Self> {
+        let mut client = Client::connect(socket).ok()?;
+        let watch = Watch {
+            from: Some(from),
+            progress: Some(Duration::from_millis(100)),
+            ..Watch::new(Selection::Prefix(prefix.to_owned()))
+        };
+        client.try_send(&Call::new(Request::Watch(watch)).to_line()).ok()?;
+        let line = client.line()?;
+        let begun: ReplyLine<common::ops::watching::WatchBegun> =
+            serde_json::from_str(&line).expect(&line);
+        begun.result.map(|_| Self { client })
+    }
+
+    /// The next one; none once the node has gone.
+    pub fn next_line(&mut self) -> Option<common::ops::watching::WatchLine> {
+        let line = self.client.line()?;
+        Some(serde_json::from_str(&line).expect(&line))
     }
 }
