@@ -23,6 +23,7 @@ export NOWHERE=distdb1_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAQABCzEyNy4wL
 
 setup() {
     local name
+    trace_only_tests
     # No variable of the caller's must reach the nodes.
     for name in $(compgen -e DISTDB_ || true) NOTIFY_SOCKET NO_COLOR PREFIX DESTDIR; do
         unset "$name"
@@ -35,6 +36,15 @@ setup() {
     declare -ga helpers=()
     cd "$dir" || return
     prepare
+}
+
+# bats records the call stack before every command, which takes longer than most commands. This
+# exempts bats' own code and this file. A failure here is reported at the calling line.
+trace_only_tests() {
+    local words
+    eval "words=($(trap -p DEBUG))"
+    # shellcheck disable=SC2064  # The current handler is meant.
+    trap "[[ \$BASH_SOURCE == */common.bash || \$BASH_SOURCE == */bats-core/* ]] || ${words[2]:-:}" DEBUG
 }
 
 # What a file's tests start with; they may say more.
