@@ -95,7 +95,8 @@ prepare() {
     # What is only read has no outcome to know.
     expect 69 ctl --timeout 300ms get key
     kill -CONT "${pids[node1]}"
-    eventually holds node1 key value || eventually lacks node1 key
+    has_either_outcome() { holds node1 key value || lacks node1 key; }
+    eventually has_either_outcome
 }
 
 @test "75: too many clients" {
