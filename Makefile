@@ -24,6 +24,9 @@ PROFILE = release
 # Selects a fifth of the seeds of the long random tests; `all` plays all.
 PART ?= $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0) % 5)))
 
+# The compiler's allocator is jemalloc. With huge pages, it compiles about a tenth faster.
+export MALLOC_CONF ?= thp:always,metadata_thp:always
+
 BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 RELEASE := $(BUILT)/release
 CORE := -p distdbd -p distdbctl
@@ -35,6 +38,8 @@ KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
 CARGO_DEV := env --default-signal=INT,QUIT "RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}" cargo
 # With the features of the tests, or cargo would compile everything twice.
 BUILD_DEV := $(CARGO_DEV) build --locked --workspace --all-targets
+TEST_DEV := $(CARGO_DEV) test --locked --workspace --no-fail-fast
+SIMULATED := sim::a_
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
     -p tests --bin sim --bin traces) --quiet
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
@@ -73,14 +78,17 @@ test: ## run the Rust tests and the shell tests; PART=all runs every seed of the
 	@# A test among the targets gives the dependencies the features of the tests, too.
 	$(CARGO_DEV) build --locked --workspace --bins --test all
 	@# The Rust tests are built and run while the shell tests wait. Their output comes afterwards.
+	@# The simulator and the doc tests follow the shell tests, or they would run last, on one core.
 	@status=0; \
 	export DISTDB_BIN=$(BUILT)/debug TEST_PART=$(PART); \
 	: >$(BUILT)/rust-tests.log; \
-	{ $(BUILD_DEV) && $(CARGO_DEV) test --locked --workspace --no-fail-fast -- --test-threads $(JOBS); } \
+	{ $(BUILD_DEV) && $(TEST_DEV) --tests -- --test-threads $(JOBS) --skip $(SIMULATED); } \
 	    >>$(BUILT)/rust-tests.log 2>&1 & \
 	rust=$$!; \
 	$(BATS) tests/bats || status=$$?; \
 	echo "The long random tests play the seeds of PART=$(PART)."; \
+	$(TEST_DEV) --tests -- $(SIMULATED) || status=$$?; \
+	$(TEST_DEV) --doc || status=$$?; \
 	tail -n +1 -f --pid=$$rust $(BUILT)/rust-tests.log; \
 	wait $$rust || status=$$?; \
 	exit $$status
