@@ -40,6 +40,8 @@ CARGO_DEV := env --default-signal=INT,QUIT "RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CU
 BUILD_DEV := $(CARGO_DEV) build --locked --workspace --all-targets
 TEST_DEV := $(CARGO_DEV) test --locked --workspace --no-fail-fast
 SIMULATED := sim::a_
+# It bounds the time of single requests, so it runs alone.
+TIMED := the_worst_clients_
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
     -p tests --bin sim --bin traces) --quiet
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
@@ -82,7 +84,7 @@ test: ## run the Rust tests and the shell tests; PART=all runs every seed of the
 	@status=0; \
 	export DISTDB_BIN=$(BUILT)/debug TEST_PART=$(PART); \
 	: >$(BUILT)/rust-tests.log; \
-	{ $(BUILD_DEV) && $(TEST_DEV) --tests -- --test-threads $(JOBS) --skip $(SIMULATED); } \
+	{ $(BUILD_DEV) && $(TEST_DEV) --tests -- --test-threads $(JOBS) --skip $(SIMULATED) --skip $(TIMED); } \
 	    >>$(BUILT)/rust-tests.log 2>&1 & \
 	rust=$$!; \
 	$(BATS) tests/bats || status=$$?; \
@@ -91,6 +93,7 @@ test: ## run the Rust tests and the shell tests; PART=all runs every seed of the
 	$(TEST_DEV) --doc || status=$$?; \
 	tail -n +1 -f --pid=$$rust $(BUILT)/rust-tests.log; \
 	wait $$rust || status=$$?; \
+	$(TEST_DEV) --tests -- $(TIMED) || status=$$?; \
 	exit $$status
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
