@@ -43,11 +43,7 @@ impl Direct {
     pub(super) fn open(path: &Path) -> Option<Self> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(OFlag::O_DIRECT.bits());
-        let file = options.open(path).ok()?;
-        let kind = fstatfs(&file).ok()?.filesystem_type();
-        if kind != EXT4_SUPER_MAGIC && kind != XFS_SUPER_MAGIC {
-            return None;
-        }
+        let file = options.open(path).ok().filter(suits)?;
         // Otherwise each write would have to evict the cached zeros first.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
         let file_bytes = file.metadata().ok()?.len();
@@ -92,6 +88,12 @@ impl Direct {
         self.end = Some(offset + bytes.len() as u64);
         Ok(())
     }
+}
+
+/// Whether the log uses direct I/O on this file's file system.
+pub(super) fn suits(file: &File) -> bool {
+    fstatfs(file)
+        .is_ok_and(|it| [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&it.filesystem_type()))
 }
 
 /// The number of bytes between the last block boundary and `offset`.

@@ -17,7 +17,7 @@ const LOGGED_BYTES: usize = PIECE_BYTES / 4;
 /// The most pauses that are skipped in advance: those of the largest segment.
 const SKIPS_MAX: usize = (1 << 30) / PIECE_BYTES;
 
-/// The log's end. All pauses end when it is dropped.
+/// Shortens the pauses as the log grows. All pauses end when it is dropped.
 #[derive(Debug)]
 pub(super) struct Pace {
     skips: SyncSender<()>,
@@ -25,7 +25,7 @@ pub(super) struct Pace {
     logged: usize,
 }
 
-/// The end of the thread that writes the zeros.
+/// The pauses of the thread that writes the zeros.
 #[derive(Debug)]
 pub(super) struct Pauses(Receiver<()>);
 

@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
 
+use crate::disk::direct;
 use crate::disk::pace::{self, PIECE_BYTES, Pace};
 use crate::disk::temporary::Temporary;
 use crate::disk::writer::Change;
@@ -45,7 +46,10 @@ impl Filling {
         let thread = thread::Builder::new().name("allocate".to_owned()).spawn(move || {
             let mut temporary = reserve(&directory, &own, bytes, sync)?;
             let _ = tell.send(temporary.file().try_clone()?); // The process may be ending.
-            fill(&mut temporary, bytes, || sync && pauses.wait(pace::PAUSE_MAX)).map(|()| temporary)
+            // Pacing evicts the zeros from the page cache, where buffered writes need them.
+            let is_paced = sync && direct::suits(temporary.file());
+            fill(&mut temporary, bytes, || is_paced && pauses.wait(pace::PAUSE_MAX))
+                .map(|()| temporary)
         })?;
         Ok(Self { name: name.to_owned(), bytes, reserved, pace, thread })
     }
