@@ -23,7 +23,6 @@ export NOWHERE=distdb1_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAQABCzEyNy4wL
 
 setup() {
     local name
-    trace_only_tests
     # No variable of the caller's must reach the nodes.
     for name in $(compgen -e DISTDB_ || true) NOTIFY_SOCKET NO_COLOR PREFIX DESTDIR; do
         unset "$name"
@@ -35,11 +34,13 @@ setup() {
     declare -gA pids=()
     declare -ga helpers=()
     cd "$dir" || return
+    trace_only_tests
     prepare
 }
 
 # bats records the call stack before every command, which takes longer than most commands. This
-# exempts bats' own code and this file. A failure here is reported at the calling line.
+# exempts bats' own code and this file. A failure here is reported at the calling line, but a
+# timeout at the line before it, and a failed teardown at the last line of the test.
 trace_only_tests() {
     local words
     eval "words=($(trap -p DEBUG))"
