@@ -31,7 +31,7 @@ hash_of() {
 }
 
 is_followed_to() {
-    [ "$(ctl backup verify follow -o json 2>/dev/null | jq .revision)" = "$1" ]
+    [ "$(ctl backup verify follow -o json 2>/dev/null | scalar revision)" = "$1" ]
 }
 
 follow() {

@@ -24,7 +24,7 @@ set_mode() {
 }
 
 goes_by() {
-    [ "$(told ".result.modes[] | select(.prefix == \"$2\").mode" "$1" modes)" = "$3" ]
+    [[ $(ask "$1" modes) == *"{\"prefix\":\"$2\",\"mode\":\"$3\""* ]]
 }
 
 # Cuts the links of a node to all others, at once: what is sent from here on is lost.

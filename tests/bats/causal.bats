@@ -80,7 +80,7 @@ is_in_conflict() {
     context=$(get node1 k | jq .result.context)
     for i in {1..30}; do
         node=node$((RANDOM % 3 + 1))
-        context=$(put $node k "r$i" "\"context\":$context" | jq .result.context)
+        context=\"$(put $node k "r$i" "\"context\":$context" | scalar context)\"
     done
     for node in node1 node2 node3; do
         get $node k "\"context\":$context" | jq -e '.result.value == "r30" and .result.conflict != true'
@@ -90,11 +90,11 @@ is_in_conflict() {
 # bats test_tags=traced:causal
 @test "concurrent puts stand side by side, with one winner on all nodes" {
     start_cluster 3 --enable-faults
-    put node1 k before '"acks":"all"' | jq -e .ok
+    put node1 k before '"acks":"all"' | is_ok
     cut_off node3
-    put node1 k left | jq -e .ok
+    put node1 k left | is_ok
     eventually holds node2 k left
-    put node3 k right | jq -e .ok
+    put node3 k right | is_ok
     has_values node1 k left
     has_values node3 k right
     heal node3
@@ -117,14 +117,14 @@ is_in_conflict() {
     start_cluster 2 --enable-faults
     cut_off node2
     for key in a b; do
-        put node1 $key left | jq -e .ok
-        put node2 $key right | jq -e .ok
+        put node1 $key left | is_ok
+        put node2 $key right | is_ok
     done
     heal node2
     eventually all_have a left,right
     eventually all_have b left,right
-    put node2 a new | jq -e .ok
-    ask node1 resolve '{"key":"b","value":"merged"}' | jq -e .ok
+    put node2 a new | is_ok
+    ask node1 resolve '{"key":"b","value":"merged"}' | is_ok
     eventually all_have a new
     eventually all_have b merged
     [ "$(told .result.items node1 conflicts)" = '[]' ]
@@ -134,21 +134,21 @@ is_in_conflict() {
 # bats test_tags=traced:causal
 @test "a put with a stale context stands beside what it has not seen" {
     start_cluster 2
-    put node1 k one | jq -e .ok
+    put node1 k one | is_ok
     context=$(get node1 k | jq .result.context)
-    put node1 k two | jq -e .ok
-    put node1 k three "\"context\":$context" | jq -e .ok
+    put node1 k two | is_ok
+    put node1 k three "\"context\":$context" | is_ok
     has_values node1 k three,two
     eventually all_have k three,two
     # With what has been read since it is replaced.
     context=$(get node2 k | jq .result.context)
-    put node2 k four "\"context\":$context" | jq -e .ok
+    put node2 k four "\"context\":$context" | is_ok
     eventually all_have k four
     # Who has seen nothing adds.
-    put node2 k five '"context":""' | jq -e .ok
+    put node2 k five '"context":""' | is_ok
     eventually all_have k five,four
     # A deletion with a context takes what it has seen as well.
-    ask node1 delete "{\"key\":\"k\",\"context\":$context}" | jq -e .ok
+    ask node1 delete "{\"key\":\"k\",\"context\":$context}" | is_ok
     get node1 k | jq -e '.result.found'
 }
 
@@ -156,22 +156,22 @@ is_in_conflict() {
 @test "L17: resolving on two nodes at once does not multiply, and can be resolved again" {
     start_cluster 2 --enable-faults
     cut_off node2
-    put node1 k left | jq -e .ok
-    put node2 k right | jq -e .ok
+    put node1 k left | is_ok
+    put node2 k right | is_ok
     heal node2
     eventually all_have k left,right
     cut_off node2
-    ask node1 resolve '{"key":"k","value":"here"}' | jq -e .ok
-    ask node2 resolve '{"key":"k","value":"there"}' | jq -e .ok
-    ask node1 resolve '{"key":"k","value":"here"}' | jq -e .ok
+    ask node1 resolve '{"key":"k","value":"here"}' | is_ok
+    ask node2 resolve '{"key":"k","value":"there"}' | is_ok
+    ask node1 resolve '{"key":"k","value":"here"}' | is_ok
     heal node2
     eventually all_have k here,there
-    ask node2 resolve '{"key":"k","value":"settled"}' | jq -e .ok
+    ask node2 resolve '{"key":"k","value":"settled"}' | is_ok
     eventually all_have k settled
     # Who resolves it alike on both sides makes no new conflict.
     cut_off node2
-    ask node1 resolve '{"key":"k","value":"same"}' | jq -e .ok
-    ask node2 resolve '{"key":"k","value":"same"}' | jq -e .ok
+    ask node1 resolve '{"key":"k","value":"same"}' | is_ok
+    ask node2 resolve '{"key":"k","value":"same"}' | is_ok
     heal node2
     eventually have_one_state node1 node2
     for node in node1 node2; do
@@ -184,8 +184,8 @@ is_in_conflict() {
 @test "L9: equal values written at once are no conflict" {
     start_cluster 2 --enable-faults
     cut_off node2
-    put node1 k same | jq -e .ok
-    put node2 k same | jq -e .ok
+    put node1 k same | is_ok
+    put node2 k same | is_ok
     heal node2
     eventually have_one_state node1 node2
     for node in node1 node2; do
@@ -199,12 +199,12 @@ is_in_conflict() {
 # bats test_tags=traced:causal
 @test "a deletion takes what it has seen; a concurrent put stays" {
     start_cluster 2 --enable-faults
-    put node1 k old '"acks":"all"' | jq -e .ok
-    put node1 gone old '"acks":"all"' | jq -e .ok
+    put node1 k old '"acks":"all"' | is_ok
+    put node1 gone old '"acks":"all"' | is_ok
     cut_off node2
     expect 0 ctl --node node1 delete k
     expect 0 ctl --node node1 delete gone
-    put node2 k new | jq -e .ok
+    put node2 k new | is_ok
     heal node2
     eventually all_have k new
     eventually lacks node2 gone
@@ -216,7 +216,7 @@ is_in_conflict() {
 @test "L11: what was deleted while a node was away does not come back with it" {
     start_cluster 3
     seq -f 'put doomed/%.0f x' 1 200 | ctl --node node1 batch >/dev/null
-    put node1 kept x '"acks":"all"' | jq -e .ok
+    put node1 kept x '"acks":"all"' | is_ok
     kill_node node3
     [ "$(ctl --node node1 delete --prefix doomed/)" = 200 ]
     # The others forget it as well, and are restarted.

@@ -4,7 +4,7 @@
 
 bats_require_minimum_version 1.5.0
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+root=$(cd "${BASH_SOURCE[0]%/*}/../.." && pwd)
 bin=$(cd "${DISTDB_BIN:-$root/target/debug}" && pwd)
 
 # How the clusters of a file are founded; files about raft say so.
@@ -24,7 +24,7 @@ export NOWHERE=distdb1_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAQABCzEyNy4wL
 setup() {
     local name
     # No variable of the caller's must reach the nodes.
-    for name in $(compgen -e DISTDB_ || true) NOTIFY_SOCKET NO_COLOR PREFIX DESTDIR; do
+    for name in "${!DISTDB_@}" NOTIFY_SOCKET NO_COLOR PREFIX DESTDIR; do
         unset "$name"
     done
     dir=$BATS_TEST_TMPDIR
@@ -75,7 +75,7 @@ stop_nodes() {
 # Whatever a test has started has its runtime directory in the environment.
 nobody_is_left() {
     local mark=DISTDB_RUNTIME_DIR=$DISTDB_RUNTIME_DIR
-    ! env -u DISTDB_RUNTIME_DIR grep -lsF "$mark" /proc/[0-9]*/environ
+    ! DISTDB_RUNTIME_DIR='' grep -lsF "$mark" /proc/[0-9]*/environ
 }
 
 ctl() {
@@ -130,7 +130,7 @@ spawn_node() {
         mkdir -p "$folder"
         trace=(--trace "$folder/$name.ndjson")
     fi
-    rm -f "$DISTDB_RUNTIME_DIR/$name/peer.addr"
+    [ ! -e "$DISTDB_RUNTIME_DIR/$name" ] || rm -f "$DISTDB_RUNTIME_DIR/$name/peer.addr"
     "$bin/distdbd" --node "$name" --listen "${listen:-127.0.0.1:0}" \
         --data-dir "${data_dir:-$dir/data-$name}" --mode "$mode" "${trace[@]}" "$@" \
         >>"$dir/$name.log" 2>&1 </dev/null 3>&- 4>&- &
@@ -197,14 +197,19 @@ start_cluster() {
     done
 }
 
-# Whether a node knows so many voters. Every cluster polls this, and jq 1.6 takes 35 ms to start.
+# Whether a node knows so many voters.
 has_voters() {
-    [ "$(ctl --node "$1" call members | grep -oE '"role":"(leader|follower)"' | wc -l)" = "$2" ]
+    local rest count=0 voter='"role":"(leader|follower)"(.*)'
+    rest=$(ctl --node "$1" call members)
+    while [[ $rest =~ $voter ]]; do
+        rest=${BASH_REMATCH[2]} count=$((count + 1))
+    done
+    [ $count = "$2" ]
 }
 
 # Who leads, as a node sees it; nothing if it knows none.
 leader() {
-    of "$1" status 'leader // ""'
+    ctl --node "$1" call status | scalar leader || echo
 }
 
 # The name of a node that is none of those named.
@@ -254,13 +259,26 @@ of() {
     ctl --node "$node" call "$op" | jq -r ".result.$member"
 }
 
+# The first number or plain string with this name in a line of JSON; fails if there is none. It is
+# for polls and loops, because jq 1.6 takes 35 ms to start.
+scalar() {
+    local line pattern="[{,]\"$1\":(\"([^\"\\]*)\"|([0-9]+))[,}]"
+    read -r line && [[ $line =~ $pattern ]] && echo "${BASH_REMATCH[2]}${BASH_REMATCH[3]}"
+}
+
+# Prints the first reply, and fails unless it is a success.
+is_ok() {
+    local line pattern='^\{("id":[^,]+,)?"ok":true,'
+    read -r line && echo "$line" && [[ $line =~ $pattern ]]
+}
+
 state_hash() {
-    of "$1" status state_hash
+    ctl --node "$1" call status | scalar state_hash
 }
 
 have_one_state() {
     local first
-    first=$(state_hash "$1")
+    first=$(state_hash "$1") || return
     for node in "${@:2}"; do
         [ "$(state_hash "$node")" = "$first" ] || return 1
     done

@@ -64,7 +64,7 @@ is_dead() {
 
 # How many wait for a lock.
 waiting() {
-    ctl leader "$1" -o json | jq .waiting
+    ctl leader "$1" -o json | scalar waiting
 }
 
 wait_behind() {

@@ -72,7 +72,7 @@ mode=raft
         [[ $example != *backup_more* ]] || ! grep not_found answers || continue
         # Learners get their vote by themselves, so there is none to promote.
         [[ $example != *member_promote* ]] || ! grep "already a voter" answers || continue
-        head -n 1 answers | jq -e .ok || { cat answers && false; }
+        is_ok <answers
         result=$(grep -B 3 -Fx "$written" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')
         sed -n "/^### $result\$/,/^##/p" "$page" >members
         for member in $(head -n 1 answers | jq -r '.result | keys[]'); do

@@ -6,7 +6,7 @@ load common
 mode=raft
 
 mode_of() {
-    ctl --node "$1" call put "{\"key\":\"$2\",\"value\":\"x\"}" | jq -r .header.mode
+    ctl --node "$1" call put "{\"key\":\"$2\",\"value\":\"x\"}" | scalar mode
 }
 
 has_row() {

@@ -67,8 +67,8 @@ mode_of() {
     for node in node1 node2 node3; do
         grep "/$node-" writes | ctl --node $node batch >/dev/null
         ctl --node $node put causal/both "$node"
-        ask $node incr '{"key":"count/n","delta":10}' | jq -e .ok
-        ask $node add "{\"key\":\"tags/t\",\"value\":\"$node\"}" | jq -e .ok
+        ask $node incr '{"key":"count/n","delta":10}' | is_ok
+        ask $node add "{\"key\":\"tags/t\",\"value\":\"$node\"}" | is_ok
     done
     heal node3
     healed=$(now_ms)
