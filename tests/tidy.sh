@@ -94,6 +94,12 @@ sleeping_tests() {
         report ': a test waits for what becomes true, not for a time'
 }
 
+# These crates are not built as tests.
+tests_that_never_run() {
+    grep -rnE '^ *#\[(tokio::)?test\b' tests/src distdbctl/client/src | cut -d: -f 1,2 |
+        report ': this test would never run; move it to tests/tests'
+}
+
 # Output escapes users' text for a terminal. top.rs writes only its own control sequences.
 printing_past_output() {
     find distdbctl/src -name '*.rs' -not -name output.rs -not -name top.rs | sort |
@@ -107,7 +113,7 @@ strangers_at_the_top() {
 }
 
 for check in long_files long_functions leftovers undocumented trailing_space sleeping_tests \
-    printing_past_output strangers_at_the_top; do
+    tests_that_never_run printing_past_output strangers_at_the_top; do
     # A grep that finds nothing is what is hoped for.
     "$check" || true
 done

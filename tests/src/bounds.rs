@@ -68,7 +68,7 @@ impl Bounds<'_> {
         Call { timeout, tag, once: once.flatten(), ..Call::new(request) }
     }
 
-    fn request(&mut self, op: &str) -> Request {
+    pub fn request(&mut self, op: &str) -> Request {
         match op {
             "put" | "get" | "delete" | "list" | "incr" | "add" | "remove" | "conflicts"
             | "resolve" => self.of_keys(op),
@@ -178,30 +178,5 @@ impl Bounds<'_> {
         let bytes = self.dice.pick(&[0, 1, some, some, VALUE_BYTES_MAX, RAFT_VALUE_BYTES_MAX]);
         let byte = self.dice.pick(b"v\xff\n");
         Value::try_from(vec![byte; bytes]).expect("at most the largest")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    /// What is drawn is what a client could say, and nothing is left out.
-    #[test]
-    fn every_operation_is_drawn_and_can_be_said() {
-        let mut dice = Dice::new(1);
-        let mut bounds =
-            Bounds { dice: &mut dice, folders: &["z/"], nodes: &[NodeId(1)], value_bytes: 9 };
-        let mut said = BTreeSet::new();
-        for &op in OPERATION_NAMES {
-            for _ in 0..10 {
-                let line = Call::new(bounds.request(op)).to_line();
-                said.insert(op);
-                let close = Call::parse(&line[..line.len() - 1]).is_err_and(|error| error.close);
-                assert!(!close, "{op} is no line");
-            }
-        }
-        assert_eq!(said.len(), OPERATION_NAMES.len());
     }
 }

@@ -1,8 +1,6 @@
 //! A node with its disk and its process. Simulations and scripts both drive it.
 
 mod snapshots;
-#[cfg(test)]
-mod tests;
 
 use std::io;
 use std::time::Duration;

@@ -22,7 +22,7 @@ pub mod describe;
 pub mod disk;
 pub mod etcd;
 pub mod host;
-mod model;
+pub mod model;
 mod sample;
 pub mod script;
 pub mod sim;

@@ -4,8 +4,6 @@
 
 mod commands;
 mod leases;
-#[cfg(test)]
-mod random;
 mod ranges;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,49 +33,49 @@ type Done = Result<Outcome, Refused>;
 
 /// A change of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Told {
-    pub(crate) revision: u64,
-    pub(crate) key: Key,
-    pub(crate) kind: EventKind,
-    pub(crate) author: Author,
-    pub(crate) log_ms: u64,
-    pub(crate) before: Option<Item>,
-    pub(crate) after: Option<Item>,
+pub struct Told {
+    pub revision: u64,
+    pub key: Key,
+    pub kind: EventKind,
+    pub author: Author,
+    pub log_ms: u64,
+    pub before: Option<Item>,
+    pub after: Option<Item>,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct ModelLease {
-    pub(crate) ttl_ms: u64,
-    pub(crate) ends_ms: u64,
+pub struct ModelLease {
+    pub ttl_ms: u64,
+    pub ends_ms: u64,
     is_own: bool,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Model {
-    pub(crate) keys: Keys,
+pub struct Model {
+    pub keys: Keys,
     /// What there was at each revision, from 1 on.
-    pub(crate) states: Vec<Arc<Keys>>,
-    pub(crate) events: Vec<Told>,
-    pub(crate) leases: BTreeMap<LeaseId, ModelLease>,
+    pub states: Vec<Arc<Keys>>,
+    pub events: Vec<Told>,
+    pub leases: BTreeMap<LeaseId, ModelLease>,
     /// Claims in the order they came.
-    pub(crate) claims: BTreeMap<Key, Vec<(u64, Claim)>>,
+    pub claims: BTreeMap<Key, Vec<(u64, Claim)>>,
     /// Tokens whose holder has, or had last, what it claimed.
-    pub(crate) valid: BTreeMap<Key, BTreeSet<u64>>,
-    pub(crate) once: BTreeMap<OnceId, (Bytes, Outcome, u64)>,
+    pub valid: BTreeMap<Key, BTreeSet<u64>>,
+    pub once: BTreeMap<OnceId, (Bytes, Outcome, u64)>,
     tags: BTreeMap<Tag, (Bytes, Outcome)>,
     /// When each client has written last.
     clients: BTreeMap<u128, u64>,
-    pub(crate) modes: ModeTable,
-    pub(crate) floor: u64,
-    pub(crate) log_ms: u64,
+    pub modes: ModeTable,
+    pub floor: u64,
+    pub log_ms: u64,
     /// Of the command that is being done.
-    pub(crate) index: u64,
-    pub(crate) author: Author,
+    pub index: u64,
+    pub author: Author,
     turns: Vec<GrantEvent>,
 }
 
-impl Model {
-    pub(crate) fn new() -> Self {
+impl Default for Model {
+    fn default() -> Self {
         Self {
             keys: Keys::new(),
             states: vec![Arc::default()],
@@ -96,12 +94,14 @@ impl Model {
             turns: Vec::new(),
         }
     }
+}
 
-    pub(crate) fn revision(&self) -> u64 {
+impl Model {
+    pub fn revision(&self) -> u64 {
         self.states.len() as u64
     }
 
-    pub(crate) fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
+    pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.log_ms = self.log_ms.max(stamp.log_ms);
         (self.index, self.author) = (index, Author { actor: None, unix_ms: stamp.unix_ms });
         self.turns.clear();
@@ -227,7 +227,7 @@ impl Model {
         self.claims.iter().map(|(name, claims)| (name.clone(), of(claims))).collect()
     }
 
-    pub(crate) fn holders_of(&self, name: &Key) -> BTreeSet<u64> {
+    pub fn holders_of(&self, name: &Key) -> BTreeSet<u64> {
         self.holders().remove(name).unwrap_or_default()
     }
 
@@ -365,7 +365,7 @@ impl Model {
 }
 
 /// What was done, whoever was told first of their turn.
-fn in_order(mut applied: Applied) -> Applied {
+pub fn in_order(mut applied: Applied) -> Applied {
     applied.turns.sort_by(|one, next| (&one.name, one.token).cmp(&(&next.name, next.token)));
     applied
 }

@@ -18,7 +18,7 @@ mod causal;
 pub mod check;
 mod corrupted;
 mod raft;
-mod tla;
+pub mod tla;
 
 use std::fs;
 use std::io;

@@ -258,10 +258,10 @@ impl Check {
         match self {
             Self::Simulation { lab, seeds, property } => simulate(tree, lab, *seeds, property),
             Self::Trace { lab, seeds } => hold_traces(tree, lab, *seeds),
-            Self::Test(name) => {
-                let package = if name.starts_with("model::") { "tests" } else { "common" };
-                test(tree, &["-p", package, "--lib"], name)
+            Self::Test(name) if name.starts_with("model::") => {
+                test(tree, &["-p", "tests", "--test", "all"], name)
             }
+            Self::Test(name) => test(tree, &["-p", "common", "--lib"], name),
             Self::Real { file, name } => {
                 cargo(tree, &["build", "-p", "distdbd"])?;
                 test(tree, &["-p", "tests", "--test", "all"], &format!("{file}::{name}"))

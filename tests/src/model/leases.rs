@@ -86,7 +86,7 @@ impl Model {
         self.unlock(name, Claimant::Token(token))
     }
 
-    pub(crate) fn is_valid(&self, token: u64) -> bool {
+    pub fn is_valid(&self, token: u64) -> bool {
         self.valid.values().any(|tokens| tokens.contains(&token))
     }
 }

@@ -59,7 +59,7 @@ impl Shared {
 }
 
 /// An object is a record, an array a sequence; null is the string `nil`.
-fn value(json: &Value) -> Result<String, String> {
+pub fn value(json: &Value) -> Result<String, String> {
     Ok(match json {
         Value::Null => "\"nil\"".to_owned(),
         Value::Bool(true) => "TRUE".to_owned(),
@@ -84,20 +84,4 @@ fn value(json: &Value) -> Result<String, String> {
             format!("[{}]", members.join(", "))
         }
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn a_line_becomes_a_record() {
-        let line = json!({"ev": "Start", "n": ["n1", 2], "ok": true, "of": {"x": null}});
-        let record = "[ev |-> \"Start\", n |-> <<\"n1\", 2>>, of |-> [x |-> \"nil\"], ok |-> TRUE]";
-        assert_eq!(value(&line), Ok(record.to_owned()));
-        assert!(value(&json!(u64::MAX)).is_err());
-        assert!(value(&json!({})).is_err());
-    }
 }

@@ -103,7 +103,7 @@ pub(super) fn hash(payload: &Payload) -> u64 {
 impl Ledger {
     /// Holds the state against the plain model from now on.
     pub(super) fn follow_model(&mut self) {
-        self.model = Some(Model::new());
+        self.model = Some(Model::default());
     }
 
     /// The last committed index.

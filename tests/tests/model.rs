@@ -7,7 +7,6 @@ use proptest::option;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
-use super::{Model, Told, in_order};
 use common::access::Actor;
 use common::identity::LeaseId;
 use common::identity::NodeId;
@@ -26,6 +25,7 @@ use common::ops::request::{OnceId, Request};
 use common::ops::txn::Txn;
 use common::term::Stamp;
 use common::value::Value;
+use tests::model::{Model, Told, in_order};
 
 const NOW: Stamp = Stamp { log_ms: 1_000, unix_ms: 1_700_000_000_000 };
 
@@ -344,7 +344,7 @@ fn restore(state: &State) -> State {
 /// The state does what the model does; and whether a node has let go of what is forgotten, or has
 /// its state from a snapshot, nobody can tell from what it does (R21, T2, W4, W11, X1, X2, X3).
 fn replay(actions: &[Action]) {
-    let (mut state, mut model) = (State::new(Mode::Raft), Model::new());
+    let (mut state, mut model) = (State::new(Mode::Raft), Model::default());
     let mut twin = state.clone();
     let mut stamp = NOW;
     let (mut done, mut index): (Vec<Bytes>, _) = (Vec::new(), 0);

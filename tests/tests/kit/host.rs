@@ -2,13 +2,17 @@
 //! for it; see [`Host::commit`].
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use common::identity::{ClusterId, NodeId};
+use common::modes::Mode;
+use common::node::Node;
 use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::reply::Reply;
 use common::ops::request::Call;
-use common::protocol::{Answer, RequestId};
-
-use super::*;
+use common::protocol::{Answer, Input, Protocol, RequestId};
+use common::time::Time;
+use tests::host::{Host, Pace, Setup};
 
 /// A node alone, whose clients are answered in time.
 struct Alone {
