@@ -17,7 +17,7 @@ MINUTES ?= 30
 OPS ?= 20000
 PREFIX ?= /usr/local
 DESTDIR ?=
-# Rust tests, and files of shell tests, at a time: they wait more than they work.
+# Files of shell tests at a time, beside half as many Rust tests: they wait more than they work.
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
 # Of the simulator. With `dev`, it is the one that `make test` has built.
 PROFILE = release
@@ -34,14 +34,9 @@ PROGRAMS := $(CORE) -p distdb-etcd
 # `make cluster ETCD=1` starts a gateway for etcd's clients beside each node.
 GATEWAY := $(filter 1 yes true,$(ETCD))
 KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
-# In the background, a shell would make it ignore Ctrl-C.
-CARGO_DEV := env --default-signal=INT,QUIT "RUSTC_WRAPPER=$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}" cargo
-# With the features of the tests, or cargo would compile everything twice.
-BUILD_DEV := $(CARGO_DEV) build --locked --workspace --all-targets
-TEST_DEV := $(CARGO_DEV) test --locked --workspace --no-fail-fast
-SIMULATED := sim::a_
-# It bounds the time of single requests, so it runs alone.
-TIMED := the_worst_clients_
+WRAPPED := RUSTC_WRAPPER="$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}"
+# With a test among the targets, the dependencies get the features of the tests, and compile once.
+BUILD_DEV := $(WRAPPED) cargo build --locked --workspace --bins --examples --test all
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
     -p tests --bin sim --bin traces) --quiet
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
@@ -77,24 +72,9 @@ build-quick: ## build slower binaries in much less time, also in target/release
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl
-	@# A test among the targets gives the dependencies the features of the tests, too.
-	$(CARGO_DEV) build --locked --workspace --bins --test all
-	@# The Rust tests are built and run while the shell tests wait. Their output comes afterwards.
-	@# The simulator and the doc tests follow the shell tests, or they would run last, on one core.
-	@status=0; \
-	export DISTDB_BIN=$(BUILT)/debug TEST_PART=$(PART); \
-	: >$(BUILT)/rust-tests.log; \
-	{ $(BUILD_DEV) && $(TEST_DEV) --tests -- --test-threads $(JOBS) --skip $(SIMULATED) --skip $(TIMED); } \
-	    >>$(BUILT)/rust-tests.log 2>&1 & \
-	rust=$$!; \
-	$(BATS) tests/bats || status=$$?; \
-	echo "The long random tests play the seeds of PART=$(PART)."; \
-	$(TEST_DEV) --tests -- $(SIMULATED) || status=$$?; \
-	$(TEST_DEV) --doc || status=$$?; \
-	tail -n +1 -f --pid=$$rust $(BUILT)/rust-tests.log; \
-	wait $$rust || status=$$?; \
-	$(TEST_DEV) --tests -- $(TIMED) || status=$$?; \
-	exit $$status
+	$(BUILD_DEV)
+	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" TEST_PART=$(PART) \
+	    tests/run.sh $$((($(JOBS) + 1) / 2)) $(BATS) tests/bats
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
 cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run; ETCD=1 adds gateways
@@ -171,7 +151,7 @@ fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_ste
 	tests/fuzz.sh $(TIME) $(filter-out all,$(TARGET))
 
 fuzz-quick: ## fuzz each for a few seconds, from the inputs in tests/fuzz/corpus
-	@$(MAKE) --no-print-directory fuzz TIME=6
+	@$(MAKE) --no-print-directory fuzz TIME=6 QUICK=1
 
 soak: ## run real clusters under faults of all kinds for MINUTES=30, chosen by SEED, and check the results; ONLY=storm
 	@.ci/tools cargo cc
@@ -220,7 +200,7 @@ endif
 
 mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, chosen by SEED
 	$(BUILD_DEV) --quiet
-	$(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
+	$(if $(SAMPLE),$(WRAPPED)) $(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
 
 bench: build ## measure a cluster of three on this machine, compared with etcd if it is installed, or the binaries in BASE=DIR; 4 minutes
 	@.ci/tools jq

@@ -4,7 +4,7 @@
 #   tests/fuzz.sh build                     only builds them
 #   tests/fuzz.sh reproduce TARGET FILE     runs one failing input
 #   tests/fuzz.sh minimise TARGET FILE      finds the smallest input with the same failure
-# With SEED set, libFuzzer draws from that seed.
+# With SEED set, libFuzzer draws from that seed. QUICK=1 builds slower targets in less time.
 # Inputs with new coverage are kept in target/fuzz/corpus, and later runs start from them. Failing
 # inputs are kept in target/fuzz/found. The targets are those of tests/fuzz/src/lib.rs.
 set -euo pipefail
@@ -18,7 +18,12 @@ INPUT_BYTES_MAX=4096
 
 root=${CARGO_TARGET_DIR:-$PWD/target}/fuzz
 host=$(rustc -vV | sed -n 's/^host: //p')
-programs=$root/build/$host/release
+built=$root/build
+if [ "${QUICK:-}" = 1 ]; then
+    built=$root/build-quick
+    export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/tests/rustc.sh}
+fi
+programs=$built/$host/release
 
 # What `cargo fuzz run --sanitizer none` does: it tells libFuzzer which branches were taken, and
 # what was compared with what. With a target named, build scripts go without it.
@@ -27,7 +32,7 @@ build() {
     for flag in level=4 inline-8bit-counters pc-table trace-compares; do
         flags+=("-Cllvm-args=-sanitizer-coverage-$flag")
     done
-    RUSTFLAGS="${flags[*]}" CARGO_TARGET_DIR=$root/build cargo build --quiet --release --locked \
+    RUSTFLAGS="${flags[*]}" CARGO_TARGET_DIR=$built cargo build --quiet --release --locked \
         --manifest-path tests/fuzz/Cargo.toml --target "$host" "${@/#/--bin=}"
 }
 

@@ -1,7 +1,65 @@
-#!/bin/sh
-# The compiler wrapper of `make test`. Cargo would optimize a crate's unit tests like the crate
-# itself, which takes minutes and saves seconds, and it has no separate setting for them.
-for argument; do
-    [ "$argument" != --test ] || exec "$@" -C opt-level=0
+#!/usr/bin/env bash
+# The compiler wrapper of the tests: it shortens a first build in ways that Cargo has no setting
+# for. Assertions and overflow checks stay as the profile has them. No installed program is built
+# through it, and `RUSTC_WRAPPER=env make test` goes without it.
+set -euo pipefail
+
+# Most of what level 1 gains comes from inlining and from keeping values in registers. These passes
+# do only that, in less than half the time. They inline only within a codegen unit.
+LIGHT=(-Copt-level=0 '-Cpasses=cgscc(inline,function(sroa,early-cse,simplifycfg,memcpyopt))'
+    '-Cllvm-args=-inline-threshold=50 -optimize-regalloc')
+
+rustc=$1
+shift
+
+# LLVM's options are no stable interface of Rust.
+knows_light() {
+    local scratch status=0
+    scratch=$(mktemp -d)
+    "$rustc" "${LIGHT[@]}" --crate-type lib --out-dir "$scratch" - </dev/null 2>/dev/null || status=$?
+    rm -rf "$scratch"
+    return $status
+}
+
+# Sets aside the options that may change.
+kept=() name='' suffix='' out='' kind='' origin='' goal='' level=0 cache='' assertions=''
+while [ $# -gt 0 ]; do
+    case "$1 ${2:-}" in
+        '-C opt-level='*) level=${2#*=} && shift 2 && continue ;;
+        '-C incremental='*) cache=${2#*=} && shift 2 && continue ;;
+        '-C debug-assertions='*) assertions=${2#*=} ;;
+        '-C extra-filename='*) suffix=${2#*=} ;;
+        '--cap-lints '*) origin=registry ;;
+        --emit=*link' '*) goal=code ;;
+        '--crate-name '*) name=$2 ;;
+        '--crate-type '*) kind+=$2 ;;
+        '--out-dir '*) out=$2 ;;
+        '--test '*) kind='test' ;;
+    esac
+    kept+=("$1")
+    shift
 done
-exec "$@"
+
+# Left out, this would follow the changed level.
+[ "$level" != 0 ] || : "${assertions:=on}"
+last=("-Cdebug-assertions=${assertions:-off}")
+# The incremental cache pays only for a crate that is edited, so its second build starts it.
+[ -e "$out/$name$suffix.d" ] || cache=''
+[ -z "$cache" ] || last+=("-Cincremental=$cache")
+
+case $kind:$name in
+    # To optimize unit tests takes longer than it saves, except for these with the light passes.
+    test:common) [ -z "$cache" ] || level=0 ;;
+    test:*) level=0 ;;
+    # These are large, and no part of the daemon.
+    lib:cc | lib:h2 | lib:hyper* | lib:jiff* | lib:minijinja | lib:syn) ;;
+    # A crate reuses the generic code that its dependencies have compiled, so none may be slow.
+    lib:*) [ "$level $origin $goal" != '0 registry code' ] || level=1 ;;
+esac
+
+first=("-Copt-level=$level")
+if [ "$level" = 1 ] && [ -z "$cache" ] && knows_light; then
+    first=("${LIGHT[@]}")
+    last+=(-Ccodegen-units=1)
+fi
+exec "$rustc" "${first[@]}" "${kept[@]}" "${last[@]}"

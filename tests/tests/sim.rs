@@ -10,8 +10,8 @@ use tests::sim::{self, report};
 /// Of each mode. Together they take a minute in a debug build.
 const SEEDS: u64 = 50;
 
-/// Seeds with rare faults, such as the removal of a member. They only shorten the search.
-const EVENTFUL: [u64; 5] = [29, 17, 84, 22, 45];
+/// Seeds with rare faults, such as a wiped disk or a removed member. They only shorten the search.
+const EVENTFUL: [u64; 6] = [111, 106, 46, 38, 14, 18];
 
 /// The search gives up after this seed. The rarest fault is in about one seed of fifty.
 const SEED_MAX: u64 = 500;
