@@ -17,7 +17,7 @@ MINUTES ?= 30
 OPS ?= 20000
 PREFIX ?= /usr/local
 DESTDIR ?=
-# Files of shell tests at a time, beside half as many Rust tests: they wait more than they work.
+# Files of shell tests at a time, beside half as many integration tests: they mostly wait.
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
 # Of the simulator. With `dev`, it is the one that `make test` has built.
 PROFILE = release

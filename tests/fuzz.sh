@@ -74,8 +74,8 @@ finding() {
     grep -E '^SUMMARY|^ALARM|^memory allocation' "$log" | head -n 2 || true
     input=$(sed -nE 's/.*Test unit written to (.*)/\1/p' "$log" | tail -n 1)
     echo "$target has failed; the log is $log. Again, and the smallest such input:"
-    echo "  tests/fuzz.sh reproduce $target ${input:-FILE}"
-    echo "  tests/fuzz.sh minimise $target ${input:-FILE}"
+    echo "  ${QUICK:+QUICK=$QUICK }tests/fuzz.sh reproduce $target ${input:-FILE}"
+    echo "  ${QUICK:+QUICK=$QUICK }tests/fuzz.sh minimise $target ${input:-FILE}"
 }
 
 case ${1:-} in

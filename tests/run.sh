@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Runs the tests for `make test`, which has built the programs and the integration tests:
 #   tests/run.sh JOBS BATS...     JOBS integration tests at a time, beside the command BATS
-# Tests with real clusters mostly wait. They start first, and work that only computes fills their
-# pauses at a lower priority: a cluster that waits for a core spends more on heartbeats and polls.
+# Tests with real clusters mostly wait. They start first, and the unit tests compile meanwhile.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -14,7 +13,8 @@ SIMULATED=sim::a_
 TIMED=the_worst_clients_
 # In the background, a shell would make it ignore Ctrl-C.
 TEST=(env '--default-signal=INT,QUIT' cargo test --locked --workspace --no-fail-fast)
-# Cargo can exclude a package, but then it compiles the dependencies again with other features.
+# A runner that skips the test binary `all`. With --exclude, cargo would compile the dependencies
+# again, with other features.
 # shellcheck disable=SC2016  # The variables are the inner shell's.
 WITHOUT_ALL='target."cfg(unix)".runner = ["sh", "-c",
     "case ${0##*/} in all-*) ;; *) exec \"$0\" \"$@\" ;; esac"]'
@@ -22,15 +22,13 @@ WITHOUT_ALL='target."cfg(unix)".runner = ["sh", "-c",
 logs=${CARGO_TARGET_DIR:-target}
 status=0
 trap 'jobs -pr | xargs -r kill 2>/dev/null || true' EXIT
+# bats catches Ctrl-C and exits normally.
+trap 'exit 130' INT
 
+# The simulator comes first: the build of the unit tests blocks any cargo that starts after it.
 other_tests() {
-    # The build would lock out a cargo that has not yet started its tests.
-    while kill -0 "$integration" 2>/dev/null && ! grep -q ^running "$logs/integration-tests.log"; do
-        sleep 0.1
-    done
-    # With fewer jobs, the longest one would begin last.
-    nice "${TEST[@]}" --tests --no-run --jobs $((2 * jobs))
-    "${TEST[@]}" --tests --config "$WITHOUT_ALL" -- --test-threads $((2 * jobs)) || status=$?
+    "${TEST[@]}" --test all -- $SIMULATED || status=$?
+    "${TEST[@]}" --tests --jobs $((2 * jobs)) --config "$WITHOUT_ALL" || status=$?
     "${TEST[@]}" --doc || status=$?
     return $status
 }
@@ -41,7 +39,6 @@ follow() {
     wait "$1" || status=$?
 }
 
-: >"$logs/integration-tests.log"
 "${TEST[@]}" --test all -- --test-threads "$jobs" --skip $SIMULATED --skip $TIMED \
     >"$logs/integration-tests.log" 2>&1 &
 integration=$!
@@ -49,7 +46,6 @@ other_tests >"$logs/other-tests.log" 2>&1 &
 others=$!
 "$@" || status=$?
 echo "The long random tests play the seeds of PART=$TEST_PART."
-"${TEST[@]}" --test all -- $SIMULATED || status=$?
 follow $integration "$logs/integration-tests.log"
 follow $others "$logs/other-tests.log"
 "${TEST[@]}" --test all -- $TIMED || status=$?

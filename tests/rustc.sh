@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The compiler wrapper of the tests: it shortens a first build in ways that Cargo has no setting
 # for. Assertions and overflow checks stay as the profile has them. No installed program is built
-# through it, and `RUSTC_WRAPPER=env make test` goes without it.
+# through it. To test without it: `cargo clean --profile dev && RUSTC_WRAPPER=env make test`.
 set -euo pipefail
 
 # Most of what level 1 gains comes from inlining and from keeping values in registers. These passes
@@ -16,18 +16,18 @@ shift
 knows_light() {
     local scratch status=0
     scratch=$(mktemp -d)
-    "$rustc" "${LIGHT[@]}" --crate-type lib --out-dir "$scratch" - </dev/null 2>/dev/null || status=$?
+    "$rustc" "${LIGHT[@]}" --crate-type lib --out-dir "$scratch" - </dev/null 2>/dev/null ||
+        status=$?
     rm -rf "$scratch"
     return $status
 }
 
 # Sets aside the options that may change.
-kept=() name='' suffix='' out='' kind='' origin='' goal='' level=0 cache='' assertions=''
+kept=() name='' suffix='' out='' kind='' origin='' goal='' level=0 cache=''
 while [ $# -gt 0 ]; do
     case "$1 ${2:-}" in
         '-C opt-level='*) level=${2#*=} && shift 2 && continue ;;
         '-C incremental='*) cache=${2#*=} && shift 2 && continue ;;
-        '-C debug-assertions='*) assertions=${2#*=} ;;
         '-C extra-filename='*) suffix=${2#*=} ;;
         '--cap-lints '*) origin=registry ;;
         --emit=*link' '*) goal=code ;;
@@ -40,9 +40,9 @@ while [ $# -gt 0 ]; do
     shift
 done
 
-# Left out, this would follow the changed level.
-[ "$level" != 0 ] || : "${assertions:=on}"
-last=("-Cdebug-assertions=${assertions:-off}")
+# rustc derives this default from the level, which may change below. A later option overrides it.
+assertions=off last=()
+[ "$level" != 0 ] || assertions=on
 # The incremental cache pays only for a crate that is edited, so its second build starts it.
 [ -e "$out/$name$suffix.d" ] || cache=''
 [ -z "$cache" ] || last+=("-Cincremental=$cache")
@@ -53,7 +53,7 @@ case $kind:$name in
     test:*) level=0 ;;
     # These are large, and no part of the daemon.
     lib:cc | lib:h2 | lib:hyper* | lib:jiff* | lib:minijinja | lib:syn) ;;
-    # A crate reuses the generic code that its dependencies have compiled, so none may be slow.
+    # The daemon reuses the generic code that its dependencies have compiled.
     lib:*) [ "$level $origin $goal" != '0 registry code' ] || level=1 ;;
 esac
 
@@ -62,4 +62,4 @@ if [ "$level" = 1 ] && [ -z "$cache" ] && knows_light; then
     first=("${LIGHT[@]}")
     last+=(-Ccodegen-units=1)
 fi
-exec "$rustc" "${first[@]}" "${kept[@]}" "${last[@]}"
+exec "$rustc" "-Cdebug-assertions=$assertions" "${first[@]}" "${kept[@]}" "${last[@]}"

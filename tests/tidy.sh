@@ -96,8 +96,8 @@ sleeping_tests() {
 
 # These crates are not built as tests.
 tests_that_never_run() {
-    grep -rnE '^ *#\[(tokio::)?test\b' tests/src distdbctl/client/src | cut -d: -f 1,2 |
-        report ': this test would never run; move it to tests/tests'
+    grep -rnE '^ *#\[(tokio::)?test\b' tests/src distdbctl/client/src distdbd/gateway/src/main.rs |
+        cut -d: -f 1,2 | report ': this test would never run; move it to tests/tests'
 }
 
 # Output escapes users' text for a terminal. top.rs writes only its own control sequences.
