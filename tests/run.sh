@@ -39,6 +39,9 @@ follow() {
     wait "$1" || status=$?
 }
 
+# Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
+sync --file-system "$logs"
+
 "${TEST[@]}" --test all -- --test-threads "$jobs" --skip $SIMULATED --skip $TIMED \
     >"$logs/integration-tests.log" 2>&1 &
 integration=$!

@@ -31,6 +31,11 @@ restore() {
     eventually ctl --node "$1" ready
 }
 
+# Whether a node has logged a warning, other than the one that a busy disk can cause at any time.
+has_warned() {
+    grep WARN "$1.log" | grep -v 'WARN slow request'
+}
+
 now() {
     date -u +%FT%T.%3NZ
 }
@@ -56,7 +61,7 @@ has_chains() {
     [ "$(ctl get k --at "$before")" = good ]
     holds old k good
     holds old c/k good
-    refute grep WARN old.log
+    refute has_warned old
 }
 
 @test "leases and locks are exact, even if they came and went while the follower was away" {
@@ -71,7 +76,7 @@ has_chains() {
     [ "$(ctl --node old export k | jq -s '.[0].ttl_ms > 86000000')" = true ]
     expect 4 ctl --node old lock -n job -- true
     expect 0 ctl --node old lock -n other -- true
-    refute grep WARN old.log
+    refute has_warned old
 }
 
 @test "a connected follower loses no revision to a short history" {
