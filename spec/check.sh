@@ -31,7 +31,7 @@ jobs=${JOBS:-$(nproc)}
 # A short run is over before the second compiler is of use; its classes come from an archive.
 archive=$PWD/../target/tla/tlc.jsa
 long="-XX:+UseSerialGC -XX:+UseTransparentHugePages"
-short="$long -XX:TieredStopAtLevel=1 -Xmn16m"
+short="$long -XX:TieredStopAtLevel=1 -Xmn16m -Xmx256m"
 
 # Tells a missing TLC (one message) from a failing run (one line each).
 logs=../target/tlc/logs
