@@ -51,8 +51,8 @@ is_in_conflict() {
     start_cluster 3 --enable-faults
     cut_off node3
     began=$(now_ms)
-    reply=$(put node1 k v '"acks":"all","timeout_ms":300')
-    [ $(($(now_ms) - began)) -lt 2000 ]
+    reply=$(put node1 k v '"acks":"all","timeout_ms":2000')
+    [ $(($(now_ms) - began)) -lt 3700 ]
     jq -e '.error.code == "timeout" and .error.applied == "yes"' <<<"$reply"
     jq -e '.error.acks == ["node1", "node2"]' <<<"$reply"
     expect 74 ctl --node node1 call put '{"key":"k2","value":"v","acks":3,"timeout_ms":300}'

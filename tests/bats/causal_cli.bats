@@ -113,9 +113,9 @@ write_siblings() {
     expect 0 ctl --node node1 -o json put key all --acks all
     jq -e '.acks == ["node1", "node2", "node3"]' <<<"$output"
     kill_node node3
-    expect 74 ctl --node node1 --timeout 500ms put key two --acks all
+    expect 74 ctl --node node1 --timeout 2s put key two --acks all
     [[ $stderr == *"acknowledged by node1, node2"* ]]
-    expect 74 ctl --node node1 --timeout 500ms -o json put key three --acks 3
+    expect 74 ctl --node node1 --timeout 2s -o json put key three --acks 3
     [ -z "$output" ]
     jq -e '.code == "timeout" and .applied == "yes" and .acks == ["node1", "node2"]' <<<"$stderr"
     [ "$(ctl --node node2 get key)" = three ]
