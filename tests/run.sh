@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # Runs the tests for `make test`, which has built the programs and the integration tests:
 #   tests/run.sh JOBS BATS...     JOBS integration tests at a time, beside the command BATS
-# Tests with real clusters mostly wait. They start first, and the unit tests compile meanwhile.
+# Tests with real clusters mostly wait, so the unit tests compile meanwhile.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 jobs=${1:?run it with make test}
 shift
 
-SIMULATED=sim::a_
 # It bounds the time of single requests, so it runs alone.
 TIMED=the_worst_clients_
-# In the background, a shell would make it ignore Ctrl-C.
-TEST=(env '--default-signal=INT,QUIT' cargo test --locked --workspace --no-fail-fast)
+# In the background, a shell would make a command ignore Ctrl-C.
+INTERRUPTIBLE=(env '--default-signal=INT,QUIT')
+TEST=("${INTERRUPTIBLE[@]}" cargo test --locked --workspace --no-fail-fast)
 # A runner that skips the test binary `all`. With --exclude, cargo would compile the dependencies
 # again, with other features.
 # shellcheck disable=SC2016  # The variables are the inner shell's.
@@ -25,9 +25,12 @@ trap 'jobs -pr | xargs -r kill 2>/dev/null || true' EXIT
 # bats catches Ctrl-C and exits normally.
 trap 'exit 130' INT
 
-# The simulator comes first: the build of the unit tests blocks any cargo that starts after it.
+# The build of the unit tests blocks any other cargo, so this binary is started directly.
+binary=$("${TEST[@]}" --test all --no-run --quiet --message-format json-render-diagnostics |
+    jq -ser '.[] | select(.target.name == "all").executable')
+all=("${INTERRUPTIBLE[@]}" --chdir tests "$binary")
+
 other_tests() {
-    "${TEST[@]}" --test all -- $SIMULATED || status=$?
     "${TEST[@]}" --tests --jobs $((2 * jobs)) --config "$WITHOUT_ALL" || status=$?
     "${TEST[@]}" --doc || status=$?
     return $status
@@ -39,17 +42,15 @@ follow() {
     wait "$1" || status=$?
 }
 
-# Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
-sync --file-system "$logs"
-
-"${TEST[@]}" --test all -- --test-threads "$jobs" --skip $SIMULATED --skip $TIMED \
-    >"$logs/integration-tests.log" 2>&1 &
-integration=$!
 other_tests >"$logs/other-tests.log" 2>&1 &
 others=$!
+# Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
+sync --file-system "$logs"
+"${all[@]}" --test-threads "$jobs" --skip $TIMED >"$logs/integration-tests.log" 2>&1 &
+integration=$!
 "$@" || status=$?
 echo "The long random tests play the seeds of PART=$TEST_PART."
 follow $integration "$logs/integration-tests.log"
 follow $others "$logs/other-tests.log"
-"${TEST[@]}" --test all -- $TIMED || status=$?
+"${all[@]}" $TIMED || status=$?
 exit $status
