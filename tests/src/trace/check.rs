@@ -110,11 +110,19 @@ fn run(
 }
 
 /// A short run takes half the processor time without Java's second compiler and parallel collector.
-fn java_options(behaviours: &[Behaviour]) -> Option<&'static str> {
+fn java_options(behaviours: &[Behaviour]) -> Option<String> {
     const SHORT_STEPS_MAX: usize = 100_000;
     let steps: usize = behaviours.iter().map(|behaviour| behaviour.steps.len()).sum();
     let is_wanted = steps <= SHORT_STEPS_MAX && std::env::var_os("TLC_JAVA").is_none();
-    is_wanted.then_some("-XX:+UseSerialGC -XX:TieredStopAtLevel=1")
+    let mut options =
+        "-XX:+UseSerialGC -XX:+UseTransparentHugePages -XX:TieredStopAtLevel=1 -Xmn32m".to_owned();
+    // `spec/check.sh` leaves TLC's classes there. The options are split at white space.
+    if let Ok(archive) = fs::canonicalize("target/tla/tlc.jsa")
+        && let Some(archive) = archive.to_str().filter(|path| !path.contains(char::is_whitespace))
+    {
+        options += &format!(" -XX:SharedArchiveFile={archive}");
+    }
+    is_wanted.then_some(options)
 }
 
 fn states_in(told: &str) -> u64 {
