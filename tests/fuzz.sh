@@ -5,6 +5,7 @@
 #   tests/fuzz.sh reproduce TARGET FILE     runs one failing input
 #   tests/fuzz.sh minimise TARGET FILE      finds the smallest input with the same failure
 # With SEED set, libFuzzer draws from that seed. QUICK=1 builds slower targets in less time.
+# CLIPPY=1 compiles them with clippy, and fails on a warning.
 # Inputs with new coverage are kept in target/fuzz/corpus, and later runs start from them. Failing
 # inputs are kept in target/fuzz/found. The targets are those of tests/fuzz/src/lib.rs.
 set -euo pipefail
@@ -32,6 +33,10 @@ build() {
     for flag in level=4 inline-8bit-counters pc-table trace-compares; do
         flags+=("-Cllvm-args=-sanitizer-coverage-$flag")
     done
+    if [ "${CLIPPY:-}" = 1 ]; then
+        export RUSTC_WORKSPACE_WRAPPER=clippy-driver
+        flags+=(-Dwarnings)
+    fi
     RUSTFLAGS="${flags[*]}" CARGO_TARGET_DIR=$built cargo build --quiet --release --locked \
         --manifest-path tests/fuzz/Cargo.toml --target "$host" "${@/#/--bin=}"
 }

@@ -9,16 +9,23 @@ set -euo pipefail
 LIGHT=(-Copt-level=0 '-Cpasses=cgscc(inline,function(sroa,early-cse,simplifycfg,memcpyopt))'
     '-Cllvm-args=-inline-threshold=50 -optimize-regalloc')
 
-rustc=$1
+rustc=("$1")
 shift
+# Cargo may put a second wrapper before the compiler.
+if [ "${rustc[0]##*/}" = clippy-driver ]; then
+    rustc+=("$1")
+    shift
+fi
 
-# LLVM's options are no stable interface of Rust.
+# LLVM's options are no stable interface of Rust. A success holds for the rest of this cargo's run.
 knows_light() {
-    local scratch status=0
+    local scratch status=0 mark=$out/.knows-light
+    [ ! -e "$mark" ] || [ "$(<"$mark")" != "$PPID ${rustc[-1]}" ] || return 0
     scratch=$(mktemp -d)
-    "$rustc" "${LIGHT[@]}" --crate-type lib --out-dir "$scratch" - </dev/null 2>/dev/null ||
+    "${rustc[-1]}" "${LIGHT[@]}" --crate-type lib --out-dir "$scratch" - </dev/null 2>/dev/null ||
         status=$?
     rm -rf "$scratch"
+    [ $status != 0 ] || [ -z "$out" ] || echo "$PPID ${rustc[-1]}" >"$mark"
     return $status
 }
 
@@ -62,4 +69,4 @@ if [ "$level" = 1 ] && [ -z "$cache" ] && knows_light; then
     first=("${LIGHT[@]}")
     last+=(-Ccodegen-units=1)
 fi
-exec "$rustc" "-Cdebug-assertions=$assertions" "${first[@]}" "${kept[@]}" "${last[@]}"
+exec "${rustc[@]}" "-Cdebug-assertions=$assertions" "${first[@]}" "${kept[@]}" "${last[@]}"
