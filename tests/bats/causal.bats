@@ -55,7 +55,9 @@ is_in_conflict() {
     [ $(($(now_ms) - began)) -lt 3700 ]
     jq -e '.error.code == "timeout" and .error.applied == "yes"' <<<"$reply"
     jq -e '.error.acks == ["node1", "node2"]' <<<"$reply"
+    began=$(now_ms)
     expect 74 ctl --node node1 call put '{"key":"k2","value":"v","acks":3,"timeout_ms":300}'
+    [ $(($(now_ms) - began)) -lt 2000 ]
     for node in node1 node2; do
         holds $node k v
     done
