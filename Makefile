@@ -27,7 +27,7 @@ PART ?= $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0
 # The compiler's allocator is jemalloc. With huge pages, it compiles about a tenth faster.
 export MALLOC_CONF ?= thp:always,metadata_thp:always
 
-BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
+BUILT := $(shell realpath -ms "$(or $(CARGO_TARGET_DIR),target)")
 RELEASE := $(BUILT)/release
 CORE := -p distdbd -p distdbctl
 PROGRAMS := $(CORE) -p distdb-etcd

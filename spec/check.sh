@@ -29,7 +29,7 @@ esac
 # worker each. What takes minutes runs alone, with all of them.
 jobs=${JOBS:-$(nproc)}
 # A short run is over before the second compiler is of use; its classes come from an archive.
-archive=$PWD/../target/tla/tlc.jsa
+archive=../target/tla/tlc.jsa
 long="-XX:+UseSerialGC -XX:+UseTransparentHugePages"
 short="$long -XX:TieredStopAtLevel=1 -Xmn16m -Xmx256m"
 

@@ -66,7 +66,7 @@ metadir=$(mktemp -d "$target/tlc/run-XXXXXX")
 trap 'rm -rf "$metadir"' EXIT
 
 # TLC unpacks the standard modules there, each run under the same names.
-export JAVA_TOOL_OPTIONS="${JAVA_TOOL_OPTIONS:-} -Djava.io.tmpdir=$metadir"
+export JAVA_TOOL_OPTIONS="${JAVA_TOOL_OPTIONS:-} -Djava.io.tmpdir=\"$metadir\""
 
 workers=$(nproc 2>/dev/null || echo 2)
 cd "$folder"

@@ -79,8 +79,8 @@ finding() {
     grep -E '^SUMMARY|^ALARM|^memory allocation' "$log" | head -n 2 || true
     input=$(sed -nE 's/.*Test unit written to (.*)/\1/p' "$log" | tail -n 1)
     echo "$target has failed; the log is $log. Again, and the smallest such input:"
-    echo "  ${QUICK:+QUICK=$QUICK }tests/fuzz.sh reproduce $target ${input:-FILE}"
-    echo "  ${QUICK:+QUICK=$QUICK }tests/fuzz.sh minimise $target ${input:-FILE}"
+    echo "  ${CLIPPY:+CLIPPY=$CLIPPY }${QUICK:+QUICK=$QUICK }tests/fuzz.sh reproduce $target ${input:-FILE}"
+    echo "  ${CLIPPY:+CLIPPY=$CLIPPY }${QUICK:+QUICK=$QUICK }tests/fuzz.sh minimise $target ${input:-FILE}"
 }
 
 case ${1:-} in
@@ -97,7 +97,7 @@ case ${1:-} in
         exec "$programs/$2" -minimize_crash=1 -max_total_time=60 "$3"
         ;;
     '' | *[!0-9]*)
-        sed -n '2,6s/^# //p' "${BASH_SOURCE[0]}" >&2
+        sed -n '2,8s/^# //p' "${BASH_SOURCE[0]}" >&2
         exit 64
         ;;
 esac

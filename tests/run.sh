@@ -19,9 +19,14 @@ TEST=("${INTERRUPTIBLE[@]}" cargo test --locked --workspace --no-fail-fast)
 WITHOUT_ALL='target."cfg(unix)".runner = ["sh", "-c",
     "case ${0##*/} in all-*) ;; *) exec \"$0\" \"$@\" ;; esac"]'
 
+# shellcheck disable=SC2317  # The traps call it.
+stop_jobs() {
+    jobs -pr | xargs -r kill 2>/dev/null || true
+}
+
 logs=${CARGO_TARGET_DIR:-target}
 status=0
-trap 'jobs -pr | xargs -r kill 2>/dev/null || true' EXIT
+trap stop_jobs EXIT
 # bats catches Ctrl-C and exits normally.
 trap 'exit 130' INT
 
@@ -31,7 +36,9 @@ binary=$("${TEST[@]}" --test all --no-run --quiet --message-format json-render-d
 all=("${INTERRUPTIBLE[@]}" --chdir tests "$binary")
 
 other_tests() {
-    "${TEST[@]}" --tests --jobs $((2 * jobs)) --config "$WITHOUT_ALL" || status=$?
+    trap stop_jobs EXIT
+    "${TEST[@]}" --tests --jobs $((2 * jobs)) --config "$WITHOUT_ALL" &
+    wait $! || status=$?
     "${TEST[@]}" --doc || status=$?
     return $status
 }
