@@ -45,6 +45,9 @@ SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh test
     $(addprefix distdbd/debian/,config postinst prerm postrm)
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
+# The longest start first, so that none runs alone at the end. These are small, but slow.
+SLOW_TESTS := $(patsubst %,tests/bats/%.bats,manual package check probes)
+SHELL_TESTS = $(SLOW_TESTS) $(filter-out $(SLOW_TESTS),$(shell ls -S tests/bats/*.bats))
 DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
@@ -72,9 +75,9 @@ build-quick: ## build slower binaries in much less time, also in target/release
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl
-	$(BUILD_DEV)
+	$(BUILD_DEV) --tests
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" TEST_PART=$(PART) \
-	    tests/run.sh $$((($(JOBS) + 1) / 2)) $(BATS) tests/bats
+	    tests/run.sh $$((($(JOBS) + 1) / 2)) $(BATS) $(SHELL_TESTS)
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
 cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run; ETCD=1 adds gateways

@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Runs the tests for `make test`, which has built the programs and the integration tests:
+# Runs the tests for `make test`, which has built them and the programs:
 #   tests/run.sh JOBS BATS...     JOBS integration tests at a time, beside the command BATS
-# Tests with real clusters mostly wait, so the unit tests compile meanwhile.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -10,9 +9,8 @@ shift
 
 # It bounds the time of single requests, so it runs alone.
 TIMED=the_worst_clients_
-# In the background, a shell would make a command ignore Ctrl-C.
-INTERRUPTIBLE=(env '--default-signal=INT,QUIT')
-TEST=("${INTERRUPTIBLE[@]}" cargo test --locked --workspace --no-fail-fast)
+# In the background, a shell would make it ignore Ctrl-C.
+TEST=(env '--default-signal=INT,QUIT' cargo test --locked --workspace --no-fail-fast)
 # A runner that skips the test binary `all`. With --exclude, cargo would compile the dependencies
 # again, with other features.
 # shellcheck disable=SC2016  # The variables are the inner shell's.
@@ -30,14 +28,9 @@ trap stop_jobs EXIT
 # bats catches Ctrl-C and exits normally.
 trap 'exit 130' INT
 
-# The build of the unit tests blocks any other cargo, so this binary is started directly.
-binary=$("${TEST[@]}" --test all --no-run --quiet --message-format json-render-diagnostics |
-    jq -ser '.[] | select(.target.name == "all").executable')
-all=("${INTERRUPTIBLE[@]}" --chdir tests "$binary")
-
 other_tests() {
     trap stop_jobs EXIT
-    "${TEST[@]}" --tests --jobs $((2 * jobs)) --config "$WITHOUT_ALL" &
+    "${TEST[@]}" --tests --config "$WITHOUT_ALL" &
     wait $! || status=$?
     "${TEST[@]}" --doc || status=$?
     return $status
@@ -53,11 +46,12 @@ other_tests >"$logs/other-tests.log" 2>&1 &
 others=$!
 # Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
 sync --file-system "$logs"
-"${all[@]}" --test-threads "$jobs" --skip $TIMED >"$logs/integration-tests.log" 2>&1 &
+"${TEST[@]}" --test all -- --test-threads "$jobs" --skip $TIMED \
+    >"$logs/integration-tests.log" 2>&1 &
 integration=$!
 "$@" || status=$?
 echo "The long random tests play the seeds of PART=$TEST_PART."
 follow $integration "$logs/integration-tests.log"
 follow $others "$logs/other-tests.log"
-"${all[@]}" $TIMED || status=$?
+"${TEST[@]}" --test all -- $TIMED || status=$?
 exit $status
