@@ -42,7 +42,6 @@ mod trace;
 mod watchdog;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::process::ExitCode;
@@ -211,7 +210,11 @@ impl PeerPort {
         let listener =
             listener.with_context(|| format!("can't listen for peers on {}", args.listen))?;
         let bound = listener.local_addr().context("can't determine the listening address")?;
-        let address = advertised(args, bound);
+        if let Some(warning) = address::warning(&args.listen, args.advertise.as_deref(), bound) {
+            tracing::warn!("{warning}");
+        }
+        let address = args.advertise.clone();
+        let address = address.unwrap_or_else(|| address::advertised(&args.listen, bound));
         let file = socket_dir.join("peer.addr");
         directories::publish(&file, &format!("{bound}\n"))
             .with_context(|| format!("can't write {}", file.display()))?;
@@ -226,20 +229,6 @@ async fn bind_again(args: &Args, identity: Option<&Identity>) -> Option<TcpListe
     let known = identity?.broadcast.members.named(&args.node)?;
     let (_, port) = known.address.rsplit_once(':')?;
     address::bind(&format!("{host}:{port}")).await.ok()
-}
-
-fn advertised(args: &Args, bound: SocketAddr) -> String {
-    let listened = address::advertised(&args.listen, bound);
-    let is_name = listened != bound.to_string() && !listened.starts_with("localhost:");
-    // Debian gives a machine's own name the address 127.0.1.1.
-    if is_name && bound.ip().is_loopback() {
-        tracing::warn!(
-            "--listen {} means {bound} here, which other machines can't reach; check /etc/hosts, or \
-             use --listen 0.0.0.0:PORT --advertise HOST:PORT",
-            args.listen
-        );
-    }
-    args.advertise.clone().unwrap_or(listened)
 }
 
 async fn listen_for_scrapes(args: &Args) -> anyhow::Result<Option<TcpListener>> {

@@ -39,6 +39,33 @@ pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
     }
 }
 
+/// Why other machines can't reach a node, if its flags suggest that they should.
+pub(crate) fn warning(listen: &str, advertise: Option<&str>, bound: SocketAddr) -> Option<String> {
+    if !bound.ip().to_canonical().is_loopback() {
+        let advertise = advertise.filter(|it| is_loopback(it))?;
+        return Some(format!(
+            "--advertise {advertise} is a loopback address, which other machines can't reach; \
+             use this machine's host name or network address"
+        ));
+    }
+    // Debian gives a machine's own name the address 127.0.1.1.
+    (!is_loopback(listen)).then(|| {
+        format!(
+            "--listen {listen} means {bound} here, which other machines can't reach; check \
+             /etc/hosts, or use --listen 0.0.0.0:PORT --advertise HOST:PORT"
+        )
+    })
+}
+
+/// Whether `HOST:PORT` is a loopback address on every machine (for names, see RFC 6761 §6.3).
+fn is_loopback(address: &str) -> bool {
+    if let Ok(address) = address.parse::<SocketAddr>() {
+        return address.ip().to_canonical().is_loopback();
+    }
+    let (host, _) = address.rsplit_once(':').unwrap_or_default();
+    host.rsplit_terminator('.').next().is_some_and(|it| it.eq_ignore_ascii_case("localhost"))
+}
+
 /// A peer's address, for a node whose own is `own`. The interface in a link-local address is the
 /// peer's, and may have another name here. A node that is itself on a link uses its own interface.
 pub(crate) fn seen_from(own: &str, address: &str) -> String {
@@ -122,6 +149,21 @@ mod tests {
         assert_eq!(seen_from("[fe80::1%eth0]:1", "[fe80::2%enp3s0]:2"), "[fe80::2%eth0]:2");
         assert_eq!(seen_from("10.0.0.1:1", "[fe80::2%enp3s0]:2"), "[fe80::2%enp3s0]:2");
         assert_eq!(seen_from("[fe80::1%eth0]:1", "[fd00::2]:2"), "[fd00::2]:2");
+    }
+
+    #[test]
+    fn loopback_causes_a_warning_unless_the_node_is_meant_to_be_local() {
+        let [any, local] = [[0; 4], [127, 0, 1, 1]].map(|ip| SocketAddr::from((ip, 1)));
+        for own in ["127.0.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "LocalHost.:1"] {
+            let warned = warning("0.0.0.0:1", Some(own), any);
+            assert!(warned.is_some_and(|it| it.starts_with(&format!("--advertise {own} is"))));
+            assert_eq!(warning(own, None, local), None);
+            assert_eq!(warning("127.0.1.1:1", Some(own), local), None);
+        }
+        for shared in ["web1:1", "10.0.0.1:1", "localhost.example:1", "[fe80::1%eth0]:1"] {
+            assert_eq!(warning("0.0.0.0:1", Some(shared), any), None);
+        }
+        assert!(warning("web1:1", None, local).is_some_and(|it| it.contains("/etc/hosts")));
     }
 
     #[test]
