@@ -50,6 +50,8 @@ explains() {
     ctl --node node1 fault delay node2 300ms --out
     eventually explains node1 'slow link +a round trip between node1 and node2 takes [0-9]{3,} ms'
     eventually explains node2 'slow link +a round trip between node2 and node1'
+    ctl --node node1 metrics | grep -E '^distdb_delay_seconds\{part="link",peer="node2"\} [0-9.]*[1-9]'
+    ctl --node node1 top -d 100ms | grep '^! slow link: a round trip between node1 and node2'
 }
 
 @test "a follower that was put back to an older copy raises an alarm, and catches up" {

@@ -2,6 +2,8 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -64,9 +66,27 @@ fn a_long_put_keeps_its_leader() {
     cluster.wait_voters(2);
     let value = "v".repeat(VALUE_BYTES);
     // A busy machine may cause an election, too.
-    eventually("the put is confirmed", || {
-        cluster.client(1 - cluster.leader()).put("k", &value).is_ok()
+    eventually("the put is confirmed without an election", || {
+        let (follower, term) = (1 - cluster.leader(), cluster.term_of(&[0, 1]));
+        cluster.client(follower).put("k", &value).is_ok() && cluster.term_of(&[0, 1]) == term
     });
+}
+
+/// The log takes thirty heartbeats to arrive. No timeout gives a reason to send it again.
+#[test]
+fn a_join_over_a_thin_link_sends_the_data_once() {
+    let flags = ["--heartbeat-interval", "50ms", "--election-timeout", "10s"];
+    let (mut cluster, sent) = (LocalCluster::empty(Mode::Raft, &flags), Arc::default());
+    let first = add_behind_metered_link(&mut cluster, Arc::clone(&sent));
+    let value = text(&"v".repeat(VALUE_BYTES / 100));
+    let puts = (0..100).map(|number| Request::put(key(&number.to_string()), value.clone()));
+    cluster.client(cluster.leader()).write_all(puts.collect());
+    add_behind_metered_link(&mut cluster, Arc::clone(&sent));
+    cluster.wait_voters(2);
+    // This entry arrives after any duplicates.
+    cluster.client(first).put("last", "v").expect("both voters are up");
+    let sent = sent.load(Ordering::Relaxed);
+    assert!((VALUE_BYTES..=VALUE_BYTES / 10 * 13).contains(&sent), "{sent} bytes");
 }
 
 /// The entries need minutes to reach the only other voter.
@@ -116,8 +136,12 @@ fn a_newcomer_gets_a_long_value(mode: Mode) {
     });
 }
 
-/// Peers reach the node only through a relay, whose threads end with the process.
 fn add_behind_thin_link(cluster: &mut LocalCluster) -> usize {
+    add_behind_metered_link(cluster, Arc::default())
+}
+
+/// Peers reach the node only through a relay, whose threads end with the process.
+fn add_behind_metered_link(cluster: &mut LocalCluster, sent: Arc<AtomicUsize>) -> usize {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let relay = listener.local_addr().expect("it is bound").to_string();
     let node = cluster.add_with(&["--advertise", &relay]);
@@ -125,8 +149,8 @@ fn add_behind_thin_link(cluster: &mut LocalCluster) -> usize {
     thread::spawn(move || {
         for dialler in listener.incoming().flatten() {
             let _ = TcpStream::connect(&address).and_then(|node| {
-                copy_slowly(dialler.try_clone()?, node.try_clone()?);
-                copy_slowly(node, dialler);
+                copy_slowly(dialler.try_clone()?, node.try_clone()?, Arc::clone(&sent));
+                copy_slowly(node, dialler, Arc::clone(&sent));
                 Ok(())
             });
         }
@@ -134,11 +158,12 @@ fn add_behind_thin_link(cluster: &mut LocalCluster) -> usize {
     node
 }
 
-fn copy_slowly(mut from: TcpStream, mut to: TcpStream) {
+fn copy_slowly(mut from: TcpStream, mut to: TcpStream, sent: Arc<AtomicUsize>) {
     thread::spawn(move || -> io::Result<()> {
         let mut slice = [0; SLICE.0];
         to.set_nodelay(true)?;
         while let Ok(length @ 1..) = from.read(&mut slice) {
+            sent.fetch_add(length, Ordering::Relaxed);
             to.write_all(&slice[..length])?;
             if length == SLICE.0 {
                 thread::park_timeout(SLICE.1);

@@ -5,7 +5,7 @@ use crate::node::mismatch::tests::{Void, founder};
 use crate::ops::reply::Reply;
 use crate::ops::request::Call;
 use crate::protocol::{Answer, ReplyFacts, RequestId};
-use crate::sizes::{UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::sizes::{CAUSAL_COMMIT_BYTES, UNSYNCED_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The only node of a cluster, whose syncs end when a test says so.
 struct Driven {
@@ -204,6 +204,19 @@ fn writes_wait_outside_the_log_while_the_backlog_is_full() {
     (0..writes).for_each(|_| it.put(1, "k", &value));
     let backlog = it.node.raft().expect("it has a log").log().bytes();
     assert!(backlog < (UNSYNCED_BYTES_MAX + VALUE_BYTES_MAX) as u64, "{backlog}");
+    it.sync_all();
+    assert!(it.answers.iter().all(|(_, answer)| matches!(answer, Answer::Reply(_, Ok(_)))));
+    assert_eq!(it.answered().len(), writes);
+}
+
+#[test]
+fn the_causal_backlog_is_limited_during_a_sync() {
+    let mut it = Driven::start(Mode::Causal);
+    let (value, writes) = ("v".repeat(VALUE_BYTES_MAX), CAUSAL_COMMIT_BYTES / VALUE_BYTES_MAX + 3);
+    (0..writes).for_each(|_| it.put(1, "k", &value));
+    let backlog = it.node.causal().expect("it has a log").unsaved_bytes();
+    let limit = CAUSAL_COMMIT_BYTES as u64;
+    assert!((limit..limit + VALUE_BYTES_MAX as u64).contains(&backlog), "{backlog}");
     it.sync_all();
     assert!(it.answers.iter().all(|(_, answer)| matches!(answer, Answer::Reply(_, Ok(_)))));
     assert_eq!(it.answered().len(), writes);
