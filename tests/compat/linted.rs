@@ -1,0 +1,13 @@
+//! Shows clippy the programs that scripts build outside the workspace.
+
+#![cfg(clippy)]
+#![expect(dead_code, unreachable_pub, reason = "nothing here calls their `main`")]
+#![expect(clippy::duplicate_mod, reason = "the released program looks for `requests` in the root")]
+
+#[path = "../outside/main.rs"]
+mod outside;
+#[expect(clippy::print_stdout, reason = "a program for a terminal")]
+#[path = "releases/9460991/program/main.rs"]
+mod released;
+#[path = "releases/9460991/program/requests.rs"]
+mod requests;
