@@ -37,6 +37,10 @@ KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
 WRAPPED := RUSTC_WRAPPER="$${RUSTC_WRAPPER:-$(CURDIR)/tests/rustc.sh}"
 # With a test among the targets, the dependencies get the features of the tests, and compile once.
 BUILD_DEV := $(WRAPPED) cargo build --locked --workspace --bins --examples --test all
+# `common` and its unit tests compile longest, each on one core, and cargo would start the tests
+# last. Only they lack `bench = false`, and the example needs the library. With `-p common`, the
+# dependencies would compile again, with other features.
+BUILD_COMMON := $(WRAPPED) cargo build --locked --workspace --benches --example counter
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
     -p tests --bin sim --bin traces) --quiet
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
@@ -46,7 +50,7 @@ SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh test
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
 # The longest start first, so that none runs alone at the end. These are small, but slow.
-SLOW_TESTS := $(patsubst %,tests/bats/%.bats,manual package check probes)
+SLOW_TESTS := $(patsubst %,tests/bats/%.bats,manual package check probes copies survive register_render)
 SHELL_TESTS = $(SLOW_TESTS) $(filter-out $(SLOW_TESTS),$(shell ls -S tests/bats/*.bats))
 DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
@@ -75,6 +79,7 @@ build-quick: ## build slower binaries in much less time, also in target/release
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl
+	$(BUILD_COMMON)
 	$(BUILD_DEV) --tests
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" TEST_PART=$(PART) \
 	    tests/run.sh $$((($(JOBS) + 1) / 2)) $(BATS) $(SHELL_TESTS)
@@ -91,7 +96,7 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	@.ci/tools cargo cc cargo-fmt cargo-clippy cargo-deny
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
-	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs tests/outside/main.rs
+	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
 	cargo deny check licenses bans sources

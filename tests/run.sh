@@ -28,11 +28,13 @@ trap stop_jobs EXIT
 # bats catches Ctrl-C and exits normally.
 trap 'exit 130' INT
 
-other_tests() {
+# The unit tests come last: they hardly wait, and keep the cores busy while the shell tests end.
+rust_tests() {
     trap stop_jobs EXIT
+    "${TEST[@]}" --test all -- --test-threads "$jobs" --skip $TIMED &
+    wait $! || status=$?
     "${TEST[@]}" --tests --config "$WITHOUT_ALL" &
     wait $! || status=$?
-    "${TEST[@]}" --doc || status=$?
     return $status
 }
 
@@ -42,16 +44,15 @@ follow() {
     wait "$1" || status=$?
 }
 
-other_tests >"$logs/other-tests.log" 2>&1 &
-others=$!
+"${TEST[@]}" --doc >"$logs/doc-tests.log" 2>&1 &
+docs=$!
 # Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
 sync --file-system "$logs"
-"${TEST[@]}" --test all -- --test-threads "$jobs" --skip $TIMED \
-    >"$logs/integration-tests.log" 2>&1 &
-integration=$!
+rust_tests >"$logs/rust-tests.log" 2>&1 &
+rust=$!
 "$@" || status=$?
 echo "The long random tests play the seeds of PART=$TEST_PART."
-follow $integration "$logs/integration-tests.log"
-follow $others "$logs/other-tests.log"
+follow $docs "$logs/doc-tests.log"
+follow $rust "$logs/rust-tests.log"
 "${TEST[@]}" --test all -- $TIMED || status=$?
 exit $status

@@ -55,8 +55,7 @@ assertions=off last=()
 [ -z "$cache" ] || last+=("-Cincremental=$cache")
 
 case $kind:$name in
-    # To optimize unit tests takes longer than it saves, except for these with the light passes.
-    test:common) [ -z "$cache" ] || level=0 ;;
+    # To optimize unit tests takes longer than it saves.
     test:*) level=0 ;;
     # These are large, and no part of the daemon.
     lib:cc | lib:h2 | lib:hyper* | lib:jiff* | lib:minijinja | lib:syn) ;;
