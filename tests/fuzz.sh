@@ -78,9 +78,10 @@ finding() {
     sed -n '/panicked at/,/^stack backtrace/p' "$log" | sed -n '/^stack backtrace/d; 1,20p'
     grep -E '^SUMMARY|^ALARM|^memory allocation' "$log" | head -n 2 || true
     input=$(sed -nE 's/.*Test unit written to (.*)/\1/p' "$log" | tail -n 1)
+    local again="${CLIPPY:+CLIPPY=$CLIPPY }${QUICK:+QUICK=$QUICK }tests/fuzz.sh"
     echo "$target has failed; the log is $log. Again, and the smallest such input:"
-    echo "  ${CLIPPY:+CLIPPY=$CLIPPY }${QUICK:+QUICK=$QUICK }tests/fuzz.sh reproduce $target ${input:-FILE}"
-    echo "  ${CLIPPY:+CLIPPY=$CLIPPY }${QUICK:+QUICK=$QUICK }tests/fuzz.sh minimise $target ${input:-FILE}"
+    echo "  $again reproduce $target ${input:-FILE}"
+    echo "  $again minimise $target ${input:-FILE}"
 }
 
 case ${1:-} in
