@@ -303,3 +303,8 @@ END
     listen=two.test:7101 start_node node2
     eventually ctl --node node2 put k v
 }
+
+@test "a node on the network that advertises a loopback address warns" {
+    listen=0.0.0.0:0 start_single --advertise localhost:1
+    grep -e '--advertise localhost:1 is a loopback address' node1.log
+}

@@ -1,7 +1,7 @@
 //! Resolves `HOST:PORT`, and connects to it or binds it.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream, lookup_host};
@@ -19,6 +19,18 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The most addresses of a name that are tried.
 const ADDRESSES_MAX: usize = 16;
+
+/// The names for loopback in the default `/etc/hosts` of Debian and Red Hat.
+const LOOPBACK_NAMES: &[&str] = &[
+    "localhost",
+    "localhost.localdomain",
+    "localhost4",
+    "localhost4.localdomain4",
+    "localhost6",
+    "localhost6.localdomain6",
+    "ip6-localhost",
+    "ip6-loopback",
+];
 
 /// Connects to the first address of a host that answers.
 pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
@@ -57,13 +69,16 @@ pub(crate) fn warning(listen: &str, advertise: Option<&str>, bound: SocketAddr) 
     })
 }
 
-/// Whether `HOST:PORT` is a loopback address on every machine (for names, see RFC 6761 §6.3).
+/// Whether `HOST:PORT` is a loopback address on any machine. A look-up here would not show that.
 fn is_loopback(address: &str) -> bool {
-    if let Ok(address) = address.parse::<SocketAddr>() {
-        return address.ip().to_canonical().is_loopback();
-    }
     let (host, _) = address.rsplit_once(':').unwrap_or_default();
-    host.rsplit_terminator('.').next().is_some_and(|it| it.eq_ignore_ascii_case("localhost"))
+    let host = host.trim_matches(['[', ']', '.']).to_ascii_lowercase();
+    // The resolver also reads short forms, such as 127.1.
+    let is_short = host.starts_with("127.") && host.split('.').all(|it| it.parse::<u32>().is_ok());
+    host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
+        || is_short
+        || host.ends_with(".localhost")
+        || LOOPBACK_NAMES.contains(&host.as_str())
 }
 
 /// A peer's address, for a node whose own is `own`. The interface in a link-local address is the
@@ -154,7 +169,9 @@ mod tests {
     #[test]
     fn loopback_causes_a_warning_unless_the_node_is_meant_to_be_local() {
         let [any, local] = [[0; 4], [127, 0, 1, 1]].map(|ip| SocketAddr::from((ip, 1)));
-        for own in ["127.0.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "LocalHost.:1"] {
+        let ips = ["127.0.0.1:1", "127.1:1", "[::1]:1", "::1:1", "[::ffff:127.0.0.1]:1"];
+        let names = ["LocalHost.:1", "localhost.localdomain:1", "db.localhost:1"];
+        for own in ips.into_iter().chain(names) {
             let warned = warning("0.0.0.0:1", Some(own), any);
             assert!(warned.is_some_and(|it| it.starts_with(&format!("--advertise {own} is"))));
             assert_eq!(warning(own, None, local), None);
