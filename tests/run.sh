@@ -11,11 +11,11 @@ shift
 TIMED=the_worst_clients_
 # In the background, a shell would make it ignore Ctrl-C.
 TEST=(env '--default-signal=INT,QUIT' cargo test --locked --workspace --no-fail-fast)
-# A runner that skips the test binary `all`. With --exclude, cargo would compile the dependencies
-# again, with other features.
+# A runner that skips the two long test binaries. With --exclude, cargo would compile the
+# dependencies again, with other features.
 # shellcheck disable=SC2016  # The variables are the inner shell's.
-WITHOUT_ALL='target."cfg(unix)".runner = ["sh", "-c",
-    "case ${0##*/} in all-*) ;; *) exec \"$0\" \"$@\" ;; esac"]'
+WITHOUT_LONG='target."cfg(unix)".runner = ["sh", "-c",
+    "case ${0##*/} in all-* | common-*) ;; *) exec \"$0\" \"$@\" ;; esac"]'
 
 # shellcheck disable=SC2317  # The traps call it.
 stop_jobs() {
@@ -28,13 +28,24 @@ trap stop_jobs EXIT
 # bats catches Ctrl-C and exits normally.
 trap 'exit 130' INT
 
-# The unit tests come last: they hardly wait, and keep the cores busy while the shell tests end.
-rust_tests() {
+# The shell runs a trap during `wait`, but not during a command in the foreground.
+cargo_test() {
     trap stop_jobs EXIT
-    "${TEST[@]}" --test all -- --test-threads "$jobs" --skip $TIMED &
+    "${TEST[@]}" "$@" &
     wait $! || status=$?
-    "${TEST[@]}" --tests --config "$WITHOUT_ALL" &
-    wait $! || status=$?
+}
+
+short_tests() {
+    cargo_test --tests --config "$WITHOUT_LONG"
+    cargo_test --doc
+    return $status
+}
+
+# --benches selects the unit tests of `common`. They never wait, so they come last, and keep the
+# cores busy while the shell tests end.
+long_tests() {
+    cargo_test --test all -- --test-threads "$jobs" --skip $TIMED
+    cargo_test --benches -- --test-threads "$jobs"
     return $status
 }
 
@@ -44,15 +55,15 @@ follow() {
     wait "$1" || status=$?
 }
 
-"${TEST[@]}" --doc >"$logs/doc-tests.log" 2>&1 &
-docs=$!
+short_tests >"$logs/short-tests.log" 2>&1 &
+short=$!
 # Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
 sync --file-system "$logs"
-rust_tests >"$logs/rust-tests.log" 2>&1 &
-rust=$!
+long_tests >"$logs/long-tests.log" 2>&1 &
+long=$!
 "$@" || status=$?
 echo "The long random tests play the seeds of PART=$TEST_PART."
-follow $docs "$logs/doc-tests.log"
-follow $rust "$logs/rust-tests.log"
+follow $short "$logs/short-tests.log"
+follow $long "$logs/long-tests.log"
 "${TEST[@]}" --test all -- $TIMED || status=$?
 exit $status
