@@ -60,8 +60,8 @@ pub(crate) fn warning(listen: &str, advertise: Option<&str>, bound: SocketAddr) 
              use this machine's host name or network address"
         ));
     }
-    // Debian gives a machine's own name the address 127.0.1.1.
-    (!is_loopback(listen)).then(|| {
+    // Debian gives a machine's own name the address 127.0.1.1, and Red Hat has this default name.
+    (!is_loopback(listen) || listen.starts_with("localhost.localdomain:")).then(|| {
         format!(
             "--listen {listen} means {bound} here, which other machines can't reach; check \
              /etc/hosts, or use --listen 0.0.0.0:PORT --advertise HOST:PORT"
@@ -72,6 +72,7 @@ pub(crate) fn warning(listen: &str, advertise: Option<&str>, bound: SocketAddr) 
 /// Whether `HOST:PORT` is a loopback address on any machine. A look-up here would not show that.
 fn is_loopback(address: &str) -> bool {
     let (host, _) = address.rsplit_once(':').unwrap_or_default();
+    let host = host.split_once('%').map_or(host, |(ip, _)| ip);
     let host = host.trim_matches(['[', ']', '.']).to_ascii_lowercase();
     // The resolver also reads short forms, such as 127.1.
     let is_short = host.starts_with("127.") && host.split('.').all(|it| it.parse::<u32>().is_ok());
@@ -169,8 +170,8 @@ mod tests {
     #[test]
     fn loopback_causes_a_warning_unless_the_node_is_meant_to_be_local() {
         let [any, local] = [[0; 4], [127, 0, 1, 1]].map(|ip| SocketAddr::from((ip, 1)));
-        let ips = ["127.0.0.1:1", "127.1:1", "[::1]:1", "::1:1", "[::ffff:127.0.0.1]:1"];
-        let names = ["LocalHost.:1", "localhost.localdomain:1", "db.localhost:1"];
+        let ips = ["127.0.0.1:1", "127.1:1", "[::1%lo]:1", "::1:1", "[::ffff:127.0.0.1]:1"];
+        let names = ["LocalHost.:1", "ip6-localhost:1", "db.localhost:1"];
         for own in ips.into_iter().chain(names) {
             let warned = warning("0.0.0.0:1", Some(own), any);
             assert!(warned.is_some_and(|it| it.starts_with(&format!("--advertise {own} is"))));
@@ -180,7 +181,9 @@ mod tests {
         for shared in ["web1:1", "10.0.0.1:1", "localhost.example:1", "[fe80::1%eth0]:1"] {
             assert_eq!(warning("0.0.0.0:1", Some(shared), any), None);
         }
-        assert!(warning("web1:1", None, local).is_some_and(|it| it.contains("/etc/hosts")));
+        for name in ["web1:1", "localhost.localdomain:1"] {
+            assert!(warning(name, None, local).is_some_and(|it| it.contains("/etc/hosts")));
+        }
     }
 
     #[test]
