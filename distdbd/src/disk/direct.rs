@@ -1,8 +1,7 @@
 //! Appends to a segment of the log with direct I/O (`O_DIRECT`).
 //!
 //! Every frame is synced at once and read only at the next start, so the page cache adds nothing
-//! but the cost of its writeback. The disk receives the same blocks either way, and a sync still
-//! follows each frame.
+//! but the cost of its writeback. A sync still follows each frame.
 //!
 //! This is used only on ext4 and XFS. Other file systems emulate direct I/O, or allocate space
 //! differently for it, and the log relies on its preallocated space when the disk is full.
@@ -15,12 +14,18 @@ use std::path::Path;
 use common::storage::is_full;
 use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
 use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, fstatfs};
+use rustix::fs::{SeekFrom, seek};
 
 /// Offsets, lengths and addresses are multiples of this, which suits sectors of up to 4 KiB.
 const BLOCK_BYTES: usize = 4096;
 
 /// The longest write. At this size, a disk's bandwidth matters more than its latency.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
+
+/// A segment that was needed at once, like a node's first, is reserved but not filled with zeros.
+/// The first write to each of its blocks also changes the file's metadata, which slows the sync. So
+/// such a write is padded with zeros to this length, if a second one would fit into them.
+const FILL_BYTES: usize = 256 * 1024;
 
 /// nix does not define it for musl.
 const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
@@ -33,6 +38,8 @@ const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 pub(super) struct Direct {
     file: File,
     file_bytes: u64,
+    /// All blocks before this offset have been written.
+    filled: u64,
     buffer: Vec<u8>,
     /// The end of the last write.
     end: Option<u64>,
@@ -47,7 +54,10 @@ impl Direct {
         // Otherwise each write would have to evict the cached zeros first.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
         let file_bytes = file.metadata().ok()?.len();
-        Some(Self { file, file_bytes, buffer: vec![0; BLOCK_BYTES + WRITE_BYTES_MAX], end: None })
+        // Reserved blocks count as a hole unless they are cached.
+        let filled = seek(&file, SeekFrom::Hole(0)).unwrap_or(file_bytes);
+        let buffer = vec![0; BLOCK_BYTES + WRITE_BYTES_MAX];
+        Some(Self { file, file_bytes, filled, buffer, end: None })
     }
 
     /// Writes `bytes` at `offset`, after which the file must have only zeros. Returns false if the
@@ -75,7 +85,7 @@ impl Direct {
     fn write_blocks(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let (head, has_head) = (head_of(offset), self.end.take() == Some(offset));
         let (start, used) = (offset - head as u64, head + bytes.len());
-        let padded = used.next_multiple_of(BLOCK_BYTES);
+        let padded = self.padded_length(start, used);
         let aligned = self.buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         let blocks = &mut self.buffer[aligned..aligned + padded];
         if head > 0 && !has_head {
@@ -86,7 +96,18 @@ impl Direct {
         self.file.write_all_at(blocks, start)?;
         blocks.copy_within(used - used % BLOCK_BYTES..used, 0);
         self.end = Some(offset + bytes.len() as u64);
+        self.filled = self.filled.max(start + padded as u64);
         Ok(())
+    }
+
+    fn padded_length(&self, start: u64, used: usize) -> usize {
+        let needed = used.next_multiple_of(BLOCK_BYTES);
+        if start + needed as u64 <= self.filled || needed > FILL_BYTES / 2 {
+            return needed;
+        }
+        // The zeros stop before the last block: they would hide that the file has been truncated.
+        let left = usize::try_from(self.file_bytes - start - 1).unwrap_or(usize::MAX);
+        needed.max(FILL_BYTES.min(left - left % BLOCK_BYTES))
     }
 }
 

@@ -54,23 +54,26 @@ impl OpenFile {
 mod tests {
     use std::fs;
 
+    use nix::fcntl::posix_fallocate;
+    use rustix::fs::{SeekFrom, seek};
+
     use super::*;
+
+    const NAME: &str = "wal-1";
 
     /// The frames end before, at and after block boundaries, and need several direct writes. The
     /// last one is in a partial block at the end of the segment.
     #[test]
     fn frames_read_back_exactly_across_reopening() {
-        const NAME: &str = "wal-1";
-        let lengths = [64, 8, 4_016, 8, 4_096, 4_104, 40, 2_500_000, 16, 0, 1 << 20, 8, 5_000];
+        let lengths =
+            [64, 8, 4_016, 8, 4_096, 4_104, 40, 2_500_000, 5_000, 16, 0, 1 << 20, 8, 5_000];
         let total: usize = lengths.iter().sum();
-        // Beside the test program: the usual temporary directory may be in memory.
-        let program = std::env::current_exe().expect("it has a path");
-        let directory = tempfile::tempdir_in(program.with_file_name("")).expect("a directory");
+        let directory = directory_on_disk();
         let path = directory.path().join(NAME);
         let open = || OpenFile::open(directory.path(), NAME, true).expect("it exists");
-        for reopen_every in [1, 3, usize::MAX] {
+        for (reopen_every, filled) in [(1, 0), (3, 8_192), (usize::MAX, 0), (usize::MAX, total)] {
             let (mut expected, mut offset) = (vec![0; total], 0);
-            fs::write(&path, &expected).expect("there is space");
+            segment(&path, total, filled);
             let mut file = open();
             let is_supported = file.direct.is_some();
             for (n, length) in lengths.into_iter().enumerate() {
@@ -85,5 +88,50 @@ mod tests {
                 assert_eq!(file.direct.is_some(), is_supported && offset < total, "frame {n}");
             }
         }
+    }
+
+    #[test]
+    fn a_segment_that_is_only_reserved_is_filled_in_large_steps() {
+        let directory = directory_on_disk();
+        let reserved = segment(&directory.path().join(NAME), 600 << 10, 0);
+        let mut file = OpenFile::open(directory.path(), NAME, true).expect("it exists");
+        if file.direct.is_none() {
+            return;
+        }
+        let mut filled_kib = Vec::new();
+        for block in 0..150 {
+            file.write_after_recovery(block * 4_096, &[1; 4_096]).expect("it is written");
+            filled_kib.push(seek(&reserved, SeekFrom::Hole(0)).expect("it has an end") >> 10);
+        }
+        filled_kib.dedup();
+        // ext4 may fill short extents by itself, so the steps are not exact.
+        assert!(filled_kib[0] < 512 && filled_kib.len() <= 4, "{filled_kib:?}");
+    }
+
+    #[test]
+    fn a_write_does_not_restore_the_length_of_a_truncated_segment() {
+        let directory = directory_on_disk();
+        // A filled segment gets no padding.
+        for (filled, length_max) in [(0, 60 << 10), (64 << 10, 4 << 10)] {
+            let truncated = segment(&directory.path().join(NAME), 64 << 10, filled);
+            let mut file = OpenFile::open(directory.path(), NAME, true).expect("it exists");
+            truncated.set_len(0).expect("it is writable");
+            file.write_after_recovery(0, &[1; 64]).expect("it is written");
+            assert!(file.metadata().expect("it is open").len() <= length_max, "{filled}");
+        }
+    }
+
+    /// Beside the test program: the usual temporary directory may be in memory.
+    fn directory_on_disk() -> tempfile::TempDir {
+        let program = std::env::current_exe().expect("it has a path");
+        tempfile::tempdir_in(program.with_file_name("")).expect("a directory")
+    }
+
+    fn segment(path: &Path, bytes: usize, filled: usize) -> File {
+        let file = File::create(path).expect("it can be created");
+        let length = i64::try_from(bytes).expect("it is short");
+        posix_fallocate(&file, 0, length).expect("there is space");
+        file.write_all_at(&vec![0; filled], 0).expect("the space is reserved");
+        file
     }
 }
