@@ -36,6 +36,10 @@ const LONG_WAIT_WEIGHT: u32 = 8;
 /// A node is quiet after a wait this long.
 const QUIET_WAIT: Duration = Duration::from_millis(10);
 
+/// How often a node that polls also checks for signals and a panic of the log writer. No user
+/// notices this delay, and most waits then skip the check.
+const SELECT_INTERVAL: Duration = Duration::from_millis(5);
+
 /// What the loop waits for.
 pub(super) enum Wake {
     Peer(PeerInput),
@@ -72,6 +76,8 @@ pub(super) struct Waiting {
     waited: Duration,
     /// The recent short waits; see [`short_waits_after`].
     short: u32,
+    /// When a node that polls must use [`Driver::select`] again.
+    next_select: Instant,
     /// The longest wait that the watchdog and the chores allow.
     wait_max: Duration,
 }
@@ -79,7 +85,8 @@ pub(super) struct Waiting {
 impl Waiting {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
         let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
-        Self { alarm: Alarm::new(), waited: Duration::ZERO, short: 0, wait_max }
+        let next_select = Instant::now();
+        Self { alarm: Alarm::new(), waited: Duration::ZERO, short: 0, next_select, wait_max }
     }
 }
 
@@ -93,15 +100,35 @@ impl Driver {
         let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
         let deadlines = [deadline, space_check, look, turn, self.ending].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
-        let Waiting { alarm, short, waited, .. } = waiting;
+        let Waiting { alarm, short, waited, next_select, .. } = waiting;
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
         alarm.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
-        if *short >= SHORT_WAITS && !has_work {
+        let polls = *short >= SHORT_WAITS && !has_work;
+        if polls {
             let awake = if self.node.is_syncing() { SYNC_AWAKE_TIME_MAX } else { AWAKE_TIME_MAX };
             self.stay_awake(begun + awake).await;
         }
-        let wake = tokio::select! {
+        let may_skip_select = polls && !take_due_select(next_select, begun);
+        let wake = if may_skip_select && let Some(wake) = self.take_polled() {
+            wake
+        } else {
+            self.select(signals, alarm, has_work).await
+        };
+        *waited = begun.elapsed();
+        self.clients.meter.idle += *waited;
+        *short = short_waits_after(*short, *waited);
+        wake
+    }
+
+    /// Waits for any source, and sleeps if none is ready.
+    async fn select(
+        &mut self,
+        signals: &mut EndSignals,
+        alarm: &mut Alarm,
+        has_work: bool,
+    ) -> Wake {
+        tokio::select! {
             biased;
             name = signals.next() => Wake::Signal(name),
             // Before the inputs: under load, polling always finds one.
@@ -113,11 +140,7 @@ impl Driver {
             () = self.drained.notified(), if !self.held.is_empty() => Wake::Drained,
             // Let the tasks of all connections run before the next part.
             () = tokio::task::yield_now(), if has_work => Wake::Writable,
-        };
-        *waited = begun.elapsed();
-        self.clients.meter.idle += *waited;
-        *short = short_waits_after(*short, *waited);
-        wake
+        }
     }
 
     /// Polls the sockets until there is an input. Other processes come first: the one that is
@@ -133,12 +156,30 @@ impl Driver {
         }
     }
 
+    /// Takes what polling has found, in the order of [`Self::select`]. This registers no wakers, so
+    /// the log writer usually needs no system call to report its next sync.
+    fn take_polled(&mut self) -> Option<Wake> {
+        let synced = self.synced.try_recv().map(Wake::Synced);
+        let written = synced.or_else(|_| self.written.try_recv().map(Wake::Written));
+        let peer = written.or_else(|_| self.peer_inputs.try_recv().map(Wake::Peer));
+        peer.or_else(|_| self.client_inputs.try_recv().map(Wake::Client)).ok()
+    }
+
     /// Whether there are watches that lack changes, and whether any of their clients is writable.
     fn hunger(&self) -> (bool, bool) {
         let mut hungry = self.node.catching_up().peekable();
         let is_hungry = hungry.peek().is_some();
         (is_hungry, hungry.any(|connection| self.clients.is_writable(connection)))
     }
+}
+
+/// Returns whether all sources must be checked now, and if so schedules the next check.
+fn take_due_select(next: &mut Instant, now: Instant) -> bool {
+    let is_due = *next <= now;
+    if is_due {
+        *next = now + SELECT_INTERVAL;
+    }
+    is_due
 }
 
 fn short_waits_after(short: u32, waited: Duration) -> u32 {
@@ -164,6 +205,15 @@ mod tests {
     #[test]
     fn an_observer_that_is_fed_at_intervals_does_not_poll() {
         assert!(!polls_after(&[5_000, 100, 100, 100].repeat(100)));
+    }
+
+    #[test]
+    fn frequent_waits_do_not_postpone_the_check_of_all_sources() {
+        let begun = Instant::now();
+        let mut next = begun;
+        let due =
+            (0..12).filter(|ms| take_due_select(&mut next, begun + Duration::from_millis(*ms)));
+        assert_eq!(due.collect::<Vec<_>>(), [0, 5, 10]);
     }
 
     fn polls_after(waits_us: &[u64]) -> bool {
