@@ -259,7 +259,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(48))]
+        #![proptest_config(crate::sample::cases(48))]
 
         /// Runs of keys are long enough to make three levels, and to empty whole branches.
         #[test]

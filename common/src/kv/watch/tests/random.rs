@@ -67,6 +67,8 @@ fn check(node: &Node, all: &[Event], request: RequestId, watch: &Watch, from: u6
 }
 
 proptest! {
+    #![proptest_config(crate::sample::cases(256))]
+
     /// W1, W3, W5, W7, W9: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of the spec.
     #[test]
     fn watches_are_told_all_in_order_once(actions in prop::collection::vec(any_action(), 1..80)) {
