@@ -76,15 +76,14 @@ fn write(sockets: &[std::path::PathBuf], count: u64) {
         let put = Request::put(key(&format!("w/{}", seq % 7)), text(&seq.to_string()));
         let tag = Some(RequestTag { client: client.clone(), seq });
         let call = Call { timeout: Some(Duration::from_secs(2)), tag, ..Call::new(put) };
-        let mut tries = first;
-        eventually("a write is acknowledged", || {
-            tries += 1;
-            let socket = &sockets[tries % sockets.len()];
+        let is_acknowledged = |step: usize| {
+            let socket = &sockets[(first + step) % sockets.len()];
             let client = tests::cluster::client::Client::connect(socket);
             let Ok(mut client) = client else { return false };
             let put: std::io::Result<Result<reply::Written, _>> = client.try_ask(&call);
             matches!(put, Ok(Ok(_)))
-        });
+        };
+        eventually("a write is acknowledged", || (0..sockets.len()).any(is_acknowledged));
     }
 }
 
