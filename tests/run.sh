@@ -22,6 +22,9 @@ stop_jobs() {
     jobs -pr | xargs -r kill 2>/dev/null || true
 }
 
+# The same locale, but each of the many short commands loads one file for it instead of twelve.
+[ "${LANG:-}" != C.UTF-8 ] || export LC_CTYPE=${LC_CTYPE:-C.UTF-8} LANG=C
+
 logs=${CARGO_TARGET_DIR:-target}
 status=0
 trap stop_jobs EXIT

@@ -71,7 +71,7 @@ is_in_conflict() {
 @test "L8: puts one after the other, and overwrites elsewhere, make no siblings" {
     start_cluster 3
     for i in {1..20}; do
-        put node1 k "$i" | jq -e '.ok'
+        put node1 k "$i" | is_ok
     done
     is_latest() { [ "$(get "$1" k | jq -r .result.value)" = 20 ]; }
     for node in node1 node2 node3; do

@@ -15,7 +15,7 @@ leads_nobody() {
 }
 
 has_snapshot() {
-    [ "$(status_of "$1" snapshot_index)" -ge "$2" ]
+    [ "$(ctl --node "$1" call status | scalar snapshot_index)" -ge "$2" ]
 }
 
 status_of() {

@@ -24,8 +24,9 @@ seen() {
     for i in {1..60}; do
         in_session --node node$((i % 3 + 1)) put key "value$i"
         [ "$(in_session --node node$((i * 2 % 3 + 1)) get key)" = "value$i" ]
-        in_session --node node$((i * 7 % 3 + 1)) -o json list | jq -e ".value == \"value$i\""
+        in_session --node node$((i * 7 % 3 + 1)) -o json list >>listed
     done
+    jq -es 'map(.value) == [range(1; 61) | "value\(.)"]' listed
     [ "$(seen)" = 61 ]
 }
 
