@@ -22,8 +22,9 @@ stop_jobs() {
     jobs -pr | xargs -r kill 2>/dev/null || true
 }
 
-# The same locale, but each of the many short commands loads one file for it instead of twelve.
+# Only LC_CTYPE needs C.UTF-8. Each short command then loads one locale file instead of twelve.
 [ "${LANG:-}" != C.UTF-8 ] || export LC_CTYPE=${LC_CTYPE:-C.UTF-8} LANG=C
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
 
 logs=${CARGO_TARGET_DIR:-target}
 status=0
@@ -66,6 +67,7 @@ long_tests >"$logs/long-tests.log" 2>&1 &
 long=$!
 "$@" || status=$?
 echo "The long random tests play the seeds of PART=$TEST_PART."
+echo "The property tests draw their cases from PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED."
 follow $short "$logs/short-tests.log"
 follow $long "$logs/long-tests.log"
 "${TEST[@]}" --test all -- $TIMED || status=$?

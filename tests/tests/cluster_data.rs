@@ -1,6 +1,5 @@
 //! The guarantees of the data model, on real daemons that are killed, paused and partitioned.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -50,23 +49,33 @@ fn transfers_keep_the_sum_while_leaders_die_and_links_fail() {
 /// W3: whoever goes on where it was, on whichever node, gets each revision once and in order.
 #[test]
 fn a_watch_goes_on_elsewhere_without_a_gap() {
+    // The faster the machine, the fewer kills fit into one run.
+    const KILLS_MIN: usize = 35;
+    let mut kills = 0;
+    while kills < KILLS_MIN {
+        kills += watch_while_nodes_restart();
+    }
+}
+
+/// Returns how often a node was killed during the writes.
+fn watch_while_nodes_restart() -> usize {
     const WRITES: u64 = 4_000;
     let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
     let sockets = cluster.sockets();
-    let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let follower = scope.spawn(|| follow(&sockets, WRITES));
         let writer = scope.spawn(|| write(&sockets, WRITES));
-        let mut victim = 0;
-        while !writer.is_finished() && !is_over.load(Ordering::Relaxed) {
-            cluster.kill(victim);
-            cluster.restart(victim);
-            victim = (victim + 1) % 3;
+        let mut kills = 0;
+        while !writer.is_finished() {
+            cluster.kill(kills % 3);
+            cluster.restart(kills % 3);
+            kills += 1;
             thread::park_timeout(Duration::from_millis(300));
         }
         writer.join().expect("each write took effect");
         follower.join().expect("no promise was broken");
-    });
+        kills
+    })
 }
 
 /// Writes `count` values one after the other, each once, however often it is tried.
