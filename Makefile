@@ -147,11 +147,11 @@ trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated one
 	"$(KIT)/traces" --lab $(LAB) --real $(BUILT)/traces/real
 	@$(MAKE) --no-print-directory trace-quick
 
-trace-quick: ## the same of simulated clusters and recorded traces only
+trace-quick: ## the same of simulated clusters and recorded traces only; OBSERVER_SEED=N replaces seeds 1001 to 1003
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
 	$(BUILD_KIT)
 	"$(KIT)/traces" --lab $(LAB) $(DRAWN)
-	"$(KIT)/traces" --lab $(LAB) --seed 1001 --seeds 3
+	"$(KIT)/traces" --lab $(LAB) --seed $(or $(OBSERVER_SEED),1001 --seeds 3)
 	"$(KIT)/traces" --lab $(LAB) --recorded spec/traces
 	"$(KIT)/traces" --lab $(LAB) --seed $(or $(SEED),4) --corrupted
 
