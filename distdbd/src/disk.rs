@@ -34,7 +34,7 @@ use common::storage::{Disk, StorageError, is_full};
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
-use crate::disk::lengths::Lengths;
+use crate::disk::lengths::{Length, Lengths};
 use crate::disk::open_file::OpenFile;
 use crate::disk::temporary::Temporary;
 use crate::process::Failure;
@@ -86,11 +86,12 @@ impl DataDir {
         }
         if let Some(open) = &self.open
             && let (Ok(found), Ok(held)) = (find(&open.name), open.metadata())
-            && (id(&found) != id(&held) || self.lengths.is_truncated(&open.name, &found))
+            && (id(&found) != id(&held)
+                || self.lengths.is_truncated(&open.name, Length::of(&found)))
         {
             return Some(if open.name == RECORD { RECORD } else { "wal-*" });
         }
-        let is_truncated = |found| self.lengths.is_truncated(keyring::CURRENT, &found);
+        let is_truncated = |found| self.lengths.is_truncated(keyring::CURRENT, Length::of(&found));
         (needs_key && find(keyring::CURRENT).map_or_else(is_gone, is_truncated))
             .then_some(keyring::CURRENT)
     }
@@ -98,6 +99,20 @@ impl DataDir {
     /// The total size of the disk; other users may take part of it.
     pub(crate) fn total_bytes(&self) -> u64 {
         space(&self.path).map_or(u64::MAX, |(_, total)| total)
+    }
+
+    /// Records the length of a new key file, so that its truncation is noticed.
+    pub(crate) fn on_new_key(&mut self) {
+        self.lengths.record(&self.path, keyring::CURRENT);
+    }
+
+    /// Refuses a truncated file: the write could restore its length, and so hide the loss.
+    fn write_after_recovery(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let length = self.handle(file)?.length()?;
+        if self.lengths.is_truncated(file, length) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        self.handle(file)?.write_after_recovery(offset, bytes)
     }
 
     /// Opens a file for writing.
@@ -131,7 +146,9 @@ impl Disk for DataDir {
         self.forget(file);
         let mut temporary = Temporary::create(&self.path, file, self.sync)?;
         temporary.write(bytes)?;
-        temporary.rename(file)
+        temporary.rename(file)?;
+        self.lengths.set(&self.path, file, bytes.len() as u64);
+        Ok(())
     }
 
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()> {

@@ -352,7 +352,7 @@ impl Driver {
             && !self.is_view_behind
             && let Some(rename) = self.keyring.settle(self.node.hello().keys.current)
         {
-            self.storage.disk_mut().queue(|_| rename());
+            self.storage.disk_mut().queue(|disk| rename().map(|()| disk.on_new_key()));
         }
         if let Some(leader) = self.node.raft().and_then(Raft::leader) {
             self.clients.meter.see_leader(leader);

@@ -1,5 +1,5 @@
 //! Notices truncated files. They keep their names and inodes, but the node never shortens a file
-//! that it needs. A new file is known only from its first listing on, unless it is emptied.
+//! that it needs. So the log writer records a file's length when it learns of the file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
@@ -9,33 +9,51 @@ use std::path::Path;
 /// The files of a directory as they were last seen.
 #[derive(Debug, Default)]
 pub(super) struct Lengths {
-    seen: BTreeMap<String, Metadata>,
+    seen: BTreeMap<String, Length>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Length {
+    pub(super) inode: u64,
+    pub(super) bytes: u64,
+}
+
+impl Length {
+    pub(super) fn of(file: &Metadata) -> Self {
+        Self { inode: file.ino(), bytes: file.len() }
+    }
 }
 
 impl Lengths {
-    pub(super) fn is_truncated(&self, name: &str, found: &Metadata) -> bool {
-        let was_longer = |seen: &Metadata| seen.ino() == found.ino() && seen.len() > found.len();
-        found.len() == 0 || self.seen.get(name).is_some_and(was_longer)
+    pub(super) fn is_truncated(&self, name: &str, found: Length) -> bool {
+        let was_longer = |seen: &Length| seen.inode == found.inode && seen.bytes > found.bytes;
+        found.bytes == 0 || self.seen.get(name).is_some_and(was_longer)
     }
 
-    /// Allows a file to be shorter the next time.
-    pub(super) fn forget(&mut self, name: &str) {
-        self.seen.remove(name);
+    /// Sets the length that a file must have, whatever it had before.
+    pub(super) fn set(&mut self, directory: &Path, name: &str, bytes: u64) {
+        if let Ok(found) = fs::metadata(directory.join(name)) {
+            self.seen.insert(name.to_owned(), Length { inode: found.ino(), bytes });
+        }
+    }
+
+    /// Records a file's length, or returns false if the file is truncated. It then stays so,
+    /// because the node may need it only later.
+    pub(super) fn record(&mut self, directory: &Path, name: &str) -> bool {
+        // If it is gone, the next listing shows that.
+        let Ok(found) = fs::metadata(directory.join(name)) else { return true };
+        let is_intact = !self.is_truncated(name, Length::of(&found));
+        if is_intact {
+            self.seen.insert(name.to_owned(), Length::of(&found));
+        }
+        is_intact
     }
 
     /// Takes the names of all files, and returns those that are not truncated.
     pub(super) fn intact(&mut self, directory: &Path, names: &[String]) -> Vec<String> {
-        let (mut before, mut intact) = (std::mem::take(self), names.to_vec());
-        intact.retain(|name| {
-            // If it is gone, the next listing shows that.
-            let Ok(found) = fs::metadata(directory.join(name)) else { return true };
-            let is_intact = !before.is_truncated(name, &found);
-            // A truncated file stays so, because the node may need it only later.
-            let longer = before.seen.remove(name).filter(|_| !is_intact);
-            self.seen.insert(name.clone(), longer.unwrap_or(found));
-            is_intact
-        });
-        intact
+        let mut before = std::mem::take(&mut self.seen);
+        self.seen.extend(names.iter().filter_map(|name| before.remove_entry(name)));
+        names.iter().filter(|name| self.record(directory, name)).cloned().collect()
     }
 }
 
@@ -48,15 +66,15 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path();
         let write = |name: &str, text| fs::write(path.join(name), text).expect("there is space");
-        let names = ["grown", "renewed", "forgotten", "cut"].map(str::to_owned);
+        let names = ["grown", "renewed", "allowed", "cut"].map(str::to_owned);
         names.iter().for_each(|name| write(name, "12"));
         let mut lengths = Lengths::default();
         assert_eq!(lengths.intact(path, &names), names);
-        for (name, text) in [("grown", "123"), ("new", "1"), ("forgotten", "1"), ("cut", "1")] {
+        for (name, text) in [("grown", "123"), ("new", "1"), ("allowed", "1"), ("cut", "1")] {
             write(name, text);
         }
         fs::rename(path.join("new"), path.join("renewed")).expect("it exists");
-        lengths.forget("forgotten");
+        lengths.set(path, "allowed", 1);
         assert_eq!(lengths.intact(path, &names), names[..3]);
         assert_eq!(lengths.intact(path, &names), names[..3], "it stays truncated");
     }

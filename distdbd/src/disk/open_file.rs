@@ -1,17 +1,19 @@
 //! The file that is being overwritten in place: a segment of the log, or the node's record.
 
 use std::fs::{File, Metadata, OpenOptions};
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Seek};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use crate::disk::direct::Direct;
+use crate::disk::lengths::Length;
 use crate::disk::nocow::SEGMENT_PREFIX;
 
 #[derive(Debug)]
 pub(super) struct OpenFile {
     pub(super) name: String,
     file: File,
+    inode: u64,
     /// The same file, if it is a segment that takes direct I/O.
     direct: Option<Direct>,
 }
@@ -22,7 +24,8 @@ impl OpenFile {
         let path = directory.join(name);
         let file = OpenOptions::new().write(true).open(&path)?;
         let direct = (sync && name.starts_with(SEGMENT_PREFIX)).then(|| Direct::open(&path));
-        Ok(Self { name: name.to_owned(), file, direct: direct.flatten() })
+        let inode = file.metadata()?.ino();
+        Ok(Self { name: name.to_owned(), file, inode, direct: direct.flatten() })
     }
 
     pub(super) fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -43,6 +46,11 @@ impl OpenFile {
 
     pub(super) fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
+    }
+
+    /// It seeks, because after a `stat` Linux updates the file's timestamps at the next write.
+    pub(super) fn length(&mut self) -> io::Result<Length> {
+        Ok(Length { inode: self.inode, bytes: self.file.seek(io::SeekFrom::End(0))? })
     }
 
     pub(super) fn metadata(&self) -> io::Result<Metadata> {

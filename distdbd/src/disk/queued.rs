@@ -157,6 +157,17 @@ impl QueuedDisk {
     fn add_spare(&mut self, (spare, naming): (Spare, Change)) {
         self.changes.push(naming);
         (self.spare, self.has_grown) = (Some(spare), false);
+        self.record_spare();
+    }
+
+    /// Tells the writer how long the next segment is.
+    fn record_spare(&mut self) {
+        let Some(spare) = &self.spare else { return };
+        let (file, bytes) = (spare.name.clone(), spare.bytes);
+        self.queue(move |disk| {
+            disk.lengths.set(&disk.path, &file, bytes);
+            Ok(())
+        });
     }
 }
 
@@ -184,13 +195,9 @@ impl Disk for QueuedDisk {
             return Ok(());
         };
         let grown = spare.grow(bytes);
-        if grown.is_err() {
-            // It was longer for a moment, and the writer may have listed it then.
-            let file = file.to_owned();
-            self.queue(move |disk| {
-                disk.lengths.forget(&file);
-                Ok(())
-            });
+        // After an error, it was longer for a moment, and the writer may have listed it then.
+        if !matches!(grown, Ok(false)) {
+            self.record_spare();
         }
         // The new size must be durable before a frame relies on it.
         if grown? && !std::mem::replace(&mut self.has_grown, true) {
@@ -220,7 +227,7 @@ impl Disk for QueuedDisk {
             filling.pace.on_logged(bytes.len());
         }
         let (file, bytes) = (file.to_owned(), bytes.to_vec());
-        self.queue(move |disk| disk.handle(&file)?.write_after_recovery(offset, &bytes));
+        self.queue(move |disk| disk.write_after_recovery(&file, offset, &bytes));
         Ok(())
     }
 
@@ -247,7 +254,12 @@ impl Disk for QueuedDisk {
 
     /// The listing may lack a snapshot that was just written.
     fn remove_snapshots(&mut self, kind: Kind, before: u64) -> io::Result<()> {
-        self.queue(move |disk| disk.remove_snapshots(kind, before));
+        self.queue(move |disk| {
+            for file in disk.files()?.iter().filter(|file| kind.mark_of(file).is_some()) {
+                disk.lengths.record(&disk.path, file);
+            }
+            disk.remove_snapshots(kind, before)
+        });
         Ok(())
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Filling {
 pub(super) struct Spare {
     pub(super) name: String,
     file: File,
-    bytes: u64,
+    pub(super) bytes: u64,
 }
 
 impl Filling {

@@ -12,7 +12,7 @@ use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
 use common::raft::record::{self, Tail};
 use common::raft_mode::snapshot::Snapshot;
-use common::storage::snapshot::SnapshotError;
+use common::storage::snapshot::{Kind, SnapshotError};
 use common::storage::{Owner, Save, TEMPORARY, is_full};
 use common::term::{EntryId, Index, Term};
 
@@ -125,6 +125,64 @@ fn a_segment_that_is_replaced_while_it_is_written_is_lost() {
     let [segment, copy] = ["wal-0000000000000001", "copy"].map(|name| dir.path().join(name));
     fs::copy(&segment, &copy).and_then(|_| fs::rename(&copy, &segment)).expect("replaced");
     assert_eq!(storage.disk().lost_file(false), Some("wal-*"));
+}
+
+/// The write would restore the file's length, and no listing has seen the file.
+#[test]
+fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
+    let cases = [
+        ("wal-1", Some(0), "wal-*"),
+        ("wal-1", Some(100), "wal-*"),
+        (RECORD, Some(100), RECORD),
+        ("wal-2", Some(SMALL - 1), "wal-*"),
+        ("wal-2", None, "*"),
+        (RECORD, None, "*"),
+    ];
+    for (file, left, expected) in cases {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+        let (mut disk, mut synced) = queued::QueuedDisk::start(disk).expect("a thread");
+        disk.replace(RECORD, &[1; 200]).expect("queued");
+        disk.create("wal-1", SMALL).and_then(|()| disk.write("wal-1", 0, b"a")).expect("queued");
+        disk.create("wal-2", 200).and_then(|()| disk.create("wal-2", SMALL)).expect("it grows");
+        disk.write("wal-1", 1, b"b").expect("queued");
+        disk.wait();
+        assert!(synced.is_empty(), "nothing is lost yet");
+        match left {
+            Some(bytes) => truncate(&dir.path().join(file), bytes),
+            None => fs::remove_file(dir.path().join(file)).expect("it exists"),
+        }
+        disk.write(file, SMALL - 1, b"z").expect("queued");
+        disk.wait();
+        drop(disk);
+        let told = synced.blocking_recv();
+        assert!(
+            matches!(told, Some(writer::Synced::Lost(it)) if it == expected),
+            "{file}: {told:?}"
+        );
+    }
+}
+
+#[test]
+fn a_snapshot_or_key_that_is_truncated_before_its_first_listing_is_noticed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+    let (mut disk, _synced) = queued::QueuedDisk::start(disk).expect("a thread");
+    let files = [Kind::Raft.name(7), keyring::CURRENT.to_owned()];
+    files.iter().for_each(|file| fs::write(dir.path().join(file), "12").expect("free space"));
+    disk.remove_snapshots(Kind::Raft, 7).expect("queued");
+    let (tell, intact) = std::sync::mpsc::channel();
+    disk.queue(move |disk| {
+        disk.on_new_key();
+        files.iter().for_each(|file| truncate(&disk.path.join(file), 1));
+        tell.send(disk.lengths.intact(&disk.path, &files)).map_err(io::Error::other)
+    });
+    disk.wait();
+    assert_eq!(intact.try_recv(), Ok(Vec::new()));
+}
+
+fn truncate(path: &Path, bytes: u64) {
+    File::options().write(true).open(path).and_then(|it| it.set_len(bytes)).expect("it exists");
 }
 
 /// D6: two processes never use the same data directory.

@@ -27,8 +27,8 @@ pub(super) struct Job {
 pub(crate) enum Synced {
     /// The group is durable, and took so long.
     Group(Group, Duration),
-    /// A change has failed because this file, or the directory, was deleted. Later groups are
-    /// reported without being written.
+    /// A change has failed because this file, or the directory, was deleted or truncated. Later
+    /// groups are reported without being written.
     Lost(&'static str),
     /// The disk has failed.
     Failed(io::Error),
@@ -63,7 +63,10 @@ fn run(mut disk: DataDir, jobs: &mpsc::Receiver<Job>, told: &Sender<Synced>) {
             thread::sleep(delay);
         }
         if !is_lost && let Err(error) = changes.into_iter().try_for_each(|it| it(&mut disk)) {
-            let Some(file) = disk.lost_file(false) else { return tell(Synced::Failed(error)) };
+            let any = (error.kind() == io::ErrorKind::NotFound).then_some("*");
+            let Some(file) = disk.lost_file(false).or(any) else {
+                return tell(Synced::Failed(error));
+            };
             is_lost = true;
             tell(Synced::Lost(file));
         }
