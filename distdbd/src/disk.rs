@@ -13,6 +13,7 @@ mod nocow;
 mod open_file;
 mod pace;
 pub(crate) mod queued;
+mod read_back;
 pub(crate) mod snapshot;
 mod spare;
 pub(crate) mod temporary;
@@ -36,6 +37,7 @@ use nix::sys::statvfs::statvfs;
 use crate::directories;
 use crate::disk::lengths::{Length, Lengths};
 use crate::disk::open_file::OpenFile;
+use crate::disk::read_back::ReadBack;
 use crate::disk::temporary::Temporary;
 use crate::process::Failure;
 
@@ -48,6 +50,7 @@ pub(crate) struct DataDir {
     /// The file that was written last.
     open: Option<OpenFile>,
     lengths: Lengths,
+    read_back: ReadBack,
     /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
     lock: File,
 }
@@ -65,7 +68,8 @@ impl DataDir {
             let synced = synced.with_context(|| format!("can't sync {}", path.display()));
             synced.map_err(Failure::Broken)?;
         }
-        Ok(Self { path, sync, open: None, lengths: Lengths::default(), lock })
+        let (lengths, read_back) = Default::default();
+        Ok(Self { path, sync, open: None, lengths, read_back, lock })
     }
 
     /// The path of the directory.
@@ -112,6 +116,7 @@ impl DataDir {
         if self.lengths.is_truncated(file, length) {
             return Err(io::ErrorKind::NotFound.into());
         }
+        self.read_back.on_write(file, offset, bytes);
         self.handle(file)?.write_after_recovery(offset, bytes)
     }
 
@@ -125,6 +130,7 @@ impl DataDir {
 
     fn forget(&mut self, file: &str) {
         self.open.take_if(|open| open.name == file);
+        self.read_back.forget(file);
     }
 }
 

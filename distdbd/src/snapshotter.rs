@@ -25,7 +25,7 @@ const SPACE_PAUSE_SHARE: u32 = 64;
 /// is plenty.
 const OUTCOMES_MAX: usize = 4;
 
-/// How far a written snapshot goes; `None` if there was no free space.
+/// How far a written snapshot goes; `None` if there was no free space, or its file was lost.
 pub(crate) type Written = io::Result<(Kind, Option<u64>)>;
 
 /// The files of this node, for tasks that read and write snapshots in the background.
@@ -136,6 +136,11 @@ fn write<C: Content>(files: &Files, owner: Owner, snapshot: &C) -> Written {
             tracing::warn!(%error, "no disk space for a snapshot; the log is kept until there is");
             Ok((C::KIND, None))
         }
+        // If needed files are gone too, the driver notices that.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            tracing::warn!(%error, "an unfinished snapshot was lost; the log is kept");
+            Ok((C::KIND, None))
+        }
         Err(error) => Err(error),
     }
 }
@@ -172,6 +177,14 @@ mod tests {
             sessions: Default::default(),
             store: Default::default(),
         }))
+    }
+
+    #[tokio::test]
+    async fn a_deleted_directory_is_no_failure_of_the_disk() {
+        let path = Arc::from(tempfile::tempdir().expect("a directory").path());
+        let (snapshotter, mut outcomes) = Snapshotter::start(Files { path, sync: false });
+        snapshotter.write(Owner { cluster: ClusterId(1), node: NodeId(2) }, raft(5));
+        assert_eq!(outcomes.recv().await.expect("it runs").ok(), Some((Kind::Raft, None)));
     }
 
     /// No kind waits for more than one snapshot of the other, however fast new ones come.

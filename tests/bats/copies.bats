@@ -101,6 +101,17 @@ copy_node1() {
     [ "$(ctl --node node1 get k --read stale)" = kept ]
 }
 
+@test "a segment that is overwritten with an older copy is noticed" {
+    mode=raft start_single --segment-size 64K
+    ctl put k old
+    cp data-node1/wal-0000000000000001 older
+    ctl put k kept
+    # A copy that lacks only writes since the last check can be missed.
+    eventually eval 'dd if=older of=data-node1/wal-0000000000000001 conv=notrunc && ! ctl health'
+    eventually grep -q 'wal-0000000000000001 was truncated, deleted or replaced' node1.log
+    [ "$(ctl get k --read stale)" = kept ]
+}
+
 @test "a truncated file is noticed although it is not being written" {
     for file in wal-0000000000000001 node key; do
         name=n-${file:0:3}

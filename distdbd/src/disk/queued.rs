@@ -53,6 +53,7 @@ impl Listing {
         }
         let names = disk.files()?;
         let missing = needed.missing_among(&disk.lengths.intact(&disk.path, &names));
+        let missing = missing.or_else(|| disk.read_back.reverted(&disk.path, Instant::now()));
         let sized = names.into_iter().map(|file| disk.length(&file).map(|bytes| (file, bytes)));
         Ok(Self {
             files: sized.collect::<io::Result<_>>()?,
@@ -252,11 +253,13 @@ impl Disk for QueuedDisk {
         Ok(())
     }
 
-    /// The listing may lack a snapshot that was just written.
+    /// The listing may lack a snapshot that was just written. A truncated one replaces nothing.
     fn remove_snapshots(&mut self, kind: Kind, before: u64) -> io::Result<()> {
         self.queue(move |disk| {
-            for file in disk.files()?.iter().filter(|file| kind.mark_of(file).is_some()) {
-                disk.lengths.record(&disk.path, file);
+            for file in disk.files()?.iter().filter(|file| kind.mark_of(file) >= Some(before)) {
+                if !disk.lengths.record(&disk.path, file) {
+                    return Err(io::ErrorKind::NotFound.into());
+                }
             }
             disk.remove_snapshots(kind, before)
         });

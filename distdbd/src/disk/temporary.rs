@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use common::storage::TEMPORARY;
+use nix::fcntl::OFlag;
 
 use crate::disk::nocow;
 
@@ -31,6 +32,10 @@ impl Temporary {
         let path = directory.join(format!("{name}{TEMPORARY}"));
         let mut options = OpenOptions::new();
         options.create(true).read(true).write(true).truncate(true).mode(0o600);
+        // An append can't restore the length of a truncated file. Segments are preallocated.
+        if !name.starts_with(nocow::SEGMENT_PREFIX) {
+            options.custom_flags(OFlag::O_APPEND.bits());
+        }
         let file = options.open(&path)?;
         nocow::prepare(&file, name);
         let directory = directory.to_owned();
@@ -58,10 +63,15 @@ impl Temporary {
         Ok(())
     }
 
-    /// Makes it durable, and gives it its final name.
+    /// Makes it durable, and gives it its final name. If it was deleted or truncated, the error is
+    /// `NotFound`.
     pub(super) fn rename(mut self, name: &str) -> io::Result<()> {
         if self.sync {
             self.file.sync_all()?;
+        }
+        if self.file.metadata()?.len() < self.bytes {
+            let message = format!("{} was truncated", self.path.display());
+            return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
         fs::rename(&self.path, self.directory.join(name))?;
         self.is_named = true;

@@ -181,6 +181,17 @@ fn a_snapshot_or_key_that_is_truncated_before_its_first_listing_is_noticed() {
     assert_eq!(intact.try_recv(), Ok(Vec::new()));
 }
 
+#[test]
+fn a_snapshot_that_is_truncated_while_it_is_written_gets_no_name() {
+    let (dir, name) = (tempfile::tempdir().expect("a directory"), Kind::Raft.name(7));
+    let mut file = Temporary::create(dir.path(), &name, true).expect("free space");
+    file.write(b"first").expect("free space");
+    truncate(&dir.path().join(format!("{name}{TEMPORARY}")), 1);
+    file.write(b"second").expect("free space");
+    assert_eq!(file.rename(&name).map_err(|error| error.kind()), Err(io::ErrorKind::NotFound));
+    assert!(names(dir.path()).is_empty());
+}
+
 fn truncate(path: &Path, bytes: u64) {
     File::options().write(true).open(path).and_then(|it| it.set_len(bytes)).expect("it exists");
 }
@@ -265,6 +276,7 @@ fn d4_full_is_full() {
 #[test]
 fn a_disk_without_a_size_has_no_limit() {
     let (path, lock) = (PathBuf::from("/proc"), File::open("/dev/null").expect("there"));
-    let disk = DataDir { path, sync: false, open: None, lengths: Lengths::default(), lock };
+    let (lengths, read_back) = Default::default();
+    let disk = DataDir { path, sync: false, open: None, lengths, read_back, lock };
     assert_eq!(disk.total_bytes(), u64::MAX);
 }
