@@ -43,6 +43,10 @@ BUILD_DEV := $(WRAPPED) cargo build --locked --workspace --bins --examples --tes
 BUILD_COMMON := $(WRAPPED) cargo build --locked --workspace --benches --example counter
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
     -p tests --bin sim --bin traces) --quiet
+# What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses the libraries that clippy has
+# checked; if it differs, they are only checked again.
+AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
+    CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
@@ -99,7 +103,7 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
 	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
-	RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
+	$(AS_CLIPPY) RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
 	cargo deny check licenses bans sources
 	cargo deny --manifest-path tests/fuzz/Cargo.toml check licenses bans sources
 	@.ci/advisories
