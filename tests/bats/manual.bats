@@ -72,11 +72,15 @@ mode=raft
         [[ $example != *backup_more* ]] || ! grep not_found answers || continue
         # Learners get their vote by themselves, so there is none to promote.
         [[ $example != *member_promote* ]] || ! grep "already a voter" answers || continue
-        is_ok <answers
-        result=$(grep -B 3 -Fx "$written" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')
-        sed -n "/^### $result\$/,/^##/p" "$page" >members
-        for member in $(head -n 1 answers | jq -r '.result | keys[]'); do
-            grep -q "^| \`$member\`" members || { echo "$example: $member" && false; }
+        is_ok <answers >>answered || { cat answers && false; }
+        results+=("$(grep -B 3 -Fx "$written" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')")
+    done
+    mapfile -t fields < <(jq -r '.result // {} | keys | join(" ")' answered)
+    [ ${#fields[@]} = ${#results[@]} ]
+    for i in "${!results[@]}"; do
+        listed=$(sed -n "/^### ${results[i]}\$/,/^##/p" "$page")
+        for field in ${fields[i]}; do
+            [[ $listed == *$'\n'"| \`$field\`"* ]] || { echo "${results[i]}: $field" && false; }
         done
     done
 }
