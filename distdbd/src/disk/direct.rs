@@ -25,6 +25,7 @@ const WRITE_BYTES_MAX: usize = 1024 * 1024;
 /// A segment that was needed at once, like a node's first, is reserved but not filled with zeros.
 /// The first write to each of its blocks also changes the file's metadata, which slows the sync. So
 /// such a write is padded with zeros to this length, if a second one would fit into them.
+/// Buffered writes get no padding: on btrfs, a sync takes as long with it as without.
 const FILL_BYTES: usize = 256 * 1024;
 
 /// nix does not define it for musl.
