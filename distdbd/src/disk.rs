@@ -3,12 +3,13 @@
 //! A failed sync is never retried: the kernel may have dropped the data, and would report success
 //! the next time. The process exits, and its next start reads what is really there.
 
+mod ballast;
 mod copied;
 mod direct;
 pub(crate) mod former;
 pub(crate) mod in_place;
 pub(crate) mod keyring;
-mod lengths;
+pub(crate) mod lengths;
 mod nocow;
 mod open_file;
 mod pace;

@@ -29,6 +29,7 @@ use common::node::{Node, Snapshot};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
 use common::raft::Raft;
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
+use common::storage::snapshot::Kind;
 use common::time::{Time, millis};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -162,7 +163,11 @@ impl Driver {
                     self.admit(input).into_iter().for_each(|it| self.on_client(it, &mut effects));
                 }
                 Wake::Written(outcome) => {
-                    let (kind, mark) = outcome?;
+                    let (kind, file) = outcome?;
+                    if let Some((mark, length)) = file {
+                        self.storage.disk_mut().on_snapshot(kind.name(mark), length);
+                    }
+                    let mark = file.map(|(mark, _)| mark);
                     self.node.step(self.now(), Input::written(kind, mark), &mut effects);
                 }
                 Wake::Deadline | Wake::Drained | Wake::Writable => {}
@@ -301,7 +306,8 @@ impl Driver {
             PeerInput::SnapshotSent { to, index } => {
                 self.node.step(now, Input::SnapshotSent { to, index }, effects);
             }
-            PeerInput::SnapshotReceived { snapshot, clock } => {
+            PeerInput::SnapshotReceived { snapshot, clock, length } => {
+                self.storage.disk_mut().on_snapshot(Kind::Raft.name(snapshot.last.index.0), length);
                 self.node.hear(clock);
                 self.node.step(now, Input::SnapshotReceived(Snapshot::Raft(snapshot)), effects);
             }

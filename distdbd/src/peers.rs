@@ -47,6 +47,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch}
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
+use crate::disk::lengths::Length;
 use crate::fault::Faults;
 use crate::peers::backlog::Lane;
 use crate::peers::dial::DialEvent;
@@ -101,7 +102,7 @@ pub(crate) enum PeerInput {
     SnapshotSent { to: NodeId, index: Option<u64> },
     /// A peer's snapshot has arrived, and is on the disk, with the peer's Lamport clock at the time
     /// of sending.
-    SnapshotReceived { snapshot: Box<Snapshot>, clock: u64 },
+    SnapshotReceived { snapshot: Box<Snapshot>, clock: u64, length: Length },
 }
 
 /// Messages with the sender's Lamport clock.

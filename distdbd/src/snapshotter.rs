@@ -13,6 +13,7 @@ use common::storage::{Owner, is_full};
 use tokio::sync::mpsc;
 
 use crate::disk;
+use crate::disk::lengths::Length;
 
 /// How long after a failure for lack of space the node is told, and then tries the next snapshot.
 /// The pause grows with each failure, and with the time that the attempt took, since a large
@@ -26,7 +27,7 @@ const SPACE_PAUSE_SHARE: u32 = 64;
 const OUTCOMES_MAX: usize = 4;
 
 /// How far a written snapshot goes; `None` if there was no free space, or its file was lost.
-pub(crate) type Written = io::Result<(Kind, Option<u64>)>;
+pub(crate) type Written = io::Result<(Kind, Option<(u64, Length)>)>;
 
 /// The files of this node, for tasks that read and write snapshots in the background.
 #[derive(Debug, Clone)]
@@ -128,9 +129,9 @@ fn put(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
 fn write<C: Content>(files: &Files, owner: Owner, snapshot: &C) -> Written {
     let mark = snapshot.mark();
     match disk::snapshot::write(&files.path, owner, snapshot, files.sync) {
-        Ok(bytes) => {
-            tracing::info!(kind = ?C::KIND, mark, bytes, "wrote a snapshot");
-            Ok((C::KIND, Some(mark)))
+        Ok(length) => {
+            tracing::info!(kind = ?C::KIND, mark, bytes = length.bytes, "wrote a snapshot");
+            Ok((C::KIND, Some((mark, length))))
         }
         Err(error) if is_full(&error) => {
             tracing::warn!(%error, "no disk space for a snapshot; the log is kept until there is");
@@ -200,7 +201,7 @@ mod tests {
         }
         for expected in [(Kind::Raft, 9), (Kind::Causal, 20)] {
             let outcome = outcomes.recv().await.expect("it runs").expect("free space");
-            assert_eq!(outcome, (expected.0, Some(expected.1)));
+            assert_eq!(outcome.1.map(|(mark, _)| (outcome.0, mark)), Some(expected));
         }
         let names = fs::read_dir(dir.path()).expect("a directory");
         let mut names: Vec<_> = names.map(|entry| entry.expect("an entry").file_name()).collect();

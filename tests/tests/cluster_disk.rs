@@ -8,12 +8,15 @@ use std::fs::{self, File};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::thread;
+use std::time::Duration;
 
 use common::modes::Mode;
 use common::ops::acks::Acks;
 use common::ops::admin::{self, TransferLeader};
 use common::ops::cluster::{Explain, Transferred};
 use common::ops::failure::{Applied, ErrorCode};
+use common::ops::fault::FaultKind;
 use common::ops::keys::{Compact, Put, Read};
 use common::ops::reply::{Compacted, Get, Written};
 use common::ops::request::Request;
@@ -330,4 +333,32 @@ fn last_segment(data_dir: &Path) -> (PathBuf, Range<usize>) {
 fn contents(data_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(data_dir).expect("it is there").map(|entry| entry.expect("so").path());
     paths.map(|path| (path.clone(), fs::read(path).expect("it is there"))).collect()
+}
+
+/// The node has accepted a write for that segment, so its rename must not fail.
+#[test]
+fn a_reserved_segment_gets_its_name_on_a_full_disk() {
+    for disk in [Mount::disk(32), Mount::xfs()].into_iter().flatten() {
+        disk.fill_but(8 * 1024);
+        let (data, value) = (disk.path().join("data"), "x".repeat(100_000));
+        let mut cluster = LocalCluster::empty(Mode::Raft, &["--segment-size", "64K"]);
+        cluster.add_at(data.clone(), &[]);
+        let mut client = cluster.client(cluster.leader());
+        client.put("small", "1").expect("there is space");
+        cluster.fault(0, FaultKind::Disk(Duration::from_millis(500)), &[]);
+        let putting = thread::spawn(move || client.put("large", &value));
+        let names = ["wal-0000000000000002.new", "wal-0000000000000002"];
+        let is_reserved = |name| fs::metadata(data.join(name)).is_ok_and(|it| it.len() > 100_000);
+        eventually("it is reserved", || names.into_iter().any(is_reserved));
+        cluster.pause(0);
+        disk.fill();
+        // Links take the rest of the directory's blocks.
+        let link = |n| fs::hard_link(data.join("LOCK"), data.join(format!("{n:020}")));
+        assert!((0..50_000).try_for_each(link).is_err(), "the directory is full");
+        cluster.resume(0);
+        // The pause may outlast the timeout of the put.
+        let _ = putting.join().expect("no panic");
+        eventually("it has its name", || is_reserved(names[1]));
+        eventually("it serves", || cluster.client(0).get("large").is_ok_and(|it| it.is_some()));
+    }
 }

@@ -17,7 +17,7 @@ use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, fstatfs};
 use rustix::fs::{SeekFrom, seek};
 
 /// Offsets, lengths and addresses are multiples of this, which suits sectors of up to 4 KiB.
-const BLOCK_BYTES: usize = 4096;
+pub(super) const BLOCK_BYTES: usize = 4096;
 
 /// The longest write. At this size, a disk's bandwidth matters more than its latency.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
@@ -29,7 +29,7 @@ const WRITE_BYTES_MAX: usize = 1024 * 1024;
 const FILL_BYTES: usize = 256 * 1024;
 
 /// nix does not define it for musl.
-const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
+pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 
 /// A segment that is open for direct I/O.
 ///

@@ -12,10 +12,11 @@ pub(super) struct Lengths {
     seen: BTreeMap<String, Length>,
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Length {
+/// The length of one file; another may get its name later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Length {
     pub(super) inode: u64,
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Length {
@@ -35,6 +36,11 @@ impl Lengths {
         if let Ok(found) = fs::metadata(directory.join(name)) {
             self.seen.insert(name.to_owned(), Length { inode: found.ino(), bytes });
         }
+    }
+
+    /// The same for a file that another thread has written.
+    pub(super) fn insert(&mut self, name: String, length: Length) {
+        self.seen.insert(name, length);
     }
 
     /// Records a file's length, or returns false if the file is truncated. It then stays so,

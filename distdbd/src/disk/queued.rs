@@ -16,6 +16,7 @@ use common::storage::snapshot::Kind;
 use common::storage::{Disk, Needed};
 
 use crate::disk::DataDir;
+use crate::disk::lengths::Length;
 use crate::disk::spare::{Filling, Spare};
 use crate::disk::writer::{self, Change, Job, Synced};
 
@@ -155,6 +156,14 @@ impl QueuedDisk {
         });
     }
 
+    /// Tells the writer how long a new snapshot is.
+    pub(crate) fn on_snapshot(&mut self, file: String, length: Length) {
+        self.queue(move |disk| {
+            disk.lengths.insert(file, length);
+            Ok(())
+        });
+    }
+
     fn add_spare(&mut self, (spare, naming): (Spare, Change)) {
         self.changes.push(naming);
         (self.spare, self.has_grown) = (Some(spare), false);
@@ -253,13 +262,12 @@ impl Disk for QueuedDisk {
         Ok(())
     }
 
-    /// The listing may lack a snapshot that was just written. A truncated one replaces nothing.
+    /// The listing may lack a snapshot that was just written. A lost one replaces nothing.
     fn remove_snapshots(&mut self, kind: Kind, before: u64) -> io::Result<()> {
         self.queue(move |disk| {
-            for file in disk.files()?.iter().filter(|file| kind.mark_of(file) >= Some(before)) {
-                if !disk.lengths.record(&disk.path, file) {
-                    return Err(io::ErrorKind::NotFound.into());
-                }
+            let mut new = disk.files()?.into_iter().filter(|it| kind.mark_of(it) >= Some(before));
+            if before > 0 && !new.any(|file| disk.lengths.record(&disk.path, &file)) {
+                return Err(io::ErrorKind::NotFound.into());
             }
             disk.remove_snapshots(kind, before)
         });

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
+use crate::disk::direct::BLOCK_BYTES;
+
 /// This much of the start of a write includes its checksum.
 const SAMPLE_BYTES: usize = 64;
 
@@ -25,11 +27,12 @@ pub(super) struct ReadBack {
 
 #[derive(Debug)]
 struct Written {
-    /// A direct write restores its whole block, which may contain both other samples.
     first: Sample,
-    /// The latest write as of the previous check. Later ones may have gone into the copy.
-    earlier: Sample,
+    /// The latest write of an earlier block: a direct write restores all of its own block.
+    settled: Sample,
     latest: Sample,
+    /// Those two as of the previous check. Later writes may have gone into the copy.
+    earlier: [Sample; 2],
     /// The inode and its change time at that check. An unchanged file is not read.
     version: Option<(u64, i64, i64)>,
 }
@@ -44,11 +47,17 @@ impl ReadBack {
     pub(super) fn on_write(&mut self, name: &str, offset: u64, bytes: &[u8]) {
         let latest = Sample { offset, bytes: bytes[..bytes.len().min(SAMPLE_BYTES)].to_vec() };
         let is_untouched = |it: &Sample| it.offset + it.bytes.len() as u64 <= offset;
-        match self.files.get_mut(name).filter(|file| is_untouched(&file.earlier)) {
-            Some(file) => (file.latest, file.version) = (latest, None),
+        match self.files.get_mut(name).filter(|file| is_untouched(&file.latest)) {
+            Some(file) => {
+                let before = std::mem::replace(&mut file.latest, latest);
+                if before.offset < offset - offset % BLOCK_BYTES as u64 {
+                    file.settled = before;
+                }
+                file.version = None;
+            }
             None => {
-                let (first, earlier) = (latest.clone(), latest.clone());
-                let file = Written { first, earlier, latest, version: None };
+                let [first, settled, earlier @ ..] = [(); 4].map(|()| latest.clone());
+                let file = Written { first, settled, latest, earlier, version: None };
                 self.files.insert(name.to_owned(), file);
             }
         }
@@ -82,14 +91,14 @@ impl Written {
         let file = File::open(path)?;
         // Direct writes would have to evict what is read ahead.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
-        for Sample { offset, bytes } in [&self.first, &self.earlier, &self.latest] {
+        for Sample { offset, bytes } in self.earlier.iter().chain([&self.first, &self.latest]) {
             let read = &mut [0; SAMPLE_BYTES][..bytes.len()];
             file.read_exact_at(read, *offset)?;
             if read != bytes.as_slice() {
                 return Ok(false);
             }
         }
-        (self.earlier, self.version) = (self.latest.clone(), version);
+        (self.earlier, self.version) = ([self.settled.clone(), self.latest.clone()], version);
         Ok(true)
     }
 }
@@ -117,5 +126,9 @@ mod tests {
         assert_eq!(write(4, b"f", 3).as_deref(), Some("file"));
         fs::write(&path, b"\0\0def").expect("space");
         assert_eq!(write(5, b"g", 4).as_deref(), Some("file"), "its start is gone");
+        fs::write(&path, b"acdefg").expect("space");
+        assert_eq!(write(5_000, b"h", 5), None);
+        file.write_all_at(&[0; 4], 2).expect("space");
+        assert_eq!(write(5_001, b"i", 6).as_deref(), Some("file"), "only its last block is new");
     }
 }

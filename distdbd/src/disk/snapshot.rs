@@ -9,6 +9,7 @@ use common::raft_mode::snapshot::Snapshot;
 use common::storage::Owner;
 use common::storage::snapshot::{Content, Kind, SnapshotError};
 
+use crate::disk::lengths::Length;
 use crate::disk::temporary::Temporary;
 
 /// The size of a read.
@@ -21,16 +22,16 @@ pub(crate) fn write<C: Content>(
     owner: Owner,
     snapshot: &C,
     sync: bool,
-) -> io::Result<u64> {
+) -> io::Result<Length> {
     let name = C::KIND.name(snapshot.mark());
     let mut temporary = Temporary::create(directory, &name, sync)?;
     temporary.write(&C::KIND.header(owner))?;
     for frame in snapshot.frames() {
         temporary.write(&frame)?;
     }
-    let bytes = temporary.bytes();
+    let length = temporary.length()?;
     temporary.rename(&name)?;
-    Ok(bytes)
+    Ok(length)
 }
 
 /// Opens the frames of the snapshot up to `index`, to send them to a peer. They can be read to the
@@ -63,6 +64,10 @@ impl Incoming {
     /// Appends received bytes.
     pub(crate) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.temporary.write(bytes)
+    }
+
+    pub(crate) fn length(&self) -> io::Result<Length> {
+        self.temporary.length()
     }
 
     /// Checks the complete snapshot, and makes it durable.

@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
 
+use crate::disk::ballast::Ballast;
 use crate::disk::direct;
 use crate::disk::pace::{self, PIECE_BYTES, Pace};
 use crate::disk::temporary::Temporary;
@@ -109,7 +110,8 @@ pub(super) fn create(directory: &Path, name: &str, bytes: u64, sync: bool) -> io
 
 /// A full disk is noticed here, and not by a later write.
 fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<Temporary> {
-    let temporary = Temporary::create(directory, name, sync)?;
+    let mut temporary = Temporary::create(directory, name, sync)?;
+    temporary.ballast = Ballast::reserve(directory)?;
     allocate(temporary.file(), 0, bytes).map(|()| temporary)
 }
 

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use common::storage::TEMPORARY;
 use nix::fcntl::OFlag;
 
+use crate::disk::ballast::Ballast;
+use crate::disk::lengths::Length;
 use crate::disk::nocow;
 
 /// How many bytes are written between two syncs. A single sync of a long file would delay those of
@@ -24,6 +26,7 @@ pub(super) struct Temporary {
     bytes: u64,
     unsynced: usize,
     is_named: bool,
+    pub(super) ballast: Ballast,
 }
 
 impl Temporary {
@@ -38,17 +41,17 @@ impl Temporary {
         }
         let file = options.open(&path)?;
         nocow::prepare(&file, name);
-        let directory = directory.to_owned();
-        Ok(Self { directory, path, file, sync, bytes: 0, unsynced: 0, is_named: false })
+        let (directory, ballast) = (directory.to_owned(), Ballast::default());
+        Ok(Self { directory, path, file, sync, bytes: 0, unsynced: 0, is_named: false, ballast })
     }
 
     pub(super) fn file(&self) -> &File {
         &self.file
     }
 
-    /// Its length so far.
-    pub(super) fn bytes(&self) -> u64 {
-        self.bytes
+    /// The length that it must have by now.
+    pub(super) fn length(&self) -> io::Result<Length> {
+        Ok(Length { bytes: self.bytes, ..Length::of(&self.file.metadata()?) })
     }
 
     /// Appends bytes.
@@ -73,7 +76,7 @@ impl Temporary {
             let message = format!("{} was truncated", self.path.display());
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
         }
-        fs::rename(&self.path, self.directory.join(name))?;
+        self.ballast.rename(&self.path, &self.directory.join(name))?;
         self.is_named = true;
         if self.sync { File::open(&self.directory)?.sync_all() } else { Ok(()) }
     }

@@ -192,6 +192,28 @@ fn a_snapshot_that_is_truncated_while_it_is_written_gets_no_name() {
     assert!(names(dir.path()).is_empty());
 }
 
+#[test]
+fn a_new_snapshot_that_is_lost_replaces_nothing() {
+    for is_deleted in [false, true] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+        let (mut disk, mut synced) = queued::QueuedDisk::start(disk).expect("a thread");
+        let [old, new] = [5, 7].map(|mark| {
+            let length = snapshot::write(dir.path(), OWNER, &snapshot_at(mark), false);
+            disk.on_snapshot(Kind::Raft.name(mark), length.expect("free space"));
+            dir.path().join(Kind::Raft.name(mark))
+        });
+        truncate(&new, 70);
+        if is_deleted {
+            fs::remove_file(new).expect("it exists");
+        }
+        disk.remove_snapshots(Kind::Raft, 7).expect("queued");
+        disk.wait();
+        assert!(old.exists());
+        assert!(matches!(synced.blocking_recv(), Some(writer::Synced::Lost(_))));
+    }
+}
+
 fn truncate(path: &Path, bytes: u64) {
     File::options().write(true).open(path).and_then(|it| it.set_len(bytes)).expect("it exists");
 }
@@ -241,7 +263,7 @@ fn r18_a_snapshot_arrives_whole_or_not_at_all() {
     fs::create_dir(&from).expect("made");
     fs::create_dir(&to).expect("made");
     let sent = snapshot_at(7);
-    let bytes = snapshot::write(&from, OWNER, &sent, true).expect("free space");
+    let bytes = snapshot::write(&from, OWNER, &sent, true).expect("free space").bytes;
     let mut frames = Vec::new();
     let mut file = snapshot::frames(&from, OWNER, 7).expect("its own");
     file.read_to_end(&mut frames).expect("read");

@@ -130,12 +130,12 @@ async fn take(
         // On a thin link, the snapshot may crowd out the leader's heartbeats.
         let tell = || drop(inputs.try_send(PeerInput::Receiving { from, serial: ANY_LINK }));
         link.receive(&mut incoming, tell)?;
-        Ok::<_, TransferError>((incoming.finish()?, link))
+        Ok::<_, TransferError>((incoming.length()?, incoming.finish()?, link))
     });
     let outcome = match receiving.await.unwrap_or(Err(TransferError::Ended)) {
-        Ok((snapshot, link)) => {
+        Ok((length, snapshot, link)) => {
             let index = snapshot.last.index.0;
-            let input = PeerInput::SnapshotReceived { snapshot: Box::new(snapshot), clock };
+            let input = PeerInput::SnapshotReceived { snapshot: Box::new(snapshot), clock, length };
             let handed = shared.inputs.send(input).await;
             handed.map_err(|_| TransferError::Ended).and_then(|()| link.acknowledge(index))
         }

@@ -48,6 +48,11 @@ impl Mount {
         Self::made_by("mkfs.btrfs", Path::new("/tmp"), 128)
     }
 
+    /// The smallest XFS.
+    pub fn xfs() -> Option<Self> {
+        Self::made_by("mkfs.xfs", Path::new("/tmp"), 300)
+    }
+
     fn made_by(mkfs: &str, parent: &Path, mib: u64) -> Option<Self> {
         let dir = directory(parent);
         let image = dir.path().join("image");
