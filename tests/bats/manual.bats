@@ -75,7 +75,7 @@ mode=raft
         is_ok <answers >>answered || { cat answers && false; }
         results+=("$(grep -B 3 -Fx "$written" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')")
     done
-    mapfile -t fields < <(jq -r '.result // {} | keys | join(" ")' answered)
+    mapfile -t fields < <(jq -r '.result | keys | join(" ")' answered)
     [ ${#fields[@]} = ${#results[@]} ]
     for i in "${!results[@]}"; do
         listed=$(sed -n "/^### ${results[i]}\$/,/^##/p" "$page")
