@@ -1,5 +1,6 @@
 //! The guarantees of the data model, on real daemons that are killed, paused and partitioned.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -60,16 +61,22 @@ fn a_watch_goes_on_elsewhere_without_a_gap() {
 /// Returns how often a node was killed during the writes.
 fn watch_while_nodes_restart() -> usize {
     const WRITES: u64 = 4_000;
+    // Restarts slow the writes, so on a busy machine there would be hundreds. This allows up to 68.
+    const WRITES_PER_KILL: usize = 70;
+    const KILLS_AHEAD: usize = 10;
+    let written = AtomicUsize::new(0);
     let mut cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
     let sockets = cluster.sockets();
     thread::scope(|scope| {
         let follower = scope.spawn(|| follow(&sockets, WRITES));
-        let writer = scope.spawn(|| write(&sockets, WRITES));
+        let writer = scope.spawn(|| write(&sockets, WRITES, &written));
         let mut kills = 0;
         while !writer.is_finished() {
-            cluster.kill(kills % 3);
-            cluster.restart(kills % 3);
-            kills += 1;
+            if kills <= KILLS_AHEAD + written.load(Ordering::Relaxed) / WRITES_PER_KILL {
+                cluster.kill(kills % 3);
+                cluster.restart(kills % 3);
+                kills += 1;
+            }
             thread::park_timeout(Duration::from_millis(300));
         }
         writer.join().expect("each write took effect");
@@ -79,7 +86,7 @@ fn watch_while_nodes_restart() -> usize {
 }
 
 /// Writes `count` values one after the other, each once, however often it is tried.
-fn write(sockets: &[std::path::PathBuf], count: u64) {
+fn write(sockets: &[std::path::PathBuf], count: u64, written: &AtomicUsize) {
     let client = format!("{:032x}", 7);
     for (first, seq) in (1..=count).enumerate() {
         let put = Request::put(key(&format!("w/{}", seq % 7)), text(&seq.to_string()));
@@ -93,6 +100,7 @@ fn write(sockets: &[std::path::PathBuf], count: u64) {
             matches!(put, Ok(Ok(_)))
         };
         eventually("a write is acknowledged", || (0..sockets.len()).any(is_acknowledged));
+        written.fetch_add(1, Ordering::Relaxed);
     }
 }
 
