@@ -9,6 +9,11 @@ set -euo pipefail
 LIGHT=(-Copt-level=0 '-Cpasses=cgscc(inline,function(sroa,early-cse,simplifycfg,memcpyopt))'
     '-Cllvm-args=-inline-threshold=50 -optimize-regalloc')
 
+# With its default of full RELRO, rustc calls other crates through the global offset table. That
+# slows unoptimized code, and each start fills in thousands of entries. `-z now` restores full RELRO
+# in the linked program.
+DIRECT_CALLS=(-Crelro-level=partial '-Clink-arg=-Wl,-z,now')
+
 rustc=("$1")
 shift
 # Cargo may put a second wrapper before the compiler.
@@ -68,4 +73,5 @@ if [ "$level" = 1 ] && [ -z "$cache" ] && knows_light; then
     first=("${LIGHT[@]}")
     last+=(-Ccodegen-units=1)
 fi
-exec "${rustc[@]}" "-Cdebug-assertions=$assertions" "${first[@]}" "${kept[@]}" "${last[@]}"
+first+=("-Cdebug-assertions=$assertions" "${DIRECT_CALLS[@]}")
+exec "${rustc[@]}" "${first[@]}" "${kept[@]}" "${last[@]}"
