@@ -52,12 +52,18 @@ ctl() {
     DISTDB_RUNTIME_DIR=$run "$bin/distdbctl" --node "$@"
 }
 
-# Whether the pid of a node's pid file is that node still, and not a later process.
-is_running() {
-    local name=$1 pid words=()
-    pid=$(cat "$run/$name/pid" 2>/dev/null) || return 1
+# Whether the command line of the process in pid file $1 begins with the other arguments. The pid
+# may belong to a later process by now.
+runs() {
+    local pid words=()
+    read -r pid 2>/dev/null <"$1" || return 1
+    shift
     mapfile -t -d '' words 2>/dev/null <"/proc/$pid/cmdline" || return 1
-    [ "$(basename "${words[0]:-}") ${words[*]:1:4}" = "distdbd --node $name --runtime-dir $run" ]
+    [ ${#words[@]} -gt 0 ] && [ "${words[0]##*/} ${words[*]:1:$#-1}" = "$*" ]
+}
+
+is_running() {
+    runs "$run/$1/pid" distdbd --node "$1" --runtime-dir "$run"
 }
 
 # The peer port of the last start: members that restart all at once find each other there.
@@ -134,10 +140,7 @@ start() {
 }
 
 is_gateway_running() {
-    local pid words=()
-    pid=$(cat "$run/$1/etcd.pid" 2>/dev/null) || return 1
-    mapfile -t -d '' words 2>/dev/null <"/proc/$pid/cmdline" || return 1
-    [ "$(basename "${words[0]:-}") ${words[*]:1:2}" = "distdb-etcd --socket $run/$1/control.sock" ]
+    runs "$run/$1/etcd.pid" distdb-etcd --socket "$run/$1/control.sock"
 }
 
 # Whether a process listens on this TCP port, by the kernel's table.
