@@ -22,6 +22,7 @@ export MIMALLOC_ALLOW_THP=0
 export NOWHERE=distdb1_AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAABAQABCzEyNy4wLjAuMToxum-GTw
 
 setup() {
+    trace_only_tests
     local name
     # No variable of the caller's must reach the nodes.
     for name in "${!DISTDB_@}" NOTIFY_SOCKET NO_COLOR PREFIX DESTDIR; do
@@ -34,7 +35,6 @@ setup() {
     declare -gA pids=()
     declare -ga helpers=()
     cd "$dir" || return
-    trace_only_tests
     prepare
 }
 
@@ -138,7 +138,7 @@ spawn_node() {
 }
 
 answers() {
-    ctl --node "$1" live >/dev/null 2>&1
+    [ -S "$DISTDB_RUNTIME_DIR/$1/control.sock" ] && ctl --node "$1" live >/dev/null 2>&1
 }
 
 # Starts a node and waits until its socket answers.
@@ -152,7 +152,8 @@ start_single() {
 }
 
 address() {
-    cat "$DISTDB_RUNTIME_DIR/$1/peer.addr"
+    local line
+    read -r line <"$DISTDB_RUNTIME_DIR/$1/peer.addr" && echo "$line"
 }
 
 invite() {
