@@ -72,6 +72,9 @@ first=("-Copt-level=$level")
 if [ "$level" = 1 ] && [ -z "$cache" ] && knows_light; then
     first=("${LIGHT[@]}")
     last+=(-Ccodegen-units=1)
+elif [ "$level" = 0 ] && [ -z "$cache" ]; then
+    # One unit is less work than sixteen, and other crates keep the cores busy in a first build.
+    last+=(-Ccodegen-units=1)
 fi
 first+=("-Cdebug-assertions=$assertions" "${DIRECT_CALLS[@]}")
 exec "${rustc[@]}" "${first[@]}" "${kept[@]}" "${last[@]}"
