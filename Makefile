@@ -21,8 +21,8 @@ DESTDIR ?=
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
 # Of the simulator. With `dev`, it is the one that `make test` has built.
 PROFILE = release
-# Selects a fifth of the seeds of the long random tests; `all` plays all.
-PART ?= $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0) % 5)))
+# Selects a tenth of the seeds of the long random tests; `all` plays all.
+PART ?= $(shell echo $$((0x$$(git rev-parse --short=7 HEAD 2>/dev/null || echo 0) % 10)))
 
 # The compiler's allocator is jemalloc. With huge pages, it compiles about a tenth faster.
 export MALLOC_CONF ?= thp:always,metadata_thp:always

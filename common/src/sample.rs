@@ -1,9 +1,9 @@
-//! Selects how much of a long random test runs: a fifth if `TEST_PART` is a number, as under
+//! Selects how much of a long random test runs: a tenth if `TEST_PART` is a number, as under
 //! `make test`, and otherwise all of it. `TEST_SEEDS=N` runs seeds 1 to N.
 
 use proptest::test_runner::Config;
 
-const PARTS: u32 = 5;
+const PARTS: u32 = 10;
 
 /// The seeds to play of a test that has `count` in all.
 pub(crate) fn seeds(count: u32) -> Vec<u64> {

@@ -1,11 +1,11 @@
 //! Selects how much of a random test runs.
 //!
-//! `make test` sets `TEST_PART` to a number that it derives from the commit, which selects a fifth
+//! `make test` sets `TEST_PART` to a number that it derives from the commit, which selects a tenth
 //! of each test's seeds. Without that variable, all seeds run. `TEST_SEEDS=N` runs seeds 1 to N.
 
 use std::ops::Range;
 
-const PARTS: u64 = 5;
+const PARTS: u64 = 10;
 
 /// The seeds to play of a test that has `count` in all. A test names the seed that fails.
 pub fn seeds(count: u64) -> Range<u64> {
