@@ -195,6 +195,7 @@ is_led_by_other_than() {
     kill_node node3
     mv data-node3 before
     start_node node3 --join "$(invite node1 --name node3)"
+    wait_for node3 members=3
     eventually has_voters node1 3
     mkdir elsewhere
     expect 0 timeout 20 "$bin/distdbd" --node node3 --listen 127.0.0.1:0 --data-dir before \
