@@ -10,6 +10,7 @@ cluster() {
 teardown() {
     # Nodes of the script are no children of the test.
     cluster stop >/dev/null
+    stop_nodes
 }
 
 @test "the quick start works as it is printed" {
