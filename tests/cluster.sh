@@ -55,8 +55,8 @@ ctl() {
 # Whether the command line of the process in pid file $1 begins with the other arguments. The pid
 # may belong to a later process by now.
 runs() {
-    local pid words=()
-    read -r pid 2>/dev/null <"$1" || return 1
+    local pid='' words=()
+    read -r pid 2>/dev/null <"$1" || [ -n "$pid" ] || return 1
     shift
     mapfile -t -d '' words 2>/dev/null <"/proc/$pid/cmdline" || return 1
     [ ${#words[@]} -gt 0 ] && [ "${words[0]##*/} ${words[*]:1:$#-1}" = "$*" ]
@@ -187,8 +187,8 @@ describe() {
     last=node$((count < 2 ? 1 : 2))
     cat <<TEXT
 $(names "$count" | paste -sd' ') up; use from any shell:
-export DISTDB_RUNTIME_DIR=$run
-export PATH=$bin:\$PATH${endpoints:+
+export DISTDB_RUNTIME_DIR=$(printf %q "$run")
+export PATH=$(printf %q "$bin"):\$PATH${endpoints:+
 export ETCDCTL_ENDPOINTS=${endpoints#,}}
 distdbctl --node node1 put name alice
 distdbctl --node $last get name

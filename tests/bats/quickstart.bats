@@ -98,6 +98,21 @@ teardown() {
     rm -rf "$short"
 }
 
+@test "stop reads a pid file that has no newline" {
+    cluster start 1
+    truncate -s -1 run/node1/pid
+    [ "$(cluster stop)" = '1 nodes stopped' ]
+}
+
+@test "the printed settings work with spaces in the paths" {
+    dir="$dir/a b"
+    mkdir "$dir"
+    ln -s "$bin" "$dir/bin"
+    eval "$(bin=$dir/bin cluster start 1 | grep ^export)"
+    [ "$(command -v distdbctl)" = "$dir/bin/distdbctl" ]
+    distdbctl put name alice
+}
+
 @test "N must be a number" {
     expect 1 cluster start many
     [[ $stderr == *many* ]]
