@@ -7,8 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 jobs=${1:?run it with make test}
 shift
 
-# It bounds the time of single requests, so it runs alone.
-TIMED=the_worst_clients_
+# These have time limits, so they run alone.
+TIMED=(the_worst_clients_ _judged_in_time)
 # In the background, a shell would make it ignore Ctrl-C.
 TEST=(env '--default-signal=INT,QUIT' cargo test --locked --workspace --no-fail-fast)
 # A runner that skips the two long test binaries. With --exclude, cargo would compile the
@@ -48,9 +48,9 @@ short_tests() {
 # --benches selects the unit tests of `common`. They never wait, so they come last and at the lowest
 # priority, and keep the cores busy while the shell tests end.
 long_tests() {
-    cargo_test --test all -- --test-threads "$jobs" --skip $TIMED
+    cargo_test --test all -- --test-threads "$jobs" "${TIMED[@]/#/--skip=}"
     TEST=(nice -n 19 "${TEST[@]}")
-    cargo_test --benches -- --test-threads "$jobs"
+    cargo_test --benches -- --test-threads "$jobs" "${TIMED[@]/#/--skip=}"
     return $status
 }
 
@@ -71,5 +71,5 @@ echo "The long random tests play the seeds of PART=$TEST_PART."
 echo "The property tests draw their cases from PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED."
 follow $short "$logs/short-tests.log"
 follow $long "$logs/long-tests.log"
-"${TEST[@]}" --test all -- $TIMED || status=$?
+"${TEST[@]}" --test all --benches -- "${TIMED[@]}" || status=$?
 exit $status
