@@ -167,7 +167,8 @@ fn assert_serves_nothing(cluster: &LocalCluster, node: usize, unreachable: &[usi
     assert!(!quorum.ok, "{explained:?}");
     for peer in unreachable {
         assert!(quorum.is.contains(cluster.name(*peer)), "{explained:?}");
-        assert!(explained.next.as_ref().is_some_and(|next| next.contains(cluster.name(*peer))));
+        let next = explained.next.as_deref().unwrap_or_default();
+        assert!(next.contains(cluster.name(*peer)), "{explained:?}");
     }
 }
 

@@ -12,7 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::config::Seating;
 use common::key::Key;
-use common::ops::admin::{OfMember, Seats};
+use common::node::Findings;
+use common::ops::admin::{Explain, OfMember, Seats};
 use common::ops::request::Request;
 use common::raft::Raft;
 use common::term::EntryId;
@@ -38,6 +39,21 @@ fn recovery_is_safe_and_its_advice_ends_with_a_leader() {
         println!("seed {seed}; TEST_SEEDS={seed} plays up to it");
         play(seed);
     }
+}
+
+/// The daemon remembers an unknown caller for some seconds.
+#[test]
+fn a_member_that_dialled_before_it_was_known_needs_no_introduction() {
+    let mut fleet = Fleet::new(1, Seating { seats: 3, seat_after: Duration::ZERO }, 1_000);
+    let machine = fleet.add_machine();
+    assert!(fleet.invite(machine, false));
+    fleet.run(10);
+    fleet.isolate(machine);
+    fleet.run(40);
+    let (node, mut survey) = (fleet.node(machine), fleet.survey(machine, false));
+    survey.set_strangers(node.other_members().cloned().collect());
+    let next = node.explain_with(fleet.now, &Explain::new(), &Findings::of(survey)).next;
+    assert!(next.as_ref().is_some_and(|next| next.starts_with("start n0,")), "{next:?}");
 }
 
 #[test]

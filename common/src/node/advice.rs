@@ -108,7 +108,10 @@ impl<'a> Advice<'a> {
         let Findings { survey, command, .. } = self.findings;
         let own = self.own.members.iter().find(|member| member.id == self.own.node)?;
         let is_apart = |it: &&Member| !self.is_linked(it.id) && is_plain(&it.address);
-        if let Some(stranger) = survey.strangers().find(is_apart).filter(|_| !has_leader) {
+        // This node may have learned of a stranger since its last call.
+        let is_unknown = |it: &&Member| self.own.members.iter().all(|known| known.id != it.id);
+        let stranger = survey.strangers().filter(is_unknown).find(is_apart);
+        if let Some(stranger) = stranger.filter(|_| !has_leader) {
             let (name, key) = (&stranger.name, stranger.keys.current);
             let command = command.clone().unwrap_or_else(|| command_of(own));
             return Some(format!(
