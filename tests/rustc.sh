@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # The compiler wrapper of the tests: it shortens a first build in ways that Cargo has no setting
-# for. Assertions and overflow checks stay as the profile has them. No installed program is built
-# through it. To test without it: `cargo clean --profile dev && RUSTC_WRAPPER=env make test`.
+# for. Assertions and overflow checks stay as the profile has them; a number of codegen units, even
+# one from RUSTFLAGS, does not. No installed program is built through it.
+# To test without it: `cargo clean --profile dev && RUSTC_WRAPPER=env make test`.
 set -euo pipefail
 
 # Most of what level 1 gains comes from inlining and from keeping values in registers. These passes
