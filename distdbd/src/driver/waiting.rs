@@ -1,5 +1,6 @@
 //! How the event loop waits for its next input.
 
+use std::thread;
 use std::time::Duration;
 
 use common::protocol::Protocol;
@@ -80,13 +81,17 @@ pub(super) struct Waiting {
     next_select: Instant,
     /// The longest wait that the watchdog and the chores allow.
     wait_max: Duration,
+    /// On a single core, polling only delays the threads that the loop waits for.
+    may_poll: bool,
 }
 
 impl Waiting {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
         let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
         let next_select = Instant::now();
-        Self { alarm: Alarm::new(), waited: Duration::ZERO, short: 0, next_select, wait_max }
+        let may_poll = !thread::available_parallelism().is_ok_and(|cores| cores.get() == 1);
+        let (alarm, waited) = (Alarm::new(), Duration::ZERO);
+        Self { alarm, waited, short: 0, next_select, wait_max, may_poll }
     }
 }
 
@@ -100,11 +105,11 @@ impl Driver {
         let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
         let deadlines = [deadline, space_check, look, turn, self.ending].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
-        let Waiting { alarm, short, waited, next_select, .. } = waiting;
+        let Waiting { alarm, short, waited, next_select, may_poll, .. } = waiting;
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
         alarm.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
-        let polls = *short >= SHORT_WAITS && !has_work;
+        let polls = *may_poll && *short >= SHORT_WAITS && !has_work;
         if polls {
             let awake = if self.node.is_syncing() { SYNC_AWAKE_TIME_MAX } else { AWAKE_TIME_MAX };
             self.stay_awake(begun + awake).await;
@@ -151,7 +156,7 @@ impl Driver {
             && self.synced.is_empty()
             && Instant::now() < until
         {
-            std::thread::yield_now();
+            thread::yield_now();
             tokio::task::yield_now().await;
         }
     }
