@@ -64,7 +64,7 @@ fn check_serving(
         check_port(Ok(vec![address]), &format!("can't serve metrics on {address}"))?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    let addresses = runtime.block_on(address::look_up(&args.listen));
+    let addresses = runtime.block_on(address::look_up_own(&args.listen));
     runtime.shutdown_background();
     check_port(addresses, &format!("can't listen for peers on {}", args.listen))
 }

@@ -39,7 +39,18 @@ pub(super) async fn connect(address: &str) -> io::Result<TcpStream> {
 
 /// Listens on the first address of a host that this machine has.
 pub(crate) async fn bind(address: &str) -> io::Result<TcpListener> {
-    TcpListener::bind(&*look_up(address).await?).await
+    TcpListener::bind(&*look_up_own(address).await?).await
+}
+
+/// Resolves an address to listen on.
+pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let addresses = look_up(address).await?;
+    let lacks_interface = |it: &SocketAddr| matches!(it, SocketAddr::V6(it) if it.ip().is_unicast_link_local() && it.scope_id() == 0);
+    if !addresses.is_empty() && addresses.iter().all(lacks_interface) {
+        let why = "a link-local address needs its interface, as in [fe80::1%eth0]:7101";
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    }
+    Ok(addresses)
 }
 
 /// The address to give to peers. A name stays one, so that its addresses may change; so does the
@@ -136,6 +147,13 @@ mod tests {
     use tokio::net::TcpSocket;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_link_local_address_without_its_interface_is_refused_by_name() {
+        let error = bind("[fe80::1]:0").await.expect_err("it has no interface");
+        assert!(error.to_string().contains("%eth0"), "{error}");
+        assert!(look_up_own("[fe80::1%1]:0").await.is_ok());
+    }
 
     #[tokio::test]
     async fn a_silent_or_refusing_address_does_not_hide_the_next() -> io::Result<()> {
