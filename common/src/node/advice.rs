@@ -157,7 +157,10 @@ impl<'a> Advice<'a> {
         let start = names(false)
             .map(|(down, it)| format!("start {down}, or check the network connection to {it}"));
         let check = names(true).map(|(apart, it)| {
-            format!("running, but not connected: {apart}; check the network connection to {it}")
+            format!(
+                "running, but not connected: {apart}; run distdbctl explain there, or check the \
+                 network connection to {it}"
+            )
         });
         [slow, check, start].into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
     }
