@@ -8,4 +8,5 @@
 //! A node that is not a member has no such connection: it can only ask to join
 //! ([`joining`](crate::cluster::joining)).
 
+pub mod fragment;
 pub mod frame;

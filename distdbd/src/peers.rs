@@ -1,7 +1,7 @@
 //! The links to peers.
 //!
 //! ```text
-//!  dial.rs ──┐ handshake.rs                 ┌─▶ reader ──▶ PeerInput ──▶ driver
+//!  dial.rs ──┐ handshake.rs                 ┌─▶ incoming.rs ──▶ PeerInput ──▶ driver
 //!            ├──────────────▶ link.rs (TLS) ┤
 //!  accept.rs ┘                              └─◀ outgoing.rs ◀── backlog.rs ◀── Peers::send
 //! ```
@@ -13,6 +13,7 @@ pub(crate) mod address;
 pub(crate) mod backlog;
 pub(crate) mod dial;
 mod handshake;
+mod incoming;
 pub(crate) mod join;
 pub(crate) mod link;
 mod outgoing;
@@ -26,7 +27,6 @@ pub(crate) mod verify;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
 use common::cluster::generation::Generation;
 use common::cluster::greeting::Greeting;
@@ -43,6 +43,7 @@ use common::protocol::Envelope;
 use common::raft::Raft;
 use common::raft_mode::snapshot::Snapshot;
 use common::sizes::LONG_FRAMES_MAX;
+use common::time::Time;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
@@ -376,15 +377,9 @@ impl Peers {
     }
 
     /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer
-    /// gets all of its own in one piece, unless they are long. `sync` is the time of this node's
-    /// syncs.
-    pub(crate) fn send(
-        &mut self,
-        clock: u64,
-        backup: Option<LastBackup>,
-        sync: Duration,
-        messages: Vec<Envelope<Message>>,
-    ) {
+    /// gets all of its own in one piece, unless they are long.
+    pub(crate) fn send(&mut self, node: &Node, now: Time, messages: Vec<Envelope<Message>>) {
+        let (clock, backup, sync) = (node.clock(), node.last_backup(now), node.sync_time(now));
         let Self { links, shared, frame, stamp, busy } = self;
         shared.clock.store(clock, Ordering::Relaxed);
         if messages.is_empty() {
@@ -395,7 +390,9 @@ impl Peers {
         frame::encode_stamp(clock, backup, stamp);
         for Envelope { to, message } in &messages {
             frame::encode(message, frame);
-            let mut encoded = Encoded { message, frame, stamp, parcel: None };
+            let is_streamed = matches!((to.as_slice(), node.raft()), ([peer], Some(raft))
+                if raft.is_streaming_to(*peer));
+            let mut encoded = Encoded { message, frame, stamp, is_streamed, parcel: None };
             let is_beat = message.is_heartbeat();
             for peer in to.as_slice() {
                 match links.get_mut(peer) {

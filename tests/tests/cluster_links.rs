@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use common::modes::{Mode, Rule};
+use common::modes::{Mode, Resolver, Rule};
 use common::ops::Id;
 use common::ops::fault::FaultKind;
 use common::ops::request::{Call, Request};
@@ -102,6 +102,28 @@ fn a_read_is_confirmed_before_the_entries_that_wait_for_a_thin_link() {
     writer.send(&Call::new(Request::Status).to_line());
     while !writer.line().expect("an answer").contains("peers") {}
     assert_eq!(cluster.client(leader).get("other"), Ok(None));
+}
+
+/// The value needs 20 s to reach the only other voter, far longer than a request waits.
+#[test]
+fn short_messages_pass_a_long_value_in_each_mode() {
+    for rule in [Rule::Raft, Rule::Causal(Resolver::default()), Rule::Broadcast] {
+        let cluster = LocalCluster::start(2, Mode::Raft);
+        cluster.wait_voters(2);
+        cluster.set_mode("k", rule);
+        let leader = cluster.leader();
+        cluster.client(leader).put("other", "v").expect("both are up");
+        cluster.fault(leader, FaultKind::Rate(50_000), &[]);
+        let mut writer = cluster.client(leader);
+        writer.send(&put_line(0, 1_000_000));
+        writer.send(&Call::new(Request::Status).to_line());
+        while !writer.line().expect("an answer").contains("peers") {}
+        assert_eq!(cluster.client(leader).get("other"), Ok(Some("v".to_owned())), "{rule:?}");
+        cluster.fault(leader, FaultKind::Heal, &[]);
+        eventually("the value is intact", || {
+            cluster.client(1 - leader).get("k0") == Ok(Some("v".repeat(1_000_000)))
+        });
+    }
 }
 
 /// More is written than may wait for the link, so this writer is held up.

@@ -10,7 +10,7 @@ use crate::sizes::FRAME_BYTES_MAX;
 /// The version of the frames' layout.
 const VERSION: u8 = 1;
 
-const LENGTH_BYTES: usize = 4;
+pub(super) const LENGTH_BYTES: usize = 4;
 /// CRC, version and kind.
 const HEAD_BYTES: usize = 6;
 
@@ -35,6 +35,8 @@ pub enum Kind {
     Application = 6,
     /// [`crate::ops::cluster::Report`], in JSON.
     Report = 7,
+    /// A part of a long frame; see [`crate::peer::fragment`].
+    Fragment = 8,
 }
 
 /// An invalid frame. The connection can't be used any more.
@@ -120,7 +122,7 @@ pub fn encode_json<M: Serialize>(kind: Kind, message: &M, out: &mut Vec<u8>) {
     });
 }
 
-fn encode_with(kind: Kind, out: &mut Vec<u8>, payload: impl FnOnce(&mut Vec<u8>)) {
+pub(super) fn encode_with(kind: Kind, out: &mut Vec<u8>, payload: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
     out.extend([0; LENGTH_BYTES + 4]);
     out.extend([VERSION, kind as u8]);
@@ -165,6 +167,7 @@ pub fn decode(buffer: &[u8], bytes_max: usize) -> Result<Option<Frame<'_>>, Fram
         5 => Kind::Decision,
         6 => Kind::Application,
         7 => Kind::Report,
+        8 => Kind::Fragment,
         other => return Err(FrameError::Kind(*other)),
     };
     Ok(Some(Frame { kind, payload, length: LENGTH_BYTES + length }))

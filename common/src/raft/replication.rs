@@ -81,6 +81,12 @@ impl Raft {
         }
     }
 
+    /// Whether this node leads, and has found where the member's log matches its own.
+    pub fn is_streaming_to(&self, member: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.progress.get(&member).is_some_and(|it| it.pace == Pace::Stream)
+    }
+
     /// Sends the members what was held back.
     pub(super) fn tell_all(&mut self) {
         if let Role::Leader(leader) = &mut self.role {

@@ -126,8 +126,7 @@ impl Driver {
         let is_news = watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
         // A token may be used at once, so the peer port must know its invitation.
         let is_news = is_news || !self.secrets.is_empty();
-        let (node, now) = (&self.node, self.now());
-        self.peers.send(node.clock(), node.last_backup(now), node.sync_time(now), messages);
+        self.peers.send(&self.node, self.now(), messages);
         for peer in outbox.disconnects.drain(..) {
             self.peers.disconnect(peer);
         }

@@ -1,8 +1,8 @@
 //! The messages that wait for a link that is slower than its sender.
 //!
 //! They wait in lanes, which are served round-robin. So a message waits for those in its own lane,
-//! and for one time slice of each other lane. Frames can't be interrupted: a time slice has at
-//! least one frame, however long it is.
+//! and for one time slice of each other lane. A long frame takes several time slices, one for each
+//! [`fragment`]. A peer of version 0.2.0 can't read fragments, and gets each frame in one piece.
 //!
 //! The kernel buffers at most 32 KiB of unsent data, so the rest waits here. The senders limit it:
 //! a member may have 8 MiB of Raft entries unacknowledged, and 1 MiB from each causal writer.
@@ -19,11 +19,14 @@
 //!
 //! A leader's heartbeat can't overtake its entries, but a [`Backlog::beat`] stands in for it.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use common::node::Message;
-use common::peer::frame;
+use common::peer::{fragment, frame};
 use common::raft::message::{Append, Message as Raft};
 use common::raft_mode::message::Message as RaftMode;
 use common::term::{EntryId, Term};
@@ -31,6 +34,10 @@ use tokio::time::Instant;
 
 /// What a lane sends in its turn; the frame that exceeds it is the last. It fills a TLS record.
 const TURN_BYTES: usize = 16 * 1024;
+
+/// Longer frames are sent in fragments of this size: a quarter of a second at 2 Mbit/s. Smaller ones
+/// would cost fast links more system calls.
+pub(super) const FRAGMENT_BYTES: usize = 64 * 1024;
 
 /// The memory that a waiting frame takes beyond its bytes.
 const PARCEL_BYTES: usize = 96;
@@ -86,16 +93,23 @@ pub(super) struct Parcel {
     lane: Lane,
     /// If it is an `Append`: the same without entries, and whether it has any.
     append: Option<Box<(Append, bool)>>,
+    is_streamed: bool,
 }
 
 impl Parcel {
-    pub(super) fn new(message: &Message, frame: &[u8]) -> Self {
+    /// `is_streamed` says that a leader sends it to a member whose log it is not probing.
+    pub(super) fn new(message: &Message, frame: &[u8], is_streamed: bool) -> Self {
         let mut append = None;
         if let Message::Raft(RaftMode::Raft(Raft::Append(it))) = message {
             let head = Append { entries: Vec::new(), ..*it };
             append = Some(Box::new((head, !it.entries.is_empty())));
         }
-        Self { frame: Bytes::copy_from_slice(frame), lane: Lane::of(message), append }
+        Self { frame: Bytes::copy_from_slice(frame), lane: Lane::of(message), append, is_streamed }
+    }
+
+    /// The length of its frame.
+    pub(super) fn length(&self) -> usize {
+        self.frame.len()
     }
 
     fn bytes(&self) -> usize {
@@ -125,15 +139,29 @@ pub(super) struct Backlog {
     /// entries. It names the entry before them, so the follower finds no gap. Its answer confirms
     /// reads (thesis §6.4) without waiting for these entries.
     beat: Option<Append>,
+    /// Whether the peer can read fragments.
+    can_fragment: bool,
+    /// The lane whose first frame is partly sent. Long frames of other lanes wait for its end, so
+    /// that the peer needs only one buffer.
+    fragmenting: Option<usize>,
 }
 
 impl Backlog {
+    pub(super) fn new(can_fragment: bool) -> Self {
+        Self { can_fragment, ..Self::default() }
+    }
+
+    /// How many turns a frame of this length takes.
+    pub(super) fn turns_of(&self, bytes: usize) -> usize {
+        if self.can_fragment { bytes.div_ceil(FRAGMENT_BYTES) } else { 1 }
+    }
+
     pub(super) fn push(&mut self, parcel: Parcel) {
-        // A probe is never overtaken, since it is sent alone. The answer would end it too early.
+        // Entries that wait alone may be a probe, which the answer to a beat would end too early.
         if let Some((head, _)) = parcel.append.as_deref()
             && let Some((term, prev)) = self.starts.front().copied()
             && term == head.term
-            && self.starts.len() > 1
+            && (parcel.is_streamed || self.starts.len() > 1)
         {
             self.beat = Some(Append { prev, ..head.clone() });
         }
@@ -172,23 +200,39 @@ impl Backlog {
         }
         self.take_from(Lane::Urgent as usize, out);
         let mut in_turn = (1..=LANES).map(|step| (self.turn + step) % LANES);
-        let is_next = |at: &usize| *at != Lane::Urgent as usize && !self.lanes[*at].is_empty();
+        let is_next = |at: &usize| *at != Lane::Urgent as usize && self.can_send(*at);
         if let Some(lane) = in_turn.find(is_next) {
             self.turn = lane;
             self.take_from(lane, out);
         }
     }
 
+    fn can_send(&self, lane: usize) -> bool {
+        let is_free = self.fragmenting.is_none_or(|other| other == lane);
+        self.lanes[lane].front().is_some_and(|it| is_free || self.turns_of(it.frame.len()) == 1)
+    }
+
     fn take_from(&mut self, lane: usize, out: &mut Vec<u8>) {
         let end = out.len() + TURN_BYTES;
         while out.len() < end
-            && let Some(parcel) = self.lanes[lane].pop_front()
+            && self.can_send(lane)
+            && let Some(mut parcel) = self.lanes[lane].pop_front()
         {
+            if self.turns_of(parcel.frame.len()) > 1 {
+                fragment::encode(&parcel.frame.split_to(FRAGMENT_BYTES), false, out);
+                self.bytes[lane] -= FRAGMENT_BYTES;
+                self.fragmenting = Some(lane);
+                self.lanes[lane].push_front(parcel);
+                return;
+            }
+            match self.fragmenting.take_if(|other| *other == lane) {
+                Some(_) => fragment::encode(&parcel.frame, true, out),
+                None => out.extend_from_slice(&parcel.frame),
+            }
             self.bytes[lane] -= parcel.bytes();
             if parcel.start().is_some() {
                 self.starts.pop_front();
             }
-            out.extend_from_slice(&parcel.frame);
         }
         if self.lanes[lane].is_empty() {
             self.lanes[lane].shrink_to(TURN_BYTES / PARCEL_BYTES);
@@ -203,81 +247,5 @@ impl Backlog {
     /// The same of all lanes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.iter().sum()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use common::raft::log::{Entry, Payload};
-    use common::raft_mode::message::Ask;
-    use common::sizes::FRAME_BYTES_MAX;
-    use common::term::{Ballot, Index, Stamp};
-
-    use super::*;
-
-    #[test]
-    fn a_vote_and_a_forwarded_read_overtake_entries() {
-        let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
-        let read = ask(1, Ask::Read);
-        let sent = sent(&[append(1, 0, 1, 1), append(1, 1, 1, 1), read.clone(), vote.clone()]);
-        assert_eq!(sent, [vote, append(1, 0, 1, 1), read, append(1, 1, 1, 1)]);
-    }
-
-    #[test]
-    fn forwarded_requests_stay_in_order() {
-        let write = |number| ask(number, Ask::Propose(vec![0; TURN_BYTES].into()));
-        let asks = [write(1), write(2), ask(3, Ask::Read)];
-        assert_eq!(sent(&asks), asks);
-    }
-
-    #[test]
-    fn the_latest_round_goes_before_waiting_entries_and_leaves_no_gap() {
-        let waiting =
-            [append(1, 5, 1, 1), append(1, 6, 1, 1), append(1, 7, 0, 2), append(1, 7, 0, 3)];
-        assert_eq!(sent(&waiting), [&[append(1, 5, 0, 3)], waiting.as_slice()].concat());
-    }
-
-    #[test]
-    fn no_round_overtakes_a_probe_or_the_entries_of_another_term() {
-        let probe = [append(1, 5, 1, 1), append(1, 5, 0, 2), append(1, 5, 0, 3)];
-        assert_eq!(sent(&probe), probe);
-        let terms = [append(1, 5, 1, 1), append(1, 6, 1, 1), append(3, 4, 0, 1)];
-        assert_eq!(sent(&terms), terms);
-    }
-
-    /// The order in which these leave, if they all wait.
-    fn sent(messages: &[Message]) -> Vec<Message> {
-        let (mut backlog, mut out) = (Backlog::default(), Vec::new());
-        for message in messages {
-            frame::encode(message, &mut out);
-            backlog.push(Parcel::new(message, &std::mem::take(&mut out)));
-        }
-        while backlog.has_turn() {
-            backlog.take_turn(&mut out);
-        }
-        assert_eq!((backlog.bytes(), backlog.starts.len()), (0, 0));
-        let mut rest = out.as_slice();
-        let next = || {
-            let frame = frame::decode(rest, FRAME_BYTES_MAX).expect("valid")?;
-            rest = &rest[frame.length..];
-            Some(frame.message().expect("a message"))
-        };
-        std::iter::from_fn(next).collect()
-    }
-
-    /// Each entry fills a turn.
-    fn append(term: u64, prev: u64, entries: usize, round: u64) -> Message {
-        let (term, command) = (Term(term), vec![0; TURN_BYTES].into());
-        let entry = Entry { term, payload: Payload::Written { stamp: Stamp::default(), command } };
-        let (prev, entries) = (EntryId { term, index: Index(prev) }, vec![entry; entries]);
-        raft(Raft::Append(Append { term, prev, entries, commit: Index(0), round, has_room: true }))
-    }
-
-    fn ask(ask: u64, what: Ask) -> Message {
-        Message::Raft(RaftMode::Ask { ask, term: Term(1), what })
-    }
-
-    fn raft(message: Raft) -> Message {
-        Message::Raft(RaftMode::Raft(message))
     }
 }

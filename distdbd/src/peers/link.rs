@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use common::cluster::hello::Hello;
 use common::identity::{NodeId, NodeName};
 use common::node::Message;
-use common::peer::frame::{self, FrameError, Kind};
-use common::sizes::FRAME_BYTES_MAX;
+use common::peer::frame;
 use tokio::io::AsyncReadExt;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{Semaphore, mpsc};
@@ -17,11 +16,12 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::fault::{Fate, Faults, Heading};
-use crate::peers::backlog::{Lane, Parcel};
+use crate::peers::backlog::{FRAGMENT_BYTES, Lane, Parcel};
 use crate::peers::handshake::Channel;
+use crate::peers::incoming::Incoming;
 use crate::peers::outgoing::Outgoing;
 use crate::peers::pulse::Pulses;
-use crate::peers::{PeerInput, Shared, Stamped};
+use crate::peers::{PeerInput, Shared};
 use crate::tls::Tls;
 
 /// Frames are written together up to this size. If the socket fills up, nothing can overtake them.
@@ -55,6 +55,8 @@ pub(super) struct Encoded<'a> {
     pub(super) frame: &'a [u8],
     /// The frame with the sender's clock.
     pub(super) stamp: &'a [u8],
+    /// See [`Parcel::new`].
+    pub(super) is_streamed: bool,
     /// Made for the first link at which it has to wait.
     pub(super) parcel: Option<Parcel>,
 }
@@ -62,11 +64,17 @@ pub(super) struct Encoded<'a> {
 impl Link {
     /// Sends a message, at the next `flush` at the latest. `faults` is set if any is active.
     pub(super) fn send(&mut self, encoded: &mut Encoded<'_>, faults: Option<&Faults>) {
-        let Encoded { message, frame, stamp, parcel } = encoded;
+        let Encoded { message, frame, stamp, is_streamed, parcel } = encoded;
+        // Only the backlog sends fragments.
+        let is_long = frame.len() > FRAGMENT_BYTES;
+        if is_long {
+            self.flush();
+        }
         if self.piece.is_empty() {
-            if faults.is_some() || !self.outgoing.is_idle() {
+            if is_long || faults.is_some() || !self.outgoing.is_idle() {
                 let fate = faults.map_or(Fate::FAIR, |it| it.fate(&self.name, Heading::Out));
-                let parcel = parcel.get_or_insert_with(|| Parcel::new(message, frame));
+                let parcel =
+                    parcel.get_or_insert_with(|| Parcel::new(message, frame, *is_streamed));
                 for _ in 0..fate.copies {
                     self.outgoing.queue(parcel.clone(), stamp, fate.delay);
                 }
@@ -135,7 +143,7 @@ pub(super) async fn start(
     let cancelled = CancellationToken::new();
     let (read_half, write_half) = stream.into_split();
     let faults = shared.faults.clone();
-    let outgoing = Arc::new(Outgoing::new(write_half, tls.clone(), name.clone(), faults.clone()));
+    let outgoing = Arc::new(Outgoing::new(write_half, tls.clone(), &hello, faults.clone()));
     let link = Link {
         name: name.clone(),
         serial,
@@ -183,18 +191,18 @@ impl Reader {
         let mut sealed = Vec::with_capacity(READ_BYTES);
         // When the driver last heard of this link, if only a part of a frame has arrived since.
         let mut told = None;
+        let mut incoming = Incoming::default();
         loop {
-            let before = buffer.len();
-            let mut stamped = match take_messages(&mut buffer) {
-                Ok(stamped) => stamped,
+            let taken = match incoming.take(&mut buffer) {
+                Ok(taken) => taken,
                 Err(error) => {
                     tracing::warn!(peer = %self.name, %error, "invalid message; disconnecting");
                     return;
                 }
             };
-            if !stamped.messages.is_empty() {
+            if let Some((mut stamped, bytes)) = taken {
                 stamped.messages = self.suffer(stamped.messages).await;
-                let (from, serial, bytes) = (self.from, self.serial, before - buffer.len());
+                let (from, serial) = (self.from, self.serial);
                 if bytes > LONG_BYTES {
                     let permits = Arc::clone(&self.long_frames);
                     stamped.permit = permits.acquire_owned().await.ok();
@@ -243,31 +251,4 @@ impl Reader {
         tokio::time::sleep(delay).await;
         left
     }
-}
-
-/// Takes all complete messages out of the buffer.
-fn take_messages(buffer: &mut BytesMut) -> Result<Stamped, FrameError> {
-    let mut stamped = Stamped::default();
-    let mut taken = 0;
-    while let Some(frame) = frame::decode(&buffer[taken..], FRAME_BYTES_MAX)? {
-        match frame.kind {
-            Kind::Message => stamped.messages.push(frame.message()?),
-            Kind::Clock if frame.pulse().is_some() => stamped.pulse = frame.pulse(),
-            Kind::Clock => {
-                let (clock, backup) = frame.stamp()?;
-                (stamped.clock, stamped.backup) = (stamped.clock.max(clock), backup);
-            }
-            Kind::Hello
-            | Kind::Refused
-            | Kind::Received
-            | Kind::Decision
-            | Kind::Application
-            | Kind::Report => {
-                return Err(FrameError::Kind(frame.kind as u8));
-            }
-        }
-        taken += frame.length;
-    }
-    buffer.advance(taken);
-    Ok(stamped)
 }

@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use common::cluster::hello::Hello;
 use common::identity::NodeName;
+use common::peer::fragment;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -57,8 +59,10 @@ enum Wait {
 }
 
 impl Outgoing {
-    pub(super) fn new(stream: OwnedWriteHalf, tls: Tls, peer: NodeName, faults: Faults) -> Self {
-        Self { stream, tls, peer, faults, state: Mutex::default(), work: Notify::new() }
+    pub(super) fn new(stream: OwnedWriteHalf, tls: Tls, peer: &Hello, faults: Faults) -> Self {
+        let backlog = Backlog::new(fragment::is_supported_by(peer));
+        let state = Mutex::new(State { backlog, ..State::default() });
+        Self { stream, tls, peer: peer.name.clone(), faults, state, work: Notify::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -101,9 +105,12 @@ impl Outgoing {
 
     /// Messages change their order only while the socket is full.
     fn push(&self, state: &mut State, parcel: Parcel) {
+        let turns = state.backlog.turns_of(parcel.length());
         state.backlog.push(parcel);
-        if state.sealed.is_empty() {
-            let _ = self.write(state);
+        for _ in 0..turns {
+            if state.sealed.is_empty() {
+                let _ = self.write(state);
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 use common::cluster::hello::{HELLO_BYTES_MAX, Hello, Received, Refused, Relation};
 use common::cluster::joining::{Application, Decision};
 use common::node::Message;
+use common::peer::fragment::Reassembly;
 use common::peer::frame::{self, Frame, FrameError, Kind};
 use common::sizes::FRAME_BYTES_MAX;
 
@@ -18,11 +19,12 @@ pub fn run(bytes: &[u8]) {
     stream(bytes, FRAME_BYTES_MAX);
     stream(bytes, HELLO_BYTES_MAX);
     if let Some((kind, payload)) = bytes.split_first() {
-        stream(&sealed::peer_frame(kind % 8, payload), FRAME_BYTES_MAX);
+        stream(&sealed::peer_frame(kind % 9, payload), FRAME_BYTES_MAX);
     }
 }
 
 fn stream(mut bytes: &[u8], bytes_max: usize) {
+    let mut reassembly = Reassembly::default();
     while let Ok(Some(frame)) = frame::decode(bytes, bytes_max) {
         let (this, rest) = bytes.split_at(frame.length);
         assert_eq!(frame::decode(&this[..this.len() - 1], bytes_max), Ok(None), "half a frame");
@@ -36,6 +38,7 @@ fn stream(mut bytes: &[u8], bytes_max: usize) {
             Kind::Application => json::<Application>(&frame, budget),
             Kind::Clock => drop(allocation::within(budget, || frame.stamp())),
             Kind::Report => drop(frame.json::<common::ops::cluster::Report>()),
+            Kind::Fragment => drop(reassembly.add(frame.payload)),
         }
         bytes = rest;
     }

@@ -1,0 +1,117 @@
+//! Decodes the frames that arrive on a link, and reassembles those that arrive in fragments.
+
+use bytes::{Buf, BytesMut};
+use common::peer::fragment::Reassembly;
+use common::peer::frame::{self, Frame, FrameError, Kind};
+use common::sizes::FRAME_BYTES_MAX;
+
+use crate::peers::Stamped;
+
+/// What has arrived since the driver was last given messages.
+#[derive(Default)]
+pub(super) struct Incoming {
+    /// A clock may arrive long before the end of its message.
+    stamped: Stamped,
+    /// The size of these messages' frames.
+    bytes: usize,
+    reassembly: Reassembly,
+}
+
+impl Incoming {
+    /// Takes all complete frames out of the buffer. Returns their messages with their size, if there
+    /// are any.
+    pub(super) fn take(
+        &mut self,
+        buffer: &mut BytesMut,
+    ) -> Result<Option<(Stamped, usize)>, FrameError> {
+        let mut taken = 0;
+        while let Some(frame) = frame::decode(&buffer[taken..], FRAME_BYTES_MAX)? {
+            if frame.kind != Kind::Fragment {
+                self.add(&frame)?;
+            } else if let Some(frames) = self.reassembly.add(frame.payload)? {
+                self.add_reassembled(&frames)?;
+            }
+            taken += frame.length;
+        }
+        buffer.advance(taken);
+        let has_messages = !self.stamped.messages.is_empty();
+        Ok(has_messages
+            .then(|| (std::mem::take(&mut self.stamped), std::mem::take(&mut self.bytes))))
+    }
+
+    /// A heartbeat is sent together with its pulse, so there may be two frames.
+    fn add_reassembled(&mut self, mut frames: &[u8]) -> Result<(), FrameError> {
+        while !frames.is_empty() {
+            let frame = frame::decode(frames, FRAME_BYTES_MAX)?.ok_or(FrameError::Payload)?;
+            self.add(&frame)?;
+            frames = &frames[frame.length..];
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, frame: &Frame<'_>) -> Result<(), FrameError> {
+        let stamped = &mut self.stamped;
+        match frame.kind {
+            Kind::Message => {
+                stamped.messages.push(frame.message()?);
+                self.bytes += frame.length;
+            }
+            Kind::Clock if frame.pulse().is_some() => stamped.pulse = frame.pulse(),
+            Kind::Clock => {
+                let (clock, backup) = frame.stamp()?;
+                (stamped.clock, stamped.backup) = (stamped.clock.max(clock), backup);
+            }
+            Kind::Hello
+            | Kind::Refused
+            | Kind::Received
+            | Kind::Decision
+            | Kind::Application
+            | Kind::Report
+            | Kind::Fragment => return Err(FrameError::Kind(frame.kind as u8)),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::node::Message;
+    use common::peer::fragment;
+    use common::raft::message::Message as Raft;
+    use common::raft_mode::message::Message as RaftMode;
+
+    use super::*;
+
+    #[test]
+    fn a_message_keeps_its_clock_and_size_however_it_is_split() {
+        let (message, mut sent) = (message_frame(), Vec::new());
+        frame::encode_clock(7, &mut sent);
+        fragment::encode(&message[..5], false, &mut sent);
+        fragment::encode(&message[5..], true, &mut sent);
+        let (mut incoming, mut buffer) = (Incoming::default(), BytesMut::new());
+        let taken = sent.iter().filter_map(|byte| {
+            buffer.extend_from_slice(&[*byte]);
+            incoming.take(&mut buffer).expect("valid")
+        });
+        let taken: Vec<_> = taken.map(|(it, bytes)| (it.clock, it.messages.len(), bytes)).collect();
+        assert_eq!(taken, [(7, 1, message.len())]);
+    }
+
+    #[test]
+    fn fragments_must_add_up_to_complete_frames_of_other_kinds() {
+        let (message, mut nested) = (message_frame(), Vec::new());
+        fragment::encode(&message, true, &mut nested);
+        let cut = &message[..message.len() - 1];
+        for (inner, error) in [(cut, FrameError::Payload), (&nested, FrameError::Kind(8))] {
+            let mut sent = Vec::new();
+            fragment::encode(inner, true, &mut sent);
+            assert_eq!(Incoming::default().take(&mut sent[..].into()).err(), Some(error));
+        }
+    }
+
+    fn message_frame() -> Vec<u8> {
+        let mut out = Vec::new();
+        frame::encode(&Message::Raft(RaftMode::Raft(Raft::Sated)), &mut out);
+        out
+    }
+}
