@@ -223,6 +223,10 @@ distdb_put() {
     distdbctl --node node1 put "$1"
 }
 
+distdb_get() {
+    distdbctl --node node1 get "$1"
+}
+
 etcd_first() {
     etcd_inside 1 --initial-cluster e1=http://10.77.0.1:2380 --max-txn-ops 1000
     patiently inside 1 etcdctl put ready yes
@@ -251,6 +255,10 @@ etcd_put() {
     inside 1 etcdctl put "$1" --command-timeout ${PATIENCE}s
 }
 
+etcd_get() {
+    inside 1 etcdctl get "$1" --command-timeout ${PATIENCE}s
+}
+
 thin_join() {
     local program=$1 took
     make_link 2mbit
@@ -262,13 +270,18 @@ thin_join() {
 }
 
 thin_put() {
-    local program=$1
+    local program=$1 reader
     make_link 5mbit
     "${program}_first"
     "${program}_second"
     "${program}_needs_second"
+    echo value | "${program}_put" other >/dev/null
     head -c 750000 /dev/urandom | base64 --wrap 0 >"$scene/value"
+    (sleep 0.3 && timed "${program}_get" other >"$scene/get") &
+    reader=$!
     cells[$program]=$(timed "${program}_put" big <"$scene/value")
+    wait $reader
+    cells[$program]+=$'\n'$(<"$scene/get")
 }
 
 # A far link: three nodes, whose packets take 75 ms, and of which 1 % are lost in each direction.
@@ -377,7 +390,9 @@ rows 'slow_disks stale 300 0 0' \
     "the leader's syncs 300 ms: slowest stale get there" '<= 50 ms'
 rows 'slow_disks - 700 700 700' 'all syncs 700 ms' 'no election, no failure'
 rows thin_join 'a 2 Mbit/s link: join with 6,000 small keys' '<= 10 s, <= 1.7 MB'
-rows thin_put 'a 5 Mbit/s link to a needed voter: one put of 1 MB' '<= 4 s'
+rows thin_put \
+    'a 5 Mbit/s link to a needed voter: one put of 1 MB' '<= 4 s' \
+    'the same link: linearizable get during that put' 'before the put'
 rows far_writers \
     '150 ms, 1 % loss on all links: put at leader; follower' 'no failure' \
     "the same links, for $((4 * BENCH_SECONDS)) s and without a reader" 'no election'

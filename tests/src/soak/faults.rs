@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use common::ops::admin::TransferLeader;
 use common::ops::cluster::Transferred;
 use common::ops::fault::{Direction, FaultKind};
-use common::ops::request::Request;
+use common::ops::request::{Call, Request};
 
 use crate::cluster::causal;
+use crate::cluster::client::{key, text};
 use crate::sim::dice::Dice;
 use crate::soak::machines::{Machines, POWERED, SMALL};
 use crate::soak::pulse::Pulse;
@@ -349,6 +350,11 @@ impl<'a> Mischief<'a> {
                 cluster.fault(node, fault, &[victim]);
             }
         }
+        // A value that travels in fragments, between the messages of the checked clients.
+        let name = self.dice.pick(&["long", "spread/long"]);
+        let long = Call::new(Request::put(key(name), text(&"v".repeat(3 << 16))));
+        let mut writer = cluster.client(victim);
+        writer.send(&long.to_line());
         self.last(2_000, 8_000);
         for node in 0..machines.members {
             cluster.fault(node, FaultKind::Heal, &[]);
