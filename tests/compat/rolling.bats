@@ -218,3 +218,19 @@ all_read() {
     done
     eventually have_one_state node1 node2 node3
 }
+
+# The release would drop a link on which a message arrives in fragments.
+@test "long values pass between the versions in all modes, and no link breaks" {
+    start_single
+    bin=$released start_node node2 --join "$(invite node1)"
+    start_node node3 --join "$(invite node1)"
+    for node in node1 node2 node3; do wait_for $node members=3; done
+    set_modes
+    seq 50000 | tr '\n' , >value
+    for key in {raft,causal,broadcast}/node{1,2,3}; do
+        ctl --node "${key#*/}" put "$key" <value
+        for node in node1 node2 node3; do eventually holds $node "$key" "$(<value)"; done
+    done
+    run ! grep 'invalid message' "$dir"/node?.log
+    [ "$status" = 1 ]
+}
