@@ -3,17 +3,11 @@
 //! The payload of a [`Kind::Fragment`] is one byte, which is 1 in the last fragment and otherwise 0,
 //! and then the next bytes of the long frame. A link carries one fragmented frame at a time.
 
-use crate::cluster::hello::Hello;
 use crate::peer::frame::{self, FrameError, Kind, LENGTH_BYTES};
 use crate::sizes::FRAME_BYTES_MAX;
 
 /// The first version of the peer protocol with fragments.
-const SINCE: u32 = 2;
-
-/// Whether the sender of this hello can read fragments.
-pub fn is_supported_by(hello: &Hello) -> bool {
-    hello.protocol_max >= SINCE
-}
+pub const SINCE_PROTOCOL: u32 = 2;
 
 /// Appends a frame with the next bytes of a long frame.
 pub fn encode(bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
@@ -32,6 +26,11 @@ pub struct Reassembly {
 }
 
 impl Reassembly {
+    /// Whether more fragments are expected.
+    pub fn is_begun(&self) -> bool {
+        !self.bytes.is_empty()
+    }
+
     /// Adds the payload of a fragment. After the last one, it returns the bytes of all.
     ///
     /// # Errors
@@ -65,7 +64,9 @@ mod tests {
     fn the_last_fragment_returns_all_and_begins_the_next_frame() {
         let mut reassembly = Reassembly::default();
         assert_eq!(reassembly.add(b"\0ab"), Ok(None));
+        assert!(reassembly.is_begun());
         assert_eq!(reassembly.add(b"\x01c"), Ok(Some(b"abc".to_vec())));
+        assert!(!reassembly.is_begun());
         assert_eq!(reassembly.add(b"\x01d"), Ok(Some(b"d".to_vec())));
     }
 

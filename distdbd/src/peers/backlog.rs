@@ -35,9 +35,9 @@ use tokio::time::Instant;
 /// What a lane sends in its turn; the frame that exceeds it is the last. It fills a TLS record.
 const TURN_BYTES: usize = 16 * 1024;
 
-/// Longer frames are sent in fragments of this size: a quarter of a second at 2 Mbit/s. Smaller ones
-/// would cost fast links more system calls.
-pub(super) const FRAGMENT_BYTES: usize = 64 * 1024;
+/// Longer frames are sent in fragments of one turn each. This many bytes take a quarter of a second
+/// at 2 Mbit/s.
+pub(super) const SHORT_FRAME_BYTES_MAX: usize = 64 * 1024;
 
 /// The memory that a waiting frame takes beyond its bytes.
 const PARCEL_BYTES: usize = 96;
@@ -153,7 +153,8 @@ impl Backlog {
 
     /// How many turns a frame of this length takes.
     pub(super) fn turns_of(&self, bytes: usize) -> usize {
-        if self.can_fragment { bytes.div_ceil(FRAGMENT_BYTES) } else { 1 }
+        let is_long = self.can_fragment && bytes > SHORT_FRAME_BYTES_MAX;
+        if is_long { bytes.div_ceil(TURN_BYTES) } else { 1 }
     }
 
     pub(super) fn push(&mut self, parcel: Parcel) {
@@ -218,21 +219,25 @@ impl Backlog {
             && self.can_send(lane)
             && let Some(mut parcel) = self.lanes[lane].pop_front()
         {
-            if self.turns_of(parcel.frame.len()) > 1 {
-                fragment::encode(&parcel.frame.split_to(FRAGMENT_BYTES), false, out);
-                self.bytes[lane] -= FRAGMENT_BYTES;
+            let is_long = self.fragmenting == Some(lane) || self.turns_of(parcel.length()) > 1;
+            if is_long && parcel.length() > TURN_BYTES {
+                fragment::encode(&parcel.frame.split_to(TURN_BYTES), false, out);
+                self.bytes[lane] -= TURN_BYTES;
                 self.fragmenting = Some(lane);
                 self.lanes[lane].push_front(parcel);
                 return;
-            }
-            match self.fragmenting.take_if(|other| *other == lane) {
-                Some(_) => fragment::encode(&parcel.frame, true, out),
-                None => out.extend_from_slice(&parcel.frame),
             }
             self.bytes[lane] -= parcel.bytes();
             if parcel.start().is_some() {
                 self.starts.pop_front();
             }
+            if is_long {
+                fragment::encode(&parcel.frame, true, out);
+                self.fragmenting = None;
+                // The long frames of other lanes come before this lane's next one.
+                break;
+            }
+            out.extend_from_slice(&parcel.frame);
         }
         if self.lanes[lane].is_empty() {
             self.lanes[lane].shrink_to(TURN_BYTES / PARCEL_BYTES);

@@ -39,6 +39,11 @@ impl Incoming {
             .then(|| (std::mem::take(&mut self.stamped), std::mem::take(&mut self.bytes))))
     }
 
+    /// Whether some fragments of a frame have arrived, but not all.
+    pub(super) fn is_reassembling(&self) -> bool {
+        self.reassembly.is_begun()
+    }
+
     /// A heartbeat is sent together with its pulse, so there may be two frames.
     fn add_reassembled(&mut self, mut frames: &[u8]) -> Result<(), FrameError> {
         while !frames.is_empty() {

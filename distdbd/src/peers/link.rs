@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::fault::{Fate, Faults, Heading};
-use crate::peers::backlog::{FRAGMENT_BYTES, Lane, Parcel};
+use crate::peers::backlog::{Lane, Parcel, SHORT_FRAME_BYTES_MAX};
 use crate::peers::handshake::Channel;
 use crate::peers::incoming::Incoming;
 use crate::peers::outgoing::Outgoing;
@@ -66,7 +66,7 @@ impl Link {
     pub(super) fn send(&mut self, encoded: &mut Encoded<'_>, faults: Option<&Faults>) {
         let Encoded { message, frame, stamp, is_streamed, parcel } = encoded;
         // Only the backlog sends fragments.
-        let is_long = frame.len() > FRAGMENT_BYTES;
+        let is_long = frame.len() > SHORT_FRAME_BYTES_MAX;
         if is_long {
             self.flush();
         }
@@ -189,7 +189,7 @@ impl Reader {
     /// Runs until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
-        // When the driver last heard of this link, if only a part of a frame has arrived since.
+        // When the driver last heard of this link, while a frame is incomplete.
         let mut told = None;
         let mut incoming = Incoming::default();
         loop {
@@ -200,6 +200,12 @@ impl Reader {
                     return;
                 }
             };
+            // Short messages between fragments say nothing about the progress of the long one.
+            if incoming.is_reassembling() || taken.is_none() && !sealed.is_empty() {
+                self.tell_receiving(told.get_or_insert_with(Instant::now), inputs);
+            } else {
+                told = None;
+            }
             if let Some((mut stamped, bytes)) = taken {
                 stamped.messages = self.suffer(stamped.messages).await;
                 let (from, serial) = (self.from, self.serial);
@@ -211,9 +217,6 @@ impl Reader {
                 if inputs.send(input).await.is_err() {
                     return;
                 }
-                told = None;
-            } else if !sealed.is_empty() {
-                self.tell_receiving(told.get_or_insert_with(Instant::now), inputs);
             }
             sealed.clear();
             let read = self.stream.read_buf(&mut sealed).await;

@@ -60,7 +60,7 @@ enum Wait {
 
 impl Outgoing {
     pub(super) fn new(stream: OwnedWriteHalf, tls: Tls, peer: &Hello, faults: Faults) -> Self {
-        let backlog = Backlog::new(fragment::is_supported_by(peer));
+        let backlog = Backlog::new(peer.protocol_max >= fragment::SINCE_PROTOCOL);
         let state = Mutex::new(State { backlog, ..State::default() });
         Self { stream, tls, peer: peer.name.clone(), faults, state, work: Notify::new() }
     }

@@ -41,7 +41,7 @@ fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
     let (mut backlog, mut out) = (Backlog::new(true), Vec::new());
     backlog.push(parcel(&long, true));
     backlog.take_turn(&mut out);
-    assert!(out.len() < 2 * FRAGMENT_BYTES);
+    assert!(out.len() < 2 * TURN_BYTES);
     backlog.push(parcel(&round, true));
     backlog.push(parcel(&vote, false));
     assert_eq!(arrived(backlog, out), [append(1, 5, 0, 2), vote, long, round]);
@@ -50,14 +50,25 @@ fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
 #[test]
 fn long_frames_of_several_lanes_arrive_intact_and_in_the_order_of_their_lanes() {
     let around = |bytes| bytes - 40..bytes + 4;
-    for bytes in around(FRAGMENT_BYTES).chain(around(3 * FRAGMENT_BYTES)) {
+    for bytes in around(SHORT_FRAME_BYTES_MAX).chain(around(3 * SHORT_FRAME_BYTES_MAX)) {
         let asks = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
-        let (long, mut backlog) = (long_append(4 * FRAGMENT_BYTES), Backlog::new(true));
+        let (long, mut backlog) = (long_append(4 * SHORT_FRAME_BYTES_MAX), Backlog::new(true));
         asks.iter().chain([&long]).for_each(|it| backlog.push(parcel(it, false)));
         let (log, others): (Vec<_>, Vec<_>) =
             arrived(backlog, Vec::new()).into_iter().partition(|it| Lane::of(it) == Lane::Log);
         assert!(log == [long] && others == asks, "{bytes}");
     }
+}
+
+/// The last fragment of each frame is short, and leaves most of its turn unused.
+#[test]
+fn lanes_take_turns_with_their_long_frames() {
+    let write = |number| ask(number, Ask::Propose(vec![0; 8 * TURN_BYTES].into()));
+    let long = long_append(8 * TURN_BYTES);
+    let sent = sent(&[write(1), write(2), write(3), long.clone(), long]);
+    let lanes: Vec<_> = sent.iter().filter(|it| parcel(it, false).length() > TURN_BYTES).collect();
+    let lanes: Vec<_> = lanes.into_iter().map(Lane::of).collect();
+    assert_eq!(lanes, [Lane::Log, Lane::Asks, Lane::Log, Lane::Asks, Lane::Asks]);
 }
 
 #[test]
