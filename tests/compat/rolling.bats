@@ -221,8 +221,8 @@ all_read() {
 
 # The release would drop a link on which a message arrives in fragments.
 @test "long values pass between the versions in all modes, and no link breaks" {
-    start_single
-    bin=$released start_node node2 --join "$(invite node1)"
+    bin=$released start_single
+    start_node node2 --join "$(invite node1)"
     start_node node3 --join "$(invite node1)"
     for node in node1 node2 node3; do wait_for $node members=3; done
     set_modes
