@@ -22,6 +22,14 @@ make_link() {
     done
 }
 
+bytes_sent() {
+    inside 1 cat /sys/class/net/thin/statistics/tx_bytes
+}
+
+has_sent() {
+    [ "$(bytes_sent)" -ge "$1" ]
+}
+
 can_make_links() {
     (
         trap end_scene EXIT
@@ -109,21 +117,23 @@ thin_join() {
     seq -f "key%.0f $(printf 'x%.0s' {1..170})" 6000 | "${program}_fill"
     "${program}_second"
     took=$(timed patiently "${program}_has" key6000)
-    cells[$program]=$(printf '%s, %.1f MB sent' "$took" "$(inside 1 cat /sys/class/net/thin/statistics/tx_bytes)e-6")
+    cells[$program]=$(printf '%s, %.1f MB sent' "$took" "$(bytes_sent)e-6")
 }
 
 thin_put() {
-    local program=$1 reader
+    local program=$1 reader enough
     make_link 5mbit
     "${program}_first"
     "${program}_second"
     "${program}_needs_second"
     echo value | "${program}_put" other >/dev/null
     head -c 750000 /dev/urandom | base64 --wrap 0 >"$scene/value"
-    (sleep 0.3 && timed "${program}_get" other >"$scene/get") &
+    # The read begins when a tenth of the value has left.
+    enough=$(($(bytes_sent) + 100000))
+    (patiently has_sent $enough && timed "${program}_get" other) >"$scene/get" &
     reader=$!
     cells[$program]=$(timed "${program}_put" big <"$scene/value")
-    wait $reader
+    wait $reader || true
     cells[$program]+=$'\n'$(<"$scene/get")
 }
 
