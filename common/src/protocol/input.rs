@@ -23,8 +23,8 @@ pub enum Input<M, S> {
     PeerDown(NodeId),
     /// A connected peer has sent a message.
     Message { from: NodeId, message: M },
-    /// More bytes of a long message have arrived from a connected peer. Its other messages wait
-    /// behind that one.
+    /// A long message is still arriving from a connected peer. Its other messages may wait behind
+    /// that one.
     Receiving(NodeId),
     /// A client has sent a request.
     Request { id: RequestId, call: Call },

@@ -1,15 +1,22 @@
 //! Bytes of a long message count as contact, in both directions. Otherwise a message that needs
 //! more than an election timeout on a slow link would end the leader's term, again and again.
+//!
+//! The bytes don't say whether their sender still leads: they may belong to any mode. So the follower
+//! answers them, and a node that has stepped down objects. Otherwise its followers would refuse all
+//! votes until it had sent everything.
 
 use crate::identity::NodeId;
 use crate::raft::message::{Appended, Message, NUMBER_MAX};
 use crate::raft::{Effects, Raft, Role};
-use crate::term::{Index, Match};
+use crate::term::{Index, Match, Term};
 use crate::time::Time;
 
 /// The outcome of an answer that is only a sign of life. No log gets this long, and leaders of every
 /// version ignore a match beyond the end of theirs. A true position would end a probe too early.
 const STILL_RECEIVING: Match = Match::Up(Index(NUMBER_MAX - 1));
+
+/// The answer to [`STILL_RECEIVING`] of a node that no longer leads in that term.
+const NOT_LEADING: Match = Match::Up(Index(NUMBER_MAX - 2));
 
 impl Raft {
     pub(super) fn on_receiving(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
@@ -19,19 +26,34 @@ impl Raft {
         } else if self.leader() == Some(from) {
             self.leader_heard = now;
             self.await_leader(now);
-            let (term, round, free_space) = (self.term, self.round, self.free_space);
-            let answer = Appended {
-                term,
-                round,
-                outcome: STILL_RECEIVING,
-                checkpoint: None,
-                room: free_space,
-            };
-            self.send_in_term(from, Message::Appended(answer), effects);
+            self.signal(from, self.term, STILL_RECEIVING, effects);
         } else if self.feeder() == Some(from) && self.has_relay() {
             // Relayed heartbeats wait behind this message.
             self.relay.restart(now);
             self.await_leader(now);
         }
+    }
+
+    /// Handles an answer that reaches a node which does not lead.
+    pub(super) fn on_stray_answer(
+        &mut self,
+        from: NodeId,
+        answer: &Appended,
+        effects: &mut Effects,
+    ) {
+        if answer.outcome == STILL_RECEIVING {
+            self.signal(from, answer.term, NOT_LEADING, effects);
+        } else if answer.outcome == NOT_LEADING
+            && answer.term == self.term
+            && self.leader() == Some(from)
+        {
+            self.role = Role::Follower { leader: None };
+        }
+    }
+
+    fn signal(&self, to: NodeId, term: Term, outcome: Match, effects: &mut Effects) {
+        let round = if term == self.term { self.round } else { 0 };
+        let answer = Appended { term, round, outcome, checkpoint: None, room: self.free_space };
+        self.send_in_term(to, Message::Appended(answer), effects);
     }
 }

@@ -164,7 +164,9 @@ impl Raft {
             return;
         }
         let last = self.log.last().index;
-        let Role::Leader(leader) = &mut self.role else { return };
+        let Role::Leader(leader) = &mut self.role else {
+            return self.on_stray_answer(from, &appended, effects);
+        };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         if appended.term < self.term {
             return; // It answers an earlier leader, maybe this node (R8).

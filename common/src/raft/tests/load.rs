@@ -59,6 +59,48 @@ fn a_follower_that_is_receiving_keeps_its_leader_and_confirms_nothing() {
     assert_eq!(cluster.raft(1).commit_index, committed);
 }
 
+/// Node 1 has stepped down. Node 2 does not know, and is receiving data of another mode from it.
+fn stepped_down() -> Cluster {
+    let mut cluster = Cluster::led(2);
+    while cluster.raft(1).leads() {
+        cluster.now = cluster.now + HEARTBEAT;
+        cluster.step(2, Input::Receiving(NodeId(1)));
+        cluster.live(1);
+        cluster.take(2, 1);
+        cluster.take(1, 2);
+    }
+    assert_eq!(cluster.raft(2).leader(), Some(NodeId(1)));
+    cluster.step(2, Input::Receiving(NodeId(1)));
+    cluster
+}
+
+#[test]
+fn a_follower_that_is_receiving_from_a_former_leader_votes_again() {
+    let mut cluster = stepped_down();
+    let term = cluster.raft(1).term;
+    cluster.settle();
+    assert_eq!(cluster.raft(2).leader(), None);
+    for _ in 0..2 * ELECTION.as_millis() / HEARTBEAT.as_millis() {
+        cluster.now = cluster.now + HEARTBEAT;
+        cluster.step(2, Input::Receiving(NodeId(1)));
+        cluster.live(1);
+        cluster.settle();
+    }
+    assert!(cluster.raft(1).leads() && cluster.raft(1).term > term);
+}
+
+/// The objection is overtaken by the next election.
+#[test]
+fn a_late_objection_does_not_concern_a_later_term() {
+    let mut cluster = stepped_down();
+    cluster.take(2, 1).into_iter().for_each(|it| cluster.receive(2, 1, it));
+    let objections = cluster.take(1, 2);
+    assert_eq!(objections.len(), 1);
+    cluster.elect(1);
+    objections.into_iter().for_each(|it| cluster.receive(1, 2, it));
+    assert_eq!(cluster.raft(2).leader(), Some(NodeId(1)));
+}
+
 #[test]
 fn another_member_soon_replaces_the_fastest_if_that_stalls() {
     let mut cluster = busy();
