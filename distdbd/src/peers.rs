@@ -10,6 +10,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod address;
+mod arrival;
 pub(crate) mod backlog;
 pub(crate) mod dial;
 mod handshake;

@@ -143,6 +143,16 @@ impl Tls {
         Ok(())
     }
 
+    /// Like [`Self::open`]. Returns whether the bytes end with a complete record, which rustls does
+    /// not tell: then their last byte yields content.
+    pub(crate) fn open_part(&self, sealed: &[u8], plain: &mut BytesMut) -> io::Result<bool> {
+        let (most, last) = sealed.split_at(sealed.len().saturating_sub(1));
+        self.open(most, plain)?;
+        let before = plain.len();
+        self.open(last, plain)?;
+        Ok(plain.len() > before)
+    }
+
     /// The key that the other side has proven; `None` during the handshake.
     pub(crate) fn peer(&self) -> Option<PublicKey> {
         let tls = self.lock();
@@ -256,6 +266,20 @@ pub(crate) mod tests {
         let mut changed = client.seal(b"secret");
         changed[7] ^= 1;
         assert!(server.open(&changed, &mut plain).is_err());
+    }
+
+    #[test]
+    fn the_start_of_another_record_is_noticed() {
+        let (client, server) = pair(&key(), &key()).expect("a handshake");
+        let (first, second) = (client.seal(b"one"), client.seal(b"two"));
+        let (start, rest) = second.split_at(3);
+        let mut plain = BytesMut::new();
+        let parts = [&[&first, start].concat(), rest];
+        assert_eq!(
+            parts.map(|it| server.open_part(it, &mut plain).expect("intact")),
+            [false, true]
+        );
+        assert_eq!(&plain[..], b"onetwo");
     }
 
     #[test]

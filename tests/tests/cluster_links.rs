@@ -20,6 +20,9 @@ const FLAGS: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "
 const SLICE: (usize, Duration) = (8_000, Duration::from_millis(20));
 const VALUE_BYTES: usize = 600_000;
 
+/// After so many bytes in one direction, a link may carry nothing for longer than an election timeout.
+const PAUSE: (usize, Duration) = (900_000, Duration::from_millis(750));
+
 #[test]
 fn a_long_value_crosses_a_thin_link_in_raft_mode() {
     a_newcomer_gets_a_long_value(Mode::Raft);
@@ -72,20 +75,39 @@ fn a_long_put_keeps_its_leader() {
     });
 }
 
+/// TCP may need that long to resend a packet. A new link would lack the writes that were under way.
+#[test]
+fn a_thin_link_survives_a_pause_within_a_value() {
+    let mut cluster = LocalCluster::empty(Mode::Broadcast, FLAGS);
+    let link = ThinLink { pauses: true, ..ThinLink::default() };
+    let nodes = [(); 2].map(|()| link.add(&mut cluster));
+    cluster.wait_formed();
+    let losses = || nodes.map(|node| cluster.logged(node).matches("peer disconnected").count());
+    let mut numbers = 0..;
+    // A busy machine may end a link, too.
+    eventually("a value arrives on the same link", || {
+        let (before, name) = (losses(), format!("k{:?}", numbers.next()));
+        cluster.client(nodes[0]).put(&name, &"v".repeat(1_000_000)).expect("it needs no peer");
+        let has_arrived = || cluster.client(nodes[1]).get(&name).is_ok_and(|it| it.is_some());
+        eventually("it arrives or is lost", || has_arrived() || losses() != before);
+        losses() == before
+    });
+}
+
 /// The log takes thirty heartbeats to arrive. No timeout gives a reason to send it again.
 #[test]
 fn a_join_over_a_thin_link_sends_the_data_once() {
     let flags = ["--heartbeat-interval", "50ms", "--election-timeout", "10s"];
-    let (mut cluster, sent) = (LocalCluster::empty(Mode::Raft, &flags), Arc::default());
-    let first = add_behind_metered_link(&mut cluster, Arc::clone(&sent));
+    let (mut cluster, link) = (LocalCluster::empty(Mode::Raft, &flags), ThinLink::default());
+    let first = link.add(&mut cluster);
     let value = text(&"v".repeat(VALUE_BYTES / 100));
     let puts = (0..100).map(|number| Request::put(key(&number.to_string()), value.clone()));
     cluster.client(cluster.leader()).write_all(puts.collect());
-    add_behind_metered_link(&mut cluster, Arc::clone(&sent));
+    link.add(&mut cluster);
     cluster.wait_voters(2);
     // This entry arrives after any duplicates.
     cluster.client(first).put("last", "v").expect("both voters are up");
-    let sent = sent.load(Ordering::Relaxed);
+    let sent = link.sent.load(Ordering::Relaxed);
     assert!((VALUE_BYTES..=VALUE_BYTES / 10 * 13).contains(&sent), "{sent} bytes");
 }
 
@@ -159,38 +181,51 @@ fn a_newcomer_gets_a_long_value(mode: Mode) {
 }
 
 fn add_behind_thin_link(cluster: &mut LocalCluster) -> usize {
-    add_behind_metered_link(cluster, Arc::default())
+    ThinLink::default().add(cluster)
 }
 
-/// Peers reach the node only through a relay, whose threads end with the process.
-fn add_behind_metered_link(cluster: &mut LocalCluster, sent: Arc<AtomicUsize>) -> usize {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let relay = listener.local_addr().expect("it is bound").to_string();
-    let node = cluster.add_with(&["--advertise", &relay]);
-    let address = cluster.address(node);
-    thread::spawn(move || {
-        for dialler in listener.incoming().flatten() {
-            let _ = TcpStream::connect(&address).and_then(|node| {
-                copy_slowly(dialler.try_clone()?, node.try_clone()?, Arc::clone(&sent));
-                copy_slowly(node, dialler, Arc::clone(&sent));
-                Ok(())
-            });
-        }
-    });
-    node
+/// A relay, whose threads end with the process.
+#[derive(Clone, Default)]
+struct ThinLink {
+    sent: Arc<AtomicUsize>,
+    pauses: bool,
 }
 
-fn copy_slowly(mut from: TcpStream, mut to: TcpStream, sent: Arc<AtomicUsize>) {
-    thread::spawn(move || -> io::Result<()> {
-        let mut slice = [0; SLICE.0];
-        to.set_nodelay(true)?;
-        while let Ok(length @ 1..) = from.read(&mut slice) {
-            sent.fetch_add(length, Ordering::Relaxed);
-            to.write_all(&slice[..length])?;
-            if length == SLICE.0 {
-                thread::park_timeout(SLICE.1);
+impl ThinLink {
+    /// Adds a node that peers reach only through this relay.
+    fn add(&self, cluster: &mut LocalCluster) -> usize {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let relay = listener.local_addr().expect("it is bound").to_string();
+        let node = cluster.add_with(&["--advertise", &relay]);
+        let (address, link) = (cluster.address(node), self.clone());
+        thread::spawn(move || {
+            for dialler in listener.incoming().flatten() {
+                let _ = TcpStream::connect(&address).and_then(|node| {
+                    link.clone().copy(dialler.try_clone()?, node.try_clone()?);
+                    link.clone().copy(node, dialler);
+                    Ok(())
+                });
             }
-        }
-        to.shutdown(Shutdown::Write)
-    });
+        });
+        node
+    }
+
+    fn copy(self, mut from: TcpStream, mut to: TcpStream) {
+        thread::spawn(move || -> io::Result<()> {
+            let (mut slice, mut since_pause) = ([0; SLICE.0], 0);
+            to.set_nodelay(true)?;
+            while let Ok(length @ 1..) = from.read(&mut slice) {
+                self.sent.fetch_add(length, Ordering::Relaxed);
+                to.write_all(&slice[..length])?;
+                since_pause += length;
+                if self.pauses && since_pause > PAUSE.0 {
+                    since_pause = 0;
+                    thread::park_timeout(PAUSE.1);
+                } else if length == SLICE.0 {
+                    thread::park_timeout(SLICE.1);
+                }
+            }
+            to.shutdown(Shutdown::Write)
+        });
+    }
 }

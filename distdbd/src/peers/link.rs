@@ -1,5 +1,6 @@
 //! One TCP connection to a peer, after the handshake.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,10 +13,11 @@ use common::peer::frame;
 use tokio::io::AsyncReadExt;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::fault::{Fate, Faults, Heading};
+use crate::peers::arrival::Arrival;
 use crate::peers::backlog::{Lane, Parcel, SHORT_FRAME_BYTES_MAX};
 use crate::peers::handshake::Channel;
 use crate::peers::incoming::Incoming;
@@ -32,9 +34,6 @@ const LONG_BYTES: usize = 256 * 1024;
 
 /// The size of the longest read.
 const READ_BYTES: usize = 64 * 1024;
-
-/// While a frame arrives, the driver is told so this often: well within any useful election timeout.
-pub(super) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The driver's end of a connection. If it is dropped, the connection ends.
 #[derive(Debug)]
@@ -189,9 +188,8 @@ impl Reader {
     /// Runs until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
-        // When the driver last heard of this link, while a frame is incomplete.
-        let mut told = None;
-        let mut incoming = Incoming::default();
+        let (mut incoming, mut arrival) = (Incoming::default(), Arrival::default());
+        let mut is_within_record = false;
         loop {
             let taken = match incoming.take(&mut buffer) {
                 Ok(taken) => taken,
@@ -201,11 +199,7 @@ impl Reader {
                 }
             };
             // Short messages between fragments say nothing about the progress of the long one.
-            if incoming.is_reassembling() || taken.is_none() && !sealed.is_empty() {
-                self.tell_receiving(told.get_or_insert_with(Instant::now), inputs);
-            } else {
-                told = None;
-            }
+            let has_delivered = taken.is_some() && !incoming.is_reassembling();
             if let Some((mut stamped, bytes)) = taken {
                 stamped.messages = self.suffer(stamped.messages).await;
                 let (from, serial) = (self.from, self.serial);
@@ -218,11 +212,14 @@ impl Reader {
                     return;
                 }
             }
+            let is_incomplete =
+                is_within_record || !buffer.is_empty() || incoming.is_reassembling();
+            arrival.on_wait(Instant::now(), is_incomplete, has_delivered);
             sealed.clear();
-            let read = self.stream.read_buf(&mut sealed).await;
-            match self.tls.open(&sealed, &mut buffer).and(read) {
-                Ok(0) => return,
-                Ok(_) => {}
+            let read = self.read(&mut sealed, &mut arrival, inputs).await;
+            match read.and_then(|()| self.tls.open_part(&sealed, &mut buffer)) {
+                Ok(_) if sealed.is_empty() => return,
+                Ok(is_whole) => is_within_record = !is_whole,
                 Err(error) => {
                     tracing::debug!(peer = %self.name, %error, "connection broke");
                     return;
@@ -231,12 +228,29 @@ impl Reader {
         }
     }
 
-    fn tell_receiving(&self, told: &mut Instant, inputs: &mpsc::Sender<PeerInput>) {
-        if told.elapsed() >= RECEIVING_INTERVAL && !self.faults.is_cut_off(&self.name) {
-            *told = Instant::now();
-            // If the driver is that busy, the next report will do.
-            let _ = inputs.try_send(PeerInput::Receiving { from: self.from, serial: self.serial });
-        }
+    /// Reads once, and meanwhile tells the driver whenever that is due.
+    async fn read(
+        &mut self,
+        sealed: &mut Vec<u8>,
+        arrival: &mut Arrival,
+        inputs: &mpsc::Sender<PeerInput>,
+    ) -> io::Result<()> {
+        let bytes = loop {
+            let Some(due) = arrival.due() else { break self.stream.read_buf(sealed).await? };
+            if Instant::now() < due
+                && let Ok(read) = timeout_at(due, self.stream.read_buf(sealed)).await
+            {
+                break read?;
+            }
+            arrival.on_told(Instant::now());
+            if !self.faults.is_cut_off(&self.name) {
+                // If the driver is that busy, the next report will do.
+                let _ =
+                    inputs.try_send(PeerInput::Receiving { from: self.from, serial: self.serial });
+            }
+        };
+        arrival.on_read(Instant::now(), bytes);
+        Ok(())
     }
 
     /// Applies the faults for messages from this peer.

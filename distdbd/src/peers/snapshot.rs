@@ -28,8 +28,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::disk::snapshot::{self, Incoming};
 use crate::fault::Rate;
+use crate::peers::arrival::RECEIVING_INTERVAL;
 use crate::peers::handshake::{self, Channel, HandshakeError};
-use crate::peers::link::RECEIVING_INTERVAL;
 use crate::peers::{ANY_LINK, PeerInput, Shared, View};
 use crate::tls::Tls;
 
