@@ -27,10 +27,9 @@ impl Raft {
             self.leader_heard = now;
             self.await_leader(now);
             self.signal(from, self.term, STILL_RECEIVING, effects);
-        } else if self.feeder() == Some(from) && self.has_relay() {
-            // Relayed heartbeats wait behind this message.
-            self.relay.restart(now);
-            self.await_leader(now);
+        } else if self.feeder() == Some(from) {
+            // It may bring entries. Relayed heartbeats pass it, and only they show a leader.
+            self.relay.on_progress();
         }
     }
 

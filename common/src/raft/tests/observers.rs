@@ -97,6 +97,23 @@ fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
 }
 
 #[test]
+fn bytes_from_a_feeder_count_as_entries_but_not_as_heartbeats() {
+    let mut tree = Tree::of(30, 3, PROTOCOL);
+    let (leaf, feeder) = (tree.deepest(), tree.feeder(tree.deepest()));
+    let raft = tree.cluster.nodes.get_mut(&leaf).expect("it runs");
+    raft.relay.restart(tree.cluster.now);
+    raft.expect_commit(Index(raft.commit_index() + 1));
+    tree.cluster.step_all(leaf, Vec::new());
+    let before = tree.cluster.raft(leaf).feeder_deadline();
+    for beat in 0..5 * ELECTION.as_millis() / HEARTBEAT.as_millis() {
+        tree.run(HEARTBEAT, &[1, 2, 3]);
+        tree.cluster.step(leaf, Input::Receiving(NodeId(feeder)));
+        assert!(beat > 0 || tree.cluster.raft(leaf).feeder_deadline() > before);
+    }
+    assert_eq!(tree.cluster.raft(leaf).leader(), None);
+}
+
+#[test]
 fn without_followers_the_leader_feeds_two_observers_and_they_feed_the_rest() {
     let tree = Tree::of(12, 1, PROTOCOL);
     tree.assert_current(&[]);
