@@ -2,8 +2,8 @@
 //!
 //! A thin link that is full loses packets, and TCP needs a trip through the link's queues to resend
 //! one. That can take longer than an election timeout. So a pause in the middle of a frame counts as
-//! contact for a while, which depends on the link's speed: on a fast link, a machine that fails is
-//! noticed as early as ever.
+//! contact for a while. That time follows the speed at which frames have arrived, so it hardly delays a
+//! failover on a fast link.
 
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ pub(super) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 /// A pause may last about as long as so many bytes take: 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
 const QUEUE_BYTES: u32 = 512 * 1024;
 
+/// Fewer bytes than this say little about the speed, and count as this many.
+const SAMPLE_BYTES_MIN: u32 = 64 * 1024;
+
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// The progress of a link's incoming frames.
@@ -22,7 +25,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(3);
 pub(super) struct Arrival {
     /// Set while a frame is incomplete.
     awaited: Option<Awaited>,
-    /// The time spent waiting for the rest of frames, as a moving sum over [`QUEUE_BYTES`].
+    /// The bytes that were awaited, and the time that they took. Both are halved at [`QUEUE_BYTES`].
+    bytes: u32,
     waited: Duration,
 }
 
@@ -43,15 +47,20 @@ impl Arrival {
     }
 
     pub(super) fn on_read(&mut self, now: Instant, bytes: usize) {
-        let kept = u32::try_from(bytes).map_or(0, |bytes| QUEUE_BYTES.saturating_sub(bytes));
-        let waited = self.awaited.map_or(Duration::ZERO, |it| now - it.since);
-        self.waited = (self.waited * kept / QUEUE_BYTES + waited).min(PAUSE_MAX);
+        let Some(Awaited { since, .. }) = self.awaited else { return };
+        let bytes = u32::try_from(bytes).map_or(QUEUE_BYTES, |bytes| bytes.min(QUEUE_BYTES));
+        self.bytes += bytes;
+        self.waited += now - since;
+        if self.bytes > QUEUE_BYTES {
+            (self.bytes, self.waited) = (self.bytes / 2, self.waited / 2);
+        }
     }
 
     /// When the driver is told next, if no bytes arrive until then.
     pub(super) fn due(&self) -> Option<Instant> {
         let Awaited { since, told } = self.awaited?;
-        (told <= since + self.waited).then(|| told + RECEIVING_INTERVAL)
+        let pause = self.waited * QUEUE_BYTES / self.bytes.max(SAMPLE_BYTES_MIN);
+        (told <= since + pause.min(PAUSE_MAX)).then(|| told + RECEIVING_INTERVAL)
     }
 
     pub(super) fn on_told(&mut self, now: Instant) {
@@ -63,11 +72,11 @@ impl Arrival {
 mod tests {
     use super::*;
 
-    /// Two megabytes arrive at this many bytes a second, and then nothing. Returns for how long that
-    /// counts as contact.
-    fn pause_after(rate: u32, is_incomplete: bool) -> Duration {
+    /// Kilobytes arrive at these rates in bytes a second, and then nothing. Returns for how many
+    /// milliseconds that counts as contact.
+    fn pause_after(parts: &[(usize, u32)], is_incomplete: bool) -> u128 {
         let (mut arrival, mut now) = (Arrival::default(), Instant::now());
-        for _ in 0..2_000 {
+        for rate in parts.iter().flat_map(|(count, rate)| std::iter::repeat_n(*rate, *count)) {
             arrival.on_wait(now, true, false);
             now += Duration::from_secs(1_000) / rate;
             arrival.on_read(now, 1_000);
@@ -78,18 +87,26 @@ mod tests {
             arrival.on_told(due);
             last = due;
         }
-        last - now
+        (last - now).as_millis()
     }
 
     #[test]
     fn a_pause_within_a_frame_counts_for_longer_on_a_thinner_link() {
-        let pauses = [12_500_000, 625_000, 250_000, 10_000].map(|rate| pause_after(rate, true));
-        assert_eq!(pauses.map(|it| it.as_millis()), [50, 850, 2_100, 3_050]);
+        for kilobytes in [100, 2_000] {
+            let rates = [12_500_000, 625_000, 250_000, 10_000];
+            let pauses = rates.map(|rate| pause_after(&[(kilobytes, rate)], true));
+            assert_eq!(pauses, [50, 850, 2_100, 3_050]);
+        }
+    }
+
+    #[test]
+    fn a_link_that_has_become_fast_loses_its_allowance() {
+        assert_eq!(pause_after(&[(2_000, 250_000), (4_000, 12_500_000)], true), 50);
     }
 
     #[test]
     fn a_pause_between_frames_is_silence() {
-        assert_eq!(pause_after(250_000, false), Duration::ZERO);
+        assert_eq!(pause_after(&[(2_000, 250_000)], false), 0);
     }
 
     #[test]
