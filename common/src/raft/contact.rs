@@ -1,9 +1,9 @@
 //! Bytes of a long message count as contact, in both directions. Otherwise a message that needs
 //! more than an election timeout on a slow link would end the leader's term, again and again.
 //!
-//! The bytes don't say whether their sender still leads: they may belong to any mode. So the follower
-//! answers them, and a node that has stepped down objects. Otherwise its followers would refuse all
-//! votes until it had sent everything.
+//! The bytes don't say whether the leader still leads: they may belong to any mode, or come from a
+//! feeder. So the receiver reports them to its leader, which objects if it has stepped down. Otherwise
+//! its followers would refuse all votes until everything had arrived.
 
 use crate::identity::NodeId;
 use crate::raft::message::{Appended, Message, NUMBER_MAX};
@@ -13,7 +13,7 @@ use crate::time::Time;
 
 /// The outcome of an answer that is only a sign of life. No log gets this long, and leaders of every
 /// version ignore a match beyond the end of theirs. A true position would end a probe too early.
-const STILL_RECEIVING: Match = Match::Up(Index(NUMBER_MAX - 1));
+pub(super) const STILL_RECEIVING: Match = Match::Up(Index(NUMBER_MAX - 1));
 
 /// The answer to [`STILL_RECEIVING`] of a node that no longer leads in that term.
 const NOT_LEADING: Match = Match::Up(Index(NUMBER_MAX - 2));
@@ -23,14 +23,20 @@ impl Raft {
         if let Role::Leader(leader) = &mut self.role {
             // The member's answers wait behind this message.
             leader.progress.entry(from).and_modify(|progress| progress.heard = Some(now));
-        } else if self.leader() == Some(from) {
-            self.leader_heard = now;
-            self.await_leader(now);
-            self.signal(from, self.term, STILL_RECEIVING, effects);
-        } else if self.feeder() == Some(from) {
-            // It may bring entries. Relayed heartbeats pass it, and only they show a leader.
-            self.relay.on_progress();
+            return;
         }
+        let Some(leader) = self.leader() else { return };
+        if from == leader {
+            self.leader_heard = now;
+        } else if self.feeder() == Some(from) && self.has_relay() {
+            // Entries and relayed heartbeats may be behind these bytes.
+            self.relay.restart(now);
+            self.feeding.fed_at = now;
+        } else {
+            return;
+        }
+        self.await_leader(now);
+        self.signal(leader, self.term, STILL_RECEIVING, effects);
     }
 
     /// Handles an answer that reaches a node which does not lead.

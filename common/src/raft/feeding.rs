@@ -38,8 +38,8 @@ const FEED_INTERVAL: Duration = Duration::from_millis(5);
 pub(super) struct Feeding {
     /// At an observer: the member that feeds it.
     feeder: Option<NodeId>,
-    /// When that last brought new entries.
-    fed_at: Time,
+    /// When that last brought new entries, or bytes of a long message.
+    pub(super) fed_at: Time,
     /// At a feeder: its observers. Each one that waits has its last committed entry.
     hungry: BTreeMap<NodeId, Option<Index>>,
     next: Time,

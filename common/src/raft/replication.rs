@@ -8,6 +8,7 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::protocol::Recipients;
 use crate::protocol::held::Saving;
+use crate::raft::contact::STILL_RECEIVING;
 use crate::raft::free_space::{cost, entries_for};
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
@@ -190,6 +191,7 @@ impl Raft {
                     self.advance_commit(now, effects, Way::Early);
                 }
             }
+            STILL_RECEIVING => progress.source.on_receiving(),
             Match::Up(_) => {}
             Match::Conflict { prev, hint } => {
                 if progress.has_fallen_back(prev, appended.round) {

@@ -56,6 +56,12 @@ impl Source {
         }
     }
 
+    /// It is not stuck, although its position stays the same. The leader would only compete with its
+    /// feeder for a thin link.
+    pub(super) fn on_receiving(&mut self) {
+        self.lagging = None;
+    }
+
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) {
         (self.feeder, self.is_poll_due, self.lagging) = (feeder, feeder.is_some(), None);
     }

@@ -29,7 +29,7 @@ use common::node::Message;
 use common::peer::{fragment, frame};
 use common::raft::message::{Append, Message as Raft};
 use common::raft_mode::message::Message as RaftMode;
-use common::term::{EntryId, Term};
+use common::term::{EntryId, Index, Term};
 use tokio::time::Instant;
 
 /// What a lane sends in its turn; the frame that exceeds it is the last. It fills a TLS record.
@@ -94,6 +94,8 @@ pub(super) struct Parcel {
     /// If it is an `Append`: the same without entries, and whether it has any.
     append: Option<Box<(Append, bool)>>,
     is_streamed: bool,
+    /// If it feeds an observer: the entry before its own.
+    fed_after: Option<Index>,
 }
 
 impl Parcel {
@@ -104,7 +106,12 @@ impl Parcel {
             let head = Append { entries: Vec::new(), ..*it };
             append = Some(Box::new((head, !it.entries.is_empty())));
         }
-        Self { frame: Bytes::copy_from_slice(frame), lane: Lane::of(message), append, is_streamed }
+        let mut fed_after = None;
+        if let Message::Raft(RaftMode::Raft(Raft::Fed(it))) = message {
+            fed_after = Some(it.prev.index);
+        }
+        let frame = Bytes::copy_from_slice(frame);
+        Self { frame, lane: Lane::of(message), append, is_streamed, fed_after }
     }
 
     /// The length of its frame.
@@ -158,6 +165,11 @@ impl Backlog {
     }
 
     pub(super) fn push(&mut self, parcel: Parcel) {
+        // An observer repeats its question if the answer is slow. The first answer will do.
+        let mut waiting = self.lanes[parcel.lane as usize].iter();
+        if parcel.fed_after.is_some() && waiting.any(|it| it.fed_after == parcel.fed_after) {
+            return;
+        }
         // Entries that wait alone may be a probe, which the answer to a beat would end too early.
         if let Some((head, _)) = parcel.append.as_deref()
             && let Some((term, prev)) = self.starts.front().copied()

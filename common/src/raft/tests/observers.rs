@@ -97,20 +97,26 @@ fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
 }
 
 #[test]
-fn bytes_from_a_feeder_count_as_entries_but_not_as_heartbeats() {
-    let mut tree = Tree::of(30, 3, PROTOCOL);
-    let (leaf, feeder) = (tree.deepest(), tree.feeder(tree.deepest()));
-    let raft = tree.cluster.nodes.get_mut(&leaf).expect("it runs");
-    raft.relay.restart(tree.cluster.now);
-    raft.expect_commit(Index(raft.commit_index() + 1));
-    tree.cluster.step_all(leaf, Vec::new());
-    let before = tree.cluster.raft(leaf).feeder_deadline();
-    for beat in 0..5 * ELECTION.as_millis() / HEARTBEAT.as_millis() {
-        tree.run(HEARTBEAT, &[1, 2, 3]);
-        tree.cluster.step(leaf, Input::Receiving(NodeId(feeder)));
-        assert!(beat > 0 || tree.cluster.raft(leaf).feeder_deadline() > before);
-    }
-    assert_eq!(tree.cluster.raft(leaf).leader(), None);
+fn an_observer_that_is_receiving_an_entry_keeps_its_feeder_and_does_not_ask_again() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let feeder = tree.feeder(4);
+    tree.starved = Some(4);
+    tree.cluster.propose(1);
+    let sent = tree.receive(4, feeder, &[]);
+    assert_eq!((tree.feeder(4), tree.cluster.raft(4).leader()), (feeder, Some(NodeId(1))));
+    assert!(!sent.iter().any(|(.., it)| matches!(it, Message::Hungry(_) | Message::Unfed(_))));
+    tree.starved = None;
+    tree.run(ELECTION, &[]);
+    tree.assert_current(&[]);
+}
+
+#[test]
+fn an_observer_that_is_receiving_forgets_a_leader_that_has_stepped_down() {
+    let mut tree = Tree::of(6, 5, PROTOCOL);
+    let feeder = tree.feeder(6);
+    let hung: Vec<_> = (2..=5).filter(|it| *it != feeder).collect();
+    tree.receive(6, feeder, &hung);
+    assert_eq!((tree.feeder(6), tree.cluster.raft(6).leader()), (feeder, None));
 }
 
 #[test]
@@ -195,6 +201,16 @@ impl Tree {
                     self.cluster.receive(from, to, message);
                 }
             }
+        }
+        sent
+    }
+
+    /// Runs for five election timeouts, in which `node` receives a long message from `sender`.
+    fn receive(&mut self, node: u64, sender: u64, hung: &[u64]) -> Vec<(u64, u64, Message)> {
+        let (until, mut sent) = (self.cluster.now + ELECTION * 5, Vec::new());
+        while self.cluster.now < until {
+            self.cluster.step(node, Input::Receiving(NodeId(sender)));
+            sent.extend(self.run(HEARTBEAT / 2, hung));
         }
         sent
     }
