@@ -28,10 +28,9 @@ impl Raft {
         let Some(leader) = self.leader() else { return };
         if from == leader {
             self.leader_heard = now;
-        } else if self.feeder() == Some(from) && self.has_relay() {
+        } else if self.feeder() == Some(from) && self.has_relay() && self.excuse_feeder(now) {
             // Entries and relayed heartbeats may be behind these bytes.
             self.relay.restart(now);
-            self.feeding.fed_at = now;
         } else {
             return;
         }

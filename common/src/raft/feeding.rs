@@ -33,13 +33,23 @@ use crate::time::Time;
 /// The shortest time between two feedings: a message costs as much as dozens of entries.
 const FEED_INTERVAL: Duration = Duration::from_millis(5);
 
+/// For so many election timeouts, a feeder's bytes may stand for the next entry. They may also belong
+/// to another mode, and flow for ever.
+const EXCUSED_TIMEOUTS: u32 = 10;
+
 /// Both ends of feeding.
 #[derive(Debug, Default)]
 pub(super) struct Feeding {
     /// At an observer: the member that feeds it.
     feeder: Option<NodeId>,
-    /// When that last brought new entries, or bytes of a long message.
-    pub(super) fed_at: Time,
+    /// When that last brought new entries.
+    fed_at: Time,
+    /// When it last sent bytes that may be entries.
+    excused_at: Option<Time>,
+    /// The commit index at which such bytes have not helped, and since when.
+    stalled: Option<(Index, Time)>,
+    /// Whether its last answer brought nothing new, so that it may have no question left.
+    is_question_spent: bool,
     /// At a feeder: its observers. Each one that waits has its last committed entry.
     hungry: BTreeMap<NodeId, Option<Index>>,
     next: Time,
@@ -114,11 +124,24 @@ impl Raft {
     }
 
     /// If entries are missing and none flow, the question or its answer may have been lost.
-    pub(super) fn ask_again(&self, now: Time, effects: &mut Effects) {
-        let is_idle = now.since(self.feeding.fed_at) >= self.config.heartbeat_interval;
-        if is_idle && self.commit_index < self.leader_commit {
+    pub(super) fn ask_again(&mut self, now: Time, effects: &mut Effects) {
+        let is_recent = |time| now.since(time) < self.config.heartbeat_interval;
+        let Feeding { fed_at, excused_at, is_question_spent, .. } = self.feeding;
+        let may_flow = is_recent(fed_at) || excused_at.is_some_and(is_recent) && !is_question_spent;
+        if !may_flow && self.commit_index < self.leader_commit {
+            self.feeding.is_question_spent = false;
             self.ask_feeder(effects);
         }
+    }
+
+    /// A long message is arriving from the feeder. Returns whether that explains missing entries.
+    pub(super) fn excuse_feeder(&mut self, now: Time) -> bool {
+        let (commit, stalled) = (self.commit_index, self.feeding.stalled);
+        let since = stalled.filter(|(index, _)| *index == commit).map_or(now, |(_, since)| since);
+        self.feeding.stalled = (commit < self.leader_commit).then_some((commit, since));
+        let is_excused = now.since(since) < self.patience() * EXCUSED_TIMEOUTS;
+        self.feeding.excused_at = is_excused.then_some(now);
+        is_excused
     }
 
     pub(super) fn on_hungry(
@@ -177,6 +200,7 @@ impl Raft {
             }
             Ok(Match::Conflict { .. }) | Err(_) => {} // The leader will find that, too.
         }
+        self.feeding.is_question_spent = self.commit_index == before;
         if self.commit_index > before {
             self.feeding.fed_at = now;
             self.relay.on_progress();

@@ -23,13 +23,14 @@
 mod tests;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use common::node::Message;
 use common::peer::{fragment, frame};
 use common::raft::message::{Append, Message as Raft};
 use common::raft_mode::message::Message as RaftMode;
-use common::term::{EntryId, Index, Term};
+use common::term::{EntryId, Term};
 use tokio::time::Instant;
 
 /// What a lane sends in its turn; the frame that exceeds it is the last. It fills a TLS record.
@@ -94,8 +95,8 @@ pub(super) struct Parcel {
     /// If it is an `Append`: the same without entries, and whether it has any.
     append: Option<Box<(Append, bool)>>,
     is_streamed: bool,
-    /// If it feeds an observer: the entry before its own.
-    fed_after: Option<Index>,
+    /// The indexes of the entries that it feeds to an observer.
+    fed: Range<u64>,
 }
 
 impl Parcel {
@@ -106,12 +107,13 @@ impl Parcel {
             let head = Append { entries: Vec::new(), ..*it };
             append = Some(Box::new((head, !it.entries.is_empty())));
         }
-        let mut fed_after = None;
+        let mut fed = 0..0;
         if let Message::Raft(RaftMode::Raft(Raft::Fed(it))) = message {
-            fed_after = Some(it.prev.index);
+            let first = it.prev.index.next().0;
+            fed = first..first + it.entries.len() as u64;
         }
         let frame = Bytes::copy_from_slice(frame);
-        Self { frame, lane: Lane::of(message), append, is_streamed, fed_after }
+        Self { frame, lane: Lane::of(message), append, is_streamed, fed }
     }
 
     /// The length of its frame.
@@ -165,9 +167,10 @@ impl Backlog {
     }
 
     pub(super) fn push(&mut self, parcel: Parcel) {
-        // An observer repeats its question if the answer is slow. The first answer will do.
+        // An observer repeats its question if the answer is slow. The first answer will do: it
+        // prompts the next question.
         let mut waiting = self.lanes[parcel.lane as usize].iter();
-        if parcel.fed_after.is_some() && waiting.any(|it| it.fed_after == parcel.fed_after) {
+        if !parcel.fed.is_empty() && waiting.any(|it| it.fed.contains(&parcel.fed.start)) {
             return;
         }
         // Entries that wait alone may be a probe, which the answer to a beat would end too early.

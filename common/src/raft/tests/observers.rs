@@ -111,11 +111,38 @@ fn an_observer_that_is_receiving_an_entry_keeps_its_feeder_and_does_not_ask_agai
 }
 
 #[test]
+fn endless_bytes_of_another_mode_do_not_starve_an_observer() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let feeder = tree.feeder(4);
+    tree.starved = Some(4);
+    tree.cluster.propose(1);
+    (0..3).for_each(|_| drop(tree.receive(4, feeder, &[])));
+    tree.assert_current(&[]);
+}
+
+#[test]
+fn an_observer_that_is_receiving_asks_again_after_an_answer_without_news() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let feeder = tree.feeder(4);
+    tree.starved = Some(4);
+    tree.cluster.propose(1);
+    tree.receive(4, feeder, &[]);
+    let Message::Append(old) = append(0, (0, 0), &[], 0) else { panic!("it is an append") };
+    tree.cluster.receive(feeder, 4, Message::Fed(old));
+    tree.starved = None;
+    let sent = tree.receive(4, feeder, &[]);
+    assert!(sent.iter().any(|(_, _, it)| matches!(it, Message::Fed(_))));
+    assert_eq!(tree.cluster.raft(4).commit_index, tree.cluster.raft(1).commit_index);
+}
+
+#[test]
 fn an_observer_that_is_receiving_forgets_a_leader_that_has_stepped_down() {
     let mut tree = Tree::of(6, 5, PROTOCOL);
     let feeder = tree.feeder(6);
     let hung: Vec<_> = (2..=5).filter(|it| *it != feeder).collect();
+    tree.assert_current(&[]);
     tree.receive(6, feeder, &hung);
+    assert!(!tree.cluster.raft(1).leads());
     assert_eq!((tree.feeder(6), tree.cluster.raft(6).leader()), (feeder, None));
 }
 

@@ -42,7 +42,7 @@ fn an_observer_does_not_get_the_entries_again_that_are_still_waiting() {
         };
         raft(Raft::Fed(it))
     };
-    assert_eq!(sent(&[fed(5, 1), fed(5, 1), fed(5, 2), fed(6, 1)]), [fed(5, 1), fed(6, 1)]);
+    assert_eq!(sent(&[fed(5, 2), fed(5, 1), fed(6, 2), fed(7, 1)]), [fed(5, 2), fed(7, 1)]);
 }
 
 #[test]
