@@ -28,7 +28,7 @@ impl Raft {
         let Some(leader) = self.leader() else { return };
         if from == leader {
             self.leader_heard = now;
-        } else if self.feeder() == Some(from) && self.has_relay() && self.excuse_feeder(now) {
+        } else if self.has_relay() && self.feeding.is_awaited(from) {
             // Entries and relayed heartbeats may be behind these bytes.
             self.relay.restart(now);
         } else {

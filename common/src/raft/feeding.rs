@@ -15,6 +15,11 @@
 //! Only committed entries are passed on. These are in the log of every later leader (§5.4.3), so it
 //! does not matter whom they come from. Writes and linearizable reads go straight to the leader.
 //!
+//! An observer repeats its question while entries are missing, because a message may have been lost.
+//! But the answer may also be long and still under way. So from version 2 on, a feeder sends each
+//! entry once, and answers a repeated question with an empty `Fed` that follows those entries. If the
+//! observer finds a gap before it, it starts again with `Sated` and `Hungry`.
+//!
 //! This file moves the entries. The leader names the feeders in [`super::feeders`], with the shape
 //! from [`super::tree`]. [`super::relay`] notices a feeder that fails.
 //!
@@ -25,17 +30,14 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::raft::free_space::APPEND_BYTES_MAX;
+use crate::raft::log::Entry;
 use crate::raft::message::{Append, Message};
 use crate::raft::{Effects, Raft, Timer, Way};
-use crate::term::{Index, Match};
+use crate::term::{EntryId, Index, Match};
 use crate::time::Time;
 
 /// The shortest time between two feedings: a message costs as much as dozens of entries.
 const FEED_INTERVAL: Duration = Duration::from_millis(5);
-
-/// For so many election timeouts, a feeder's bytes may stand for the next entry. They may also belong
-/// to another mode, and flow for ever.
-const EXCUSED_TIMEOUTS: u32 = 10;
 
 /// Both ends of feeding.
 #[derive(Debug, Default)]
@@ -44,15 +46,20 @@ pub(super) struct Feeding {
     feeder: Option<NodeId>,
     /// When that last brought new entries.
     fed_at: Time,
-    /// When it last sent bytes that may be entries.
-    excused_at: Option<Time>,
-    /// The commit index at which such bytes have not helped, and since when.
-    stalled: Option<(Index, Time)>,
-    /// Whether its last answer brought nothing new, so that it may have no question left.
-    is_question_spent: bool,
-    /// At a feeder: its observers. Each one that waits has its last committed entry.
-    hungry: BTreeMap<NodeId, Option<Index>>,
+    /// Whether it has since then sent a `Fed` that does not connect to this node's log.
+    has_gap: bool,
+    /// At a feeder: its observers.
+    hungry: BTreeMap<NodeId, Appetite>,
     next: Time,
+}
+
+/// What a feeder knows of an observer.
+#[derive(Debug, Default)]
+struct Appetite {
+    /// Its last committed entry, while it waits for an answer.
+    after: Option<Index>,
+    /// The last entry that it was sent.
+    sent: Index,
 }
 
 impl Feeding {
@@ -63,6 +70,12 @@ impl Feeding {
     /// An observer has another feeder, or is disconnected.
     pub(super) fn forget(&mut self, observer: NodeId) {
         self.hungry.remove(&observer);
+    }
+
+    /// Whether the entries that this observer lacks may be among the bytes that `from` is sending, or
+    /// behind them.
+    pub(super) fn is_awaited(&self, from: NodeId) -> bool {
+        self.feeder == Some(from) && !self.has_gap
     }
 }
 
@@ -108,6 +121,7 @@ impl Raft {
         if let Some(before) = before.filter(|_| self.has_relay()) {
             self.tell(before, Message::Sated, Way::Early, effects);
         }
+        self.feeding.has_gap = false;
         self.relay.restart(now);
         self.await_leader(now);
         true
@@ -124,24 +138,11 @@ impl Raft {
     }
 
     /// If entries are missing and none flow, the question or its answer may have been lost.
-    pub(super) fn ask_again(&mut self, now: Time, effects: &mut Effects) {
-        let is_recent = |time| now.since(time) < self.config.heartbeat_interval;
-        let Feeding { fed_at, excused_at, is_question_spent, .. } = self.feeding;
-        let may_flow = is_recent(fed_at) || excused_at.is_some_and(is_recent) && !is_question_spent;
-        if !may_flow && self.commit_index < self.leader_commit {
-            self.feeding.is_question_spent = false;
+    pub(super) fn ask_again(&self, now: Time, effects: &mut Effects) {
+        let is_flowing = now.since(self.feeding.fed_at) < self.config.heartbeat_interval;
+        if !is_flowing && self.commit_index < self.leader_commit {
             self.ask_feeder(effects);
         }
-    }
-
-    /// A long message is arriving from the feeder. Returns whether that explains missing entries.
-    pub(super) fn excuse_feeder(&mut self, now: Time) -> bool {
-        let (commit, stalled) = (self.commit_index, self.feeding.stalled);
-        let since = stalled.filter(|(index, _)| *index == commit).map_or(now, |(_, since)| since);
-        self.feeding.stalled = (commit < self.leader_commit).then_some((commit, since));
-        let is_excused = now.since(since) < self.patience() * EXCUSED_TIMEOUTS;
-        self.feeding.excused_at = is_excused.then_some(now);
-        is_excused
     }
 
     pub(super) fn on_hungry(
@@ -151,36 +152,53 @@ impl Raft {
         after: Index,
         effects: &mut Effects,
     ) {
-        if self.configuration().get(from).is_some()
-            && self.feeding.hungry.insert(from, Some(after)).is_none()
-            && let Some(relayed) = self.relay.recent(now)
-        {
+        if self.configuration().get(from).is_none() {
+            return;
+        }
+        let (has_relay, is_new) = (self.has_relay(), !self.feeding.hungry.contains_key(&from));
+        let appetite = self.feeding.hungry.entry(from).or_default();
+        let sent = appetite.sent;
+        if has_relay && after < sent {
+            let prev = self.log.id_at(sent).unwrap_or(self.log.base());
+            return self.send_fed(from, prev, Vec::new(), effects);
+        }
+        appetite.after = Some(after);
+        if is_new && let Some(relayed) = self.relay.recent(now) {
             self.tell(from, Message::Relayed(relayed), Way::Early, effects);
         }
     }
 
     /// Answers the observers for which there is something new.
     pub(super) fn feed(&mut self, now: Time, effects: &mut Effects) {
-        let (term, commit) = (self.term, self.commit_index);
-        if self.feeding.hungry.values().flatten().all(|after| *after >= commit) {
+        let commit = self.commit_index;
+        if self.feeding.hungry.values().filter_map(|it| it.after).all(|after| after >= commit) {
             return;
         }
         if now < self.feeding.next {
             return self.timers.set(Timer::Feed, self.feeding.next);
         }
         self.feeding.next = now + FEED_INTERVAL;
-        let due = self.feeding.hungry.iter_mut().filter_map(|(observer, after)| {
-            after.take_if(|after| *after < commit).map(|after| (*observer, after))
+        let due = self.feeding.hungry.iter_mut().filter_map(|(observer, it)| {
+            it.after.take_if(|after| *after < commit).map(|after| (*observer, after))
         });
         for (observer, after) in due.collect::<Vec<_>>() {
-            // If the entries were dropped here, the leader has them, or a snapshot.
-            let Some(prev) = self.log.id_at(after) else { continue };
+            let Some(prev) = self.log.id_at(after) else {
+                // The entries were dropped here. The leader has them, or a snapshot.
+                self.send_fed(observer, self.log.base(), Vec::new(), effects);
+                continue;
+            };
             let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
             entries.truncate(usize::try_from(commit.0 - after.0).unwrap_or(usize::MAX));
-            let fed =
-                Append { term, prev, entries, commit, round: 0, has_room: self.leader_has_space };
-            self.tell(observer, Message::Fed(fed), self.way_in_term(), effects);
+            let sent = Index(after.0 + entries.len() as u64);
+            self.feeding.hungry.entry(observer).and_modify(|it| it.sent = sent);
+            self.send_fed(observer, prev, entries, effects);
         }
+    }
+
+    fn send_fed(&self, to: NodeId, prev: EntryId, entries: Vec<Entry>, effects: &mut Effects) {
+        let (term, commit, has_room) = (self.term, self.commit_index, self.leader_has_space);
+        let fed = Append { term, prev, entries, commit, round: 0, has_room };
+        self.tell(to, Message::Fed(fed), self.way_in_term(), effects);
     }
 
     pub(super) fn on_fed(&mut self, now: Time, from: NodeId, fed: Append, effects: &mut Effects) {
@@ -191,19 +209,33 @@ impl Raft {
             // An earlier leader must not go on from entries that these replace.
             self.become_follower(now, fed.term, None, effects);
         }
-        let before = self.commit_index;
+        let (before, end) = (self.commit_index, Index(fed.prev.index.0 + fed.entries.len() as u64));
+        let has_entries = end > fed.prev.index;
         let traced = self.traced_fed(from, &fed);
         match self.take(fed.prev, fed.entries, fed.has_room) {
             Ok(Match::Up(index)) => {
                 traced.into_iter().for_each(|event| effects.observe(event(index)));
                 self.commit_up_to(now, index, Way::Early, effects);
             }
-            Ok(Match::Conflict { .. }) | Err(_) => {} // The leader will find that, too.
+            Ok(Match::Conflict { .. }) => self.on_gap(from, effects),
+            Err(_) => {} // The leader will find that, too.
         }
-        self.feeding.is_question_spent = self.commit_index == before;
-        if self.commit_index > before {
-            self.feeding.fed_at = now;
+        let is_news = self.commit_index > before;
+        if is_news {
+            (self.feeding.fed_at, self.feeding.has_gap) = (now, false);
             self.relay.on_progress();
+        }
+        // At version 1, two questions may be answered, and each answer would prompt another.
+        if is_news || self.has_relay() && has_entries && end <= self.commit_index {
+            self.ask_feeder(effects);
+        }
+    }
+
+    /// Entries were lost, or the feeder has dropped them. If one new start does not help, the observer
+    /// complains when its patience ends.
+    fn on_gap(&mut self, feeder: NodeId, effects: &mut Effects) {
+        if self.has_relay() && !std::mem::replace(&mut self.feeding.has_gap, true) {
+            self.tell(feeder, Message::Sated, Way::Early, effects);
             self.ask_feeder(effects);
         }
     }

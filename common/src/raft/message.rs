@@ -54,11 +54,12 @@ pub enum Message {
     FeedFrom(NodeId),
     /// An observer asks for the committed entries after this one, as soon as there are any.
     Hungry(Index),
-    /// The answer to `Hungry`. All its entries are committed; the term is the sender's.
+    /// The answer to `Hungry`. All its entries are committed; the term is the sender's. It has none
+    /// if they were sent before, or dropped.
     Fed(Append),
     /// The leader's heartbeat on its way down the tree of observers. From version 2 on.
     Relayed(Relayed),
-    /// The receiver no longer feeds the sender. From version 2 on.
+    /// The receiver stops feeding the sender, and forgets what it has sent. From version 2 on.
     Sated,
     /// An observer tells the leader that it gets nothing from this feeder, or from anybody. From
     /// version 2 on.

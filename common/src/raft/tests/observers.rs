@@ -97,42 +97,54 @@ fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
 }
 
 #[test]
-fn an_observer_that_is_receiving_an_entry_keeps_its_feeder_and_does_not_ask_again() {
+fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
     let mut tree = Tree::of(4, 3, PROTOCOL);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
-    let sent = tree.receive(4, feeder, &[]);
+    let sent: Vec<_> = (0..6).flat_map(|_| tree.receive(4, feeder, &[])).collect();
     assert_eq!((tree.feeder(4), tree.cluster.raft(4).leader()), (feeder, Some(NodeId(1))));
-    assert!(!sent.iter().any(|(.., it)| matches!(it, Message::Hungry(_) | Message::Unfed(_))));
+    assert!(!sent.iter().any(|(.., it)| matches!(it, Message::Unfed(_))));
     tree.starved = None;
-    tree.run(ELECTION, &[]);
+    tree.cluster.pool.append(&mut tree.withheld);
+    let all = [sent, tree.run(ELECTION, &[])].concat();
     tree.assert_current(&[]);
+    let entries = all.iter().map(|sent| match sent {
+        (_, 4, Message::Fed(it) | Message::Append(it)) => it.entries.len(),
+        _ => 0,
+    });
+    assert_eq!(entries.sum::<usize>(), 1);
 }
 
 #[test]
-fn endless_bytes_of_another_mode_do_not_starve_an_observer() {
+fn a_lost_entry_is_fed_again_while_bytes_of_another_mode_arrive() {
     let mut tree = Tree::of(4, 3, PROTOCOL);
     let feeder = tree.feeder(4);
-    tree.starved = Some(4);
-    tree.cluster.propose(1);
-    (0..3).for_each(|_| drop(tree.receive(4, feeder, &[])));
-    tree.assert_current(&[]);
+    for _ in 0..2 {
+        tree.starved = Some(4);
+        tree.cluster.propose(1);
+        tree.receive(4, feeder, &[]);
+        tree.starved = None;
+        tree.receive(4, feeder, &[]);
+        tree.assert_current(&[]);
+        assert_eq!(tree.feeder(4), feeder);
+    }
 }
 
 #[test]
-fn an_observer_that_is_receiving_asks_again_after_an_answer_without_news() {
+fn bytes_of_a_feeder_that_has_dropped_the_entries_do_not_starve_an_observer() {
     let mut tree = Tree::of(4, 3, PROTOCOL);
     let feeder = tree.feeder(4);
     tree.starved = Some(4);
     tree.cluster.propose(1);
     tree.receive(4, feeder, &[]);
-    let Message::Append(old) = append(0, (0, 0), &[], 0) else { panic!("it is an append") };
-    tree.cluster.receive(feeder, 4, Message::Fed(old));
+    let log = &mut tree.cluster.nodes.get_mut(&feeder).expect("it runs").log;
+    *log = crate::raft::log::Log::behind(log.last());
     tree.starved = None;
     let sent = tree.receive(4, feeder, &[]);
-    assert!(sent.iter().any(|(_, _, it)| matches!(it, Message::Fed(_))));
-    assert_eq!(tree.cluster.raft(4).commit_index, tree.cluster.raft(1).commit_index);
+    tree.assert_current(&[]);
+    let restarts = sent.iter().filter(|it| **it == (4, feeder, Message::Sated));
+    assert_eq!(restarts.count(), 2, "one new start, and one farewell");
 }
 
 #[test]
@@ -183,6 +195,8 @@ struct Tree {
     cluster: Cluster,
     /// The member that gets no `Fed`.
     starved: Option<u64>,
+    /// What it did not get.
+    withheld: Vec<(u64, u64, Message)>,
 }
 
 impl Tree {
@@ -203,7 +217,7 @@ impl Tree {
         if seats > 1 {
             cluster.elect(1);
         }
-        let mut tree = Self { cluster, starved: None };
+        let mut tree = Self { cluster, starved: None, withheld: Vec::new() };
         tree.run(ELECTION * 3, &[]);
         tree
     }
@@ -222,8 +236,9 @@ impl Tree {
             }
             while !self.cluster.pool.is_empty() {
                 let (from, to, message) = self.cluster.pool.remove(0);
-                let is_dropped = self.starved == Some(to) && matches!(message, Message::Fed(_));
-                if !hung.contains(&to) && !is_dropped {
+                if self.starved == Some(to) && matches!(message, Message::Fed(_)) {
+                    self.withheld.push((from, to, message));
+                } else if !hung.contains(&to) {
                     sent.push((from, to, message.clone()));
                     self.cluster.receive(from, to, message);
                 }
