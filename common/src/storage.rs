@@ -50,6 +50,18 @@ pub trait Disk {
     /// Writes into a file. After a crash before [`Disk::sync`], any of the sectors may be missing.
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// The same for bytes of a known length that take long to encode. A disk that works in the
+    /// background encodes them there.
+    fn write_encoded(
+        &mut self,
+        file: &str,
+        offset: u64,
+        _length: usize,
+        encode: Box<dyn FnOnce() -> Vec<u8> + Send>,
+    ) -> io::Result<()> {
+        self.write(file, offset, &encode())
+    }
+
     /// Makes everything written into a file durable.
     fn sync(&mut self, file: &str) -> io::Result<()>;
 

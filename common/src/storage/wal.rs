@@ -45,8 +45,9 @@ const VOTES_SHARE: u64 = 8;
 /// next snapshot longer.
 const TIGHT_SEGMENTS: u64 = 2;
 
-/// A longer buffer is not kept after its frame.
-const BUFFER_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A longer frame is encoded by the disk's writer. On a slow disk, a frame has megabytes, and the page
+/// faults of so much fresh memory would delay every request.
+const SHORT_BYTES_MAX: usize = 256 * 1024;
 
 /// The log of one data directory.
 ///
@@ -67,8 +68,36 @@ pub(crate) struct Wal {
     sequence: u64,
     /// How far snapshots go.
     released: Marks,
-    /// The frame that is being made.
+    /// The short frame that is being made.
     buffer: Vec<u8>,
+}
+
+/// Where a frame goes.
+#[derive(Debug, Clone, Copy)]
+struct Position {
+    location: Location,
+    offset: usize,
+    sequence: u64,
+}
+
+impl Position {
+    fn seal(self, frame: &mut Vec<u8>) {
+        frame::seal(frame, self.location, self.offset, self.sequence);
+    }
+}
+
+/// The length of a payload's frame, if that is for [`Wal::append_long`].
+pub(crate) fn long_length(payload: &impl Serialize) -> Option<usize> {
+    let size = postcard::serialize_with_flavor(payload, Size::default());
+    let length = HEAD_BYTES + size.expect("a record has no unsized part");
+    (length > SHORT_BYTES_MAX).then(|| length.next_multiple_of(ALIGNMENT))
+}
+
+/// Fills the buffer with space for a frame's head, and the payload.
+fn encode(payload: &impl Serialize, mut buffer: Vec<u8>) -> Vec<u8> {
+    buffer.clear();
+    buffer.resize(HEAD_BYTES, 0);
+    postcard::to_io(payload, buffer).expect("a record has no unsized part")
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -165,30 +194,53 @@ impl Wal {
         payload: &impl Serialize,
         extent: Extent,
     ) -> io::Result<()> {
-        let mut frame = std::mem::take(&mut self.buffer);
-        // On a slow disk, a frame has megabytes. Growing to that size by doubling touches three times
-        // as much fresh memory, and the page faults delay every request.
-        let size = postcard::serialize_with_flavor(payload, Size::default());
-        let size = HEAD_BYTES + size.expect("a record has no unsized part") + ALIGNMENT;
-        if frame.capacity() < size {
-            frame = Vec::with_capacity(size);
-        }
-        frame.clear();
-        frame.resize(HEAD_BYTES, 0);
-        frame = postcard::to_io(payload, frame).expect("a record has no unsized part");
-        assert!(frame.len() <= RECORD_BYTES_MAX, "the core bounds what it persists at once");
-        let segment = self.space_for(disk, frame.len().next_multiple_of(ALIGNMENT) as u64)?;
+        let mut frame = encode(payload, std::mem::take(&mut self.buffer));
+        let length = frame.len().next_multiple_of(ALIGNMENT);
+        self.append_with(disk, length, extent, |disk, file, position| {
+            position.seal(&mut frame);
+            disk.write(file, position.offset as u64, &frame)
+        })?;
+        self.buffer = frame;
+        Ok(())
+    }
+
+    /// The same for a payload whose frame has this [`long_length`].
+    pub(crate) fn append_long(
+        &mut self,
+        disk: &mut impl Disk,
+        payload: impl Serialize + Send + 'static,
+        length: usize,
+        extent: Extent,
+    ) -> io::Result<()> {
+        self.append_with(disk, length, extent, |disk, file, position| {
+            let sealed = move || {
+                let mut frame = encode(&payload, Vec::with_capacity(length));
+                position.seal(&mut frame);
+                assert_eq!(frame.len(), length, "the next frame begins there");
+                frame
+            };
+            disk.write_encoded(file, position.offset as u64, length, Box::new(sealed))
+        })
+    }
+
+    fn append_with<D: Disk>(
+        &mut self,
+        disk: &mut D,
+        length: usize,
+        extent: Extent,
+        write: impl FnOnce(&mut D, &str, Position) -> io::Result<()>,
+    ) -> io::Result<()> {
+        assert!(length <= RECORD_BYTES_MAX, "the core bounds what it persists at once");
+        let segment = self.space_for(disk, length as u64)?;
         let offset = usize::try_from(self.offset).expect("a segment fits into memory");
         let location = Location { owner: self.owner, segment: segment.number };
-        frame::seal(&mut frame, location, offset, self.sequence + 1);
-        disk.write(&name(segment.number), self.offset, &frame)?;
+        let position = Position { location, offset, sequence: self.sequence + 1 };
+        write(disk, &name(segment.number), position)?;
         disk.sync(&name(segment.number))?;
         self.sequence += 1;
-        self.offset += frame.len() as u64;
+        self.offset += length as u64;
         let last = self.segments.back_mut().expect("there is a segment");
         last.extent.add(extent);
-        frame.shrink_to(BUFFER_BYTES_MAX);
-        self.buffer = frame;
         Ok(())
     }
 

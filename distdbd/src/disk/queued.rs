@@ -164,6 +164,22 @@ impl QueuedDisk {
         });
     }
 
+    fn queue_write(
+        &mut self,
+        file: &str,
+        offset: u64,
+        length: usize,
+        bytes: impl FnOnce() -> Vec<u8> + Send + 'static,
+    ) {
+        // Its handle would keep the space after the segment is removed.
+        self.spare.take_if(|it| it.name == file);
+        if let Some(filling) = &mut self.filling {
+            filling.pace.on_logged(length);
+        }
+        let file = file.to_owned();
+        self.queue(move |disk| disk.write_after_recovery(&file, offset, &bytes()));
+    }
+
     fn add_spare(&mut self, (spare, naming): (Spare, Change)) {
         self.changes.push(naming);
         (self.spare, self.has_grown) = (Some(spare), false);
@@ -231,13 +247,19 @@ impl Disk for QueuedDisk {
     }
 
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        // Its handle would keep the space after the segment is removed.
-        self.spare.take_if(|it| it.name == file);
-        if let Some(filling) = &mut self.filling {
-            filling.pace.on_logged(bytes.len());
-        }
-        let (file, bytes) = (file.to_owned(), bytes.to_vec());
-        self.queue(move |disk| disk.write_after_recovery(&file, offset, &bytes));
+        let copy = bytes.to_vec();
+        self.queue_write(file, offset, bytes.len(), move || copy);
+        Ok(())
+    }
+
+    fn write_encoded(
+        &mut self,
+        file: &str,
+        offset: u64,
+        length: usize,
+        encode: Box<dyn FnOnce() -> Vec<u8> + Send>,
+    ) -> io::Result<()> {
+        self.queue_write(file, offset, length, encode);
         Ok(())
     }
 

@@ -211,6 +211,27 @@ fn a_frame_longer_than_a_segment_gets_one_of_its_own() {
 
 /// D7: segments that snapshots cover are deleted, and the rest is found again.
 #[test]
+fn a_long_frame_has_the_same_bytes_whoever_encodes_it() {
+    assert_eq!(long_length(&payload(1)), None);
+    for bytes in SHORT_BYTES_MAX..SHORT_BYTES_MAX + ALIGNMENT {
+        let (long, [mut at_once, mut later]) = (vec![7_u8; bytes], [filled(1), filled(1)]);
+        at_once.1.append(&mut at_once.0, &long, raft(2)).expect("free space");
+        let length = long_length(&long).expect("it is long");
+        later.1.append_long(&mut later.0, long, length, raft(2)).expect("free space");
+        let [at_once, later] = [at_once, later].map(|(mut disk, mut wal)| {
+            wal.append(&mut disk, &payload(3), raft(3)).expect("free space");
+            let read = |file: &String| {
+                let mut bytes = Vec::new();
+                disk.reader(file).and_then(|mut it| it.read_to_end(&mut bytes)).map(|_| bytes)
+            };
+            let files = disk.files().expect("listed");
+            files.iter().map(read).collect::<io::Result<Vec<_>>>().expect("read")
+        });
+        assert!(at_once == later && later.concat().len() > bytes);
+    }
+}
+
+#[test]
 fn d7_segments_behind_the_mark_go_and_the_rest_is_found_again() {
     let (mut disk, mut wal) = filled(30);
     wal.release(&mut disk, Kind::Raft, 20).expect("removed");
