@@ -62,8 +62,8 @@ const BATCH_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
 const _: () = assert!(BATCH_BYTES_MAX + ENTRY_BYTES_MAX <= RAFT_RECORD_BYTES_MAX);
 
-/// The same in time: some requests, such as lists, take milliseconds.
-const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
+/// The same in time: some inputs, such as lists or a thousand entries, take milliseconds.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
 /// While inputs keep coming, the sockets are read again so often before a commit.
 const LOOKS_MAX: u32 = 3;
@@ -94,7 +94,7 @@ pub(crate) struct Driver {
     pub(crate) explaining: Explaining,
     /// The last connection whose watches were sent missing changes.
     pub(crate) fed: u64,
-    /// A user has had a turn, so the sockets of all others are read before the next round.
+    /// A user or a full batch has had a turn, so the sockets are read before the next round.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) held: holding::Held,
@@ -237,9 +237,9 @@ impl Driver {
                 self.on_client(input, effects);
                 is_idle = false;
             }
-            let is_late = begun.elapsed() > BATCH_TIME_MAX;
-            if is_late || bytes > BATCH_BYTES_MAX || is_idle && (!has_company || looks == LOOKS_MAX)
-            {
+            let is_full = begun.elapsed() > BATCH_TIME_MAX || bytes > BATCH_BYTES_MAX;
+            self.must_yield |= is_full;
+            if is_full || is_idle && (!has_company || looks == LOOKS_MAX) {
                 break;
             }
             has_company = !is_idle;

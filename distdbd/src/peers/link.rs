@@ -189,7 +189,7 @@ impl Reader {
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
         let (mut incoming, mut arrival) = (Incoming::default(), Arrival::default());
-        let mut is_within_record = false;
+        let (mut is_within_record, mut turn) = (false, 0);
         loop {
             let taken = match incoming.take(&mut buffer) {
                 Ok(taken) => taken,
@@ -210,6 +210,13 @@ impl Reader {
                 let input = PeerInput::Messages { from, serial, messages: stamped, bytes };
                 if inputs.send(input).await.is_err() {
                     return;
+                }
+                turn += bytes;
+                if turn > LONG_BYTES {
+                    // A member that catches up gets megabytes at once. Its clients must not wait
+                    // until all are decoded and applied.
+                    turn = 0;
+                    tokio::task::yield_now().await;
                 }
             }
             let is_incomplete =
