@@ -63,6 +63,19 @@ fn a_sample_of_seeds_keeps_all_properties_of_raft() {
     try_all(Lab::Raft);
 }
 
+/// Seeds from 2,000 to 3,999 have thin links, and the second half also has observers.
+#[test]
+fn seeds_with_long_messages_keep_all_properties() {
+    for lab in [Lab::Broadcast, Lab::Causal, Lab::Raft] {
+        let mut all = Statistics::default();
+        for seed in (2_001..=2_004).chain(3_001..=3_004) {
+            let _running = Running(lab, seed);
+            all += report::examine(lab, seed).unwrap_or_else(|told| panic!("{told}"));
+        }
+        assert!(all.long_messages > 0, "{lab}: {all:?}");
+    }
+}
+
 /// Q4: the seed decides all, to the byte.
 #[test]
 fn a_seed_is_a_run() {

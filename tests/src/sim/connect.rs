@@ -203,11 +203,33 @@ impl World {
     /// Sends to one end of a connection.
     pub(super) fn send(&mut self, connection: ConnectionId, to: Side, packet: Packet) {
         let endpoint = (connection, to);
+        let may_be_long = self.is_chaos && self.profile.long_messages > 0.0;
+        if may_be_long
+            && matches!(packet, Packet::Message(..))
+            && self.dice.chance(self.profile.long_messages)
+        {
+            self.send_fragments(connection, to);
+        }
         let (dice, statistics) = (&mut self.dice, &mut self.statistics);
         let network = &mut self.network;
         for at in network.send(self.now, endpoint, &packet, &self.profile, dice, statistics) {
             let packet = packet.clone();
             let arrival = Arrival { connection, to, packet };
+            self.agenda.put(at, Happening::Arrived(arrival));
+        }
+    }
+
+    /// Makes the next message a long one: its bytes keep arriving, and all later ones wait.
+    fn send_fragments(&mut self, connection: ConnectionId, to: Side) {
+        let (pace, latest) = (self.profile.pace, self.now + self.profile.delay_max);
+        let time = self.dice.between(pace.heartbeat_interval, pace.election_timeout * 3);
+        let Some(begun) = self.network.occupy((self.now, latest), (connection, to), time) else {
+            return;
+        };
+        self.statistics.long_messages += 1;
+        let times = (1..).map(|count| begun + pace.heartbeat_interval / 2 * count);
+        for at in times.take_while(|at| *at < begun + time) {
+            let arrival = Arrival { connection, to, packet: Packet::Fragment };
             self.agenda.put(at, Happening::Arrived(arrival));
         }
     }
@@ -234,7 +256,8 @@ impl World {
                 self.machines[index].host.hear(clock);
                 self.give(index, Input::Message { from: peer, message });
             }
-            Packet::Message(..) => {} // It has overtaken the hello.
+            Packet::Fragment if is_current => self.give(index, Input::Receiving(peer)),
+            Packet::Message(..) | Packet::Fragment => {} // It has overtaken the hello.
             Packet::Close => self.lose(index, connection),
         }
     }

@@ -1,6 +1,7 @@
 //! Connections between machines, and the network faults that affect their messages.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use common::cluster::hello::Hello;
 use common::identity::NodeId;
@@ -38,6 +39,8 @@ pub(super) enum Packet {
     Hello(Box<Hello>),
     /// With the sender's Lamport clock.
     Message(Message, u64),
+    /// A part of a long message.
+    Fragment,
     /// The end of the stream.
     Close,
 }
@@ -156,6 +159,25 @@ impl Network {
             }
         }
         held
+    }
+
+    /// Keeps the way to an end busy for a while, after what was sent before. Returns from when on;
+    /// `None` if it is blocked, or still busy at `latest`.
+    pub(super) fn occupy(
+        &mut self,
+        (now, latest): (Time, Time),
+        (id, to): (ConnectionId, Side),
+        time: Duration,
+    ) -> Option<Time> {
+        let connection = self.connections.get_mut(&id)?;
+        let from = connection.end(to.other()).machine;
+        let end = connection.end_mut(to);
+        if self.blocked.contains(&(from, end.machine)) || end.last_arrival > latest {
+            return None;
+        }
+        let begun = end.last_arrival.max(now);
+        end.last_arrival = begun + time;
+        Some(begun)
     }
 
     /// Sends `packet` to the end `to`. Returns when it arrives: never, once or twice.

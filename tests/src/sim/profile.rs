@@ -38,6 +38,9 @@ pub struct Profile {
     pub loss: f64,
     /// How likely a message comes twice.
     pub duplication: f64,
+    /// How likely a message occupies its link for several election timeouts, as a large value does on
+    /// a thin one.
+    pub long_messages: f64,
     /// Whether messages of a connection keep their order, as TCP sees to.
     pub fifo: bool,
     /// Connections that are reset.
@@ -135,6 +138,7 @@ impl Profile {
             batch_max: dice.pick(&[1, 4, 64]),
             loss: 0.0,
             duplication: 0.0,
+            long_messages: 0.0,
             fifo: true,
             breaks: None,
             crashes: None,
@@ -262,6 +266,6 @@ impl Profile {
         let stays = self.breaks.is_none() && self.silent_crash == 0.0 && self.pauses.is_none();
         let comes = self.loss == 0.0 && self.fifo && self.partitions.is_none();
         let is_soon = self.delay_max + self.think_max < self.pace.heartbeat_interval / 4;
-        stays && comes && is_soon && self.disk_failures.is_none()
+        stays && comes && is_soon && self.long_messages == 0.0 && self.disk_failures.is_none()
     }
 }

@@ -18,6 +18,8 @@ pub struct Statistics {
     pub duplicated: u64,
     /// Messages that overtook another.
     pub reordered: u64,
+    /// Messages that occupied their link for longer than a heartbeat.
+    pub long_messages: u64,
     /// Packets stopped by a partition.
     pub blocked: u64,
     /// Partitions.
@@ -72,6 +74,7 @@ impl AddAssign for Statistics {
         self.lost += other.lost;
         self.duplicated += other.duplicated;
         self.reordered += other.reordered;
+        self.long_messages += other.long_messages;
         self.blocked += other.blocked;
         self.partitions += other.partitions;
         self.breaks += other.breaks;
@@ -102,7 +105,8 @@ impl fmt::Display for Statistics {
         let Self { events, operations, lossless, .. } = self;
         write!(f, "{events} events, {operations} operations, {lossless} runs without loss; ")?;
         write!(f, "{} lost, {} twice, ", self.lost, self.duplicated)?;
-        write!(f, "{} reordered, {} blocked, ", self.reordered, self.blocked)?;
+        write!(f, "{} reordered, {} long, ", self.reordered, self.long_messages)?;
+        write!(f, "{} blocked, ", self.blocked)?;
         write!(f, "{} partitions, {} resets, ", self.partitions, self.breaks)?;
         write!(f, "{} crashes, {} wipes, ", self.crashes, self.wipes)?;
         write!(f, "{} disk failures, {} pauses", self.disk_failures, self.pauses)?;

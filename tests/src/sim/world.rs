@@ -130,6 +130,9 @@ impl World {
                 profile.crowd();
             }
         }
+        if seed / 2_000 % 2 == 1 && dice.chance(0.5) {
+            profile.long_messages = dice.pick(&[0.002, 0.02]);
+        }
         let mut world = Self {
             lab,
             is_storm,
