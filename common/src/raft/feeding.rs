@@ -46,8 +46,10 @@ pub(super) struct Feeding {
     feeder: Option<NodeId>,
     /// When that last brought new entries.
     fed_at: Time,
-    /// Whether it has since then sent a `Fed` that does not connect to this node's log.
-    has_gap: bool,
+    /// When this node last started again because of a gap, if no entries have come since then.
+    restarted_at: Option<Time>,
+    /// Whether another gap has followed.
+    is_gap_lasting: bool,
     /// At a feeder: its observers.
     hungry: BTreeMap<NodeId, Appetite>,
     next: Time,
@@ -75,7 +77,11 @@ impl Feeding {
     /// Whether the entries that this observer lacks may be among the bytes that `from` is sending, or
     /// behind them.
     pub(super) fn is_awaited(&self, from: NodeId) -> bool {
-        self.feeder == Some(from) && !self.has_gap
+        self.feeder == Some(from) && !self.is_gap_lasting
+    }
+
+    fn forget_gap(&mut self) {
+        (self.restarted_at, self.is_gap_lasting) = (None, false);
     }
 }
 
@@ -121,7 +127,7 @@ impl Raft {
         if let Some(before) = before.filter(|_| self.has_relay()) {
             self.tell(before, Message::Sated, Way::Early, effects);
         }
-        self.feeding.has_gap = false;
+        self.feeding.forget_gap();
         self.relay.restart(now);
         self.await_leader(now);
         true
@@ -217,12 +223,13 @@ impl Raft {
                 traced.into_iter().for_each(|event| effects.observe(event(index)));
                 self.commit_up_to(now, index, Way::Early, effects);
             }
-            Ok(Match::Conflict { .. }) => self.on_gap(from, effects),
+            Ok(Match::Conflict { .. }) => self.on_gap(now, from, effects),
             Err(_) => {} // The leader will find that, too.
         }
         let is_news = self.commit_index > before;
         if is_news {
-            (self.feeding.fed_at, self.feeding.has_gap) = (now, false);
+            self.feeding.fed_at = now;
+            self.feeding.forget_gap();
             self.relay.on_progress();
         }
         // At version 1, two questions may be answered, and each answer would prompt another.
@@ -231,10 +238,13 @@ impl Raft {
         }
     }
 
-    /// Entries were lost, or the feeder has dropped them. If one new start does not help, the observer
-    /// complains when its patience ends.
-    fn on_gap(&mut self, feeder: NodeId, effects: &mut Effects) {
-        if self.has_relay() && !std::mem::replace(&mut self.feeding.has_gap, true) {
+    /// Entries were lost, this node had no space for them, or the feeder has dropped them. It starts
+    /// again at most once in each election timeout.
+    fn on_gap(&mut self, now: Time, feeder: NodeId, effects: &mut Effects) {
+        let before = self.feeding.restarted_at;
+        self.feeding.is_gap_lasting = before.is_some();
+        if self.has_relay() && before.is_none_or(|it| now.since(it) >= self.patience()) {
+            self.feeding.restarted_at = Some(now);
             self.tell(feeder, Message::Sated, Way::Early, effects);
             self.ask_feeder(effects);
         }

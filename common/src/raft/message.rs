@@ -55,7 +55,7 @@ pub enum Message {
     /// An observer asks for the committed entries after this one, as soon as there are any.
     Hungry(Index),
     /// The answer to `Hungry`. All its entries are committed; the term is the sender's. It has none
-    /// if they were sent before, or dropped.
+    /// if they were dropped, and from version 2 on if they were sent before.
     Fed(Append),
     /// The leader's heartbeat on its way down the tree of observers. From version 2 on.
     Relayed(Relayed),

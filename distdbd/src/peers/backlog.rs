@@ -23,6 +23,7 @@
 mod tests;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 use common::node::Message;
@@ -94,6 +95,8 @@ pub(super) struct Parcel {
     /// If it is an `Append`: the same without entries, and whether it has any.
     append: Option<Box<(Append, bool)>>,
     is_streamed: bool,
+    /// The indexes of the entries that it feeds to an observer.
+    fed: Range<u64>,
 }
 
 impl Parcel {
@@ -104,8 +107,13 @@ impl Parcel {
             let head = Append { entries: Vec::new(), ..*it };
             append = Some(Box::new((head, !it.entries.is_empty())));
         }
+        let mut fed = 0..0;
+        if let Message::Raft(RaftMode::Raft(Raft::Fed(it))) = message {
+            let first = it.prev.index.next().0;
+            fed = first..first + it.entries.len() as u64;
+        }
         let frame = Bytes::copy_from_slice(frame);
-        Self { frame, lane: Lane::of(message), append, is_streamed }
+        Self { frame, lane: Lane::of(message), append, is_streamed, fed }
     }
 
     /// The length of its frame.
@@ -159,6 +167,12 @@ impl Backlog {
     }
 
     pub(super) fn push(&mut self, parcel: Parcel) {
+        // At cluster version 1, a feeder answers each repetition of an observer's question. The first
+        // answer will do: it prompts the next question.
+        let mut waiting = self.lanes[parcel.lane as usize].iter();
+        if !parcel.fed.is_empty() && waiting.any(|it| it.fed.contains(&parcel.fed.start)) {
+            return;
+        }
         // Entries that wait alone may be a probe, which the answer to a beat would end too early.
         if let Some((head, _)) = parcel.append.as_deref()
             && let Some((term, prev)) = self.starts.front().copied()

@@ -209,7 +209,6 @@ fn a_frame_longer_than_a_segment_gets_one_of_its_own() {
     assert_eq!(frames[3..], [long, payload(5)]);
 }
 
-/// D7: segments that snapshots cover are deleted, and the rest is found again.
 #[test]
 fn a_long_frame_has_the_same_bytes_whoever_encodes_it() {
     assert_eq!(long_length(&payload(1)), None);
@@ -231,6 +230,7 @@ fn a_long_frame_has_the_same_bytes_whoever_encodes_it() {
     }
 }
 
+/// D7: segments that snapshots cover are deleted, and the rest is found again.
 #[test]
 fn d7_segments_behind_the_mark_go_and_the_rest_is_found_again() {
     let (mut disk, mut wal) = filled(30);

@@ -35,6 +35,17 @@ fn no_round_overtakes_a_probe_or_the_entries_of_another_term() {
 }
 
 #[test]
+fn an_observer_does_not_get_the_entries_again_that_are_still_waiting() {
+    let fed = |prev, entries| {
+        let Message::Raft(RaftMode::Raft(Raft::Append(it))) = append(1, prev, entries, 0) else {
+            panic!("it is an append")
+        };
+        raft(Raft::Fed(it))
+    };
+    assert_eq!(sent(&[fed(5, 2), fed(5, 1), fed(6, 2), fed(7, 1)]), [fed(5, 2), fed(7, 1)]);
+}
+
+#[test]
 fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
     let (long, round) = (long_append(1_000_000), append(1, 6, 0, 2));
     let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
