@@ -75,6 +75,7 @@ impl Raft {
         if is_relayed {
             let feeders = roots.iter().filter(|root| tree.values().any(|it| it == *root));
             feeders.for_each(|root| self.relay_to(now, *root, effects));
+            self.remind_directly_fed(effects);
         }
     }
 
@@ -206,6 +207,17 @@ impl Raft {
             hops: 0,
         };
         self.send_in_term(root, Message::Relayed(relayed), effects);
+    }
+
+    /// Repeats `FeedFrom` to the observers that this leader feeds, as polls do for the others. One
+    /// that has missed the change does not complain as long as relayed heartbeats reach it.
+    fn remind_directly_fed(&self, effects: &mut Effects) {
+        let Role::Leader(leader) = &self.role else { return };
+        for (member, _) in leader.progress.iter().filter(|(_, it)| it.pace != Pace::Fed) {
+            if !self.configuration().is_voter(*member) && self.is_connected(*member) {
+                self.send_in_term(*member, Message::FeedFrom(self.config.node), effects);
+            }
+        }
     }
 
     /// The observers to poll: those that are due, and the next ones that may lack entries. With each

@@ -226,6 +226,10 @@ impl Raft {
             Ok(Match::Conflict { .. }) => self.on_gap(now, from, effects),
             Err(_) => {} // The leader will find that, too.
         }
+        if self.configuration().is_voter(self.config.node) {
+            // These entries have promoted it, and the leader sends no `FeedFrom` to voters.
+            self.set_feeder(now, None, effects);
+        }
         let is_news = self.commit_index > before;
         if is_news {
             self.feeding.fed_at = now;

@@ -178,6 +178,31 @@ fn without_followers_the_leader_feeds_two_observers_and_they_feed_the_rest() {
     assert_eq!((2..=12).filter(|node| tree.depth(*node) == 0).count(), 2);
 }
 
+/// The message that ends a feeding may be lost, and in an idle cluster no entry replaces it.
+#[test]
+fn an_observer_that_the_leader_feeds_drops_a_stale_feeder() {
+    let mut tree = Tree::of(12, 1, PROTOCOL);
+    let child = (2..=12).find(|node| tree.depth(*node) == 1).expect("a root feeds it");
+    let root = tree.feeder(child);
+    tree.cluster.receive(1, root, Message::FeedFrom(NodeId(child)));
+    assert_eq!(tree.feeder(root), child, "they feed each other");
+    tree.run(ELECTION + HEARTBEAT, &[]);
+    assert_eq!(tree.cluster.raft(root).feeder(), None);
+    tree.assert_current(&[]);
+}
+
+#[test]
+fn an_observer_that_is_fed_its_own_promotion_drops_its_feeder() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    tree.cut_off = Some(4);
+    let (now, leader) = (tree.cluster.now, tree.cluster.nodes.get_mut(&1).expect("it runs"));
+    let next = leader.configuration().after(&Change::Promote(NodeId(4))).expect("a change");
+    leader.propose_configuration(now, next.with_seats(4), &mut Effects::default());
+    tree.run(HEARTBEAT * 3, &[]);
+    assert!(tree.cluster.raft(4).configuration().is_voter(NodeId(4)));
+    assert_eq!(tree.cluster.raft(4).feeder(), None);
+}
+
 #[test]
 fn a_free_seat_is_taken_without_the_leader_feeding_all() {
     let mut tree = Tree::of(30, 3, PROTOCOL);
