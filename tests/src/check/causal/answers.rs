@@ -17,7 +17,7 @@ use common::clock::context::Context;
 use common::clock::{Dot, VectorClock};
 use common::identity::{NodeId, NodeName};
 use common::kv::command::Tag;
-use common::modes::Resolver;
+use common::modes::{Mode, ModeTable, Resolver};
 use common::node::Node;
 use common::ops::acks::Acks;
 use common::ops::failure::{Applied, ErrorCode, Failure};
@@ -239,9 +239,12 @@ impl AnswerSource<'_> {
         Ok(self.is_settled.then_some(clock))
     }
 
+    fn modes(&self) -> &ModeTable {
+        &self.state.raft_mode().expect("it was just there").state().modes
+    }
+
     fn resolver_of(&self, key: &str) -> Resolver {
-        let raft_mode = self.state.raft_mode().expect("it was just there");
-        raft_mode.state().modes.resolver_of(key).unwrap_or_default()
+        self.modes().resolver_of(key).unwrap_or_default()
     }
 
     fn judge_get(
@@ -279,7 +282,9 @@ impl AnswerSource<'_> {
             let view = View::of(self.resolver_of(key.as_str()), &ledger.versions(key, &clock));
             view.value.map(|value| (key, value))
         });
-        for item in &list.items {
+        // A prefix may span modes, and the ledger has only the causal writes.
+        let modes = self.modes();
+        for item in list.items.iter().filter(|it| modes.mode_of(it.key.as_str()) == Mode::Causal) {
             let shown = View::value(item)?;
             let shown = shown.as_ref().map(|value| (&item.key, value.as_bytes()));
             let next = expected.next();
@@ -288,7 +293,11 @@ impl AnswerSource<'_> {
             }
         }
         let left = expected.next().map(|(key, _)| key);
-        if list.more != left.is_some() {
+        let ends_correctly = match left {
+            Some(key) => list.more && list.items.last().is_none_or(|last| last.key < *key),
+            None => !list.more || !modes.is_uniform(&range.prefix),
+        };
+        if !ends_correctly {
             return Err(format!("{clock} has {left:?} behind those that are shown"));
         }
         Ok(())
