@@ -111,7 +111,8 @@ has_lines() {
     done
     wait "$writer"
     watching k --cursor cursor -- ./note
-    eventually grep -qx 'put k 300' got
+    # Each change starts a process, so the time limit is for progress, not for all of them.
+    for n in {25..300..25}; do eventually grep -qx "put k $n" got; done
     # In their order, each at least once, and again only what a kill has cut off.
     awk '{ print $3 }' got | uniq | awk 'NR > 1 && $1 != last + 1 && $1 != last { back++ }
         { last = $1 } END { exit back > 6 }'
