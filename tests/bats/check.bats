@@ -48,7 +48,8 @@ mode=raft
 
 @test "converge: copies in broadcast mode that missed writes are told key by key" {
     mode=broadcast
-    start_cluster 2 --enable-faults
+    # The check judges only while node2 still takes the silent node1 to be up.
+    start_cluster 2 --enable-faults --heartbeat-interval 10s --election-timeout 60s
     # Of a key that is written last at node2 nothing is missed: there are enough keys.
     ctl --node node1 fault drop node2 1 --out
     expect 7 ctl --timeout 1s check converge --keys 30 --operations 300 -o json
