@@ -15,9 +15,9 @@ use common::cluster::survey::{Knowledge, Response, Survey};
 use common::modes::Mode;
 use common::node::Node;
 use common::node::files::{RECORD, Storage};
-use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::args::Args;
 use crate::directories;
@@ -196,8 +196,14 @@ impl Recover {
     async fn callers(&self, surveyor: &Surveyor) -> anyhow::Result<Vec<Caller>> {
         let (listen, known) = (&self.args.listen, &surveyor.ours.hello.address);
         let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };
-        match bind_in_time(address).await {
-            Ok(listener) => Ok(surveyor.listen(listener).await),
+        let began = Instant::now();
+        match peers::address::bind(address).await {
+            Ok(listener) => {
+                // Members look up the same name before each attempt, so a slow name server makes
+                // them dial less often.
+                let patience = surveyor.patience + began.elapsed();
+                Ok(Surveyor { patience, ..surveyor.clone() }.listen(listener).await)
+            }
             Err(error) if matches!(error.kind(), AddrInUse | PermissionDenied) => {
                 bail!("can't listen on {address}: {}", error.kind())
             }
@@ -247,11 +253,6 @@ fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), Failure>
 fn runtime() -> Result<Runtime, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("can't start the runtime").map_err(Failure::Broken)
-}
-
-/// The address may be a name, and the name server silent.
-async fn bind_in_time(address: &str) -> io::Result<TcpListener> {
-    tokio::time::timeout(PATIENCE, peers::address::bind(address)).await?
 }
 
 fn say(text: &impl fmt::Display) {
