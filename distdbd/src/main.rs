@@ -75,6 +75,7 @@ use crate::driver::report;
 use crate::event_sink::EventSink;
 use crate::fault::Faults;
 use crate::meter::Meter;
+use crate::peers::accept::rebind::Rebinder;
 use crate::peers::dial::Dialler;
 use crate::peers::join::Seeds;
 use crate::peers::{Peers, Shared, View, accept, address};
@@ -193,7 +194,7 @@ fn run(args: &Args) -> Result<(), Failure> {
 
 /// The port for peers, and the address that they are told.
 struct PeerPort {
-    listener: TcpListener,
+    listening: (TcpListener, Option<Rebinder>),
     address: String,
 }
 
@@ -210,7 +211,8 @@ impl PeerPort {
         let listener =
             listener.with_context(|| format!("can't listen for peers on {}", args.listen))?;
         let bound = listener.local_addr().context("can't determine the listening address")?;
-        if let Some(warning) = address::warning(&args.listen, args.advertise.as_deref(), bound) {
+        let advertise = args.advertise.as_deref();
+        if let Some(warning) = address::warning(&args.listen, advertise, Some(bound)) {
             tracing::warn!("{warning}");
         }
         let address = args.advertise.clone();
@@ -218,7 +220,7 @@ impl PeerPort {
         let file = socket_dir.join("peer.addr");
         directories::publish(&file, &format!("{bound}\n"))
             .with_context(|| format!("can't write {}", file.display()))?;
-        Ok(Self { listener, address })
+        Ok(Self { listening: (listener, Rebinder::new(&args.listen, bound, file)), address })
     }
 }
 
@@ -315,7 +317,7 @@ async fn serve(
     let (snapshotter, written) = Snapshotter::start(files.clone());
     let (shared, peer_inputs, dial_events) =
         Shared::new(view_receiver, faults.clone(), files, descriptors.probes);
-    tokio::spawn(accept::accept(peer_port.listener, shared.clone(), descriptors.handshakes));
+    tokio::spawn(accept::accept(peer_port.listening, shared.clone(), descriptors.handshakes));
     let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow};
 use common::node::files::RECORD;
-use socket2::{Domain, Type};
 
 use crate::args::Args;
 use crate::control::socket::{self, Access};
@@ -66,12 +65,20 @@ fn check_serving(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let addresses = runtime.block_on(address::look_up_own(&args.listen));
     runtime.shutdown_background();
+    let mut own = addresses.iter().flatten().copied();
+    let bound = own.find(|it| {
+        address::check_bind(it).err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse)
+    });
+    if let Some(warning) = address::warning(&args.listen, args.advertise.as_deref(), bound) {
+        tracing::warn!("{warning}");
+    }
     check_port(addresses, &format!("can't listen for peers on {}", args.listen))
 }
 
 /// What a start would wait for is only logged: the network may come up later.
 fn check_port(addresses: io::Result<Vec<SocketAddr>>, failure: &str) -> anyhow::Result<()> {
-    let bound = addresses.and_then(|all| all.iter().map(bind).reduce(Result::or).unwrap_or(Ok(())));
+    let bound = addresses
+        .and_then(|all| all.iter().map(address::check_bind).reduce(Result::or).unwrap_or(Ok(())));
     let Some(error) = bound.err().filter(|it| it.kind() != ErrorKind::AddrInUse) else {
         return Ok(());
     };
@@ -84,11 +91,4 @@ fn check_port(addresses: io::Result<Vec<SocketAddr>>, failure: &str) -> anyhow::
             Err(error)
         }
     }
-}
-
-/// A socket that does not listen keeps no starting node from its port.
-fn bind(address: &SocketAddr) -> io::Result<()> {
-    let socket = socket2::Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
-    socket.set_reuse_address(true)?;
-    socket.bind(&(*address).into())
 }

@@ -1,5 +1,7 @@
 //! The peer port: accepts connections from other nodes.
 
+pub(crate) mod rebind;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,9 +11,11 @@ use common::cluster::hello::{Hello, HelloError, Purpose};
 use common::cluster::joining::Application;
 use common::peer::frame::{Frame, Kind};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::peers::accept::rebind::Rebinder;
 use crate::peers::dial::DialEvent;
 use crate::peers::handshake::{Channel, HandshakeError};
 use crate::peers::{PeerInput, Shared, join, link, member_of, report, snapshot};
@@ -29,11 +33,26 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 const DENIALS_LOGGED_MAX: u32 = 16;
 
 /// Accepts until the process ends.
-pub(crate) async fn accept(listener: TcpListener, shared: Shared, handshakes_max: usize) {
+pub(crate) async fn accept(
+    (mut listener, rebinder): (TcpListener, Option<Rebinder>),
+    shared: Shared,
+    handshakes_max: usize,
+) {
+    let (sender, mut listeners) = mpsc::channel(1);
+    if let Some(rebinder) = rebinder {
+        tokio::spawn(rebinder.run(shared.views(), sender));
+    }
     let mut handshakes: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
     let refusals = Arc::new(Mutex::new(Refusals::default()));
     loop {
-        let (stream, from) = match listener.accept().await {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(moved) = listeners.recv() => {
+                listener = moved;
+                continue;
+            }
+        };
+        let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "can't accept a peer");

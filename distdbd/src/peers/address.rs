@@ -1,9 +1,10 @@
 //! Resolves `HOST:PORT`, and connects to it or binds it.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -42,6 +43,14 @@ pub(crate) async fn bind(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(&*look_up_own(address).await?).await
 }
 
+/// Checks that an address can be bound. A socket that does not listen keeps no starting node from
+/// its port.
+pub(crate) fn check_bind(address: &SocketAddr) -> io::Result<()> {
+    let socket = Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&(*address).into())
+}
+
 /// Resolves an address to listen on.
 pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     let addresses = look_up(address).await?;
@@ -62,47 +71,101 @@ pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
     }
 }
 
-/// Why other machines can't reach a node, if its flags suggest that they should.
-pub(crate) fn warning(listen: &str, advertise: Option<&str>, bound: SocketAddr) -> Option<String> {
-    if !bound.ip().to_canonical().is_loopback() {
-        let advertise = advertise.filter(|it| is_loopback(it))?;
-        return Some(format!(
-            "--advertise {advertise} is a loopback address, which other machines can't reach; \
-             use this machine's host name or network address"
-        ));
-    }
+/// Why other machines can't reach a node, if its flags suggest that they should. `bound` is the
+/// address that `listen` means here, if that is known.
+pub(crate) fn warning(
+    listen: &str,
+    advertise: Option<&str>,
+    bound: Option<SocketAddr>,
+) -> Option<String> {
+    let Some(bound) = bound.filter(|it| it.ip().to_canonical().is_loopback()) else {
+        let Some(advertise) = advertise else {
+            let kind = unusable_kind(bound?.ip())?;
+            return Some(format!(
+                "--listen {listen} is a {kind} address; add --advertise HOST:PORT with one that \
+                 peers can reach"
+            ));
+        };
+        return advertise_warning(advertise);
+    };
     // Debian gives a machine's own name the address 127.0.1.1, and Red Hat has this default name.
-    (!is_loopback(listen) || listen.starts_with("localhost.localdomain:")).then(|| {
-        format!(
+    if !is_loopback(listen) || listen.starts_with("localhost.localdomain:") {
+        return Some(format!(
             "--listen {listen} means {bound} here, which other machines can't reach; check \
              /etc/hosts, or use --listen 0.0.0.0:PORT --advertise HOST:PORT"
+        ));
+    }
+    let advertise = advertise.filter(|it| !is_loopback(it))?;
+    Some(advertise_warning(advertise).unwrap_or_else(|| {
+        format!(
+            "--listen {listen} is a loopback address, so other machines can't reach this node at \
+             {advertise} unless a proxy forwards to it; listen on a network address"
         )
-    })
+    }))
+}
+
+/// Why other machines can't dial this address.
+fn advertise_warning(advertise: &str) -> Option<String> {
+    let ip = literal(advertise);
+    if matches!(ip, Some(IpAddr::V6(ip)) if ip.is_unicast_link_local()) && !advertise.contains('%')
+    {
+        return Some(format!(
+            "--advertise {advertise} is a link-local address, which peers can't dial without its \
+             interface; write it as in [fe80::1%eth0]:7101"
+        ));
+    }
+    let kind = if is_loopback(advertise) { "loopback" } else { unusable_kind(ip?)? };
+    Some(format!(
+        "--advertise {advertise} is a {kind} address, which other machines can't reach; use this \
+         machine's host name or network address"
+    ))
+}
+
+/// What kind of address this is, if it can be bound, but is not that of one machine.
+pub(super) fn unusable_kind(ip: IpAddr) -> Option<&'static str> {
+    match ip.to_canonical() {
+        ip if ip.is_unspecified() => Some("wildcard"),
+        ip if ip.is_multicast() => Some("multicast"),
+        ip => (ip == Ipv4Addr::BROADCAST).then_some("broadcast"),
+    }
 }
 
 /// Whether `HOST:PORT` is a loopback address on any machine. A look-up here would not show that.
-fn is_loopback(address: &str) -> bool {
-    let (host, _) = address.rsplit_once(':').unwrap_or_default();
-    let host = host.split_once('%').map_or(host, |(ip, _)| ip);
-    let host = host.trim_matches(['[', ']', '.']).to_ascii_lowercase();
-    // The resolver also reads short forms, such as 127.1.
-    let is_short = host.starts_with("127.") && host.split('.').all(|it| it.parse::<u32>().is_ok());
-    host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
-        || is_short
+pub(super) fn is_loopback(address: &str) -> bool {
+    let host = split(address).0.trim_matches('.').to_ascii_lowercase();
+    literal(address).is_some_and(|ip| ip.to_canonical().is_loopback())
         || host.ends_with(".localhost")
         || LOOPBACK_NAMES.contains(&host.as_str())
+}
+
+/// The IP address in `HOST:PORT`, unless the host is a name.
+fn literal(address: &str) -> Option<IpAddr> {
+    let host = split(address).0.trim_matches('.');
+    host.parse().ok().or_else(|| {
+        // The resolver also reads short forms such as 127.1, whose last number fills the address.
+        let numbers: Option<Vec<u32>> = host.split('.').map(|it| it.parse().ok()).collect();
+        let (last, first) = numbers.as_deref()?.split_last()?;
+        let mut bytes = last.to_be_bytes();
+        for (byte, number) in bytes.iter_mut().zip(first) {
+            *byte = u8::try_from(*number).ok()?;
+        }
+        Some(IpAddr::from(bytes))
+    })
+}
+
+/// The host, interface and port of `HOST:PORT`. An IPv6 address may lack its brackets.
+fn split(address: &str) -> (&str, Option<&str>, &str) {
+    let (host, port) = address.rsplit_once(':').unwrap_or_default();
+    let host = host.trim_matches(['[', ']']);
+    host.split_once('%').map_or((host, None, port), |(ip, zone)| (ip, Some(zone), port))
 }
 
 /// A peer's address, for a node whose own is `own`. The interface in a link-local address is the
 /// peer's, and may have another name here. A node that is itself on a link uses its own interface.
 pub(crate) fn seen_from(own: &str, address: &str) -> String {
-    let parts = |address: &'_ str| {
-        let (host, port) = address.split_once("]:")?;
-        host.split_once('%').map(|(ip, zone)| [ip, zone, port].map(str::to_owned))
-    };
-    match parts(own).zip(parts(address)) {
-        Some(([_, zone, _], [ip, _, port])) => format!("{ip}%{zone}]:{port}"),
-        None => address.to_owned(),
+    match (split(own), split(address)) {
+        ((_, Some(zone), _), (ip, Some(_), port)) => format!("[{ip}%{zone}]:{port}"),
+        _ => address.to_owned(),
     }
 }
 
@@ -183,11 +246,13 @@ mod tests {
         assert_eq!(seen_from("[fe80::1%eth0]:1", "[fe80::2%enp3s0]:2"), "[fe80::2%eth0]:2");
         assert_eq!(seen_from("10.0.0.1:1", "[fe80::2%enp3s0]:2"), "[fe80::2%enp3s0]:2");
         assert_eq!(seen_from("[fe80::1%eth0]:1", "[fd00::2]:2"), "[fd00::2]:2");
+        assert_eq!(seen_from("fe80::1%eth0:1", "[fe80::2%enp3s0]:2"), "[fe80::2%eth0]:2");
+        assert_eq!(seen_from("[fe80::1%eth0]:1", "fe80::2%enp3s0:2"), "[fe80::2%eth0]:2");
     }
 
     #[test]
     fn loopback_causes_a_warning_unless_the_node_is_meant_to_be_local() {
-        let [any, local] = [[0; 4], [127, 0, 1, 1]].map(|ip| SocketAddr::from((ip, 1)));
+        let [any, local] = [[0; 4], [127, 0, 1, 1]].map(|ip| Some(SocketAddr::from((ip, 1))));
         let ips = ["127.0.0.1:1", "127.1:1", "[::1%lo]:1", "::1:1", "[::ffff:127.0.0.1]:1"];
         let names = ["LocalHost.:1", "ip6-localhost:1", "db.localhost:1"];
         for own in ips.into_iter().chain(names) {
@@ -201,6 +266,27 @@ mod tests {
         }
         for name in ["web1:1", "localhost.localdomain:1"] {
             assert!(warning(name, None, local).is_some_and(|it| it.contains("/etc/hosts")));
+        }
+    }
+
+    #[test]
+    fn an_address_that_no_peer_can_dial_causes_a_warning() {
+        for (listen, advertise, part) in [
+            ("0.0.0.0:1", Some("0:1"), "wildcard"),
+            ("0.0.0.0:1", Some(":::1"), "wildcard"),
+            ("127.0.0.1:1", Some("[::ffff:0.0.0.0]:1"), "wildcard"),
+            ("0.0.0.0:1", Some("[fe80::1]:1"), "interface"),
+            ("0.0.0.0:1", Some("224.0.0.1:1"), "multicast"),
+            ("0.0.0.0:1", Some("[ff02::1%eth0]:1"), "multicast"),
+            ("0.0.0.0:1", Some("255.255.255.255:1"), "broadcast"),
+            ("unresolved:1", Some("localhost:1"), "loopback"),
+            ("127.0.0.1:1", Some("10.0.0.1:1"), "proxy"),
+            ("127.0.0.1:1", Some("web1:1"), "proxy"),
+            ("[::ffff:0.0.0.0]:1", None, "wildcard"),
+            ("224.0.0.1:1", None, "multicast"),
+        ] {
+            let warned = warning(listen, advertise, listen.parse().ok());
+            assert!(warned.is_some_and(|it| it.contains(part)), "{listen} {advertise:?}");
         }
     }
 
