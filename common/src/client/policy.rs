@@ -64,7 +64,7 @@ impl Policy {
             }
             ErrorKind::Node(Timeout) => lasts || fails_over && self.has_others,
             ErrorKind::Node(SlowConsumer) | ErrorKind::NoDaemon | ErrorKind::UnknownNode => lasts,
-            ErrorKind::Node(Removed) => fails_over && self.has_others,
+            ErrorKind::Node(Removed) => patience != Patience::Little && self.has_others,
             ErrorKind::Node(_)
             | ErrorKind::Unreachable
             | ErrorKind::Protocol

@@ -9,7 +9,7 @@ use crate::client::lease::{KeepAlive, Renewed};
 use crate::client::lock::Claim;
 use crate::client::retry::{Attempts, RequestIds, Step};
 use crate::client::watch::{Event, SILENCE_MAX, Watches};
-use crate::client::{Error, ErrorKind, Machine, Output, Policy};
+use crate::client::{Error, ErrorKind, Machine, Output, Patience, Policy};
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::admin::Watch;
@@ -119,6 +119,15 @@ fn a_claim_is_repeated_until_its_time_is_up() {
     claim.on_error(at(10), closed()).unwrap();
     assert_eq!(sent(&mut claim, 200)[0].request, lock);
     assert_eq!(claim.on_idle(at(1_000)).unwrap_err().code(), Some(ErrorCode::Busy));
+}
+
+#[test]
+fn a_request_that_a_removed_node_refuses_is_repeated_only_at_another_node() {
+    let removed = Error::new(ErrorKind::Node(ErrorCode::Removed), "removed");
+    for patience in [Patience::Leader, Patience::Failover, Patience::Lasting] {
+        assert!(policy(true).may_pass(&removed, patience));
+        assert!(!policy(false).may_pass(&removed, patience));
+    }
 }
 
 /// W3: "events lost when a slow watch catches up", "duplicates after reconnect".
