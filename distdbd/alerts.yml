@@ -25,7 +25,7 @@ groups:
           summary: "The data of {{ $labels.instance }} differs from its peers'. Run distdbctl explain."
 
       - alert: DistdbNotReady
-        expr: distdb_ready == 0 unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1)
+        expr: distdb_ready == 0 unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1 or distdb_files_lost == 1)
         for: 15m
         labels: {severity: warning}
         annotations:

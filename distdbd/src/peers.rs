@@ -12,6 +12,7 @@ pub(crate) mod accept;
 pub(crate) mod address;
 mod arrival;
 pub(crate) mod backlog;
+mod busy;
 pub(crate) mod dial;
 mod handshake;
 mod incoming;
@@ -422,9 +423,9 @@ impl Peers {
         self.links.entry(peer).and_modify(|link| link.pulses.hear(Instant::now(), pulse));
     }
 
-    /// What the pulses of a peer have shown; nothing if it is not connected.
+    /// What was measured of a peer; nothing if it is not connected.
     pub(crate) fn timing(&self, peer: NodeId) -> Timing {
-        self.links.get(&peer).map(|link| link.pulses.timing()).unwrap_or_default()
+        self.links.get(&peer).map(Link::timing).unwrap_or_default()
     }
 
     /// Whether anything waited for any link when messages were last sent. Only sending adds to

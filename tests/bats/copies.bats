@@ -144,3 +144,69 @@ copy_node1() {
     ctl --node node2 backup --read stale saved
     [ "$(ctl --node node2 get k --read stale)" = kept ]
 }
+
+# Deletes the files of a node, and waits until it has noticed.
+lose_files() {
+    rm -r "data-$1"
+    eventually grep -q 'deleted or replaced' "$1.log"
+}
+
+@test "every report of a node that has lost its files says so" {
+    mode=raft start_single
+    wait_for node1 synced
+    lose_files node1
+    expect 7 ctl status -o json
+    jq -e '.ready == false and (.reason | contains("deleted or replaced"))' <<<"$output"
+    expect 7 ctl members
+    expect 7 ctl explain
+    expect 69 ctl wait synced
+    ctl top -d 100ms | grep '^! lost files: on node1'
+    ctl metrics | grep -x 'distdb_ready 0'
+}
+
+@test "a node that has lost its files refuses at once what its memory can't answer" {
+    mode=raft
+    start_cluster 3
+    ctl --node node3 put k kept
+    eventually holds node3 k kept
+    lose_files node3
+    for command in 'put k lost' 'get k' 'lock name -- true' 'backup saved' 'watch k'; do
+        # shellcheck disable=SC2086  # A command is several words.
+        expect 69 timeout 30 "$bin/distdbctl" --node node3 --timeout 60s $command
+        [[ $stderr == *'deleted or replaced'*'--read stale'* ]]
+    done
+    ctl --node node3 backup --read stale saved
+    [ "$(ctl --node node3 get k --read stale)" = kept ]
+    ctl --node node3,node1 lock name -- true
+    expect 7 ctl --node node3 status -o json
+    jq -e 'all(.peers[]; .reason == "this node has lost its files")' <<<"$output"
+}
+
+@test "a backup of the only member does not wait for its lost files" {
+    mode=raft start_single
+    ctl put k kept
+    lose_files node1
+    timeout 30 "$bin/distdbctl" --timeout 60s backup saved
+}
+
+@test "a watch leaves a node that has lost its files, or fails if it has no other" {
+    for mode in broadcast causal raft; do
+        start_node "$mode-1" --bootstrap
+        start_node "$mode-2" --join "$(invite "$mode-1")"
+        start_node "$mode-3" --join "$(invite "$mode-1")"
+        wait_for "$mode-3" members=3
+        [ "$mode" = broadcast ] || eventually has_voters "$mode-1" 3
+        ctl --node "$mode-1" put k before
+        background ctl --node "$mode-3,$mode-1" watch k --initial >"$mode.moved"
+        background ctl --node "$mode-3" watch k --initial >"$mode.alone" 2>why
+        eventually grep -q before "$mode.moved"
+        eventually grep -q before "$mode.alone"
+        lose_files "$mode-3"
+        eventually grep -q 'deleted or replaced' why
+        status=0
+        wait "$helper" || status=$?
+        [ "$status" = 69 ]
+        ctl --node "$mode-1" put k after
+        eventually grep -q after "$mode.moved"
+    done
+}

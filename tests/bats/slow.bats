@@ -24,6 +24,28 @@ explains() {
     ctl --node node1 top -d 100ms | grep '^! slow disk: a sync on node3'
 }
 
+@test "a hung disk fails explain on its node, and health on the others" {
+    start_cluster 3 --enable-faults --election-timeout 10s
+    ctl --node node3 fault disk 60s
+    ctl --node node1 put a 1
+    eventually explains node3 '^reads and writes may fail: node3 has been waiting for its disk'
+    expect 7 ctl --node node3 explain
+    is_reported() { [[ $(ctl --node node2 health) == 'node3 has been waiting for its disk'* ]]; }
+    eventually is_reported
+    expect 7 ctl --node node2 health
+    expect 0 ctl --node node2 ready
+    expect 0 ctl --node node2 explain
+}
+
+@test "a disk that is only slow fails neither explain nor health" {
+    start_cluster 3 --enable-faults --election-timeout 10s
+    ctl --node node3 fault disk 700ms
+    has_slow_sync() { ctl --node node1 put a 1 && explains node2 'a sync on node3 takes'; }
+    eventually has_slow_sync
+    expect 0 ctl --node node2 health
+    expect 0 ctl --node node3 explain
+}
+
 @test "a leader whose disk hangs goes on confirming writes, and hands over" {
     start_cluster 3 --enable-faults
     eventually has_voters node1 3
@@ -52,6 +74,18 @@ explains() {
     eventually explains node2 'slow link +a round trip between node2 and node1'
     ctl --node node1 metrics | grep -E '^distdb_delay_seconds\{part="link",peer="node2"\} [0-9.]*[1-9]'
     ctl --node node1 top -d 100ms | grep '^! slow link: a round trip between node1 and node2'
+}
+
+@test "a saturated link is named at both ends" {
+    start_cluster 3 --enable-faults --election-timeout 10s
+    ctl --node node1 fault rate node3 20K
+    head -c 1000000 /dev/zero | tr '\0' v | ctl --node node1 put long
+    eventually explains node1 'slow link +the link from node1 to node3 has been saturated for'
+    eventually explains node3 'slow link +the link from node1 to node3 has been saturated for'
+    [ "$(ctl --node node1 top -d 100ms | grep -c '^! slow link: the link from')" = 1 ]
+    ctl --node node1 fault heal
+    eventually refute explains node1 saturated
+    eventually refute explains node3 saturated
 }
 
 @test "a follower that was put back to an older copy raises an alarm, and catches up" {

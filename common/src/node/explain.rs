@@ -7,6 +7,7 @@ use crate::modes::Mode;
 use crate::node::Node;
 use crate::node::advice::{Advice, Findings};
 use crate::node::host::HostFacts;
+use crate::node::syncing::hang;
 use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
 use crate::ops::status::{PeerState, PeerStatus, Status, Suspicion};
@@ -69,6 +70,12 @@ impl Node {
         let has_leader = status.leader.is_some();
         if ok || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing) {
             next = advice.about_refusals(next, has_leader);
+        }
+        // The requests that still work do so only until the backlog is full, or the term ends.
+        if let Some(hang) = hang(&self.config.name, self.syncing_for(now)).filter(|_| ok) {
+            let next = Some("check this node's disk, and use another node meanwhile".to_owned());
+            let verdict = format!("{subject} may fail: {hang}");
+            return findings.host.explanation(false, verdict, facts, next);
         }
         findings.host.explanation(ok, verdict, facts, next)
     }

@@ -1,6 +1,7 @@
 //! The facts for `status` and `explain` that only the driver of a node has.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::identity::NodeName;
 use crate::ops::cluster::{Explain, Fact};
@@ -17,6 +18,8 @@ pub struct HostFacts {
     pub warnings: Vec<Fact>,
     /// Why members are not connected.
     pub link_errors: BTreeMap<NodeName, String>,
+    /// How long other members have been waiting for their disks.
+    pub running_syncs: BTreeMap<NodeName, Duration>,
 }
 
 impl HostFacts {

@@ -7,6 +7,7 @@ use crate::identity::NodeId;
 use crate::modes::Mode;
 use crate::node::Node;
 use crate::node::host::HostFacts;
+use crate::node::syncing::hang;
 use crate::ops::admin::Explain;
 use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
@@ -142,7 +143,7 @@ impl Node {
     }
 
     /// The answer to `members`. Without client URLs and one-way links, it keeps the released variant.
-    pub(super) fn member_list(&self) -> Reply {
+    pub fn member_list(&self) -> Reply {
         let urls = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().client_urls);
         let listed = self.members().members.into_iter().map(|member| {
             let client_urls = urls.and_then(|it| it.get(&member.id)).cloned().unwrap_or_default();
@@ -199,8 +200,9 @@ impl Node {
             .or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
     }
 
-    pub(super) fn health(&self, now: Time) -> Health {
-        let Check { ok, mut reason } = self.unless_hanging(now, self.check_members());
+    /// The answer to `health`, with the facts of the host.
+    pub fn health_with(&self, now: Time, host: &HostFacts) -> Health {
+        let Check { ok, mut reason } = self.unless_hanging(now, self.check_members(host));
         let age = self.backup_age(now);
         if let Some(age) = age {
             let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
@@ -209,14 +211,17 @@ impl Node {
         Health { ok, reason, backup_age_ms: age.map(millis) }
     }
 
-    /// Healthy means: this node and all other members are connected and ready.
-    fn check_members(&self) -> Check {
+    /// Healthy means: this node and all other members are connected and ready, and can store writes.
+    fn check_members(&self, host: &HostFacts) -> Check {
         let Check { ok, reason } = self.readiness();
         let (up, all) = self.members_up();
         let full = self.broadcast.full_disks();
         if !full.is_empty() {
             let reason = format!("disk full on {}; {reason}", full.join(", "));
             return Check { ok: false, reason };
+        }
+        if let Some(hang) = host.running_syncs.iter().find_map(|(name, took)| hang(name, *took)) {
+            return Check { ok: false, reason: format!("{hang}; {reason}") };
         }
         let differing = self.causal.as_ref().and_then(Causal::differing_peer);
         if let Some(peer) = differing {

@@ -19,6 +19,7 @@ use std::io;
 use std::time::Duration;
 
 use crate::causal::Causal;
+use crate::identity::NodeName;
 use crate::node::gathering::Gathering;
 use crate::node::{Node, Record};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -177,16 +178,18 @@ impl Node {
 
     /// The same check, but failed if the disk hangs.
     pub(super) fn unless_hanging(&self, now: Time, check: Check) -> Check {
-        let waited = self.syncing_for(now);
-        if waited < HANG_TIME {
-            return check;
-        }
-        let (name, seconds) = (&self.config.name, waited.as_secs());
-        Check { ok: false, reason: format!("{name} has been waiting for its disk for {seconds} s") }
+        let own = hang(&self.config.name, self.syncing_for(now));
+        own.map_or(check, |reason| Check { ok: false, reason })
     }
 
     /// Whether [`Self::hello`] has only what is on the disk. If not, peers must not hear it yet.
     pub fn is_identity_durable(&self) -> bool {
         Wait::of(&self.membership) == Wait::Over
     }
+}
+
+/// Says that a member's disk hangs, if its running sync has taken that long.
+pub(super) fn hang(name: &NodeName, waited: Duration) -> Option<String> {
+    let seconds = waited.as_secs();
+    (waited >= HANG_TIME).then(|| format!("{name} has been waiting for its disk for {seconds} s"))
 }

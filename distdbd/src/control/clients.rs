@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use common::kv::watch::newest::UNREAD_LINES_MAX;
 use common::ops::Id;
-use common::ops::failure::{ErrorCode, Failure};
+use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::reply::{Header, Reply};
 use common::ops::request::Call;
 use common::ops::status::PeerCredentials;
@@ -75,6 +75,8 @@ struct Waiting {
     stopwatch: Option<Stopwatch>,
     is_watch: bool,
     is_write: bool,
+    /// Whether it is a watch that has got its reply.
+    has_begun: bool,
     /// Set if the answer may be long: whether this node answers alone.
     tells: Option<bool>,
     /// It had a permit among the lists, and lost it because it took too long.
@@ -165,8 +167,17 @@ impl Clients {
         let (id, resume) = (call.id.clone(), 0);
         let is_displaced = call.request.lists() && taken.list.is_none();
         let is_write = call.request.is_write();
-        let waiting =
-            Waiting { id, stopwatch, is_watch, is_write, tells, is_displaced, resume, taken };
+        let waiting = Waiting {
+            id,
+            stopwatch,
+            is_watch,
+            is_write,
+            has_begun: false,
+            tells,
+            is_displaced,
+            resume,
+            taken,
+        };
         client.waiting.insert(request.sequence, waiting);
         client.watches += usize::from(is_watch);
         self.unanswered += usize::from(stopwatch.is_some());
@@ -205,7 +216,7 @@ impl Clients {
             waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
         };
-        waiting.taken.time_slice = None;
+        (waiting.taken.time_slice, waiting.has_begun) = (None, is_watch);
         waiting.resume = next_of(&answer).unwrap_or(resume);
         let is_writable = client.is_writable();
         let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !is_writable;
@@ -246,6 +257,19 @@ impl Clients {
         waiting.resume = next_after(&line).unwrap_or(waiting.resume);
         client.send_watch(line);
         None
+    }
+
+    /// Fails the requests that may take any amount of time. Returns them, for the core to forget.
+    pub(crate) fn end_long(&mut self, header: &Header, failure: &Failure) -> Vec<RequestId> {
+        let mut ends = Vec::new();
+        for (&connection, client) in &self.clients {
+            let long = client.waiting.iter().filter(|(_, it)| it.stopwatch.is_none());
+            ends.extend(long.map(|(&sequence, waiting)| {
+                (RequestId { connection, sequence }, waiting.end(header, failure.clone()))
+            }));
+        }
+        let end = |(request, answer)| self.answer(request, answer).unwrap_or(request);
+        ends.into_iter().map(end).collect()
     }
 
     /// Sends answers: short ones at once. Long ones have to wait while clients have too many unread
@@ -351,6 +375,20 @@ impl Clients {
         for client in self.clients.values() {
             client.flow.broken.cancel();
         }
+    }
+}
+
+impl Waiting {
+    /// The last answer to a request that is given up.
+    fn end(&self, header: &Header, mut failure: Failure) -> Answer {
+        if self.has_begun {
+            let (id, resume) = (self.id.clone(), self.resume);
+            return Answer::Watch(WatchLine::End { id, end: true, resume, error: Some(failure) });
+        }
+        if self.is_write {
+            failure.applied = Some(Applied::Unknown);
+        }
+        Answer::Reply(header.clone(), Err(failure))
     }
 }
 

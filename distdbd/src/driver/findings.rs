@@ -17,6 +17,10 @@ const SLOW_SYNC: Duration = Duration::from_millis(100);
 /// The same for a round trip. Links between continents take less.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
 
+/// The same for a link that is busy without a break. Behind a router with a short queue, its round
+/// trips stay short. One value of 1 MB takes less at 5 Mbit/s.
+const SATURATED: Duration = Duration::from_secs(3);
+
 /// What this node has measured of a member.
 pub(super) struct Measured {
     pub(super) name: NodeName,
@@ -33,6 +37,8 @@ impl Driver {
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
         host.warnings = self.findings();
         host.link_errors = errors.collect();
+        let running = |it: Measured| Some((it.name, it.timing.running_sync?));
+        host.running_syncs = self.measured().into_iter().filter_map(running).collect();
         host
     }
 
@@ -50,7 +56,9 @@ impl Driver {
     /// The facts for `explain`; none if all is well.
     pub(super) fn findings(&self) -> Vec<Fact> {
         let own = self.node.header().node;
-        let mut facts = Vec::from_iter(slow_disk(&own, self.node.sync_time(self.now())));
+        let lost = |what| fact("lost files", format!("on {own}, {what}"));
+        let mut facts = Vec::from_iter(self.loss.what().map(lost));
+        facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for Measured { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));
             if let Some(took) = timing.round_trip.filter(|took| *took >= SLOW_ROUND_TRIP) {
@@ -58,6 +66,8 @@ impl Driver {
                 let is = format!("a round trip between {own} and {name} takes {ms} ms");
                 facts.push(fact("slow link", is));
             }
+            facts.extend(saturated_link(&own, &name, timing.sending));
+            facts.extend(saturated_link(&name, &own, timing.receiving));
             if has_fallen_back {
                 let is = format!(
                     "{name} has lost entries that it had acknowledged, and was sent them again; \
@@ -73,6 +83,11 @@ impl Driver {
 fn slow_disk(name: &NodeName, sync: Duration) -> Option<Fact> {
     let is = format!("a sync on {name} takes {} ms", sync.as_millis());
     (sync >= SLOW_SYNC).then(|| fact("slow disk", is))
+}
+
+fn saturated_link(from: &NodeName, to: &NodeName, busy: Duration) -> Option<Fact> {
+    let is = format!("the link from {from} to {to} has been saturated for {} s", busy.as_secs());
+    (busy >= SATURATED).then(|| fact("slow link", is))
 }
 
 fn fact(what: &str, is: String) -> Fact {

@@ -16,10 +16,11 @@ use crate::driver::Driver;
 use crate::driver::findings::Measured;
 
 /// The failures that are the node's or the cluster's fault, not the client's.
-const FAILURES: [ErrorCode; 9] = [
+const FAILURES: [ErrorCode; 10] = [
     ErrorCode::NoLeader,
     ErrorCode::NoQuorum,
     ErrorCode::NotReady,
+    ErrorCode::Removed,
     ErrorCode::LeaderLost,
     ErrorCode::Timeout,
     ErrorCode::Overloaded,
@@ -48,7 +49,7 @@ impl Driver {
 
     fn of_cluster(&self, status: &Status, page: &mut Page) {
         let help = "Whether this node serves clients. If 0, run distdbctl explain.";
-        page.gauge("distdb_ready", help, u8::from(status.ready));
+        page.gauge("distdb_ready", help, u8::from(status.ready && !self.loss.has_happened()));
         if let Some(raft_mode) = self.node.raft_mode() {
             let help = "Whether a leader is known. If 0, start the members that are down.";
             page.gauge("distdb_has_leader", help, u8::from(status.leader.is_some()));

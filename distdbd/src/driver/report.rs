@@ -97,7 +97,9 @@ impl Driver {
                 "log": *LOG_END.lock().expect("no holder panics"),
             })
         };
+        let own = self.node.header().node;
         for (name, outcome) in self.node.overview_with(self.now(), self.host_facts()) {
+            let outcome = outcome.map(|reply| self.loss.amend(&own, reply));
             report[name] = outcome.map_or_else(|failure| json!(failure), |reply| json!(reply));
         }
         Report { report }

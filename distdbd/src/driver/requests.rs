@@ -17,7 +17,7 @@ impl Driver {
         mut call: Call,
         effects: &mut Effects<Node>,
     ) {
-        if let Some(outcome) = self.loss.answer(&call.request, || self.host_facts()) {
+        if let Some(outcome) = self.answer_after_loss(&call.request) {
             return effects.answer(id, Answer::Reply(self.node.header(), outcome));
         }
         audit::log(&self.node, &mut call);
@@ -41,6 +41,7 @@ impl Driver {
             DaemonOp::Status => {
                 Reply::Status(Box::new(self.node.status_with(now, &self.host_facts())))
             }
+            DaemonOp::Health => Reply::Health(self.node.health_with(now, &self.host_facts())),
             DaemonOp::Explain(asked) if self.explains_later() => {
                 self.explain_later(id, asked.clone(), call.timeout);
                 return Ok(None);

@@ -19,10 +19,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::fault::{Fate, Faults, Heading};
 use crate::peers::arrival::Arrival;
 use crate::peers::backlog::{Lane, Parcel, SHORT_FRAME_BYTES_MAX};
+use crate::peers::busy::Busy;
 use crate::peers::handshake::Channel;
 use crate::peers::incoming::Incoming;
 use crate::peers::outgoing::Outgoing;
-use crate::peers::pulse::Pulses;
+use crate::peers::pulse::{Pulses, Timing};
 use crate::peers::{PeerInput, Shared};
 use crate::tls::Tls;
 
@@ -45,6 +46,7 @@ pub(crate) struct Link {
     piece: Vec<u8>,
     outgoing: Arc<Outgoing>,
     pub(super) pulses: Pulses,
+    receiving: Arc<Busy>,
     guard: Option<DropGuard>,
 }
 
@@ -120,6 +122,11 @@ impl Link {
         self.outgoing.is_idle()
     }
 
+    pub(super) fn timing(&self) -> Timing {
+        let (sending, receiving) = (self.outgoing.busy.time(), self.receiving.time());
+        Timing { sending, receiving, ..self.pulses.timing() }
+    }
+
     /// Lets the writer end the connection after it has sent everything, instead of when this is
     /// dropped.
     pub(crate) fn finish(&mut self) {
@@ -143,12 +150,14 @@ pub(super) async fn start(
     let (read_half, write_half) = stream.into_split();
     let faults = shared.faults.clone();
     let outgoing = Arc::new(Outgoing::new(write_half, tls.clone(), &hello, faults.clone()));
+    let busy = Arc::default();
     let link = Link {
         name: name.clone(),
         serial,
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: Pulses::new(Instant::now()),
+        receiving: Arc::clone(&busy),
         guard: Some(cancelled.clone().drop_guard()),
     };
     let up = PeerInput::Up { hello: Box::new(hello), link };
@@ -163,7 +172,7 @@ pub(super) async fn start(
         }
     });
     let long_frames = Arc::clone(&shared.long_frames);
-    let reader = Reader { stream: read_half, tls, from, serial, name, faults, long_frames };
+    let reader = Reader { stream: read_half, tls, from, serial, name, faults, long_frames, busy };
     let inputs = shared.inputs.clone();
     tokio::spawn(async move {
         tokio::select! {
@@ -182,6 +191,8 @@ struct Reader {
     name: NodeName,
     faults: Faults,
     long_frames: Arc<Semaphore>,
+    /// Whether the last read has ended within a message.
+    busy: Arc<Busy>,
 }
 
 impl Reader {
@@ -221,6 +232,7 @@ impl Reader {
             }
             let is_incomplete =
                 is_within_record || !buffer.is_empty() || incoming.is_reassembling();
+            self.busy.set(is_incomplete);
             arrival.on_wait(Instant::now(), is_incomplete, has_delivered);
             sealed.clear();
             let read = self.read(&mut sealed, &mut arrival, inputs).await;

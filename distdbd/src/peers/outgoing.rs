@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::fault::{Faults, Rate};
 use crate::peers::backlog::{Backlog, Lane, Parcel};
+use crate::peers::busy::Busy;
 use crate::tls::Tls;
 
 /// A link with more waiting bytes is given up. Each lane has a much lower limit of its own, except
@@ -35,6 +36,8 @@ pub(super) struct Outgoing {
     state: Mutex<State>,
     /// Wakes the writer.
     work: Notify,
+    /// Whether messages wait for the socket.
+    pub(super) busy: Busy,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +65,8 @@ impl Outgoing {
     pub(super) fn new(stream: OwnedWriteHalf, tls: Tls, peer: &Hello, faults: Faults) -> Self {
         let backlog = Backlog::new(peer.protocol_max >= fragment::SINCE_PROTOCOL);
         let state = Mutex::new(State { backlog, ..State::default() });
-        Self { stream, tls, peer: peer.name.clone(), faults, state, work: Notify::new() }
+        let (work, busy) = Default::default();
+        Self { stream, tls, peer: peer.name.clone(), faults, state, work, busy }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -149,7 +153,9 @@ impl Outgoing {
         if state.backlog.bytes() < before {
             drained.notify_one();
         }
-        Ok(if !state.sealed.is_empty() || state.backlog.has_turn() {
+        let is_busy = !state.sealed.is_empty() || state.backlog.has_turn();
+        self.busy.set(is_busy);
+        Ok(if is_busy {
             state.not_before.map_or(Wait::Socket, |time| Wait::Work(Some(time)))
         } else if state.is_finished && state.backlog.due().is_none() {
             Wait::End

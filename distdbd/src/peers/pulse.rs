@@ -19,6 +19,12 @@ pub(crate) struct Timing {
     pub(crate) round_trip: Option<Duration>,
     /// See [`common::node::Node::sync_time`].
     pub(crate) sync: Option<Duration>,
+    /// The same if it has grown since the pulse before, so that this sync may not have ended.
+    pub(crate) running_sync: Option<Duration>,
+    /// For how long the queue of messages to the peer has not drained.
+    pub(crate) sending: Duration,
+    /// For how long every read has ended within a message, as it does if the peer has such a queue.
+    pub(crate) receiving: Duration,
 }
 
 /// One end of a link.
@@ -33,6 +39,7 @@ pub(super) struct Pulses {
     /// The last two: a single late one is more likely a busy machine than a slow link.
     round_trips: [Option<Duration>; 2],
     sync: Option<Duration>,
+    has_sync_grown: bool,
 }
 
 impl Pulses {
@@ -44,6 +51,7 @@ impl Pulses {
             heard: None,
             round_trips: [None; 2],
             sync: None,
+            has_sync_grown: false,
         }
     }
 
@@ -61,7 +69,8 @@ impl Pulses {
 
     pub(super) fn hear(&mut self, now: Instant, pulse: Pulse) {
         self.heard = Some((pulse.sent_us, now));
-        self.sync = Some(Duration::from_millis(pulse.sync_ms));
+        let sync = Duration::from_millis(pulse.sync_ms);
+        self.has_sync_grown = self.sync.replace(sync).is_some_and(|before| before < sync);
         let Some((echoed, held)) = pulse.echo_us else { return };
         self.unanswered.take_if(|sent| *sent <= echoed);
         // A pulse that still waits behind other messages takes at least this long.
@@ -71,7 +80,12 @@ impl Pulses {
     }
 
     pub(super) fn timing(&self) -> Timing {
-        Timing { round_trip: self.round_trips[0].min(self.round_trips[1]), sync: self.sync }
+        Timing {
+            round_trip: self.round_trips[0].min(self.round_trips[1]),
+            sync: self.sync,
+            running_sync: self.sync.filter(|_| self.has_sync_grown),
+            ..Timing::default()
+        }
     }
 }
 
@@ -98,5 +112,16 @@ mod tests {
             near.hear(at(ms), far.next(at(ms), sync).expect("it is due"));
         }
         assert_eq!(near.timing().round_trip, Some(Duration::from_secs(1)));
+    }
+
+    #[test]
+    fn a_sync_has_ended_when_its_time_stops_growing() {
+        let now = Instant::now();
+        let mut pulses = Pulses::new(now);
+        let running = [4_800, 5_300, 5_300, 1].map(|sync_ms| {
+            pulses.hear(now, Pulse { sent_us: 0, echo_us: None, sync_ms });
+            pulses.timing().running_sync.map(millis)
+        });
+        assert_eq!(running, [None, Some(5_300), None, None]);
     }
 }

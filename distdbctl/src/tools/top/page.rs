@@ -155,7 +155,8 @@ fn members(rows: &[Row], width: usize) -> Vec<String> {
 fn findings(cluster: &Cluster) -> Vec<String> {
     let mut lines = BTreeMap::new();
     for Fact { what, is, .. } in cluster.reports.values().flat_map(|report| &report.findings) {
-        let subject = is.rsplit_once(" takes ").map_or(is.as_str(), |(subject, _)| subject);
+        let measured = is.rsplit_once(" takes ").or_else(|| is.rsplit_once(" has been "));
+        let subject = measured.map_or(is.as_str(), |(subject, _)| subject);
         let words: BTreeSet<&str> = subject.split(' ').collect();
         lines.entry((what, words)).or_insert_with(|| format!("! {what}: {is}"));
     }
