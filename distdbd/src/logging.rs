@@ -1,7 +1,9 @@
 //! Logging to standard error. Under systemd each line begins with its priority: sd-daemon(3).
 
+mod queue;
+
 use std::io::{self, Write};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
@@ -9,11 +11,18 @@ use tracing_subscriber::fmt::writer::MakeWriterExt;
 
 use crate::args::{Args, LogFormat};
 use crate::driver::report::LogEnd;
+use crate::logging::queue::Queue;
 
 /// Whether standard error is the journal. The variable alone may be inherited: systemd.exec(5).
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     let ours = nix::sys::stat::fstat(io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
     ours.is_ok_and(|ours| std::env::var("JOURNAL_STREAM") == Ok(ours))
+});
+
+/// `None` if there is no thread for it.
+static QUEUE: LazyLock<Option<Arc<Queue>>> = LazyLock::new(|| {
+    let report = |lines| tracing::error!(lines, "dropped log lines, because stderr was blocked");
+    Queue::start(write_now, report).ok()
 });
 
 pub(crate) fn start(args: &Args) {
@@ -22,7 +31,7 @@ pub(crate) fn start(args: &Args) {
         .with_max_level(args.log_level)
         .with_target(false)
         .with_ansi(false)
-        // It would report them on the standard error that it could not write to, and panic.
+        // It would write them straight to standard error, which may block or panic.
         .log_internal_errors(false);
     match args.log {
         LogFormat::Text => logs.init(),
@@ -35,6 +44,16 @@ pub(crate) fn last_words(text: &str) {
     for line in text.split_inclusive('\n') {
         let _ = Stderr(Level::ERROR).write_all(line.as_bytes());
     }
+}
+
+/// Waits briefly for the lines that a slow standard error has not taken yet.
+pub(crate) fn finish() {
+    QUEUE.iter().for_each(|queue| queue.finish());
+}
+
+/// There is nowhere to report a failure.
+fn write_now(line: &str) {
+    let _ = io::stderr().write_all(line.as_bytes());
 }
 
 /// A line without control characters or those of bidirectional text, which any user can put into
@@ -70,7 +89,12 @@ impl Write for Stderr {
             Level::INFO => "<6>",
             _ => "<7>",
         };
-        io::stderr().write_all([priority, &visible(line)].concat().as_bytes()).map(|()| line.len())
+        let text = [priority, &visible(line)].concat();
+        match &*QUEUE {
+            Some(queue) => queue.push(text),
+            None => write_now(&text),
+        }
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -15,8 +15,8 @@
 //!
 //! The core and all request handling run on one thread. Switching threads would cost as much as a
 //! request itself, and a panic in the core ends the whole process rather than leaving it half
-//! alive. Only work that may block runs on other threads, such as syncs, snapshots, backups and
-//! name look-ups.
+//! alive. Only work that may block runs on other threads, such as syncs, snapshots, backups, the
+//! log and name look-ups.
 
 mod args;
 mod control;
@@ -90,6 +90,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     EndSignals::defer_hangup();
+    let code = run_command();
+    logging::finish();
+    code
+}
+
+fn run_command() -> ExitCode {
     let mut words: Vec<_> = std::env::args_os().collect();
     let has_step = words.iter().any(|word| word == "--plan" || word == "--apply");
     let at = words.windows(2).position(|pair| pair[0] != "--node" && pair[1] == "recover");

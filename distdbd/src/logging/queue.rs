@@ -1,0 +1,142 @@
+//! A thread that writes the log, so that a hung disk or an unread pipe does not stop the node.
+//!
+//! The caller waits for its line, so the audit log has a request before that runs, even if the
+//! process is killed. (`tracing-appender` never waits.) Once a line has taken too long, no caller
+//! waits until the thread has caught up.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+/// How long a caller waits for its line: longer than a busy machine delays a thread, and much
+/// shorter than an election timeout.
+const WAIT_MAX: Duration = Duration::from_millis(200);
+
+/// How long the process waits for the remaining lines before it exits.
+const FINISH_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// A line is dropped if this much is waiting, which is thousands of usual lines.
+const BYTES_MAX: usize = 1024 * 1024;
+
+/// The lines that are not written yet.
+#[derive(Default)]
+pub(super) struct Queue {
+    state: Mutex<State>,
+    pushed: Condvar,
+    written: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    lines: VecDeque<String>,
+    bytes: usize,
+    /// The number of lines that were ever queued, and written.
+    queued: u64,
+    written: u64,
+    /// The number of lines that were dropped since the last report.
+    dropped: u64,
+    is_behind: bool,
+}
+
+impl Queue {
+    /// Starts the thread. It calls `report` with the number of dropped lines, which may be logged.
+    pub(super) fn start(
+        write: impl Fn(&str) + Send + 'static,
+        report: impl Fn(u64) + Send + 'static,
+    ) -> io::Result<Arc<Self>> {
+        let queue = Arc::new(Self::default());
+        let own = Arc::clone(&queue);
+        thread::Builder::new().name("stderr".to_owned()).spawn(move || own.run(write, report))?;
+        Ok(queue)
+    }
+
+    pub(super) fn push(&self, line: String) {
+        let mut state = self.lock();
+        if state.bytes >= BYTES_MAX {
+            state.dropped += 1;
+            state.is_behind = true;
+            return;
+        }
+        state.bytes += line.len();
+        state.queued += 1;
+        state.lines.push_back(line);
+        self.pushed.notify_one();
+        let own = state.queued;
+        let waits = |it: &mut State| it.written < own && !it.is_behind;
+        let waited = self.written.wait_timeout_while(state, WAIT_MAX, waits);
+        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        state.is_behind |= state.written < own;
+    }
+
+    /// Waits for all lines, but not for ever.
+    pub(super) fn finish(&self) {
+        let waits = |it: &mut State| it.written < it.queued;
+        drop(self.written.wait_timeout_while(self.lock(), FINISH_WAIT_MAX, waits));
+    }
+
+    fn run(&self, write: impl Fn(&str), report: impl Fn(u64)) {
+        loop {
+            let (line, dropped) = self.take();
+            if dropped > 0 {
+                // The queue is behind, so this thread does not wait for its own line.
+                report(dropped);
+            }
+            write(&line);
+            let mut state = self.lock();
+            state.written += 1;
+            state.is_behind &= !state.lines.is_empty();
+            drop(state);
+            self.written.notify_all();
+        }
+    }
+
+    /// Waits for the next line. Also returns the number of dropped lines, once a report fits.
+    fn take(&self) -> (String, u64) {
+        let waited = self.pushed.wait_while(self.lock(), |it| it.lines.is_empty());
+        let mut state = waited.unwrap_or_else(PoisonError::into_inner);
+        let line = state.lines.pop_front().expect("that was waited for");
+        state.bytes -= line.len();
+        let has_space = state.bytes < BYTES_MAX / 2;
+        (line, if has_space { std::mem::take(&mut state.dropped) } else { 0 })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_line_is_written_before_its_caller_goes_on() {
+        let (write, lines) = mpsc::channel();
+        let queue = Queue::start(move |line| drop(write.send(line.to_owned())), |_| {});
+        let queue = queue.expect("a thread");
+        queue.push("first".to_owned());
+        // On a very busy machine, the wait may end first.
+        let is_behind = queue.lock().is_behind;
+        assert!(is_behind || lines.try_recv().is_ok_and(|line| line == "first"));
+    }
+
+    #[test]
+    fn a_blocked_log_keeps_the_oldest_lines_in_order_and_counts_the_others() {
+        // Each write blocks until the line is received.
+        let ((write, lines), (report, reports)) = (mpsc::sync_channel(0), mpsc::channel());
+        let queue = Queue::start(
+            move |line| drop(write.send(line.to_owned())),
+            move |count| report.send(count).expect("the test waits for it"),
+        );
+        let (queue, line) = (queue.expect("a thread"), |n: u64| format!("{n:1024}"));
+        (0..3_000).for_each(|n| queue.push(line(n)));
+        let kept = queue.lock().queued;
+        assert!((1_024..=1_025).contains(&kept), "one may be in the thread: {kept}");
+        (0..1_024).for_each(|n| assert_eq!(lines.recv(), Ok(line(n))));
+        assert_eq!(reports.recv(), Ok(3_000 - kept));
+    }
+}
