@@ -2,8 +2,8 @@
 //! applies them in order, so a crash leaves what it would leave without a queue. Queries are
 //! answered from the writer's last listing.
 //!
-//! The loop calls the file system only if writes outrun the allocation of the next segment. Then it
-//! reserves the space itself, which needs no sync.
+//! If writes outrun the allocation of the next segment, the loop waits briefly for its space; see
+//! [`super::spare`].
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -17,7 +17,7 @@ use common::storage::{Disk, Needed};
 
 use crate::disk::DataDir;
 use crate::disk::lengths::Length;
-use crate::disk::spare::{Filling, Spare};
+use crate::disk::spare::{self, Filling, Growth, Spare};
 use crate::disk::writer::{self, Change, Job, Synced};
 
 /// A data directory whose changes are made in the background.
@@ -31,6 +31,8 @@ pub(crate) struct QueuedDisk {
     spare: Option<Spare>,
     /// Whether the sync of its new size is among `changes`.
     has_grown: bool,
+    /// Whether the last reservation has failed.
+    was_refused: bool,
     listing: Listing,
     listed_at: Instant,
     /// The listing that the writer was asked for.
@@ -72,7 +74,7 @@ impl QueuedDisk {
         let listing = Listing::of(&mut disk, &Needed::default(), false)?;
         let (path, sync) = (disk.path.clone(), disk.sync);
         let (jobs, synced) = writer::start(disk)?;
-        let (changes, filling, spare, has_grown, coming) = Default::default();
+        let (changes, filling, spare, has_grown, was_refused, coming) = Default::default();
         let listed_at = Instant::now();
         let disk = Self {
             path,
@@ -82,6 +84,7 @@ impl QueuedDisk {
             filling,
             spare,
             has_grown,
+            was_refused,
             listing,
             listed_at,
             coming,
@@ -172,12 +175,39 @@ impl QueuedDisk {
         bytes: impl FnOnce() -> Vec<u8> + Send + 'static,
     ) {
         // Its handle would keep the space after the segment is removed.
-        self.spare.take_if(|it| it.name == file);
+        let spare = self.spare.take_if(|it| it.name == file);
+        self.changes.extend(spare.and_then(Spare::into_last_growth));
         if let Some(filling) = &mut self.filling {
             filling.pace.on_logged(length);
         }
         let file = file.to_owned();
         self.queue(move |disk| disk.write_after_recovery(&file, offset, &bytes()));
+    }
+
+    /// Makes `file` the next segment, with at least so many bytes.
+    fn reserve(&mut self, file: &str, bytes: u64) -> io::Result<()> {
+        let patience = spare::patience(bytes, self.listing.free_bytes, self.was_refused);
+        if let Some(filling) = self.filling.take_if(|it| it.name == file) {
+            self.add_spare(filling.take(patience)?);
+        }
+        let Some(spare) = self.spare.as_mut().filter(|it| it.name == file) else {
+            // There is no time for zeros.
+            let filling = Filling::begin(self.path.clone(), file, bytes, 0, self.sync)?;
+            self.add_spare(filling.take(patience)?);
+            return Ok(());
+        };
+        // After an error, it was longer for a moment, and the writer may have listed it then.
+        match spare.grow(bytes, patience).inspect_err(|_| self.record_spare())? {
+            Growth::Unchanged => return Ok(()),
+            Growth::Done => {}
+            Growth::Running(end) => {
+                self.changes.push(end);
+                self.has_grown = false;
+            }
+        }
+        self.record_spare();
+        // The new size must be durable before a frame relies on it.
+        if std::mem::replace(&mut self.has_grown, true) { Ok(()) } else { self.sync(file) }
     }
 
     fn add_spare(&mut self, (spare, naming): (Spare, Change)) {
@@ -213,23 +243,9 @@ impl Disk for QueuedDisk {
     }
 
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()> {
-        if let Some(filling) = self.filling.take_if(|it| it.name == file) {
-            self.add_spare(filling.take()?);
-        }
-        let Some(spare) = self.spare.as_mut().filter(|it| it.name == file) else {
-            self.add_spare(Spare::reserve(&self.path, file, bytes, self.sync)?);
-            return Ok(());
-        };
-        let grown = spare.grow(bytes);
-        // After an error, it was longer for a moment, and the writer may have listed it then.
-        if !matches!(grown, Ok(false)) {
-            self.record_spare();
-        }
-        // The new size must be durable before a frame relies on it.
-        if grown? && !std::mem::replace(&mut self.has_grown, true) {
-            self.sync(file)?;
-        }
-        Ok(())
+        let outcome = self.reserve(file, bytes);
+        self.was_refused = outcome.is_err();
+        outcome
     }
 
     fn prepare(&mut self, file: &str, bytes: u64) -> io::Result<bool> {
@@ -239,7 +255,8 @@ impl Disk for QueuedDisk {
             Some(filling) if filling.name == file => {}
             _ if is_begun => {}
             _ => {
-                self.filling = Some(Filling::begin(self.path.clone(), file, bytes, self.sync)?);
+                let filling = Filling::begin(self.path.clone(), file, bytes, bytes, self.sync);
+                self.filling = Some(filling?);
                 return Ok(false);
             }
         }

@@ -1,11 +1,18 @@
 //! The next segment of the log: its space is reserved before the node accepts writes for it.
+//!
+//! Other threads reserve the space, because the file system may hang. The loop waits for them only
+//! as long as a refusal may take. After that it assumes success, and the log writer waits instead.
+//! If the disk is full after all, the writer fails before anything in the segment is acknowledged.
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
+use common::storage::Disk;
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise, posix_fallocate};
 
@@ -15,89 +22,136 @@ use crate::disk::pace::{self, PIECE_BYTES, Pace};
 use crate::disk::temporary::Temporary;
 use crate::disk::writer::Change;
 
-/// A segment that is being filled with zeros on a thread of its own. The first sync of blocks that
-/// are only reserved would cost an additional commit of the file system's journal.
+/// With this much free space, only a quota can refuse a segment, and it does so at once.
+const AMPLE_BYTES: u64 = 256 * 1024 * 1024;
+
+/// How long the loop waits for a reservation then.
+const AMPLE_WAIT: Duration = Duration::from_millis(20);
+
+/// The same on a fuller disk: XFS and btrfs write their caches before they refuse. It is half of
+/// the default election timeout.
+const TIGHT_WAIT: Duration = Duration::from_millis(500);
+
+/// How long the loop waits for a reservation of so many bytes. After a refusal, success is not
+/// assumed.
+pub(super) fn patience(bytes: u64, free_bytes: u64, was_refused: bool) -> Duration {
+    match free_bytes.saturating_sub(bytes) {
+        _ if was_refused => Duration::MAX,
+        AMPLE_BYTES.. => AMPLE_WAIT,
+        _ => TIGHT_WAIT,
+    }
+}
+
+/// A segment that is being reserved and filled with zeros on a thread of its own. The first sync of
+/// blocks that are only reserved would cost an additional commit of the file system's journal.
 #[derive(Debug)]
 pub(super) struct Filling {
     pub(super) name: String,
     bytes: u64,
+    begun: Instant,
     /// Tells when the space is reserved.
     reserved: Receiver<File>,
     pub(super) pace: Pace,
     thread: JoinHandle<io::Result<Temporary>>,
 }
 
-/// A segment whose space is reserved.
+/// A segment that the log counts on.
 #[derive(Debug)]
 pub(super) struct Spare {
     pub(super) name: String,
-    file: File,
+    /// `None` once a reservation has taken too long.
+    file: Option<Arc<File>>,
+    /// Its length after the changes so far.
     pub(super) bytes: u64,
+    /// The length that it must have before it is written.
+    promised: u64,
+}
+
+/// The outcome of [`Spare::grow`].
+pub(super) enum Growth {
+    /// The length is as before.
+    Unchanged,
+    Done,
+    /// The change waits for its end.
+    Running(Change),
 }
 
 impl Filling {
+    /// Reserves `bytes`, and writes `zeros` bytes.
     pub(super) fn begin(
         directory: PathBuf,
         name: &str,
         bytes: u64,
+        zeros: u64,
         sync: bool,
     ) -> io::Result<Self> {
         let ((tell, reserved), own) = (mpsc::channel(), name.to_owned());
         let (pace, pauses) = pace::start();
-        let thread = thread::Builder::new().name("allocate".to_owned()).spawn(move || {
+        let thread = spawn(move || {
             let mut temporary = reserve(&directory, &own, bytes, sync)?;
-            let _ = tell.send(temporary.file().try_clone()?); // The process may be ending.
+            let _ = tell.send(temporary.file().try_clone()?); // The loop may not have waited.
             // Pacing evicts the zeros from the page cache, where buffered writes need them.
             let is_paced = sync && direct::suits(temporary.file());
-            fill(&mut temporary, bytes, || is_paced && pauses.wait(pace::PAUSE_MAX))
+            fill(&mut temporary, zeros, || is_paced && pauses.wait(pace::PAUSE_MAX))
                 .map(|()| temporary)
         })?;
-        Ok(Self { name: name.to_owned(), bytes, reserved, pace, thread })
+        Ok(Self { name: name.to_owned(), bytes, begun: Instant::now(), reserved, pace, thread })
     }
 
     pub(super) fn is_finished(&self) -> bool {
         self.thread.is_finished()
     }
 
-    /// Waits until the space is reserved, but for no sync. The change gives the file its name.
-    pub(super) fn take(self) -> io::Result<(Spare, Change)> {
-        let Self { name, bytes, reserved, pace, thread } = self;
+    /// Waits until the space is reserved, or that has taken as long as `patience`. The change gives
+    /// the file its name.
+    pub(super) fn take(self, patience: Duration) -> io::Result<(Spare, Change)> {
+        let Self { name, bytes, begun, reserved, pace, thread } = self;
         drop(pace);
-        let (file, own) = (reserved.recv(), name.clone());
-        let change: Change = if file.is_err() || thread.is_finished() {
+        let file = reserved.recv_timeout(patience.saturating_sub(begun.elapsed()));
+        let (own, has_failed) = (name.clone(), matches!(file, Err(RecvTimeoutError::Disconnected)));
+        let change: Change = if has_failed || thread.is_finished() {
             let temporary = join(thread)?;
             Box::new(move |_| temporary.rename(&own))
         } else {
             Box::new(move |_| join(thread)?.rename(&own))
         };
-        Ok((Spare { name, file: file.map_err(io::Error::other)?, bytes }, change))
+        Ok((Spare { name, file: file.ok().map(Arc::new), bytes, promised: bytes }, change))
     }
 }
 
 impl Spare {
-    /// Reserves the space at once. The change gives the file its name.
-    pub(super) fn reserve(
-        directory: &Path,
-        name: &str,
-        bytes: u64,
-        sync: bool,
-    ) -> io::Result<(Self, Change)> {
-        let (temporary, own) = (reserve(directory, name, bytes, sync)?, name.to_owned());
-        let spare = Self { name: name.to_owned(), file: temporary.file().try_clone()?, bytes };
-        Ok((spare, Box::new(move |_| temporary.rename(&own))))
+    /// Reserves more space if it has less than `bytes`, and waits for that as long as `patience`.
+    pub(super) fn grow(&mut self, bytes: u64, patience: Duration) -> io::Result<Growth> {
+        let Some(file) = self.file.clone().filter(|_| bytes > self.bytes) else {
+            self.promised = self.promised.max(bytes);
+            return Ok(Growth::Unchanged);
+        };
+        let ((running, ended), before) = (mpsc::channel::<()>(), self.bytes);
+        let thread = spawn(move || {
+            let _running = running;
+            allocate(&file, before, bytes).or_else(|error| file.set_len(before).and(Err(error)))
+        })?;
+        let growth = if ended.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+            self.file = None;
+            Growth::Running(Box::new(move |_| join(thread)))
+        } else {
+            join(thread).map(|()| Growth::Done)?
+        };
+        (self.bytes, self.promised) = (bytes, bytes);
+        Ok(growth)
     }
 
-    /// Reserves more space if it has less than `bytes`. Returns whether it has grown.
-    pub(super) fn grow(&mut self, bytes: u64) -> io::Result<bool> {
-        if bytes <= self.bytes {
-            return Ok(false);
-        }
-        if let Err(error) = allocate(&self.file, self.bytes, bytes) {
-            self.file.set_len(self.bytes)?;
-            return Err(error);
-        }
-        self.bytes = bytes;
-        Ok(true)
+    /// The change that makes the promised length durable, if the file is shorter.
+    pub(super) fn into_last_growth(self) -> Option<Change> {
+        let Self { name, bytes, promised, .. } = self;
+        (promised > bytes).then(|| -> Change {
+            Box::new(move |disk| {
+                let file = File::options().write(true).open(disk.path.join(&name))?;
+                allocate(&file, bytes, promised)?;
+                disk.lengths.set(&disk.path, &name, promised);
+                disk.sync(&name)
+            })
+        })
     }
 }
 
@@ -142,6 +196,74 @@ fn fill(temporary: &mut Temporary, bytes: u64, pause: impl Fn() -> bool) -> io::
     Ok(())
 }
 
-fn join(thread: JoinHandle<io::Result<Temporary>>) -> io::Result<Temporary> {
+fn spawn<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<JoinHandle<io::Result<T>>> {
+    thread::Builder::new().name("allocate".to_owned()).spawn(work)
+}
+
+fn join<T>(thread: JoinHandle<io::Result<T>>) -> io::Result<T> {
     thread.join().unwrap_or_else(|_| Err(io::Error::other("a thread panicked")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use common::storage::is_full;
+
+    use super::*;
+    use crate::disk::DataDir;
+
+    const NAME: &str = "wal-1";
+
+    #[test]
+    fn a_reservation_that_hangs_is_left_to_the_writer_with_all_later_growth() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+        let path = dir.path().to_owned();
+        let (filling, resume) = hanging(move || reserve(&path, NAME, 4_096, true));
+        let (mut spare, naming) = filling.take(Duration::ZERO).expect("success is assumed");
+        for bytes in [8_192, 20_000, 10_000] {
+            assert!(matches!(spare.grow(bytes, Duration::MAX), Ok(Growth::Unchanged)));
+        }
+        drop(resume);
+        naming(&mut disk).expect("free space");
+        spare.into_last_growth().expect("more was promised")(&mut disk).expect("free space");
+        assert_eq!(fs::metadata(dir.path().join(NAME)).expect("it has its name").len(), 20_000);
+    }
+
+    #[test]
+    fn a_refusal_reaches_the_loop_if_it_waits_and_else_the_writer() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
+        let (filling, resume) = hanging(|| Err(Errno::ENOSPC.into()));
+        drop(resume);
+        assert!(filling.take(Duration::MAX).is_err_and(|error| is_full(&error)));
+        let (filling, resume) = hanging(|| Err(Errno::ENOSPC.into()));
+        let (_, naming) = filling.take(Duration::ZERO).expect("success is assumed");
+        drop(resume);
+        assert!(naming(&mut disk).is_err_and(|error| is_full(&error)));
+    }
+
+    #[test]
+    fn the_loop_waits_longer_where_a_refusal_is_likelier() {
+        assert_eq!(patience(100, AMPLE_BYTES + 100, false), AMPLE_WAIT);
+        assert_eq!(patience(101, AMPLE_BYTES + 100, false), TIGHT_WAIT);
+        assert_eq!(patience(100, u64::MAX, true), Duration::MAX);
+    }
+
+    /// Its thread does the work once the sender is dropped.
+    fn hanging(
+        work: impl FnOnce() -> io::Result<Temporary> + Send + 'static,
+    ) -> (Filling, mpsc::Sender<()>) {
+        let ((resume, resumed), (tell, reserved)) = (mpsc::channel(), mpsc::channel());
+        let thread = spawn(move || {
+            let (_tell, _) = (tell, resumed.recv());
+            work()
+        });
+        let (name, begun, (pace, _)) = (NAME.to_owned(), Instant::now(), pace::start());
+        let thread = thread.expect("a thread");
+        (Filling { name, bytes: 4_096, begun, reserved, pace, thread }, resume)
+    }
 }
