@@ -33,6 +33,7 @@ use anyhow::{Context, anyhow};
 use common::identity::NodeName;
 use common::node::files::{RECORD, name_in_record};
 use common::storage::{Disk, StorageError, is_full};
+use nix::errno::Errno;
 use nix::sys::statvfs::statvfs;
 
 use crate::directories;
@@ -84,7 +85,7 @@ impl DataDir {
         // A btrfs snapshot has the same inode numbers, but another device number.
         let id = |file: &fs::Metadata| (file.dev(), file.ino());
         let find = |file: &str| fs::metadata(self.path.join(file));
-        let is_gone = |error: io::Error| error.kind() == io::ErrorKind::NotFound;
+        let is_gone = |error| is_missing(&error);
         let held = self.lock.metadata().ok()?;
         if find(directories::LOCK).map_or_else(is_gone, |found| id(&found) != id(&held)) {
             return Some(directories::LOCK);
@@ -204,6 +205,12 @@ impl Disk for DataDir {
         let _ = thread::Builder::new().name("release".to_owned()).spawn(move || drop(held));
         Ok(())
     }
+}
+
+/// Whether a path leads to no file: the file is gone, or so is a directory on the way to it.
+pub(crate) fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+        || error.raw_os_error() == Some(Errno::ELOOP as i32)
 }
 
 /// The free and the total bytes of a file system. One in memory without a limit reports 0, and

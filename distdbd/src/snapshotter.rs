@@ -138,7 +138,7 @@ fn write<C: Content>(files: &Files, owner: Owner, snapshot: &C) -> Written {
             Ok((C::KIND, None))
         }
         // If needed files are gone too, the driver notices that.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+        Err(error) if disk::is_missing(&error) => {
             tracing::warn!(%error, "an unfinished snapshot was lost; the log is kept");
             Ok((C::KIND, None))
         }

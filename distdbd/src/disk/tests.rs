@@ -127,6 +127,20 @@ fn a_segment_that_is_replaced_while_it_is_written_is_lost() {
     assert_eq!(storage.disk().lost_file(false), Some("wal-*"));
 }
 
+#[test]
+fn a_directory_that_is_replaced_by_a_file_or_a_loop_of_links_is_lost() {
+    for is_link in [false, true] {
+        let parent = tempfile::tempdir().expect("a directory");
+        let path = parent.path().join("data");
+        let (storage, _) = open(&path);
+        fs::remove_dir_all(&path).expect("it exists");
+        let replaced =
+            if is_link { std::os::unix::fs::symlink(&path, &path) } else { fs::write(&path, "") };
+        replaced.expect("the name is free");
+        assert_eq!(storage.disk().lost_file(false), Some(directories::LOCK));
+    }
+}
+
 /// The write would restore the file's length, and no listing has seen the file.
 #[test]
 fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use common::protocol::Group;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-use crate::disk::DataDir;
+use crate::disk::{DataDir, is_missing};
 
 /// One change of the directory. After an error, no further one is made.
 pub(super) type Change = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Send>;
@@ -63,7 +63,7 @@ fn run(mut disk: DataDir, jobs: &mpsc::Receiver<Job>, told: &Sender<Synced>) {
             thread::sleep(delay);
         }
         if !is_lost && let Err(error) = changes.into_iter().try_for_each(|it| it(&mut disk)) {
-            let any = (error.kind() == io::ErrorKind::NotFound).then_some("*");
+            let any = is_missing(&error).then_some("*");
             let Some(file) = disk.lost_file(false).or(any) else {
                 return tell(Synced::Failed(error));
             };

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::disk::writer::Synced;
 use crate::driver::{Driver, inviting};
 use crate::peers::{PeerInput, join, snapshot, verify};
-use crate::{directories, watchdog};
+use crate::{directories, disk, watchdog};
 
 /// How often to check whether a full disk has space again.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
@@ -111,7 +111,7 @@ impl Driver {
             self.node.check_free_space(now, &mut self.storage, bytes, effects)
         }) {
             Ok(free_space) => self.full_since = free_space.is_full().then(Instant::now),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            Err(error) if disk::is_missing(&error) => {
                 self.on_loss(directories::LOCK, effects);
             }
             Err(error) => return Err(error),
