@@ -26,21 +26,22 @@ const SLOW_TIMEOUTS: u32 = 3;
 /// After an attempt that failed, the next one waits this many election timeouts: each stops writes.
 const RETRY_TIMEOUTS: u32 = 10;
 
-/// The time from sending an entry until a member has it on its disk. One entry is timed at a time.
+/// The time from sending an entry until a member has it on its disk, or from sending a round until
+/// its answer. One is timed at a time.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Delay {
-    timed: Option<(Index, Time)>,
+pub(super) struct Delay<T = Index> {
+    timed: Option<(T, Time)>,
     last: Duration,
 }
 
-impl Delay {
-    pub(super) fn on_sent(&mut self, now: Time, index: Index) {
-        self.timed.get_or_insert((index, now));
+impl<T: Copy + Ord> Delay<T> {
+    pub(super) fn on_sent(&mut self, now: Time, sent: T) {
+        self.timed.get_or_insert((sent, now));
     }
 
     /// Returns the time if this ends a measurement.
-    pub(super) fn on_stored(&mut self, now: Time, index: Index) -> Option<Duration> {
-        let (_, since) = self.timed.take_if(|(timed, _)| *timed <= index)?;
+    pub(super) fn on_stored(&mut self, now: Time, reached: T) -> Option<Duration> {
+        let (_, since) = self.timed.take_if(|(timed, _)| *timed <= reached)?;
         self.last = now.since(since);
         Some(self.last)
     }

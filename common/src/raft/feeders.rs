@@ -6,6 +6,10 @@
 //! member feeds no others if it is disconnected, leaves a poll unanswered, or lags, or if an
 //! observer has complained about it and it has not answered since.
 //!
+//! A slow transfer is limited at one of its ends, and that end also answers the leader late. If it
+//! is the feeder, the observer gets another one at once. Otherwise a second copy would only compete
+//! with the first for the observer's link.
+//!
 //! A poll is an `Append` without entries. At version 1, each observer gets one at each heartbeat,
 //! since it has no other contact with the leader. From version 2 on, [`super::relay`] is that
 //! contact, and the number of polls does not depend on the number of observers.
@@ -87,7 +91,11 @@ impl Raft {
             let matched = progress.match_index();
             progress.source.forgive(now, |feeder| self.peers.contains_key(feeder));
             match progress.pace {
-                Pace::Stream => progress.source.on_position(now, matched, overdue, timeout),
+                Pace::Stream => {
+                    progress.source.on_position(now, matched, overdue, timeout);
+                    // This heartbeat begins the next round.
+                    progress.source.round_trip.on_sent(now, leader.rounds.last + 1);
+                }
                 // It owes no answer, so its silence means nothing.
                 Pace::Fed if !progress.source.is_polled => progress.heard = Some(now),
                 Pace::Fed | Pace::Probe { .. } | Pace::Snapshot => {}
@@ -253,6 +261,7 @@ impl Raft {
             let source = &mut progress.source;
             (source.is_silent, source.is_polled) = (source.is_polled, true);
             source.is_poll_due = false;
+            source.round_trip.on_sent(now, round);
             let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
             let beat =
                 Append { term, prev, entries: Vec::new(), commit, round, has_room: has_space };
@@ -270,6 +279,7 @@ impl Raft {
         let Some(progress) = leader.progress.get_mut(&member) else { return };
         let (matched, source) = (progress.match_index(), &mut progress.source);
         (source.is_polled, source.is_silent) = (false, false);
+        source.on_answer(now, progress.round);
         source.lag = self.log.last().index.0 - matched.0;
         if progress.pace == Pace::Fed {
             let timeout = self.config.election_timeout;
@@ -277,7 +287,24 @@ impl Raft {
         }
     }
 
-    /// An observer gets nothing from `feeder`, or has lost contact and names nobody.
+    /// A member reports that a long message is arriving.
+    pub(super) fn on_still_receiving(&mut self, now: Time, member: NodeId) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let Some(progress) = leader.progress.get_mut(&member) else { return };
+        progress.source.on_receiving();
+        let lags = progress.match_index() < leader.feeders.overdue();
+        let Some(feeder) = progress.source.feeder.filter(|_| lags) else { return };
+        let Some(above) = leader.progress.get_mut(&feeder) else { return };
+        // Only polls measure the round trip of an observer.
+        above.source.is_poll_due |= above.pace == Pace::Fed;
+        let source = |node| &leader.progress[&node].source;
+        if source(feeder).is_bottleneck_of(now, source(member)) {
+            let timeout = self.config.election_timeout;
+            leader.progress.entry(member).and_modify(|it| it.source.avoid(now, feeder, timeout));
+        }
+    }
+
+    /// An observer gets nothing or too little from `feeder`, or has lost contact and names nobody.
     pub(super) fn on_unfed(
         &mut self,
         now: Time,

@@ -20,6 +20,9 @@
 //! entry once, and answers a repeated question with an empty `Fed` that follows those entries. If the
 //! observer finds a gap before it, it starts again with `Sated` and `Hungry`.
 //!
+//! An observer that stays behind although entries arrive asks the leader for another feeder. It does
+//! so between two messages, so nothing is sent twice if its own link is the slow one.
+//!
 //! This file moves the entries. The leader names the feeders in [`super::feeders`], with the shape
 //! from [`super::tree`]. [`super::relay`] notices a feeder that fails.
 //!
@@ -48,8 +51,12 @@ pub(super) struct Feeding {
     fed_at: Time,
     /// When this node last started again because of a gap, if no entries have come since then.
     restarted_at: Option<Time>,
-    /// Whether another gap has followed.
+    /// Whether the gap was still there an election timeout later.
     is_gap_lasting: bool,
+    /// The committed entry that it still lacked after a delivery, and the time of that.
+    owed: Option<(Index, Time)>,
+    /// Until then it asks for nothing, because it expects another feeder.
+    paused_until: Time,
     /// At a feeder: its observers.
     hungry: BTreeMap<NodeId, Appetite>,
     next: Time,
@@ -82,6 +89,15 @@ impl Feeding {
 
     fn forget_gap(&mut self) {
         (self.restarted_at, self.is_gap_lasting) = (None, false);
+    }
+
+    /// A delivery has brought the entries up to `commit`, of those up to `known`. Returns for how
+    /// long an earlier one has left this observer behind, if it still is.
+    fn on_delivery(&mut self, now: Time, commit: Index, known: Index) -> Duration {
+        let since = self.owed.filter(|_| commit < known).map_or(now, |(_, since)| since);
+        let owed = self.owed.filter(|(index, _)| commit < *index);
+        self.owed = owed.or((commit < known).then_some((known, now)));
+        now.since(since)
     }
 }
 
@@ -128,17 +144,17 @@ impl Raft {
             self.tell(before, Message::Sated, Way::Early, effects);
         }
         self.feeding.forget_gap();
+        (self.feeding.owed, self.feeding.paused_until) = (None, now);
         self.relay.restart(now);
         self.await_leader(now);
         true
     }
 
-    /// A leaf asks after this commit: what is committed while its disk syncs comes in one message.
-    /// A feeder does not let its disk delay others.
+    /// Reads and watches wait for the answer, so the question waits for the disk only if the
+    /// backlog is full.
     pub(super) fn ask_feeder(&self, effects: &mut Effects) {
         if let Some(feeder) = self.feeding.feeder {
-            let may_wait = self.feeding.hungry.is_empty() || self.is_backlog_full();
-            let way = if may_wait { Way::Late } else { Way::Early };
+            let way = if self.is_backlog_full() { Way::Late } else { Way::Early };
             self.tell(feeder, Message::Hungry(self.commit_index), way, effects);
         }
     }
@@ -146,7 +162,8 @@ impl Raft {
     /// If entries are missing and none flow, the question or its answer may have been lost.
     pub(super) fn ask_again(&self, now: Time, effects: &mut Effects) {
         let is_flowing = now.since(self.feeding.fed_at) < self.config.heartbeat_interval;
-        if !is_flowing && self.commit_index < self.leader_commit {
+        let is_paused = now < self.feeding.paused_until;
+        if !is_flowing && !is_paused && self.commit_index < self.leader_commit {
             self.ask_feeder(effects);
         }
     }
@@ -235,6 +252,9 @@ impl Raft {
             self.feeding.fed_at = now;
             self.feeding.forget_gap();
             self.relay.on_progress();
+            if self.give_up_slow_feeder(now, effects) {
+                return;
+            }
         }
         // At version 1, two questions may be answered, and each answer would prompt another.
         if is_news || self.has_relay() && has_entries && end <= self.commit_index {
@@ -242,12 +262,31 @@ impl Raft {
         }
     }
 
+    /// After a delivery: returns whether this observer has asked the leader for another feeder.
+    fn give_up_slow_feeder(&mut self, now: Time, effects: &mut Effects) -> bool {
+        let behind = self.feeding.on_delivery(now, self.commit_index, self.leader_commit);
+        if self.is_backlog_full() {
+            self.feeding.owed = None; // The next delivery waits for this node's disk.
+            return false;
+        }
+        let is_slow = self.has_relay() && behind >= self.patience();
+        let Some(leader) = self.leader().filter(|it| is_slow && self.is_connected(*it)) else {
+            return false;
+        };
+        (self.feeding.owed, self.feeding.paused_until) = (None, now + self.patience());
+        self.tell(leader, Message::Unfed(self.feeding.feeder), Way::Early, effects);
+        true
+    }
+
     /// Entries were lost, this node had no space for them, or the feeder has dropped them. It starts
     /// again at most once in each election timeout.
     fn on_gap(&mut self, now: Time, feeder: NodeId, effects: &mut Effects) {
         let before = self.feeding.restarted_at;
-        self.feeding.is_gap_lasting = before.is_some();
-        if self.has_relay() && before.is_none_or(|it| now.since(it) >= self.patience()) {
+        // An earlier report of the gap may have left before the new start arrived.
+        let is_due = before.is_none_or(|it| now.since(it) >= self.patience());
+        self.feeding.is_gap_lasting |= is_due && before.is_some();
+        self.feeding.owed = None;
+        if self.has_relay() && is_due {
             self.feeding.restarted_at = Some(now);
             self.tell(feeder, Message::Sated, Way::Early, effects);
             self.ask_feeder(effects);

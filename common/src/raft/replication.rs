@@ -191,7 +191,7 @@ impl Raft {
                     self.advance_commit(now, effects, Way::Early);
                 }
             }
-            STILL_RECEIVING => progress.source.on_receiving(),
+            STILL_RECEIVING => self.on_still_receiving(now, from),
             Match::Up(_) => {}
             Match::Conflict { prev, hint } => {
                 if progress.has_fallen_back(prev, appended.round) {

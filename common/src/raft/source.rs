@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::identity::NodeId;
+use crate::raft::delay::Delay;
 use crate::term::Index;
 use crate::time::Time;
 
@@ -15,6 +16,11 @@ const AVOIDED_TIMEOUTS: u32 = 60;
 
 /// If so many have failed it, the fault is likely its own, and the leader feeds it.
 const AVOIDED_MAX: usize = 3;
+
+/// A feeder's link is congested if it keeps answering the leader this slowly, and so many times as
+/// slowly as its observer. A full queue of a router delays packets for longer.
+const CONGESTED_TIME_MIN: Duration = Duration::from_millis(40);
+const CONGESTED_FACTOR: u32 = 4;
 
 #[derive(Debug, Default)]
 pub(super) struct Source {
@@ -34,6 +40,10 @@ pub(super) struct Source {
     stuck_until: Time,
     avoided: Vec<NodeId>,
     avoided_until: Time,
+    /// Of heartbeats and polls, whose answers do not wait for its disk.
+    pub(super) round_trip: Delay<u64>,
+    /// The last measurements: a single long one is more likely a busy machine than a slow link.
+    round_trips: [Duration; 3],
 }
 
 impl Source {
@@ -60,6 +70,18 @@ impl Source {
     /// feeder for a thin link.
     pub(super) fn on_receiving(&mut self) {
         self.lagging = None;
+    }
+
+    pub(super) fn on_answer(&mut self, now: Time, round: u64) {
+        if let Some(took) = self.round_trip.on_stored(now, round) {
+            self.round_trips = [self.round_trips[1], self.round_trips[2], took];
+        }
+    }
+
+    /// Whether a slow transfer to `observer` waits at this member's end.
+    pub(super) fn is_bottleneck_of(&self, now: Time, observer: &Self) -> bool {
+        let least = CONGESTED_TIME_MIN.max(observer.round_trip.at(now) * CONGESTED_FACTOR);
+        self.round_trips.iter().all(|took| *took >= least)
     }
 
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) {

@@ -109,11 +109,77 @@ fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
     tree.cluster.pool.append(&mut tree.withheld);
     let all = [sent, tree.run(ELECTION, &[])].concat();
     tree.assert_current(&[]);
-    let entries = all.iter().map(|sent| match sent {
-        (_, 4, Message::Fed(it) | Message::Append(it)) => it.entries.len(),
-        _ => 0,
-    });
-    assert_eq!(entries.sum::<usize>(), 1);
+    assert_eq!(entries_for(4, &all), 1);
+}
+
+#[test]
+fn an_observer_that_stays_behind_gets_another_feeder_and_each_entry_once() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let (feeder, mut sent) = (tree.feeder(4), Vec::new());
+    tree.starved = Some(4);
+    tree.cluster.propose(1);
+    tree.run(HEARTBEAT, &[]);
+    for _ in 0..2 {
+        assert_eq!(tree.feeder(4), feeder, "one slow message is no reason");
+        tree.cluster.propose(1);
+        sent.extend(tree.receive(4, feeder, &[]));
+        for (from, to, message) in std::mem::take(&mut tree.withheld) {
+            sent.push((from, to, message.clone()));
+            tree.cluster.receive(from, to, message);
+        }
+        sent.extend(tree.run(HEARTBEAT * 2, &[]));
+    }
+    tree.starved = None;
+    tree.cluster.pool.append(&mut tree.withheld);
+    sent.extend(tree.run(ELECTION, &[]));
+    tree.assert_current(&[]);
+    assert_ne!(tree.feeder(4), feeder);
+    assert_eq!(entries_for(4, &sent), 3);
+}
+
+#[test]
+fn a_slow_transfer_moves_to_another_feeder_only_if_the_feeders_link_is_the_congested_one() {
+    for (is_feeder_late, is_observer_late) in [(true, false), (false, true), (true, true)] {
+        // The feeder is a follower, or an observer.
+        for members in [4, 30] {
+            let mut tree = Tree::of(members, 3, PROTOCOL);
+            let node = tree.deepest();
+            let feeder = tree.feeder(node);
+            let late = [(is_feeder_late, feeder), (is_observer_late, node)];
+            tree.congested = late.into_iter().filter(|it| it.0).map(|it| it.1).collect();
+            tree.starved = Some(node);
+            tree.cluster.propose(1);
+            let sent = tree.receive(node, feeder, &[]);
+            let is_moved = sent.contains(&(node, feeder, Message::Sated));
+            assert_eq!(is_moved, is_feeder_late && !is_observer_late, "{node}, {late:?}");
+        }
+    }
+}
+
+#[test]
+fn an_observer_is_fed_while_its_disk_syncs() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    tree.cluster.slow_down(4);
+    for _ in 0..3 {
+        tree.cluster.propose(1);
+        tree.run(HEARTBEAT, &[]);
+        tree.assert_current(&[]);
+    }
+    assert!(tree.cluster.raft(4).durable_index() < tree.cluster.raft(4).commit_index());
+}
+
+#[test]
+fn a_late_report_of_a_gap_does_not_end_a_slow_resend() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    let feeder = tree.feeder(4);
+    tree.starved = Some(4);
+    tree.cluster.propose(1);
+    tree.receive(4, feeder, &[]);
+    // The entry is lost, and two answers to repeated questions arrive.
+    let reports = std::mem::take(&mut tree.withheld).drain(1..3).collect::<Vec<_>>();
+    reports.into_iter().for_each(|(from, to, message)| tree.cluster.receive(from, to, message));
+    tree.receive(4, feeder, &[]);
+    assert_eq!(tree.feeder(4), feeder);
 }
 
 #[test]
@@ -237,6 +303,18 @@ struct Tree {
     withheld: Vec<(u64, u64, Message)>,
     /// The member that exchanges no messages with the leader.
     cut_off: Option<u64>,
+    /// The members whose messages to the leader take two heartbeats.
+    congested: Vec<u64>,
+    /// Those messages, with the times of their arrival.
+    delayed: Vec<(Time, u64, Message)>,
+}
+
+fn entries_for(node: u64, sent: &[(u64, u64, Message)]) -> usize {
+    let entries = sent.iter().map(|sent| match sent {
+        (_, to, Message::Fed(it) | Message::Append(it)) if *to == node => it.entries.len(),
+        _ => 0,
+    });
+    entries.sum()
 }
 
 impl Tree {
@@ -257,7 +335,8 @@ impl Tree {
         if seats > 1 {
             cluster.elect(1);
         }
-        let mut tree = Self { cluster, starved: None, withheld: Vec::new(), cut_off: None };
+        let (starved, withheld, cut_off, congested, delayed) = Default::default();
+        let mut tree = Self { cluster, starved, withheld, cut_off, congested, delayed };
         tree.run(ELECTION * 3, &[]);
         tree
     }
@@ -274,12 +353,18 @@ impl Tree {
             for node in self.all().into_iter().filter(|node| !hung.contains(node)) {
                 self.cluster.live(node);
             }
+            let now = self.cluster.now;
+            for (_, from, message) in self.delayed.extract_if(.., |(due, ..)| *due <= now) {
+                self.cluster.receive(from, 1, message);
+            }
             while !self.cluster.pool.is_empty() {
                 let (from, to, message) = self.cluster.pool.remove(0);
                 let is_cut =
                     self.cut_off.is_some_and(|it| [(1, it), (it, 1)].contains(&(from, to)));
                 if self.starved == Some(to) && matches!(message, Message::Fed(_)) {
                     self.withheld.push((from, to, message));
+                } else if to == 1 && self.congested.contains(&from) {
+                    self.delayed.push((now + HEARTBEAT * 2, from, message));
                 } else if !hung.contains(&to) && !is_cut {
                     sent.push((from, to, message.clone()));
                     self.cluster.receive(from, to, message);
