@@ -53,7 +53,7 @@ mount_disk() {
     # Each put is logged with its key.
     printf "put %0250d v\n" {1..5000} | ctl batch >/dev/null
     ctl get "$(printf %0250d 5000)"
-    timeout $WAIT_SECONDS_MAX grep -qE 'dropped log lines.* lines=[1-9]' <&5
+    timeout "$WAIT_SECONDS_MAX" grep -qE 'dropped log lines.* lines=[1-9]' <&5
 }
 
 @test "a node whose log is not read stops on SIGTERM" {
