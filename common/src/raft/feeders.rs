@@ -6,9 +6,9 @@
 //! member feeds no others if it is disconnected, leaves a poll unanswered, or lags, or if an
 //! observer has complained about it and it has not answered since.
 //!
-//! A slow transfer is limited at one of its ends, and that end also answers the leader late. If it
-//! is the feeder, the observer gets another one at once. Otherwise a second copy would only compete
-//! with the first for the observer's link.
+//! A slow transfer is limited at one of its ends, and that end answers the leader later than usual.
+//! If it is the feeder, the observer gets another one at once. Otherwise a second copy would only
+//! compete with the first for the observer's link.
 //!
 //! A poll is an `Append` without entries. At version 1, each observer gets one at each heartbeat,
 //! since it has no other contact with the leader. From version 2 on, [`super::relay`] is that
@@ -292,7 +292,8 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
         progress.source.on_receiving();
-        let lags = progress.match_index() < leader.feeders.overdue();
+        let matched = progress.match_index();
+        let lags = matched < leader.feeders.overdue();
         let Some(feeder) = progress.source.feeder.filter(|_| lags) else { return };
         let Some(above) = leader.progress.get_mut(&feeder) else { return };
         // Only polls measure the round trip of an observer.
@@ -300,7 +301,8 @@ impl Raft {
         let source = |node| &leader.progress[&node].source;
         if source(feeder).is_bottleneck_of(now, source(member)) {
             let timeout = self.config.election_timeout;
-            leader.progress.entry(member).and_modify(|it| it.source.avoid(now, feeder, timeout));
+            let observer = leader.progress.entry(member);
+            observer.and_modify(|it| it.source.leave_feeder(now, matched, timeout));
         }
     }
 

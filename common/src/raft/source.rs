@@ -17,10 +17,14 @@ const AVOIDED_TIMEOUTS: u32 = 60;
 /// If so many have failed it, the fault is likely its own, and the leader feeds it.
 const AVOIDED_MAX: usize = 3;
 
-/// A feeder's link is congested if it keeps answering the leader this slowly, and so many times as
-/// slowly as its observer. A full queue of a router delays packets for longer.
+/// A feeder's link is congested if its answers keep taking this much longer than usual, and are so
+/// many times as late as its observer's. A full queue of a router delays packets for longer.
 const CONGESTED_TIME_MIN: Duration = Duration::from_millis(40);
 const CONGESTED_FACTOR: u32 = 4;
+
+/// The usual round trip grows by at most this much with each answer. So a longer route becomes usual
+/// within minutes, but a queue does not within seconds.
+const USUAL_GROWTH_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
 pub(super) struct Source {
@@ -42,8 +46,12 @@ pub(super) struct Source {
     avoided_until: Time,
     /// Of heartbeats and polls, whose answers do not wait for its disk.
     pub(super) round_trip: Delay<u64>,
-    /// The last measurements: a single long one is more likely a busy machine than a slow link.
-    round_trips: [Duration; 3],
+    /// The round trip without queues, which only shows the distance.
+    usual: Option<Duration>,
+    /// How late the last answers were: a single late one is more likely a busy machine.
+    lateness: [Duration; 3],
+    /// Its position when it last left a congested feeder.
+    moved_at: Option<Index>,
 }
 
 impl Source {
@@ -74,14 +82,25 @@ impl Source {
 
     pub(super) fn on_answer(&mut self, now: Time, round: u64) {
         if let Some(took) = self.round_trip.on_stored(now, round) {
-            self.round_trips = [self.round_trips[1], self.round_trips[2], took];
+            let usual = self.usual.map_or(took, |it| took.min(it + USUAL_GROWTH_MAX));
+            self.usual = Some(usual);
+            self.lateness = [self.lateness[1], self.lateness[2], took.saturating_sub(usual)];
         }
     }
 
     /// Whether a slow transfer to `observer` waits at this member's end.
     pub(super) fn is_bottleneck_of(&self, now: Time, observer: &Self) -> bool {
-        let least = CONGESTED_TIME_MIN.max(observer.round_trip.at(now) * CONGESTED_FACTOR);
-        self.round_trips.iter().all(|took| *took >= least)
+        let own = observer.round_trip.at(now).saturating_sub(observer.usual.unwrap_or_default());
+        self.lateness.iter().all(|late| *late >= CONGESTED_TIME_MIN.max(own * CONGESTED_FACTOR))
+    }
+
+    /// Avoids its congested feeder, but only once at each position: the next one sends a new copy.
+    pub(super) fn leave_feeder(&mut self, now: Time, matched: Index, timeout: Duration) {
+        if let Some(feeder) = self.feeder
+            && self.moved_at.replace(matched) != Some(matched)
+        {
+            self.avoid(now, feeder, timeout);
+        }
     }
 
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) {

@@ -157,6 +157,34 @@ fn a_slow_transfer_moves_to_another_feeder_only_if_the_feeders_link_is_the_conge
 }
 
 #[test]
+fn a_distant_feeder_does_not_count_as_congested() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    tree.congested = vec![2, 3];
+    // The longer route becomes the usual one.
+    tree.run(Duration::from_secs(1_000), &[]);
+    let feeder = tree.feeder(4);
+    tree.starved = Some(4);
+    tree.cluster.propose(1);
+    let sent = tree.receive(4, feeder, &[]);
+    assert!(!sent.contains(&(4, feeder, Message::Sated)));
+}
+
+#[test]
+fn a_transfer_moves_only_once_even_if_the_next_feeder_is_congested_too() {
+    let mut tree = Tree::of(4, 3, PROTOCOL);
+    (tree.congested, tree.starved) = (vec![2, 3], Some(4));
+    tree.cluster.propose(1);
+    let mut feeders = vec![tree.feeder(4)];
+    for _ in 0..50 {
+        tree.cluster.step(4, Input::Receiving(NodeId(tree.feeder(4))));
+        tree.run(HEARTBEAT, &[]);
+        feeders.push(tree.feeder(4));
+    }
+    feeders.dedup();
+    assert_eq!(feeders.len(), 2, "{feeders:?}");
+}
+
+#[test]
 fn an_observer_is_fed_while_its_disk_syncs() {
     let mut tree = Tree::of(4, 3, PROTOCOL);
     tree.cluster.slow_down(4);
