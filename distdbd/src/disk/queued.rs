@@ -186,7 +186,8 @@ impl QueuedDisk {
 
     /// Makes `file` the next segment, with at least so many bytes.
     fn reserve(&mut self, file: &str, bytes: u64) -> io::Result<()> {
-        let patience = spare::patience(bytes, self.listing.free_bytes, self.was_refused);
+        // After a refusal, success can't be assumed.
+        let patience = if self.was_refused { Duration::MAX } else { spare::WAIT_MAX };
         if let Some(filling) = self.filling.take_if(|it| it.name == file) {
             self.add_spare(filling.take(patience)?);
         }

@@ -22,25 +22,10 @@ use crate::disk::pace::{self, PIECE_BYTES, Pace};
 use crate::disk::temporary::Temporary;
 use crate::disk::writer::Change;
 
-/// With this much free space, only a quota can refuse a segment, and it does so at once.
-const AMPLE_BYTES: u64 = 256 * 1024 * 1024;
-
-/// How long the loop waits for a reservation then.
-const AMPLE_WAIT: Duration = Duration::from_millis(20);
-
-/// The same on a fuller disk: XFS and btrfs write their caches before they refuse. It is half of
-/// the default election timeout.
-const TIGHT_WAIT: Duration = Duration::from_millis(500);
-
-/// How long the loop waits for a reservation of so many bytes. After a refusal, success is not
-/// assumed.
-pub(super) fn patience(bytes: u64, free_bytes: u64, was_refused: bool) -> Duration {
-    match free_bytes.saturating_sub(bytes) {
-        _ if was_refused => Duration::MAX,
-        AMPLE_BYTES.. => AMPLE_WAIT,
-        _ => TIGHT_WAIT,
-    }
-}
+/// How long the loop waits for a reservation: half of the default election timeout. A refusal must
+/// come sooner, although XFS and btrfs first write their caches. Ample free space is no reason to
+/// wait less, because it does not show quotas.
+pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// A segment that is being reserved and filled with zeros on a thread of its own. The first sync of
 /// blocks that are only reserved would cost an additional commit of the file system's journal.
@@ -244,13 +229,6 @@ mod tests {
         let (_, naming) = filling.take(Duration::ZERO).expect("success is assumed");
         drop(resume);
         assert!(naming(&mut disk).is_err_and(|error| is_full(&error)));
-    }
-
-    #[test]
-    fn the_loop_waits_longer_where_a_refusal_is_likelier() {
-        assert_eq!(patience(100, AMPLE_BYTES + 100, false), AMPLE_WAIT);
-        assert_eq!(patience(101, AMPLE_BYTES + 100, false), TIGHT_WAIT);
-        assert_eq!(patience(100, u64::MAX, true), Duration::MAX);
     }
 
     /// Its thread does the work once the sender is dropped.
