@@ -55,7 +55,7 @@ listens_on() {
     invite node1
     eventually listens_on node1 192.0.2.1
     inside ip address delete 192.0.2.1/32 dev lo
-    eventually grep -q 'staying on 192.0.2.1:7101' node1.log
+    eventually grep -q 'still listening for peers on 192.0.2.1:7101' node1.log
     inside ip address add 192.0.2.2/32 dev lo
     echo '192.0.2.2 one.test' >hosts
     eventually listens_on node1 192.0.2.2
@@ -70,9 +70,9 @@ listens_on() {
     eventually has_voters node2 2
     kill_node node2
     : >hosts
-    eventually grep -q "failed to lookup.*staying on $old" node1.log
+    eventually grep -q "failed to lookup.*still listening for peers on $old" node1.log
     echo '0.0.0.0 one.test' >hosts
-    eventually grep -q "no address that peers could reach; staying on $old" node1.log
+    eventually grep -q "no address that peers could reach; still listening for peers on $old" node1.log
     [ "$(address node1)" = "$old" ]
     socat -u /dev/null "TCP:$old"
 }

@@ -50,7 +50,7 @@ impl Rebinder {
             let trouble = moved.as_ref().err().map(ToString::to_string);
             if trouble.is_some() && trouble != logged {
                 tracing::warn!(
-                    "can't listen for peers on {}: {}; staying on {} and retrying",
+                    "can't follow the name {}: {}; still listening for peers on {}",
                     self.name,
                     trouble.as_deref().unwrap_or_default(),
                     self.bound,
