@@ -19,6 +19,15 @@ mount_disk() {
     is_mounted=true
 }
 
+# The log waits in a pipe, whose other end is descriptor 5.
+start_with_unread_log() {
+    mkfifo pipe
+    exec 5<>pipe
+    background "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap \
+        --log-level debug 2>pipe
+    eventually answers node1
+}
+
 @test "a leader whose file system hangs answers when its log needs a new segment" {
     mount_disk
     mkdir disk/data && ln -s disk/data data-node1
@@ -45,11 +54,7 @@ mount_disk() {
 }
 
 @test "a node whose log is not read goes on, and says how many lines it has dropped" {
-    mkfifo pipe
-    exec 5<>pipe
-    background "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap \
-        --log-level debug 2>pipe
-    eventually answers node1
+    start_with_unread_log
     # Each put is logged with its key.
     printf "put %0250d v\n" {1..5000} | ctl batch >/dev/null
     ctl get "$(printf %0250d 5000)"
@@ -57,11 +62,7 @@ mount_disk() {
 }
 
 @test "a node whose log is not read stops on SIGTERM" {
-    mkfifo pipe
-    exec 5<>pipe
-    background "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir data --bootstrap \
-        --log-level debug 2>pipe
-    eventually answers node1
+    start_with_unread_log
     printf "put %0250d v\n" {1..500} | ctl batch >/dev/null
     kill -TERM "$helper"
     wait "$helper"
