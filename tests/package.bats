@@ -127,6 +127,21 @@ END
     [ "$(pid_of distdb-etcd@node1)" != "$pid" ]
 }
 
+@test "a stopped daemon stays stopped, and a mount of its directory works again after its start" {
+    one_member
+    inside 'systemctl start distdb-etcd@node1
+        mount --bind /run/distdb/node1 /mnt
+        systemctl stop distdbd@node1
+        systemctl restart distdb-etcd@node1'
+    upgrade
+    refute inside 'systemctl is-active distdbd@node1'
+    inside 'systemctl start distdbd@node1'
+    ctl --socket /mnt/control.sock put a 1
+    # This gateway is not enabled.
+    upgrade
+    eventually put_through_gateway after
+}
+
 @test "the watchdog restarts a node that hangs, and its peers' warnings are warnings in the journal" {
     inside 'mkdir /etc/systemd/system/distdbd@.service.d
         printf "[Service]\\nWatchdogSec=4\\n" >/etc/systemd/system/distdbd@.service.d/watchdog.conf'
