@@ -100,7 +100,7 @@ compares_numbers_once_finalized() {
         expect 76 ctl --node $node txn "$txn"
         [[ $stderr == *'distdbctl upgrade finalize'* ]]
     done
-    [ "$(ctl --node node1 upgrade finalize)" = 'the cluster is now at version 2' ]
+    [ "$(ctl --node node1 upgrade finalize)" = 'the cluster is now at version 3' ]
     for node in node1 node2; do ctl --node $node txn "$txn"; done
 }
 
@@ -112,10 +112,10 @@ open_broadcast_directory() {
     data_dir=$PWD/data-lone start_node lone --moved
     answers_as_recorded lone lone
     [[ $(of lone status reason) == *'at version 1 until distdbctl upgrade finalize' ]]
-    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is now at version 2' ]
+    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is now at version 3' ]
     kill_node lone
     data_dir=$PWD/data-lone start_node lone
-    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is already at version 2' ]
+    [ "$(ctl --node lone upgrade finalize)" = 'the cluster is already at version 3' ]
 }
 
 @test "the released data directory of a cluster in broadcast mode keeps its identity" {
@@ -133,7 +133,7 @@ restore_one_off() {
     answers_as_recorded whole durable broadcast
     works_off_the_queue whole
     # It is a new cluster.
-    [ "$(of whole status raft.cluster_version)" = 2 ]
+    [ "$(of whole status raft.cluster_version)" = 3 ]
 }
 
 @test "the released one-off backups restore with the same content" {

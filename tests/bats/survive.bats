@@ -164,7 +164,7 @@ has_role() {
     mode=broadcast
     start_cluster 2
     for node in node1 node2; do
-        [ "$(ctl --node $node upgrade finalize)" = 'the cluster is already at version 2' ]
+        [ "$(ctl --node $node upgrade finalize)" = 'the cluster is already at version 3' ]
     done
 }
 

@@ -110,7 +110,7 @@ release_is_refused() {
     local token
     token=$(invite node1)
     bin=$released refused --node late --listen 127.0.0.1:0 --data-dir data-late --join "$token"
-    [[ $stderr == *'the cluster is at version 2'*'install the newer distdbd'* ]]
+    [[ $stderr == *'the cluster is at version 3'*'install the newer distdbd'* ]]
     kill -TERM "${pids[node3]}"
     reap node3
     bin=$released refused --node node3 --listen 127.0.0.1:0 --data-dir data-node3
@@ -164,7 +164,7 @@ release_is_refused() {
     [[ $stderr == *'held back by node1'* ]]
     roll "$today" node1
     wait_for node2 members=3
-    [ "$("$released/distdbctl" --node node2 upgrade finalize)" = 'the cluster is now at version 2' ]
+    [ "$("$released/distdbctl" --node node2 upgrade finalize)" = 'the cluster is now at version 3' ]
     roll "$today" node1
     stop_writers
     no_key_is_lost broadcast

@@ -11,10 +11,10 @@ pub const MEMBERS_MAX: usize = 256;
 const _: () =
     assert!(MEMBERS_MAX * (2 * URLS_MAX * (URL_BYTES_MAX + 2) + 3 * 1_024) < ANSWER_BYTES_MAX);
 
-/// The most members at version 1 in a cluster with a log: released daemons accept no more.
+/// The most members at version 1 in a cluster with a log: daemons of 0.2.0 accept no more.
 const LOGGED_MEMBERS_MAX_AT_1: usize = 64;
 
-/// The same without a log: released daemons ignore further members.
+/// The same without a log: daemons of 0.2.0 ignore further members.
 const UNLOGGED_MEMBERS_MAX_AT_1: usize = 128;
 
 /// Checks that a cluster at `version` has space for one more than its `members`. If not, the

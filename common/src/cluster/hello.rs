@@ -9,9 +9,9 @@ use crate::modes::Mode;
 
 /// The newest version that this node knows: of entries, messages and files. It uses a version only
 /// once the cluster has agreed on it ([`crate::node::Node::cluster_version`]).
-pub const PROTOCOL: u32 = 2;
+pub const PROTOCOL: u32 = 3;
 
-/// The oldest version that it can run beside: at most the one before the newest.
+/// The oldest version that it can run beside. A cluster rolls from any release in one upgrade.
 pub const PROTOCOL_MIN: u32 = 1;
 
 /// A hello is small; a longer first frame is garbage.
