@@ -55,6 +55,24 @@ use crate::term::output::Output;
 use crate::term::problem::Problem;
 use crate::tools::{bench, check, top, trace};
 
+/// Whether the command runs unattended, and its work matters more than its messages. The others
+/// wait for a slow reader, such as a pager.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others print their results")]
+pub(crate) fn is_service(args: &Args) -> bool {
+    match &args.command {
+        Command::Backup(backup) => backup.follow.is_some(),
+        Command::Watch(watch) => !watch.command.is_empty(),
+        Command::Lock(_)
+        | Command::Elect(_)
+        | Command::Once(_)
+        | Command::Queue(_)
+        | Command::Register(_)
+        | Command::Render(_)
+        | Command::Lease(Lease::Keep { .. }) => true,
+        _ => false,
+    }
+}
+
 /// Runs a command to its end.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
 pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {

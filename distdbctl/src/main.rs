@@ -28,6 +28,7 @@ fn main() -> ExitCode {
         return exit.into();
     }
     signals::note_inherited();
+    distdb_process::signals::exit_as_process_one();
     let mut args = match args::read_or_translate(&mut words) {
         Ok(args) => args,
         Err(_) if words.len() == 1 && !args::wants_json(&words) => {
@@ -35,6 +36,9 @@ fn main() -> ExitCode {
         }
         Err(refusal) => return refusal.print(args::wants_json(&words)).into(),
     };
+    if cmd::is_service(&args) {
+        term::output::never_block();
+    }
     let logins = args.globals.logins.clone();
     let mut output = Output::new(&args.globals);
     let guesses = Guesses::new(&args, &words, &output);
@@ -58,5 +62,6 @@ fn main() -> ExitCode {
             exit
         }
     };
+    distdb_process::stderr::finish();
     signals::conclude(exit).into()
 }

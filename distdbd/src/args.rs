@@ -18,6 +18,7 @@ use common::sizes::SEGMENT_BYTES_MIN;
 use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags, size};
+use distdb_process::logging::LogFormat;
 
 /// The flags that `-h` shows.
 const EVERYDAY: [&str; 6] = ["node", "listen", "bootstrap", "join", "advertise", "data_dir"];
@@ -228,15 +229,6 @@ pub(crate) enum Fsync {
     Always,
     /// Left to the operating system: a power failure may lose acknowledged writes
     Never,
-}
-
-/// How logs look.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum LogFormat {
-    /// Human-readable text
-    Text,
-    /// One JSON object per line
-    Json,
 }
 
 /// Parses the value of a variable for a flag that takes no value.

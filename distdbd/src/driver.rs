@@ -31,6 +31,7 @@ use common::raft::Raft;
 use common::sizes::{ENTRY_BYTES_MAX, RAFT_RECORD_BYTES_MAX};
 use common::storage::snapshot::Kind;
 use common::time::{Time, millis};
+use distdb_process::server::EndSignals;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -48,7 +49,7 @@ use crate::driver::waiting::{Waiting, Wake};
 use crate::event_sink::EventSink;
 use crate::fault::Faults;
 use crate::peers::{Newcomer, PeerInput, Peers, View};
-use crate::process::{EndSignals, Supervisor};
+use crate::process::Supervisor;
 use crate::snapshotter::{Snapshotter, Written};
 use crate::watchdog;
 

@@ -26,7 +26,6 @@ mod disk;
 mod driver;
 mod event_sink;
 mod fault;
-mod logging;
 mod meter;
 mod peers;
 mod preflight;
@@ -54,6 +53,8 @@ use common::node::files::{Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::sizes::LOG_KEPT_BYTES;
 use common::storage::Disk;
+use distdb_process::logging;
+use distdb_process::server::{self, EndSignals};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -79,7 +80,7 @@ use crate::peers::accept::rebind::Rebinder;
 use crate::peers::dial::Dialler;
 use crate::peers::join::Seeds;
 use crate::peers::{Peers, Shared, View, accept, address};
-use crate::process::{EndSignals, Failure, Supervisor};
+use crate::process::{Failure, Supervisor};
 use crate::recover::Recover;
 use crate::snapshotter::{Files, Snapshotter};
 use crate::start::Start;
@@ -89,10 +90,7 @@ use crate::start::Start;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    EndSignals::defer_hangup();
-    let code = run_command();
-    logging::finish();
-    code
+    server::run(run_command)
 }
 
 fn run_command() -> ExitCode {
@@ -134,7 +132,8 @@ fn conclude<A>(
             return ExitCode::SUCCESS;
         }
     };
-    logging::start(args_of(&asked));
+    let args = args_of(&asked);
+    logging::start_with_copy(args.log, args.log_level, || report::LogEnd);
     // They concern what was just typed, so no log level hides them.
     match tracing::enabled!(tracing::Level::WARN) {
         true => doubts.iter().for_each(|doubt| tracing::warn!("{doubt}")),

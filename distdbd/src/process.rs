@@ -1,13 +1,12 @@
-//! How the process interacts with its environment: exit codes, signals, and systemd.
+//! How the process interacts with its environment: exit codes and systemd.
 
 use std::io::{self, ErrorKind};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use common::storage::is_full;
-use nix::sys::signal::{SIGHUP, SigSet};
+use distdb_process::server::notify;
 use sd_notify::NotifyState;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Why the daemon can't run. This determines its exit code.
 #[derive(Debug)]
@@ -76,40 +75,6 @@ fn needs_a_person(kind: ErrorKind) -> bool {
     .contains(&kind)
 }
 
-/// The signals that tell the daemon to stop.
-pub(crate) struct EndSignals {
-    terminate: Signal,
-    interrupt: Signal,
-    hangup: Signal,
-}
-
-impl EndSignals {
-    /// Keeps SIGHUP pending until [`Self::listen`], which the same thread must call. Before that,
-    /// a long recovery or restore may run.
-    pub(crate) fn defer_hangup() {
-        SigSet::from(SIGHUP).thread_block().expect("the arguments are valid");
-    }
-
-    pub(crate) fn listen() -> std::io::Result<Self> {
-        let terminate = signal(SignalKind::terminate())?;
-        let interrupt = signal(SignalKind::interrupt())?;
-        let hangup = signal(SignalKind::hangup())?;
-        SigSet::from(SIGHUP).thread_unblock()?;
-        Ok(Self { terminate, interrupt, hangup })
-    }
-
-    /// Waits for the next signal, and returns its name. A node outlives the terminal that started it.
-    pub(crate) async fn next(&mut self) -> &'static str {
-        loop {
-            tokio::select! {
-                _ = self.terminate.recv() => return "SIGTERM",
-                _ = self.interrupt.recv() => return "SIGINT",
-                _ = self.hangup.recv() => tracing::info!("ignoring SIGHUP; SIGTERM stops the node"),
-            }
-        }
-    }
-}
-
 /// The shortest interval between two reports of the state, which changes with every log entry.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -123,7 +88,7 @@ pub(crate) struct Supervisor {
 impl Supervisor {
     /// READY=1: the socket answers. There may be no quorum; STATUS= tells that.
     pub(crate) fn ready(&self) {
-        tell(&[NotifyState::Ready]);
+        notify(&[NotifyState::Ready]);
     }
 
     /// Reports the state in one line if it has changed. This is called again and again, so a report
@@ -133,7 +98,7 @@ impl Supervisor {
             return;
         }
         if self.told != summary {
-            tell(&[NotifyState::Status(&summary)]);
+            notify(&[NotifyState::Status(&summary)]);
             self.told = summary;
             self.told_at = Some(Instant::now());
         }
@@ -141,17 +106,11 @@ impl Supervisor {
 
     /// The last state of a node that was removed.
     pub(crate) fn removed(&self) {
-        tell(&[NotifyState::Status("removed from the cluster")]);
+        notify(&[NotifyState::Status("removed from the cluster")]);
     }
 
     pub(crate) fn stopping(&self) {
-        tell(&[NotifyState::Stopping]);
-    }
-}
-
-fn tell(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "can't notify the service manager");
+        notify(&[NotifyState::Stopping]);
     }
 }
 

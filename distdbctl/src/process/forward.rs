@@ -4,12 +4,13 @@
 //! the shell treat it as under flock(1). That group also has our caller and the rest of a pipeline,
 //! so it is never signalled as a whole. Without a terminal, the command leads a group of its own.
 
+use distdb_process::signals::ENDING;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 use serde::{Deserialize, Serialize};
 
 use crate::process::helper::offspring;
-use crate::process::signals::{ENDING, Received};
+use crate::process::signals::Received;
 
 /// A signal on its way to a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,8 @@
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
 
+use distdb_process::signals::{ENDING, ignored};
+use distdb_process::stderr;
 use nix::errno::Errno;
 use nix::libc::SI_KERNEL;
 use nix::sys::prctl;
@@ -13,10 +15,6 @@ use nix::unistd::getsid;
 use crate::process::terminal;
 use crate::term::exit::Exit;
 use crate::term::problem::Problem;
-
-/// The terminating signals.
-pub(super) const ENDING: &[Signal] =
-    &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
 /// Also caught. The signals of job control are not: they stop us together with the command.
 const OTHERS: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];
@@ -76,6 +74,7 @@ impl Signals {
         signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default()).map_err(|error| {
             Problem::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
         })?;
+        // A blocked signal arrives even if it is ignored, so we have to know those.
         let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
         let fd = caught().thread_block().and_then(|()| SignalFd::with_flags(&caught(), flags));
@@ -183,23 +182,15 @@ pub(crate) fn conclude(exit: Exit) -> Exit {
 
 /// Ends by a signal that was caught before, so that whoever started us sees just that.
 pub(crate) fn die_of(signal: Signal) -> Exit {
+    stderr::finish();
     // After SIGQUIT, our core file would replace that of the command.
     let _ = prctl::set_dumpable(false);
     let _ = SigSet::from(signal).thread_unblock();
     let _ = raise(signal);
-    // Process 1 of a container lives on, and ends with the exit code for it.
+    // Where the signal is ignored we live on, and end with the exit code for it.
     Exit::of_signal(signal as i32)
 }
 
 fn caught() -> SigSet {
     [ENDING, OTHERS].into_iter().flatten().copied().collect()
-}
-
-/// A blocked signal arrives even if it is ignored, so we have to know them.
-fn ignored() -> SigSet {
-    let status = std::fs::read("/proc/self/status").unwrap_or_default();
-    let status = String::from_utf8_lossy(&status);
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    ENDING.iter().copied().filter(|it| mask & (1 << (*it as i32 - 1)) != 0).collect()
 }

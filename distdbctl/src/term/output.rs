@@ -274,9 +274,14 @@ fn write_line(line: &str) {
     write_styled_line(&for_stderr(line));
 }
 
-/// `eprintln!` would panic where stderr is closed.
 fn write_styled_line(line: &str) {
-    let _ = writeln!(io::stderr(), "{line}");
+    distdb_process::stderr::write(format!("{line}\n"));
+}
+
+/// From now on, a blocked stderr does not stop the command.
+pub(crate) fn never_block() {
+    let report = |lines| say(&format!("dropped {lines} messages, because stderr was blocked"));
+    distdb_process::stderr::never_block(report);
 }
 
 fn unwritable(error: &io::Error) -> Problem {

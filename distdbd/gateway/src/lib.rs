@@ -22,7 +22,6 @@ pub mod args;
 pub mod client;
 mod daemon;
 mod lifecycle;
-pub mod logging;
 mod metrics;
 pub mod migrate;
 mod node;
@@ -32,4 +31,5 @@ pub mod status;
 mod tls;
 mod wire;
 
+pub use distdb_process::logging;
 pub use lifecycle::{Failure, serve};

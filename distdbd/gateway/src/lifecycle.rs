@@ -12,10 +12,10 @@ use common::modes::Mode;
 use common::ops::failure::ErrorCode;
 use common::ops::status::Status;
 use distdb_client::Config;
+use distdb_process::server::{EndSignals, notify};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -63,12 +63,30 @@ impl Failure {
     }
 }
 
-/// Runs the gateway until SIGTERM or SIGINT.
+/// Runs the gateway until SIGTERM or SIGINT. A second signal ends it at once.
 pub async fn serve(args: &Args) -> Result<(), Failure> {
+    let signals = EndSignals::listen().context("can't handle signals");
+    let (mut signals, stop) = (signals.map_err(Failure::Unready)?, CancellationToken::new());
+    let second_signal = async {
+        let signal = signals.next().await;
+        tracing::info!(signal, "stopping");
+        notify(&[NotifyState::Stopping]);
+        stop.cancel();
+        signals.next().await
+    };
+    tokio::select! {
+        outcome = serve_until(args, &stop) => outcome,
+        signal = second_signal => {
+            tracing::warn!(signal, "exiting immediately");
+            Ok(())
+        }
+    }
+}
+
+async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failure> {
     args.check().map_err(Failure::Configuration)?;
     let config = args.config().map_err(Failure::Configuration)?;
     let tls = args.tls_files().map(Tls::load).transpose().map_err(Failure::Configuration)?;
-    let stop = on_signals().context("can't handle signals").map_err(Failure::Unready)?;
     let mut port = Port::reserve(args.listen)?;
     let server = Arc::new(Server::new(tls, raise_file_limit()));
     let current = watch::Sender::new(None);
@@ -96,7 +114,7 @@ pub async fn serve(args: &Args) -> Result<(), Failure> {
         notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {urls}"))]);
         let node = Arc::new(Node::new(settings, &status));
         current.send_replace(Some(Arc::clone(&node)));
-        serve_node(&server, listener, daemon, &node, &stop).await;
+        serve_node(&server, listener, daemon, &node, stop).await;
         current.send_replace(None);
         if stop.is_cancelled() {
             return Ok(());
@@ -123,11 +141,7 @@ async fn serve_node(
             metrics::DAEMON_LOSSES.add(1);
             LOSS_GRACE
         }
-        () = stop.cancelled() => {
-            tracing::info!("stopping");
-            notify(&[NotifyState::Stopping]);
-            STOP_GRACE
-        }
+        () = stop.cancelled() => STOP_GRACE,
     };
     node.stopping.cancel();
     let _ = timeout(grace, async { while connections.join_next().await.is_some() {} }).await;
@@ -205,28 +219,10 @@ fn warn_of_risks(args: &Args) {
     }
 }
 
-fn on_signals() -> io::Result<CancellationToken> {
-    let stop = CancellationToken::new();
-    for kind in [SignalKind::terminate(), SignalKind::interrupt()] {
-        let (mut signal, stop) = (signal(kind)?, stop.clone());
-        tokio::spawn(async move {
-            signal.recv().await;
-            stop.cancel();
-        });
-    }
-    Ok(stop)
-}
-
 /// Returns how many files the process may open.
 fn raise_file_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return u64::MAX };
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard)
-}
-
-fn notify(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(state) {
-        tracing::debug!(%error, "can't notify the service manager");
-    }
 }
 
 /// A TCP port. While it is closed it stays bound, so that no outgoing connection takes its number.

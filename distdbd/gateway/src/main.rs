@@ -1,5 +1,6 @@
 //! `distdb-etcd`: reads the command line, and runs the gateway in one thread.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -7,6 +8,7 @@ use clap::Parser;
 use distdb_etcd::args::{self, Args, Reading};
 use distdb_etcd::migrate::Migrate;
 use distdb_etcd::{Failure, logging};
+use distdb_process::{server, signals};
 
 /// Returns memory to the system after clients have disconnected.
 #[global_allocator]
@@ -17,7 +19,11 @@ fn main() -> ExitCode {
     if words.get(1).is_some_and(|word| word == "migrate") {
         return migrate(Migrate::parse_from(&words[1..]));
     }
-    let Reading { args, doubts, variables, is_unresolved, .. } = args::read(&words);
+    server::run(|| serve(&words))
+}
+
+fn serve(words: &[OsString]) -> ExitCode {
+    let Reading { args, doubts, variables, is_unresolved, .. } = args::read(words);
     doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
     let args = match args {
         Ok(args) => args,
@@ -45,6 +51,7 @@ fn run(args: &Args) -> Result<(), Failure> {
 }
 
 fn migrate(migrate: Migrate) -> ExitCode {
+    signals::exit_as_process_one();
     runtime().map(|runtime| runtime.block_on(migrate.run())).unwrap_or_else(|error| {
         logging::last_words(&format!("distdb-etcd: {error:#}\n"));
         ExitCode::from(71)

@@ -11,11 +11,11 @@ use std::time::Duration;
 use common::node::Node;
 use common::protocol::{Effects, Input, Protocol};
 use common::raft::{Raft, Standing};
+use distdb_process::server::EndSignals;
 use tokio::time::{Instant, timeout_at};
 
 use crate::control::ClientInput;
 use crate::driver::Driver;
-use crate::process::EndSignals;
 
 /// How long the node may take to hand over, and to answer its requests. Together with the times
 /// below, it is less than the 5 s after which the process must have ended.

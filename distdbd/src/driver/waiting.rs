@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use common::protocol::Protocol;
 use common::time::Time;
+use distdb_process::server::EndSignals;
 use tokio::time::Instant;
 
 use crate::control::ClientInput;
@@ -14,7 +15,6 @@ use crate::driver::alarm::Alarm;
 use crate::driver::chores::SLEEP_MAX;
 use crate::driver::delivery::SPACE_INTERVAL;
 use crate::peers::PeerInput;
-use crate::process::EndSignals;
 use crate::snapshotter::Written;
 
 /// How often to check whether a slow client has read the lines of its watches.

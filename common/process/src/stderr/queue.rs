@@ -1,4 +1,4 @@
-//! A thread that writes the log, so that a hung disk or an unread pipe does not stop the node.
+//! A thread that writes the log, so that a hung disk or an unread pipe does not stop a program.
 //!
 //! The caller waits for its line, so the audit log has a request before that runs, even if the
 //! process is killed. (`tracing-appender` never waits.) Once a line has taken too long, no caller
@@ -14,8 +14,9 @@ use std::time::Duration;
 /// shorter than an election timeout.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// How long the process waits for the remaining lines before it exits.
-const FINISH_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long the process waits for the remaining lines before it exits. It is part of the 5 s in
+/// which a daemon stops.
+const FINISH_WAIT_MAX: Duration = Duration::from_millis(400);
 
 /// A line is dropped if this much is waiting, which is thousands of usual lines.
 const BYTES_MAX: usize = 1024 * 1024;

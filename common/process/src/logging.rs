@@ -1,17 +1,25 @@
 //! Logging to standard error. Under systemd each line begins with its priority: sd-daemon(3).
 
-mod queue;
-
 use std::io::{self, Write};
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
+use clap::ValueEnum;
 use tracing::{Level, Metadata};
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
+use tracing_subscriber::prelude::*;
 
-use crate::args::{Args, LogFormat};
-use crate::driver::report::LogEnd;
-use crate::logging::queue::Queue;
+use crate::stderr;
+
+/// How logs look.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum LogFormat {
+    /// Human-readable text
+    Text,
+    /// One JSON object per line
+    Json,
+}
 
 /// Whether standard error is the journal. The variable alone may be inherited: systemd.exec(5).
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
@@ -19,41 +27,33 @@ static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     ours.is_ok_and(|ours| std::env::var("JOURNAL_STREAM") == Ok(ours))
 });
 
-/// `None` if there is no thread for it.
-static QUEUE: LazyLock<Option<Arc<Queue>>> = LazyLock::new(|| {
-    let report = |lines| tracing::error!(lines, "dropped log lines, because stderr was blocked");
-    Queue::start(write_now, report).ok()
-});
+/// Starts the log.
+pub fn start(format: LogFormat, level: Level) {
+    start_with_copy(format, level, io::sink);
+}
 
-pub(crate) fn start(args: &Args) {
+/// The same, and also writes each line of level `info` or above to a writer from `copy`.
+pub fn start_with_copy<W: Write + 'static>(format: LogFormat, level: Level, copy: fn() -> W) {
+    // Libraries are left out: HTTP/2 would log each frame.
+    let ours = Targets::new().with_target("distdb", level);
     let logs = tracing_subscriber::fmt()
-        .with_writer(Stderr(Level::INFO).and((|| LogEnd).with_max_level(Level::INFO)))
-        .with_max_level(args.log_level)
+        .with_writer(Stderr(Level::INFO).and(copy.with_max_level(Level::INFO)))
+        .with_max_level(level)
         .with_target(false)
         .with_ansi(false)
         // It would write them straight to standard error, which may block or panic.
         .log_internal_errors(false);
-    match args.log {
-        LogFormat::Text => logs.init(),
-        LogFormat::Json => logs.json().flatten_event(true).init(),
+    match format {
+        LogFormat::Text => logs.finish().with(ours).init(),
+        LogFormat::Json => logs.json().flatten_event(true).finish().with(ours).init(),
     }
 }
 
-/// Says why the daemon ends. If that can't be written, there is still the exit code.
-pub(crate) fn last_words(text: &str) {
+/// Says why the program ends. If that can't be written, there is still the exit code.
+pub fn last_words(text: &str) {
     for line in text.split_inclusive('\n') {
         let _ = Stderr(Level::ERROR).write_all(line.as_bytes());
     }
-}
-
-/// Waits briefly for the lines that a slow standard error has not taken yet.
-pub(crate) fn finish() {
-    QUEUE.iter().for_each(|queue| queue.finish());
-}
-
-/// There is nowhere to report a failure.
-fn write_now(line: &str) {
-    let _ = io::stderr().write_all(line.as_bytes());
 }
 
 /// A line without control characters or those of bidirectional text, which any user can put into
@@ -89,11 +89,7 @@ impl Write for Stderr {
             Level::INFO => "<6>",
             _ => "<7>",
         };
-        let text = [priority, &visible(line)].concat();
-        match &*QUEUE {
-            Some(queue) => queue.push(text),
-            None => write_now(&text),
-        }
+        stderr::write([priority, &visible(line)].concat());
         Ok(line.len())
     }
 

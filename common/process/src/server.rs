@@ -1,0 +1,61 @@
+//! How a server is started and stopped.
+
+use std::io;
+use std::process::ExitCode;
+
+use nix::sys::signal::{SIGHUP, SIGINT, SIGTERM, SigSet};
+use sd_notify::NotifyState;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::{signals, stderr};
+
+/// Runs the `main` of a server. Its start may take long: until this thread calls
+/// [`EndSignals::listen`], SIGHUP stays pending, and the other signals end it at once.
+pub fn run(main: impl FnOnce() -> ExitCode) -> ExitCode {
+    SigSet::from(SIGHUP).thread_block().expect("the arguments are valid");
+    signals::exit_as_process_one();
+    stderr::never_block(|lines| {
+        tracing::error!(lines, "dropped log lines, because stderr was blocked");
+    });
+    let code = main();
+    stderr::finish();
+    code
+}
+
+/// The signals that tell a server to stop.
+#[derive(Debug)]
+pub struct EndSignals {
+    terminate: Signal,
+    interrupt: Signal,
+    hangup: Signal,
+}
+
+impl EndSignals {
+    /// Installs the handlers.
+    pub fn listen() -> io::Result<Self> {
+        let terminate = signal(SignalKind::terminate())?;
+        let interrupt = signal(SignalKind::interrupt())?;
+        let hangup = signal(SignalKind::hangup())?;
+        signals::take_over(SIGTERM | SIGINT | SIGHUP);
+        SigSet::from(SIGHUP).thread_unblock()?;
+        Ok(Self { terminate, interrupt, hangup })
+    }
+
+    /// Waits for the next signal, and returns its name. A server outlives its terminal.
+    pub async fn next(&mut self) -> &'static str {
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return "SIGTERM",
+                _ = self.interrupt.recv() => return "SIGINT",
+                _ = self.hangup.recv() => tracing::info!("ignoring SIGHUP; use SIGTERM to stop"),
+            }
+        }
+    }
+}
+
+/// Reports to systemd, if it has started this process.
+pub fn notify(state: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(state) {
+        tracing::debug!(%error, "can't notify the service manager");
+    }
+}
