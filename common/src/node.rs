@@ -446,6 +446,11 @@ impl Node {
         self.raft().is_some_and(Raft::is_transferring)
     }
 
+    /// Whether another node waits for the outcome of a write that it has forwarded to this one.
+    pub fn owes_answers(&self) -> bool {
+        self.raft_mode.as_ref().is_some_and(RaftMode::owes_answers)
+    }
+
     fn on_tick(&mut self, now: Time, effects: &mut Effects<Self>) {
         self.drop_removed(now, effects);
         self.expel_unknown(now, effects);

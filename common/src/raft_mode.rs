@@ -308,6 +308,11 @@ impl RaftMode {
         }
     }
 
+    /// Whether another node waits for the outcome of an entry that this one has proposed.
+    pub(crate) fn owes_answers(&self) -> bool {
+        self.leadership.owes_answers()
+    }
+
     /// The leader that has yet to answer a forwarded request.
     pub(crate) fn awaited_leader(&self) -> Option<NodeId> {
         self.clients.awaited_leader()

@@ -27,14 +27,14 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::request::Call;
 use common::protocol::RequestId;
-use tokio::net::{UnixListener, UnixStream};
+use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::control::budget::{Budget, Taken};
 use crate::control::clients::Client;
 use crate::control::flow::Flow;
+use crate::control::socket::Listener;
 use crate::control::users::Peer;
 
 /// The most requests that wait for the driver. While there are so many, connections are not read.
@@ -73,26 +73,21 @@ impl ClientInput {
 
 /// The listener's side of the control socket.
 pub(crate) struct Control {
-    pub(crate) listener: UnixListener,
+    pub(crate) listener: Listener,
     pub(crate) node: NodeName,
     pub(crate) inputs: mpsc::Sender<ClientInput>,
     pub(crate) budget: Arc<Budget>,
-    pub(crate) stop: CancellationToken,
     /// The writers that must finish before the process ends.
     pub(crate) writers: TaskTracker,
 }
 
 impl Control {
     /// Accepts connections until the process ends.
-    pub(crate) async fn accept(self) {
+    pub(crate) async fn accept(mut self) {
         let mut connection = 0;
         loop {
-            let accepted = tokio::select! {
-                accepted = self.listener.accept() => accepted,
-                () = self.stop.cancelled() => return,
-            };
-            let stream = match accepted {
-                Ok((stream, _)) => stream,
+            let stream = match self.listener.accept().await {
+                Ok(stream) => stream,
                 Err(error) => {
                     tracing::warn!(%error, "can't accept a client");
                     tokio::time::sleep(ACCEPT_PAUSE).await;

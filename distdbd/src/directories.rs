@@ -1,9 +1,9 @@
 //! The directories of a node, and their locks.
 
 use std::env;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
@@ -47,29 +47,66 @@ pub(crate) fn data_dir(args: &Args) -> anyhow::Result<PathBuf> {
 
 pub(crate) const LOCK: &str = "LOCK";
 
+/// The file beside the socket that shows the address of the peer port.
+pub(crate) const PEER_ADDRESS: &str = "peer.addr";
+
 /// The directory with this node's socket. This process holds its lock as long as this exists.
 #[derive(Debug)]
 pub(crate) struct SocketDir {
     pub(crate) path: PathBuf,
-    _lock: File,
+    lock: File,
+    /// The runtime directory and this one as they were last seen, for their permissions.
+    seen: [Metadata; 2],
+    peer_address: Option<String>,
 }
 
 impl SocketDir {
     /// Opens and locks the directory. Every user who may use the socket may enter it.
     pub(crate) fn open(path: PathBuf) -> anyhow::Result<Self> {
-        for directory in [path.parent().unwrap_or(&path), &path] {
+        for directory in levels(&path) {
             // It is created first, or somebody else could do that after the check.
             create(directory, 0o755)?;
             check_owner(directory)?;
         }
         let lock = take(&path, 0o755)?;
-        Ok(Self { path, _lock: lock })
+        let [outer, inner] = levels(&path).map(Path::metadata);
+        Ok(Self { path, lock, seen: [outer?, inner?], peer_address: None })
+    }
+
+    /// Notes what [`Self::restore`] needs.
+    pub(crate) fn remember(&mut self) {
+        if let [Ok(outer), Ok(inner)] = levels(&self.path).map(Path::metadata) {
+            self.seen = [outer, inner];
+        }
+        if let Ok(address) = fs::read_to_string(self.path.join(PEER_ADDRESS)) {
+            self.peer_address = Some(address);
+        }
+    }
+
+    /// Creates what was deleted again, with its former permissions. Directories above the runtime
+    /// directory are left to their owners.
+    pub(crate) fn restore(&mut self) -> anyhow::Result<()> {
+        for (directory, seen) in levels(&self.path).into_iter().zip(&self.seen) {
+            if !directory.exists() {
+                create_like(directory, seen)
+                    .with_context(|| format!("can't create {}", directory.display()))?;
+            }
+            check_owner(directory)?;
+        }
+        let held = self.lock.metadata()?;
+        if file_id(&self.path.join(LOCK)).ok() != Some((held.dev(), held.ino())) {
+            self.lock = take(&self.path, 0o755)?;
+        }
+        let file = self.path.join(PEER_ADDRESS);
+        if let Some(address) = self.peer_address.as_ref().filter(|_| !file.exists()) {
+            publish(&file, address).with_context(|| format!("can't write {}", file.display()))?;
+        }
+        Ok(())
     }
 
     /// Checks that [`Self::open`] would work, apart from the lock.
     pub(crate) fn check(path: &Path) -> anyhow::Result<()> {
-        let directories = [path.parent().unwrap_or(path), path];
-        match directories.into_iter().filter(|it| it.exists()).try_for_each(check_owner) {
+        match levels(path).into_iter().filter(|it| it.exists()).try_for_each(check_owner) {
             // Only root can read the settings of a packaged node, which runs as another user.
             Err(error) if nix::unistd::geteuid().is_root() => {
                 tracing::warn!("this is an error only if the daemon is started as root: {error:#}");
@@ -78,6 +115,26 @@ impl SocketDir {
         }
         check_takeable(path)
     }
+}
+
+/// The runtime directory, and a node's directory in it.
+fn levels(path: &Path) -> [&Path; 2] {
+    [path.parent().unwrap_or(path), path]
+}
+
+/// The device and the inode.
+pub(crate) fn file_id(path: &Path) -> io::Result<(u64, u64)> {
+    path.symlink_metadata().map(|found| (found.dev(), found.ino()))
+}
+
+fn create_like(directory: &Path, former: &Metadata) -> io::Result<()> {
+    fs::DirBuilder::new().mode(0o700).create(directory)?;
+    let mut mode = former.mode();
+    if lchown(directory, None, Some(former.gid())).is_err() {
+        // Another group gets only what everybody had.
+        mode = (mode & !0o070) | ((mode & 0o007) << 3);
+    }
+    fs::set_permissions(directory, fs::Permissions::from_mode(mode))
 }
 
 fn check_owner(directory: &Path) -> anyhow::Result<()> {

@@ -34,7 +34,6 @@ use common::time::{Time, millis};
 use distdb_process::server::EndSignals;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::control::ClientInput;
@@ -112,17 +111,14 @@ pub(crate) struct Driver {
     /// Whether the view has an older hello than the node, whose own is not durable yet.
     pub(crate) is_view_behind: bool,
     pub(crate) faults: Faults,
-    /// Dropped when the node no longer accepts clients.
-    pub(crate) socket: Option<Socket>,
-    /// Tells the listener to stop.
-    pub(crate) stop: CancellationToken,
+    pub(crate) socket: Socket,
     pub(crate) client_writers: TaskTracker,
     pub(crate) supervisor: Supervisor,
     pub(crate) event_sink: EventSink,
     /// The flags, for bug reports.
     pub(crate) settings: Vec<String>,
-    /// When the process must end; `None` before that has begun.
-    pub(crate) ending: Option<Instant>,
+    /// `None` until the shutdown begins.
+    pub(crate) ending: Option<ending::Ending>,
 }
 
 impl Driver {
@@ -157,7 +153,7 @@ impl Driver {
                     tracing::warn!(signal = name, "exiting immediately");
                     return Ok(());
                 }
-                Wake::Signal(name) => self.retire(name, &mut effects),
+                Wake::Signal(name) => self.on_signal(name),
                 Wake::Peer(input) => self.on_peer(input, &mut effects)?,
                 Wake::Synced(synced) => self.on_synced(synced, &mut effects)?,
                 Wake::Client(input) => {
@@ -177,6 +173,7 @@ impl Driver {
             if let Ok(synced) = self.synced.try_recv() {
                 self.on_synced(synced, &mut effects)?;
             }
+            self.await_drain(&mut effects);
             self.refuse_late(&mut effects);
             self.feed(&mut effects);
             // Under load the loop never waits for the alarm, but heartbeats are still due.
@@ -187,6 +184,7 @@ impl Driver {
             }
             if self.commit(effects)? || self.chores.is_report_due(Instant::now()) {
                 self.report();
+                self.socket.restore_if_deleted();
             }
             if self.may_end() {
                 return self.end(signals).await;
@@ -336,9 +334,6 @@ impl Driver {
                 effects.answer(id, Answer::Reply(self.node.header(), outcome));
             }
             ClientInput::Scraped(answer) => drop(answer.send(self.metrics())),
-            // While the process ends, clients are no longer read, but waiting requests are still
-            // answered.
-            ClientInput::Closed { .. } if self.ending.is_some() => {}
             ClientInput::Closed { connection } => {
                 self.backups.on_closed(connection);
                 self.node.keep_changes_after(self.backups.oldest_revision());

@@ -58,12 +58,11 @@ use distdb_process::server::{self, EndSignals};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::args::{Args, Fsync, Settings};
 use crate::control::clients::Clients;
-use crate::control::socket::{self, Access, Socket};
+use crate::control::socket::{self, Access, Listener, Socket};
 use crate::control::{ClientInput, Control};
 use crate::descriptors::Descriptors;
 use crate::directories::SocketDir;
@@ -163,7 +162,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let runtime_dir = directories::runtime_dir(args).map_err(Failure::Configuration)?;
     let socket_dir = runtime_dir.join(args.node.as_str());
     let data_dir = directories::data_dir(args).map_err(Failure::Configuration)?;
-    let socket_path = socket_dir.join("control.sock");
+    let socket_path = socket_dir.join(socket::NAME);
     socket::check_path(&socket_path).map_err(Failure::Configuration)?;
     let access = Access::new(args.socket_mode, args.socket_group.as_deref());
     let access = access.map_err(Failure::Configuration)?;
@@ -187,10 +186,8 @@ fn run(args: &Args) -> Result<(), Failure> {
         let peer_port = peer_port.map_err(Failure::at_start)?;
         let scrapes = listen_for_scrapes(args).await.map_err(Failure::at_start)?;
         // The control socket comes last, so that a client that finds it gets answers.
-        let socket = Socket::bind(socket_path, &access).map_err(Failure::at_start)?;
-        let ended = serve(args, start, seeds, peer_port, scrapes, socket, descriptors).await;
-        drop(socket_dir);
-        ended
+        let socket = Socket::bind(socket_dir, access).map_err(Failure::at_start)?;
+        serve(args, start, seeds, peer_port, scrapes, socket, descriptors).await
     });
     // Do not wait for a snapshot that is being written or sent.
     runtime.shutdown_background();
@@ -222,7 +219,7 @@ impl PeerPort {
         }
         let address = args.advertise.clone();
         let address = address.unwrap_or_else(|| address::advertised(&args.listen, bound));
-        let file = socket_dir.join("peer.addr");
+        let file = socket_dir.join(directories::PEER_ADDRESS);
         directories::publish(&file, &format!("{bound}\n"))
             .with_context(|| format!("can't write {}", file.display()))?;
         Ok(Self { listening: (listener, Rebinder::new(&args.listen, bound, file)), address })
@@ -303,7 +300,7 @@ async fn serve(
     seeds: Seeds,
     peer_port: PeerPort,
     scrapes: Option<TcpListener>,
-    (socket, listener): (Socket, tokio::net::UnixListener),
+    (socket, listener): (Socket, Listener),
     descriptors: Descriptors,
 ) -> Result<(), Failure> {
     let Start { storage, found, keyring } = start;
@@ -326,8 +323,7 @@ async fn serve(
     let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
-    let (clients, stop, client_writers) =
-        serve_clients(args, listener, &inputs, descriptors.clients);
+    let (clients, client_writers) = serve_clients(args, listener, &inputs, descriptors.clients);
     let driver = Driver {
         node,
         storage,
@@ -356,8 +352,7 @@ async fn serve(
         view,
         is_view_behind: false,
         faults,
-        socket: Some(socket),
-        stop,
+        socket,
         client_writers,
         supervisor: Supervisor::default(),
         event_sink,
@@ -367,15 +362,14 @@ async fn serve(
     drive(driver, dialler, signals).await
 }
 
-/// Starts to accept clients. Returns the driver's view of them, the token that stops the listener,
-/// and the tasks that write to them.
+/// Starts to accept clients. Returns the driver's view of them, and the tasks that write to them.
 fn serve_clients(
     args: &Args,
-    listener: tokio::net::UnixListener,
+    listener: Listener,
     inputs: &mpsc::Sender<ClientInput>,
     clients_max: usize,
-) -> (Clients, CancellationToken, TaskTracker) {
-    let (stop, writers) = (CancellationToken::new(), TaskTracker::new());
+) -> (Clients, TaskTracker) {
+    let writers = TaskTracker::new();
     let budget = control::budget::Budget::with_user_limit(clients_max, args.user_limit);
     let budget = Arc::new(budget);
     let control = Control {
@@ -383,11 +377,10 @@ fn serve_clients(
         node: args.node.clone(),
         inputs: inputs.clone(),
         budget: Arc::clone(&budget),
-        stop: stop.clone(),
         writers: writers.clone(),
     };
     tokio::spawn(control.accept());
-    (Clients::new(budget, Meter::new(args.slow_request)), stop, writers)
+    (Clients::new(budget, Meter::new(args.slow_request)), writers)
 }
 
 /// Runs until the node stops, or its invitation is denied.

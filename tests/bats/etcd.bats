@@ -2,55 +2,7 @@
 # The gateway for etcd's clients, through its JSON API. `make etcd-clients` runs real clients.
 
 load common
-
-mode=raft
-
-prepare() {
-    export DISTDB_NODE=node1
-    gateway=("$bin/distdb-etcd")
-    tls=()
-    scheme=http
-}
-
-# Starts a gateway on a free port, and sets $port and $url.
-start_gateway() {
-    : >gateway.log
-    "${gateway[@]}" --listen 127.0.0.1:0 "$@" >>gateway.log 2>&1 </dev/null 3>&- 4>&- &
-    pids[gateway]=$!
-    eventually grep -q 'serving etcd clients' gateway.log
-    port=$(grep -oP 'listen=127.0.0.1:\K[0-9]+' gateway.log)
-    url=$scheme://127.0.0.1:$port
-}
-
-b64() {
-    printf %b "$1" | base64 -w 0
-}
-
-fetch() {
-    curl --silent --noproxy '*' --max-time "$WAIT_SECONDS_MAX" "${tls[@]}" "$url/$1" "${@:2}"
-}
-
-post() {
-    fetch "v3/$1" --data-binary "$2" "${@:3}"
-}
-
-# answers_with PATTERN COMMAND...
-answers_with() {
-    output=$("${@:2}") || true
-    # shellcheck disable=SC2053  # It is a pattern.
-    [[ $output == $1 ]] || { echo "expected $1, found ${output:0:1000}" && false; }
-}
-
-# fails PATH BODY HTTP-STATUS CODE PATTERN
-fails() {
-    answers_with "{\"code\":$4,\"error\":\"$5\",\"message\":\"$5\"} $3" post "$1" "$2" -w ' %{http_code}'
-}
-
-# Writes a stream to a file in the background: follow FILE PATH BODY
-follow() {
-    : >"$1"
-    background post "$2" "$3" --no-buffer --output "$1"
-}
+load etcd
 
 # together PATH BODY...: sends requests that the gateway finds all at once, and prints the answers.
 together() {
@@ -68,14 +20,6 @@ together() {
         sed '1,/^\r$/d' <&"$fd"
         exec {fd}<&-
     done
-}
-
-has_metric() {
-    fetch metrics | grep -x "distdb_etcd_$1" >/dev/null
-}
-
-is_closed() {
-    ! (: <>"/dev/tcp/127.0.0.1/$port") 2>/dev/null
 }
 
 # Writes a request for a put of so many bytes to the file `long`.

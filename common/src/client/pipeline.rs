@@ -56,10 +56,13 @@ pub fn id_of(line: &[u8]) -> Option<u64> {
     })
 }
 
-/// A refusal of the whole connection. It does not say which requests were read before.
+/// A refusal of the whole connection. After `shutting_down`, no unanswered request was carried
+/// out. The others do not say which requests were read before.
 pub fn refusal_in(line: &[u8]) -> Option<Failure> {
     let failure = serde_json::from_slice::<Outline>(line).ok()?.error;
-    failure.filter(|it| matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied))
+    failure.filter(|it| {
+        matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied | ErrorCode::ShuttingDown)
+    })
 }
 
 /// A request in a pipeline.

@@ -11,6 +11,7 @@ use crate::kv::outcome::{Distrust, Refused};
 use crate::modes::Mode;
 use crate::node::Node;
 use crate::ops::access::{Inquiry, Verdict};
+use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::needs::{Limited, Need};
 use crate::ops::reply::{Lease, Reply};
@@ -108,6 +109,7 @@ impl Node {
         if let Some(user) = user.as_ref().filter(|user| !user.is_privileged)
             && !request.is_write()
             && request.need() != Need::Nothing
+            && !matches!(request, Request::Wait(Condition::Stopping))
         {
             let (user, request) = (Arc::clone(user), request.clone());
             self.guard

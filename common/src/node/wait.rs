@@ -83,20 +83,29 @@ impl Waits {
         Some(request)
     }
 
+    /// Whether there is nothing to check. A gateway waits for `stopping` all the time.
+    fn is_idle(&self) -> bool {
+        self.all.is_empty()
+            || self.deadline().is_none() && self.waiting.keys().eq([&Condition::Stopping])
+    }
+
     /// Whether any client waits for a key.
     pub(super) fn has_keys(&self) -> bool {
         self.keys().next().is_some()
     }
 
-    /// The awaited keys. They are the last in the order of conditions.
+    /// The awaited keys. Only `stopping` follows them in the order of conditions.
     fn keys(&self) -> impl Iterator<Item = &Key> {
-        self.waiting.keys().rev().map_while(|condition| match condition {
-            Condition::Key(key) => Some(key),
-            Condition::Leader
-            | Condition::Members(_)
-            | Condition::Synced
-            | Condition::Revision(_) => None,
-        })
+        self.waiting.range(..Condition::Stopping).rev().map_while(
+            |(condition, _)| match condition {
+                Condition::Key(key) => Some(key),
+                Condition::Leader
+                | Condition::Members(_)
+                | Condition::Synced
+                | Condition::Stopping
+                | Condition::Revision(_) => None,
+            },
+        )
     }
 
     /// The value of `key` has changed.
@@ -162,12 +171,24 @@ impl Node {
         None
     }
 
+    /// The driver is about to stop: answers the waits for `stopping`, and returns their connections.
+    pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
+        let requests = self.waits.waiting.get(&Condition::Stopping).cloned().unwrap_or_default();
+        for request in &requests {
+            self.waits.forget(*request);
+            let (header, reply) = self.waited(&Condition::Stopping);
+            effects.answer(*request, Answer::Reply(header, Ok(reply)));
+        }
+        requests.iter().map(|request| request.connection).collect()
+    }
+
     fn holds(&self, condition: &Condition) -> bool {
         match condition {
             Condition::Leader => {
                 self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.raft().leader().is_some())
             }
             Condition::Synced => self.is_ready(),
+            Condition::Stopping => false,
             Condition::Members(n) => self.is_ready() && self.members_up().0 >= *n,
             Condition::Key(key) => match (self.mode_of(key.as_str()), &self.raft_mode) {
                 (Ok(Mode::Raft), Some(raft_mode)) => raft_mode.state().store.get(key).is_some(),
@@ -190,7 +211,9 @@ impl Node {
         let mode = match condition {
             Condition::Key(key) => self.mode_of(key.as_str()).ok(),
             Condition::Revision(_) => self.raft_mode.is_some().then_some(Mode::Raft),
-            Condition::Leader | Condition::Members(_) | Condition::Synced => None,
+            Condition::Leader | Condition::Members(_) | Condition::Synced | Condition::Stopping => {
+                None
+            }
         };
         let raft_mode = self.raft_mode.as_ref().filter(|_| mode == Some(Mode::Raft));
         let causal = self.causal.as_ref().filter(|_| mode == Some(Mode::Causal));
@@ -200,7 +223,7 @@ impl Node {
     }
 
     pub(super) fn answer_waits(&mut self, now: Time, effects: &mut Effects<Self>) {
-        if self.waits.all.is_empty() {
+        if self.waits.is_idle() {
             return;
         }
         self.heed_circumstances();

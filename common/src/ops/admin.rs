@@ -161,7 +161,8 @@ impl Member for Rule {
     }
 }
 
-/// - `for` (string): Required. `leader`, `members=N`, `synced`, `revision>=N`, `key KEY` or `key`.
+/// - `for` (string): Required. `leader`, `members=N`, `synced`, `stopping`, `revision>=N`,
+///   `key KEY` or `key`.
 /// - `key` (string): The key, if `for` is just `key`.
 impl Group for Condition {
     fn read(from: &mut Members<'_>) -> Result<Self, Failure> {

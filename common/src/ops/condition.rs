@@ -18,12 +18,16 @@ pub enum Condition {
     Revision(u64),
     /// `key KEY`: the key exists.
     Key(Key),
+    /// `stopping`: the daemon was told to stop. For a short time, it goes on serving until this
+    /// client has disconnected.
+    Stopping,
 }
 
 /// An invalid condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "unknown condition {0:?}; expected leader, members=N, synced, \"key KEY\" or \"revision>=N\""
+    "unknown condition {0:?}; expected leader, members=N, synced, stopping, \"key KEY\" or \
+     \"revision>=N\""
 )]
 pub struct ConditionError(String);
 
@@ -46,6 +50,7 @@ impl FromStr for Condition {
             match text.trim().to_ascii_lowercase().as_str() {
                 "leader" => Some(Self::Leader),
                 "synced" => Some(Self::Synced),
+                "stopping" => Some(Self::Stopping),
                 _ => None,
             }
         };
@@ -59,6 +64,7 @@ impl fmt::Display for Condition {
             Self::Leader => f.write_str("leader"),
             Self::Members(n) => write!(f, "members={n}"),
             Self::Synced => f.write_str("synced"),
+            Self::Stopping => f.write_str("stopping"),
             Self::Key(key) => write!(f, "key {key}"),
             Self::Revision(n) => write!(f, "revision>={n}"),
         }
@@ -71,7 +77,7 @@ mod tests {
 
     #[test]
     fn a_condition_reads_as_it_prints() {
-        for text in ["leader", "members=3", "synced", "key a b=c", "revision>=7"] {
+        for text in ["leader", "members=3", "synced", "stopping", "key a b=c", "revision>=7"] {
             assert_eq!(text.parse::<Condition>().expect(text).to_string(), text);
         }
         for (text, plain) in [("Leader", "leader"), ("MEMBERS=3", "members=3"), ("KEY A", "key A")]

@@ -54,6 +54,11 @@ impl Raft {
         matches!(&self.role, Role::Leader(leader) if leader.transfer.is_some())
     }
 
+    /// Whether the node is about to stop.
+    pub(crate) fn is_retiring(&self) -> bool {
+        self.is_retiring
+    }
+
     pub(super) fn best_successor(&self, now: Time) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let voters = self.configuration().voters().filter(|voter| *voter != self.config.node);

@@ -80,6 +80,10 @@ impl Leadership {
         self.joining.on_refused(newcomer, refusal);
     }
 
+    pub(super) fn owes_answers(&self) -> bool {
+        self.proposals.has_forwarded()
+    }
+
     /// The size of the writes that wait to be proposed.
     pub(super) fn held_bytes(&self) -> u64 {
         self.handover.held_bytes()
@@ -88,7 +92,7 @@ impl Leadership {
 
 /// Whether a leader lets new writes wait: for the next leader (R27), or for its disk.
 pub(super) fn holds_writes(raft: &Raft) -> bool {
-    raft.is_transferring() || raft.is_backlog_full()
+    raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
 
 /// A leader during one step.

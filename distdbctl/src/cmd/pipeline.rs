@@ -24,7 +24,7 @@ use std::thread;
 use std::time::Duration;
 
 use common::client::retry::Awaits;
-use common::ops::failure::Applied;
+use common::ops::failure::{Applied, ErrorCode};
 use common::text::Decoder;
 use distdb_client::raw::{Channel, Writer};
 
@@ -132,6 +132,8 @@ fn abandoned<T>(problem: Problem, may_change: bool, pending: &Receiver<Pending<T
         lines += 1;
         is_unknown |= next.may_change();
     }
+    // A node that stops in order has answered all that it has carried out.
+    is_unknown &= problem.code != Code::Node(ErrorCode::ShuttingDown);
     let (applied, unknown) =
         if is_unknown { (Applied::Unknown, ", including a write") } else { (Applied::No, "") };
     let message = format!("{problem}; at least {lines} lines have no result{unknown}");

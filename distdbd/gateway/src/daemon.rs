@@ -4,8 +4,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::client::pipeline::id_of;
 use common::client::{Error, ErrorKind, decode};
-use common::ops::failure::ErrorCode;
+use common::ops::Id;
+use common::ops::condition::Condition;
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Read;
 use common::ops::request::{Call, Request};
 use common::ops::scan::{Page, Scan};
@@ -14,7 +17,7 @@ use common::ops::status::Status;
 use common::ops::urls::{MemberUrls, UrlsSet};
 use distdb_client::Config;
 use distdb_client::tokio::Lines;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,20 +39,52 @@ const ELECTION_MAX: Duration = Duration::from_secs(3);
 /// How often to try again to publish the client URLs.
 const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 
-/// A connection to a daemon that serves.
+/// The daemon serves for 2 s after its notice. A later write would wait for it until it is cut off.
+const WRITES_AFTER_NOTICE: Duration = Duration::from_millis(1_500);
+
+/// The id of the wait for `stopping`. No other request of this connection has one.
+const STOP_NOTICE: u64 = 1;
+
+/// A connection to a daemon that serves. One that is told to stop waits until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Daemon {
     lines: Lines,
     writer: OwnedWriteHalf,
+    is_stopping: bool,
 }
 
 impl Daemon {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
     pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
         let (lines, writer) = Lines::open(config, &mut 0)?;
-        let mut daemon = Self { lines, writer };
+        let mut daemon = Self { lines, writer, is_stopping: false };
+        let wait = Call::new(Request::Wait(Condition::Stopping));
+        daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
+        if_ready(daemon.ask(Request::Status).await?)?;
+        daemon.catch_up().await?;
         let status = if_ready(daemon.ask(Request::Status).await?)?;
         Ok((daemon, status))
+    }
+
+    /// Waits until the node has all that is committed. That of 0.3.0 is ready before then.
+    async fn catch_up(&mut self) -> Result<(), Error> {
+        use ErrorCode::{Denied, ModeMismatch, UnknownOp};
+        match self.read(Read::Linearizable).await {
+            Err(error) if matches!(error.code(), Some(Denied | ModeMismatch | UnknownOp)) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Waits until the daemon has ended. Tells `node` if it announces that.
+    pub(crate) async fn ended(&mut self, node: &Node) {
+        loop {
+            if self.is_stopping {
+                node.writes_until.get_or_init(|| Instant::now() + WRITES_AFTER_NOTICE);
+            }
+            if self.receive().await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Whether the daemon exempts this process from its limits for users.
@@ -82,7 +117,7 @@ impl Daemon {
                 None => (Leadership::Lost, POLL_EAGER),
             };
             node.leadership.send_if_modified(|it| std::mem::replace(it, leadership) != leadership);
-            if timeout(pause, self.lines.next()).await.is_ok() {
+            if let Ok(Ok(Some(_)) | Err(_)) = timeout(pause, self.receive()).await {
                 return closed();
             }
         }
@@ -95,20 +130,44 @@ impl Daemon {
         if status.ready || status.leader.is_some() {
             return if_ready(status);
         }
-        let mut scan = Scan::new(Span::Range { start: String::new(), end: Some(String::new()) });
-        scan.read = Some(Read::Stale);
-        match self.ask::<Page>(Request::Scan(scan)).await {
+        match self.read(Read::Stale).await {
             Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error),
-            Ok(_) | Err(_) => Ok(status),
+            Ok(()) | Err(_) => Ok(status),
         }
+    }
+
+    /// Reads an empty range.
+    async fn read(&mut self, read: Read) -> Result<(), Error> {
+        let mut scan = Scan::new(Span::Range { start: String::new(), end: Some(String::new()) });
+        scan.read = Some(read);
+        self.ask::<Page>(Request::Scan(scan)).await.map(drop)
+    }
+
+    async fn send(&mut self, call: &Call) {
+        // If this fails, there may still be a line that says why.
+        let _ = self.writer.write_all(&call.to_line()).await;
+    }
+
+    /// The next line; `None` for the answer to the wait, which a daemon of 0.3.0 refuses.
+    async fn receive(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let line = self.lines.next().await.map_err(|_| closed())?;
+        if id_of(&line) != Some(STOP_NOTICE) {
+            return Ok(Some(line));
+        }
+        self.is_stopping = decode::result::<IgnoredAny>(&line).is_ok();
+        Ok(None)
     }
 
     async fn ask<R: DeserializeOwned>(&mut self, request: Request) -> Result<R, Error> {
         let call = Call { timeout: Some(SILENCE_MAX / 2), ..Call::new(request) };
         let exchange = async {
-            // If this fails, there may still be a line that says why.
-            let _ = self.writer.write_all(&call.to_line()).await;
-            self.lines.next().await.map_err(|_| closed())
+            self.send(&call).await;
+            while !self.is_stopping {
+                if let Some(line) = self.receive().await? {
+                    return Ok(line);
+                }
+            }
+            Err(stopping())
         };
         let hangs =
             |_| Error::new(ErrorKind::Node(ErrorCode::Timeout), "the daemon is not responding");
@@ -132,6 +191,10 @@ pub(crate) fn check_version(status: &Status) -> Result<(), &'static str> {
     } else {
         Err(advice)
     }
+}
+
+pub(crate) fn stopping() -> Error {
+    Failure::new(ErrorCode::ShuttingDown, "the daemon is shutting down").into()
 }
 
 fn closed() -> Error {

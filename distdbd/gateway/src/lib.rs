@@ -16,6 +16,7 @@
 //! - A write whose outcome is unknown fails with "request timed out", whatever else went wrong.
 //! - A watch delivers each change once and in order. Progress is never ahead of the events.
 //! - Without a serving daemon the port is closed, so that clients move to another member.
+//! - When the gateway or its daemon is told to stop, the calls in progress finish first.
 
 mod api;
 pub mod args;

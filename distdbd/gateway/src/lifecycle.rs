@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use common::client::ErrorKind;
+use common::client::{Error, ErrorKind};
 use common::modes::Mode;
 use common::ops::failure::ErrorCode;
 use common::ops::status::Status;
 use distdb_client::Config;
+use distdb_client::tokio::Client;
 use distdb_process::server::{EndSignals, notify};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use sd_notify::NotifyState;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{Args, NO_URL};
@@ -28,8 +29,11 @@ use crate::node::{Node, Settings};
 use crate::server::{self, Server};
 use crate::tls::Tls;
 
-/// After a signal, calls get this long to finish.
+/// After a signal to the gateway or its daemon, calls get this long to finish.
 const STOP_GRACE: Duration = Duration::from_secs(5);
+
+/// The same if the daemon is no longer ready. It may still forward writes, but reads would hang.
+const STALL_GRACE: Duration = Duration::from_secs(1);
 
 /// After the daemon's end, streams get this long to say so.
 const LOSS_GRACE: Duration = Duration::from_millis(100);
@@ -92,7 +96,8 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failur
     let current = watch::Sender::new(None);
     if let Some(address) = args.metrics {
         let mut port = Port::reserve(address)?;
-        tokio::spawn(server::serve_probes(port.open().await, current.subscribe()));
+        let daemon = Client::new(config.clone());
+        tokio::spawn(server::serve_probes(port.open().await, daemon, current.subscribe()));
         tracing::info!(metrics = %port.address, "serving metrics");
     }
     warn_of_risks(args);
@@ -124,7 +129,7 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failur
     }
 }
 
-/// Serves until the daemon is lost, or until `stop`. Then all connections are closed.
+/// Serves until the daemon no longer does, or until `stop`. Then it drains the connections.
 async fn serve_node(
     server: &Arc<Server>,
     listener: TcpListener,
@@ -134,18 +139,30 @@ async fn serve_node(
 ) {
     let mut connections = JoinSet::new();
     let grace = tokio::select! {
-        never = server.accept(listener, node, &mut connections) => match never {},
+        never = server.accept(&listener, node, &mut connections) => match never {},
         never = daemon::publish_urls(node) => match never {},
-        error = daemon.follow(node) => {
-            tracing::warn!("closing the port: {error}");
-            metrics::DAEMON_LOSSES.add(1);
-            LOSS_GRACE
-        }
+        error = daemon.follow(node) => report_loss(&error),
         () = stop.cancelled() => STOP_GRACE,
     };
+    server.close(listener, node, &mut connections);
     node.stopping.cancel();
-    let _ = timeout(grace, async { while connections.join_next().await.is_some() {} }).await;
+    tokio::select! {
+        () = async { while connections.join_next().await.is_some() {} } => {}
+        () = async { daemon.ended(node).await; sleep(LOSS_GRACE).await } => {}
+        () = sleep(grace) => {}
+    }
     connections.shutdown().await;
+}
+
+/// Logs why the port closes. Returns how long calls may still take.
+fn report_loss(error: &Error) -> Duration {
+    metrics::DAEMON_LOSSES.add(1);
+    if error.code() == Some(ErrorCode::ShuttingDown) {
+        tracing::info!("closing the port: {error}");
+        return STOP_GRACE;
+    }
+    tracing::warn!("closing the port: {error}");
+    if error.code() == Some(ErrorCode::NotReady) { STALL_GRACE } else { LOSS_GRACE }
 }
 
 /// Waits for a daemon that is ready. At the start, a way that can't lead to one is an error.

@@ -2,8 +2,8 @@
 
 pub(crate) mod batching;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use common::client::Error;
@@ -17,8 +17,10 @@ use distdb_client::Config;
 use distdb_client::tokio::Client;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::daemon;
 use crate::metrics::{self, Held};
 use crate::node::batching::Batches;
 use crate::proto::ResponseHeader;
@@ -54,6 +56,8 @@ pub(crate) struct Node {
     pub(crate) leadership: watch::Sender<Leadership>,
     /// Cancelled when the port closes.
     pub(crate) stopping: CancellationToken,
+    /// Set when the daemon is stopping: later writes are refused.
+    pub(crate) writes_until: OnceLock<Instant>,
 }
 
 /// Whether the node knows a leader.
@@ -78,6 +82,7 @@ impl Node {
             reads: Batches::default(),
             leadership: watch::Sender::new(Leadership::Known),
             stopping: CancellationToken::new(),
+            writes_until: OnceLock::new(),
             settings,
         }
     }
@@ -160,6 +165,10 @@ impl Context {
         &self,
         request: Request,
     ) -> Result<(R, u64), Error> {
+        let is_late = self.node.writes_until.get().is_some_and(|until| *until <= Instant::now());
+        if is_late && request.may_change() {
+            return Err(daemon::stopping());
+        }
         let client = self.node.lanes[lane_of(&request)].with_timeout(self.timeout);
         let stores = request.stores();
         let outcome = client.request(Call::new(request)).await;

@@ -14,12 +14,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use distdb_client::tokio::Client;
+use hyper::Version;
+use hyper::body::Incoming;
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -29,6 +33,7 @@ use crate::node::Node;
 use crate::server::transport::Transport;
 use crate::tls::Tls;
 use crate::wire::backlog::Backlog;
+use crate::wire::response::Response;
 
 /// The most connections, if there are enough file descriptors.
 const CONNECTIONS_MAX: usize = 16_384;
@@ -48,6 +53,10 @@ const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const ANSWER_PATIENCE: Duration = Duration::from_secs(5);
 
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// HTTP/1 has no GOAWAY, and closing an idle connection may cross a request. So after the port has
+/// closed, a client has this long for one more, whose response ends the connection.
+const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Finds the watchers whose machine is gone, within two minutes.
 const KEEPALIVE: TcpKeepalive =
@@ -75,6 +84,8 @@ struct Connection {
     node: Arc<Node>,
     /// Closes it at once.
     evicted: CancellationToken,
+    /// Notified by each request of HTTP/2.
+    uses_http2: Notify,
 }
 
 impl Server {
@@ -102,27 +113,52 @@ impl Server {
         }
     }
 
-    /// Serves each client in a task of `connections`. Dropping the future closes the port.
+    /// Serves each client in a task of `connections`.
     pub(crate) async fn accept(
         self: &Arc<Self>,
-        listener: TcpListener,
+        listener: &TcpListener,
         node: &Arc<Node>,
         connections: &mut JoinSet<()>,
     ) -> Infallible {
         loop {
-            let (stream, client) = next_client(&listener).await;
-            while connections.try_join_next().is_some() {}
-            let Some(counted) = metrics::CONNECTIONS.hold(1, self.connections_max) else {
-                metrics::REFUSED.add(1);
-                continue;
-            };
-            let (server, node) = (Arc::clone(self), Arc::clone(node));
-            let connection = Connection { server, node, evicted: CancellationToken::new() };
-            connections.spawn(async move {
-                Arc::new(connection).serve(stream, client).await;
-                drop(counted);
-            });
+            self.admit(next_client(listener).await, node, connections);
         }
+    }
+
+    /// Closes the port. The clients in its queue may have sent a request, so they are still served.
+    pub(crate) fn close(
+        self: &Arc<Self>,
+        listener: TcpListener,
+        node: &Arc<Node>,
+        connections: &mut JoinSet<()>,
+    ) {
+        let Ok(listener) = listener.into_std() else { return };
+        let queued = std::iter::from_fn(move || listener.accept().ok());
+        for (stream, client) in queued.take(self.connections_max).collect::<Vec<_>>() {
+            if let Ok(stream) = stream.set_nonblocking(true).and_then(|()| stream.try_into()) {
+                self.admit((stream, client), node, connections);
+            }
+        }
+    }
+
+    fn admit(
+        self: &Arc<Self>,
+        (stream, client): (TcpStream, SocketAddr),
+        node: &Arc<Node>,
+        connections: &mut JoinSet<()>,
+    ) {
+        while connections.try_join_next().is_some() {}
+        let Some(counted) = metrics::CONNECTIONS.hold(1, self.connections_max) else {
+            metrics::REFUSED.add(1);
+            return;
+        };
+        let (server, node, evicted) =
+            (Arc::clone(self), Arc::clone(node), CancellationToken::new());
+        let connection = Connection { server, node, evicted, uses_http2: Notify::new() };
+        connections.spawn(async move {
+            Arc::new(connection).serve(stream, client).await;
+            drop(counted);
+        });
     }
 
     async fn secure(&self, stream: TcpStream) -> std::io::Result<Transport> {
@@ -139,7 +175,7 @@ impl Connection {
             Ok(transport) => transport,
             Err(error) => return report_handshake(client, &error),
         };
-        let service = service_fn(|request| methods::route(&self, request));
+        let service = service_fn(|request| self.respond(request));
         let io = TokioIo::new(transport.clone());
         let mut http = pin!(self.server.http.serve_connection(io, service));
         let outcome = tokio::select! {
@@ -149,7 +185,7 @@ impl Connection {
                 metrics::EVICTED.add(1);
                 return tracing::warn!(%client, "disconnecting a client that does not read");
             }
-            () = self.node.stopping.cancelled() => {
+            () = self.shutdown_due() => {
                 http.as_mut().graceful_shutdown();
                 poll_fn(|it| transport.poll_then_flush(http.as_mut(), it)).await
             }
@@ -159,6 +195,30 @@ impl Connection {
             let _ = timeout(ANSWER_PATIENCE, transport.flushed()).await;
             tracing::debug!(%client, %error, "a connection has failed");
         }
+    }
+
+    fn respond(
+        self: &Arc<Self>,
+        request: hyper::Request<Incoming>,
+    ) -> impl Future<Output = Result<Response, Infallible>> + use<> {
+        let is_http2 = request.version() == Version::HTTP_2;
+        if is_http2 {
+            self.uses_http2.notify_one();
+        }
+        let (responding, node) = (methods::route(self, request), Arc::clone(&self.node));
+        async move {
+            let mut response = responding.await?;
+            if !is_http2 && node.stopping.is_cancelled() {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            Ok(response)
+        }
+    }
+
+    /// Waits until it is time to send GOAWAY, or to close an idle connection of HTTP/1.
+    async fn shutdown_due(&self) {
+        self.node.stopping.cancelled().await;
+        let _ = timeout(LAST_REQUEST_TIME_MAX, self.uses_http2.notified()).await;
     }
 }
 
@@ -191,7 +251,11 @@ async fn next_client(listener: &TcpListener) -> (TcpStream, SocketAddr) {
 }
 
 /// Serves the port of `--metrics`, which stays open without a daemon.
-pub(crate) async fn serve_probes(listener: TcpListener, node: watch::Receiver<Option<Arc<Node>>>) {
+pub(crate) async fn serve_probes(
+    listener: TcpListener,
+    daemon: Client,
+    node: watch::Receiver<Option<Arc<Node>>>,
+) {
     let mut connections = JoinSet::new();
     loop {
         let (stream, _) = next_client(&listener).await;
@@ -199,9 +263,9 @@ pub(crate) async fn serve_probes(listener: TcpListener, node: watch::Receiver<Op
         if connections.len() >= PROBES_MAX {
             continue;
         }
-        let node = node.clone();
+        let (daemon, node) = (daemon.clone(), node.clone());
         let service = service_fn(move |request: hyper::Request<_>| {
-            probes::answer(node.borrow().clone(), request.into_parts().0)
+            probes::answer(daemon.clone(), node.borrow().clone(), request.into_parts().0)
         });
         let mut http = hyper::server::conn::http1::Builder::new();
         let connection = http.keep_alive(false).serve_connection(TokioIo::new(stream), service);

@@ -65,6 +65,8 @@ pub(crate) struct Client {
     answered: Vec<Waiting>,
     /// The number of watches among the waiting requests.
     watches: usize,
+    /// Whether its latest request was a watch or a wait. The end of that is its last line.
+    is_listening: bool,
 }
 
 /// A request that was not completely answered.
@@ -179,6 +181,7 @@ impl Clients {
             taken,
         };
         client.waiting.insert(request.sequence, waiting);
+        client.is_listening = stopwatch.is_none();
         client.watches += usize::from(is_watch);
         self.unanswered += usize::from(stopwatch.is_some());
         true
@@ -370,10 +373,26 @@ impl Clients {
         })
     }
 
-    /// Stops reading from all clients.
-    pub(crate) fn stop_reading(&self) {
+    pub(crate) fn is_connected(&self, connection: u64) -> bool {
+        self.clients.contains_key(&connection)
+    }
+
+    /// Lets no client send anything more.
+    pub(crate) fn close_inputs(&self) {
+        self.clients.values().for_each(Client::close_input);
+    }
+
+    /// Ends all connections. A last line with `failure` tells a client that its unanswered requests
+    /// were not carried out, if that is so.
+    pub(crate) fn finish(mut self, header: &Header, failure: &Failure) {
+        while self.has_more() {
+            self.flush();
+        }
         for client in self.clients.values() {
             client.flow.broken.cancel();
+            if client.waiting.is_empty() && !client.is_listening {
+                client.outlet.refuse(None, header.clone(), failure.clone());
+            }
         }
     }
 }
@@ -407,7 +426,12 @@ impl Client {
             waiting: BTreeMap::new(),
             answered: Vec::new(),
             watches: 0,
+            is_listening: false,
         }
+    }
+
+    pub(crate) fn close_input(&self) {
+        self.outlet.close_input();
     }
 
     fn flush(&mut self, buffer: &mut Lines) {

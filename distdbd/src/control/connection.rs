@@ -26,7 +26,7 @@ use crate::control::budget::{Taken, unless_wanted};
 use crate::control::clients::Client;
 use crate::control::flow::Flow;
 use crate::control::incoming::Incoming;
-use crate::control::outlet::{Outgoing, Outlet};
+use crate::control::outlet::Outlet;
 use crate::control::share::Permit;
 use crate::control::users::Peer;
 
@@ -145,6 +145,9 @@ impl Reader {
             match unless_wanted(permit.as_ref(), pin!(self.stream.read_buf(bytes))).await {
                 None => return Next::GiveWay,
                 Some(Ok(0)) if incoming.bytes.is_empty() => return Next::Finish,
+                Some(Ok(0)) if self.flow.is_input_closed.load(Ordering::Relaxed) => {
+                    return Next::Finish;
+                }
                 // The last line may lack its newline.
                 Some(Ok(0)) => incoming.bytes.push(b'\n'),
                 Some(Ok(_)) => {}
@@ -319,9 +322,7 @@ impl Reader {
     }
 
     fn reply(&self, id: Option<Id>, failure: Failure) {
-        self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
-        self.flow.nameless.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
-        self.outlet.push(Outgoing::reply(id, Header::of(self.node.clone()), Err(failure)));
+        self.outlet.refuse(id, Header::of(self.node.clone()), failure);
     }
 
     /// The client has finished sending: its requests are answered, then the connection ends. A

@@ -1,7 +1,7 @@
 //! Counters that a connection's reader, its writer and the driver share.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use common::sizes::ANSWER_BYTES_MAX;
 use tokio::sync::Notify;
@@ -48,6 +48,8 @@ pub(crate) struct Flow {
     pub(crate) written: Notify,
     /// Cancelled when the client has disconnected, or the process ends.
     pub(crate) broken: CancellationToken,
+    /// Whether the daemon has ended the client's input, maybe within a line.
+    pub(super) is_input_closed: AtomicBool,
     /// The connection's slot. It is held as long as any end of the socket.
     _slot: Permit,
 }
@@ -72,6 +74,7 @@ impl Flow {
             watch_bytes: AtomicUsize::default(),
             written: Notify::default(),
             broken: CancellationToken::default(),
+            is_input_closed: AtomicBool::default(),
             _slot: slot,
         }))
     }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use common::modes::Mode;
 use common::ops::Id;
@@ -189,6 +190,13 @@ impl Outlet {
         self.queue(Queued::Lines(lines));
     }
 
+    /// Queues a failure for something that was not counted as a request.
+    pub(super) fn refuse(&self, id: Option<Id>, header: Header, failure: Failure) {
+        self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
+        self.flow.nameless.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
+        self.push(Outgoing::reply(id, header, Err(failure)));
+    }
+
     /// Queues the first line, and if it is of a watch, as many further ones as fill a block.
     fn push_first(&self, lines: &mut VecDeque<Outgoing>) {
         let (mut count, mut bytes) = (0, 0);
@@ -238,6 +246,13 @@ impl Outlet {
         while self.flow.unread.bytes() < bytes_max && !lines.is_empty() {
             self.push_first(lines);
         }
+    }
+
+    /// Makes the client's further writes fail. What it has sent can still be read.
+    pub(super) fn close_input(&self) {
+        self.flow.is_input_closed.store(true, Ordering::Relaxed);
+        // If this fails, the client is gone.
+        let _ = shutdown((*self.stream).as_ref().as_raw_fd(), Shutdown::Read);
     }
 
     /// Closes the connection, whatever was not sent yet.
@@ -291,8 +306,6 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::Ordering;
-
     use common::ops::reply::Cancelled;
     use tokio::io::{AsyncBufReadExt, BufReader};
     use tokio::net::UnixStream;

@@ -2,22 +2,57 @@
 //! from a running daemon.
 
 use std::fs::{self, Permissions};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
-use nix::sys::stat::{Mode, umask};
+use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::{Gid, Group, getegid, geteuid, getgroups};
+use socket2::{Domain, SockAddr, Type};
 use tokio::net::UnixListener;
+use tokio::sync::mpsc;
+
+use crate::directories::{SocketDir, file_id};
 
 /// The longest path in the address of a Unix socket.
 const PATH_BYTES_MAX: usize = 107;
 
+/// How often to check that the file exists. An idle loop asks about once a second.
+const CHECK_INTERVAL: Duration = Duration::from_millis(900);
+
+pub(crate) const NAME: &str = "control.sock";
+
 /// A listening control socket. Its file is removed when this is dropped.
 pub(crate) struct Socket {
-    path: PathBuf,
+    directory: SocketDir,
+    access: Access,
+    /// The device and inode of the file; `None` once the daemon has removed it.
+    file: Option<(u64, u64)>,
+    checked: Instant,
+    /// Whether the last attempt to restore it has failed.
+    has_failed: bool,
+    successors: mpsc::Sender<UnixListener>,
+}
+
+/// Accepts the clients of a [`Socket`], also after that was created again.
+pub(crate) struct Listener {
+    current: UnixListener,
+    successors: mpsc::Receiver<UnixListener>,
+}
+
+impl Listener {
+    pub(super) async fn accept(&mut self) -> io::Result<tokio::net::UnixStream> {
+        loop {
+            tokio::select! {
+                biased;
+                accepted = self.current.accept() => return accepted.map(|(stream, _)| stream),
+                Some(next) = self.successors.recv() => self.current = next,
+            }
+        }
+    }
 }
 
 /// Who may connect.
@@ -75,32 +110,89 @@ pub(crate) fn check_vacant(path: &Path) -> anyhow::Result<()> {
 }
 
 impl Socket {
-    /// Listens at `path`. A socket left behind by a dead daemon is replaced, one in use is not.
-    pub(crate) fn bind(path: PathBuf, access: &Access) -> anyhow::Result<(Self, UnixListener)> {
-        let shown = path.display().to_string();
-        let temporary = path.with_extension("new");
-        check_vacant(&path)?;
-        match UnixStream::connect(&path) {
-            Ok(_) => bail!("another daemon is already listening on {shown}"),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
-                tracing::info!(socket = shown, "replacing a stale socket");
-            }
-            Err(error) => return Err(error).with_context(|| format!("can't check {shown}")),
-        }
-        let _ = fs::remove_file(&temporary);
-        let mode = Mode::from_bits_truncate(access.mode);
-        let before = umask(Mode::all() & !mode);
-        let listener = UnixListener::bind(&temporary);
-        umask(before);
-        let listener = listener.with_context(|| format!("can't listen on {shown}"))?;
-        let finished = finish(&temporary, &path, access);
-        if finished.is_err() {
-            let _ = fs::remove_file(&temporary);
-        }
-        finished.with_context(|| format!("can't set up {shown}"))?;
-        Ok((Self { path }, listener))
+    pub(crate) fn bind(
+        mut directory: SocketDir,
+        access: Access,
+    ) -> anyhow::Result<(Self, Listener)> {
+        directory.remember();
+        let path = directory.path.join(NAME);
+        let (current, (sender, successors)) = (listen(&path, &access)?, mpsc::channel(1));
+        let (file, checked) = (Some(file_id(&path)?), Instant::now());
+        let socket =
+            Self { directory, access, file, checked, has_failed: false, successors: sender };
+        Ok((socket, Listener { current, successors }))
     }
+
+    /// Creates the file and its directory again, if they are gone. It checks only now and then.
+    pub(crate) fn restore_if_deleted(&mut self) {
+        if self.file.is_none() || self.checked.elapsed() < CHECK_INTERVAL {
+            return;
+        }
+        self.checked = Instant::now();
+        let path = self.directory.path.join(NAME);
+        if !file_id(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            return self.directory.remember();
+        }
+        let (outcome, shown) = (self.restore(&path), path.display());
+        match &outcome {
+            Ok(()) => tracing::warn!("{shown} was deleted; created it again"),
+            Err(_) if self.has_failed => {}
+            Err(error) => {
+                tracing::error!("{shown} was deleted, so no client can connect: {error:#}")
+            }
+        }
+        self.has_failed = outcome.is_err();
+    }
+
+    fn restore(&mut self, path: &Path) -> anyhow::Result<()> {
+        self.directory.restore()?;
+        let successor = self.successors.try_reserve().context("the listener is busy")?;
+        successor.send(listen(path, &self.access)?);
+        self.file = Some(file_id(path)?);
+        Ok(())
+    }
+
+    /// Removes the file for good, unless it is that of another daemon by now.
+    pub(crate) fn remove(&mut self) {
+        let path = self.directory.path.join(NAME);
+        if self.file.take().is_some_and(|ours| file_id(&path).ok() == Some(ours)) {
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
+/// Listens at `path`. A socket left behind by a dead daemon is replaced, one in use is not.
+fn listen(path: &Path, access: &Access) -> anyhow::Result<UnixListener> {
+    let shown = path.display().to_string();
+    let temporary = path.with_extension("new");
+    check_vacant(path)?;
+    match UnixStream::connect(path) {
+        Ok(_) => bail!("another daemon is already listening on {shown}"),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
+            tracing::info!(socket = shown, "replacing a stale socket");
+        }
+        Err(error) => return Err(error).with_context(|| format!("can't check {shown}")),
+    }
+    let _ = fs::remove_file(&temporary);
+    let listener = bind_privately(&temporary);
+    let listener = listener.with_context(|| format!("can't listen on {shown}"))?;
+    let finished = finish(&temporary, path, access);
+    if finished.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    finished.with_context(|| format!("can't set up {shown}"))?;
+    Ok(listener)
+}
+
+/// The file gets the mode that the socket has when it is bound. A umask would affect all threads.
+fn bind_privately(path: &Path) -> io::Result<UnixListener> {
+    let socket = socket2::Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
+    fchmod(&socket, Mode::S_IRUSR | Mode::S_IWUSR)?;
+    socket.bind(&SockAddr::unix(path)?)?;
+    // The kernel lowers it to `net.core.somaxconn`.
+    socket.listen(i32::MAX)?;
+    UnixListener::from_std(socket.into())
 }
 
 /// Sets the socket's group and mode before it gets its name.
@@ -116,7 +208,7 @@ fn finish(temporary: &Path, path: &Path, access: &Access) -> anyhow::Result<()> 
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
+        self.remove();
     }
 }
 
@@ -140,13 +232,12 @@ mod tests {
     async fn only_a_stale_socket_is_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("control.sock");
-        let (socket, listener) = Socket::bind(path.clone(), &access()).expect("free");
-        assert!(Socket::bind(path.clone(), &access()).is_err());
+        let listener = listen(&path, &access()).expect("free");
+        assert!(listen(&path, &access()).is_err());
         assert!(UnixStream::connect(&path).is_ok(), "the live one was disturbed");
-        std::mem::forget(socket); // As kill -9 does.
-        drop(listener);
+        drop(listener); // As kill -9 does.
         assert!(UnixStream::connect(&path).is_err());
-        let (_socket, _listener) = Socket::bind(path.clone(), &access()).expect("stale");
+        let _listener = listen(&path, &access()).expect("stale");
         let mode = fs::metadata(&path).expect("there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
@@ -157,7 +248,7 @@ mod tests {
         let path = dir.path().join("control.sock");
         for file in [path.clone(), path.with_extension("new")] {
             fs::write(&file, "somebody's").expect("written");
-            assert!(Socket::bind(path.clone(), &access()).is_err());
+            assert!(listen(&path, &access()).is_err());
             assert_eq!(fs::read_to_string(&file).expect("there"), "somebody's");
             fs::remove_file(file).expect("removed");
         }

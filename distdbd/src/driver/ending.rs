@@ -1,45 +1,122 @@
 //! Graceful shutdown.
 //!
-//! 1. New clients are refused: the socket is removed, and connections are no longer read.
-//! 2. The node transfers its leadership, and answers its open requests. The event loop keeps
-//!    running for a limited time to do so.
+//! 1. Draining: the clients that wait for `stopping`, such as gateways, are answered. The node
+//!    serves as usual until they have finished their work and disconnected.
+//! 2. Retiring: the socket is removed, and new requests are refused. The node transfers its
+//!    leadership, and answers the open requests of its clients and of other nodes.
 //! 3. The remaining clients are told that the node is stopping, and everything is sent.
+//!
+//! Each step has a deadline, counted from the signal. The process must have ended after 5 s.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
 use common::node::Node;
-use common::protocol::{Effects, Input, Protocol};
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::reply::{Header, Reply};
+use common::ops::request::Request;
+use common::ops::status::Check;
+use common::protocol::{Answer, Effects, Input, Protocol};
 use common::raft::{Raft, Standing};
 use distdb_process::server::EndSignals;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::control::ClientInput;
+use crate::control::clients::Clients;
 use crate::driver::Driver;
 
-/// How long the node may take to hand over, and to answer its requests. Together with the times
-/// below, it is less than the 5 s after which the process must have ended.
-const RETIRE_TIME_MAX: Duration = Duration::from_millis(1_500);
+const DRAINED_BY: Duration = Duration::from_millis(2_000);
+const RETIRED_BY: Duration = Duration::from_millis(3_600);
 
 /// The same for a node that was removed: a client may have asked for that here.
-const LEAVE_TIME_MAX: Duration = Duration::from_millis(500);
+const LEFT_BY: Duration = Duration::from_millis(500);
 
-/// How long the last lines may take. Clients that have not read them by then lose them.
-const END_TIME_MAX: Duration = Duration::from_millis(2_500);
+/// Clients whose answers wait for a later sync get none.
+const SYNCED_BY: Duration = Duration::from_millis(4_000);
 
-/// How much of that the last syncs may take. Clients whose answers wait for them get none.
-const SYNC_TIME_MAX: Duration = Duration::from_millis(2_000);
+/// Clients that have not read their last lines by then lose them.
+const ENDED_BY: Duration = Duration::from_millis(4_300);
 
-/// How long to wait for requests that were read before the end began.
-const LAST_REQUESTS_TIME_MAX: Duration = Duration::from_millis(100);
+/// How long a former leader stays to pass back the writes that are on their way to it: longer than
+/// a round trip between continents.
+const PASS_BACK_TIME: Duration = Duration::from_millis(300);
+
+/// How long to wait for the next of the requests that clients have sent already.
+const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// A shutdown that has begun.
+#[derive(Debug)]
+pub(crate) struct Ending {
+    begun: Instant,
+    /// The deadline of the current step.
+    until: Instant,
+    step: Step,
+}
+
+#[derive(Debug)]
+enum Step {
+    /// With the connections that were told, and are still open.
+    Draining(BTreeSet<u64>),
+    /// Retiring as the leader, or before a successor is known.
+    HandingOver,
+    /// Retiring as a former leader, until then.
+    PassingBack(Instant),
+    Retiring,
+}
+
+impl Ending {
+    /// When the loop has to look at it again.
+    pub(super) fn deadline(&self) -> Instant {
+        if let Step::PassingBack(until) = self.step { until.min(self.until) } else { self.until }
+    }
+}
+
+pub(super) fn refusal() -> Failure {
+    Failure::new(ErrorCode::ShuttingDown, "the node is shutting down")
+}
 
 impl Driver {
-    /// Begins to stop because of a signal.
-    pub(super) fn retire(&mut self, signal: &'static str, effects: &mut Effects<Node>) {
+    /// Begins to stop.
+    pub(super) fn on_signal(&mut self, signal: &'static str) {
         tracing::info!(signal, "shutting down");
         self.supervisor.stopping();
-        self.stop_listening(RETIRE_TIME_MAX);
+        let (begun, step) = (Instant::now(), Step::Draining(BTreeSet::new()));
+        self.ending = Some(Ending { begun, until: begun + DRAINED_BY, step });
+    }
+
+    /// Announces the stop, and retires once those who were told have left.
+    pub(super) fn await_drain(&mut self, effects: &mut Effects<Node>) {
+        let Some(Ending { begun, until, step }) = &mut self.ending else { return };
+        let Step::Draining(told) = step else { return };
+        told.extend(self.node.announce_stop(effects));
+        told.retain(|connection| self.clients.is_connected(*connection));
+        if !told.is_empty() && Instant::now() < *until {
+            return;
+        }
+        let leads = self.node.raft().is_some_and(Raft::leads);
+        *step = if leads { Step::HandingOver } else { Step::Retiring };
+        *until = *begun + RETIRED_BY;
+        self.socket.remove();
         self.node.step(self.now(), Input::Retire, effects);
+    }
+
+    /// The outcome of a request that the shutdown decides.
+    pub(super) fn answer_while_ending(&self, request: &Request) -> Option<Result<Reply, Failure>> {
+        let (step, reason) = (&self.ending.as_ref()?.step, refusal().message);
+        match (step, request) {
+            (Step::Draining(_), Request::Ready) => {
+                Some(Ok(Reply::Check(Check { ok: false, reason })))
+            }
+            (Step::Draining(_), Request::Status) => {
+                let mut status = self.node.status_with(self.now(), &self.host_facts());
+                (status.ready, status.reason) = (false, reason);
+                Some(Ok(Reply::Status(Box::new(status))))
+            }
+            (Step::Draining(_), _) => None,
+            (Step::HandingOver | Step::PassingBack(_) | Step::Retiring, _) => Some(Err(refusal())),
+        }
     }
 
     /// The member at `address` refuses this node as removed. That is also how the survivor of a
@@ -71,44 +148,50 @@ impl Driver {
         tracing::warn!("this node was removed from its cluster; shutting down");
         self.supervisor.removed();
         self.supervisor.stopping();
-        self.stop_listening(LEAVE_TIME_MAX);
-    }
-
-    fn stop_listening(&mut self, time_max: Duration) {
-        self.ending = Some(Instant::now() + time_max);
-        self.stop.cancel();
-        drop(self.socket.take());
-        self.clients.stop_reading();
+        self.socket.remove();
+        let begun = self.ending.as_ref().map_or_else(Instant::now, |ending| ending.begun);
+        self.ending = Some(Ending { begun, until: begun + LEFT_BY, step: Step::Retiring });
     }
 
     /// Whether the loop can end: there is nothing left to hand over or to answer, or no time.
-    pub(super) fn may_end(&self) -> bool {
-        let Some(until) = self.ending else { return false };
-        let is_done = !self.node.is_handing_over()
-            && self.client_inputs.is_empty()
-            && self.held.is_empty()
+    pub(super) fn may_end(&mut self) -> bool {
+        let Some(Ending { until, step, .. }) = &mut self.ending else { return false };
+        let (now, node) = (Instant::now(), &self.node);
+        let is_alone = !node.other_members().any(|member| node.is_connected(member.id));
+        let is_led = !node.is_handing_over() && node.raft().and_then(Raft::leader).is_some();
+        match *step {
+            Step::Draining(_) => return false,
+            Step::HandingOver | Step::PassingBack(_) if is_alone => *step = Step::Retiring,
+            Step::HandingOver if is_led => *step = Step::PassingBack(now + PASS_BACK_TIME),
+            Step::PassingBack(until) if until <= now => *step = Step::Retiring,
+            Step::HandingOver | Step::PassingBack(_) | Step::Retiring => {}
+        }
+        let is_done = matches!(step, Step::Retiring)
+            && (is_alone || !node.is_handing_over() && !node.owes_answers())
             && self.clients.are_answered();
-        is_done || until <= Instant::now()
+        is_done || *until <= now
     }
 
     /// Answers the remaining clients, and sends everything.
     pub(super) async fn end(mut self, mut signals: EndSignals) -> io::Result<()> {
+        let begun = self.ending.as_ref().expect("the loop has ended").begun;
+        // After a pause of the process, the answers still get their time.
+        let begun = Instant::now().checked_sub(RETIRED_BY).map_or(begun, |it| it.max(begun));
         let mut effects = Effects::default();
-        // Requests that were already read are still carried out. The channel ends with the last
-        // reader.
-        while let Ok(Some(input)) =
-            tokio::time::timeout(LAST_REQUESTS_TIME_MAX, self.client_inputs.recv()).await
-        {
-            if let Some(input @ ClientInput::Request { .. }) = self.admit(input) {
-                self.on_client(input, &mut effects);
-            }
-        }
         self.refuse_held(&mut effects);
         self.node.step(self.now(), Input::Stop, &mut effects);
         self.commit(effects)?;
-        let begun = Instant::now();
+        tokio::select! {
+            outcome = self.finish(begun + SYNCED_BY) => outcome?,
+            () = sleep_until(begun + ENDED_BY) => tracing::warn!("dropping slow clients"),
+            name = signals.next() => tracing::warn!(signal = name, "exiting immediately"),
+        }
+        Ok(())
+    }
+
+    async fn finish(mut self, synced_by: Instant) -> io::Result<()> {
         while self.node.is_syncing()
-            && let Ok(Some(synced)) = timeout_at(begun + SYNC_TIME_MAX, self.synced.recv()).await
+            && let Ok(Some(synced)) = timeout_at(synced_by, self.synced.recv()).await
         {
             let mut effects = Effects::default();
             self.on_synced(synced, &mut effects)?;
@@ -116,22 +199,36 @@ impl Driver {
         }
         self.storage.disk_mut().submit(None, Duration::ZERO);
         drop(self.storage);
-        while self.clients.has_more() {
-            self.clients.flush();
-        }
-        drop(self.clients);
-        let written = async {
-            self.client_writers.close();
-            self.client_writers.wait().await;
-            self.peers.finish().await;
-            // The channel ends with the log writer.
-            let _ = timeout_at(begun + SYNC_TIME_MAX, self.synced.recv()).await;
-        };
-        tokio::select! {
-            () = written => {}
-            () = tokio::time::sleep_until(begun + END_TIME_MAX) => tracing::warn!("dropping slow clients"),
-            name = signals.next() => tracing::warn!(signal = name, "exiting immediately"),
-        }
+        let header = self.node.header();
+        tokio::join!(self.peers.finish(), dismiss(self.clients, self.client_inputs, header));
+        self.client_writers.close();
+        self.client_writers.wait().await;
+        // The channel ends with the log writer.
+        let _ = timeout_at(synced_by, self.synced.recv()).await;
         Ok(())
     }
+}
+
+/// Refuses each request that a client has managed to send, and ends the connections.
+async fn dismiss(mut clients: Clients, mut inputs: mpsc::Receiver<ClientInput>, header: Header) {
+    clients.close_inputs();
+    let mut until = Instant::now() + LAST_REQUEST_TIME_MAX;
+    while let Ok(Some(input)) = timeout_at(until, inputs.recv()).await {
+        match input {
+            ClientInput::Opened { connection, client } => {
+                client.close_input();
+                clients.open(connection, client);
+            }
+            ClientInput::Request { id, call, taken } => {
+                if clients.expect(id, &call, taken) {
+                    let _ = clients.answer(id, Answer::Reply(header.clone(), Err(refusal())));
+                    clients.flush();
+                }
+                until = Instant::now() + LAST_REQUEST_TIME_MAX;
+            }
+            ClientInput::Scraped(_) | ClientInput::Answered { .. } | ClientInput::Closed { .. } => {
+            }
+        }
+    }
+    clients.finish(&header, &refusal());
 }

@@ -16,7 +16,7 @@ use common::protocol::{Answer, Effects, RequestId};
 use common::raft::Raft;
 
 use crate::control::ClientInput;
-use crate::driver::Driver;
+use crate::driver::{Driver, ending};
 use crate::peers::backlog::Lane;
 
 /// If more bytes than this wait for one peer, it is better that writers wait than that the peer
@@ -135,8 +135,7 @@ impl Driver {
     /// The node stops: refuses all requests that still wait.
     pub(super) fn refuse_held(&mut self, effects: &mut Effects<Node>) {
         for (_, input) in std::mem::take(&mut self.held).inputs.into_values().flatten() {
-            let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
-            self.refuse(input, failure, effects);
+            self.refuse(input, ending::refusal(), effects);
         }
     }
 

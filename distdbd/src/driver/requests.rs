@@ -17,7 +17,10 @@ impl Driver {
         mut call: Call,
         effects: &mut Effects<Node>,
     ) {
-        if let Some(outcome) = self.answer_after_loss(&call.request) {
+        if let Some(outcome) = self
+            .answer_while_ending(&call.request)
+            .or_else(|| self.answer_after_loss(&call.request))
+        {
             return effects.answer(id, Answer::Reply(self.node.header(), outcome));
         }
         audit::log(&self.node, &mut call);

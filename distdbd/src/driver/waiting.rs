@@ -14,6 +14,7 @@ use crate::driver::Driver;
 use crate::driver::alarm::Alarm;
 use crate::driver::chores::SLEEP_MAX;
 use crate::driver::delivery::SPACE_INTERVAL;
+use crate::driver::ending::Ending;
 use crate::peers::PeerInput;
 use crate::snapshotter::Written;
 
@@ -103,7 +104,8 @@ impl Driver {
         let turn = turn.map(Instant::from_std);
         let (is_hungry, is_writable) = self.hunger();
         let look = (is_hungry && !is_writable).then(|| Instant::now() + HUNGER_INTERVAL);
-        let deadlines = [deadline, space_check, look, turn, self.ending].into_iter().flatten();
+        let ending = self.ending.as_ref().map(Ending::deadline);
+        let deadlines = [deadline, space_check, look, turn, ending].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
         let Waiting { alarm, short, waited, next_select, may_poll, .. } = waiting;
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());

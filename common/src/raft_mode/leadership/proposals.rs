@@ -22,6 +22,11 @@ impl Proposals {
         self.waiting.insert((entry.index, entry.term), proposal);
     }
 
+    /// Whether another node waits for any of them.
+    pub(super) fn has_forwarded(&self) -> bool {
+        self.waiting.values().any(|it| matches!(it.requester, Requester::Peer { .. }))
+    }
+
     /// Removes the next proposal at or before `index`.
     pub(super) fn take_up_to(&mut self, index: Index) -> Option<(EntryId, Proposal)> {
         let first = self.waiting.first_entry()?;

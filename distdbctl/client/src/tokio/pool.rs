@@ -135,7 +135,9 @@ impl Pool {
         answer.map_err(|(lost, applied)| {
             let error = || lost.error(&self.config.sockets()[at], policy.timeout);
             let error = connection.refusal().map_or_else(error, Error::from);
-            error.with_applied(if may_change { applied } else { Applied::No })
+            // A node that stops in order has answered all that it has carried out.
+            let is_settled = error.code() == Some(ErrorCode::ShuttingDown);
+            error.with_applied(if may_change && !is_settled { applied } else { Applied::No })
         })
     }
 

@@ -159,7 +159,7 @@ words! {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Wait {
-    /// synced, leader, members=N, key KEY or 'revision>=N'
+    /// synced, leader, stopping, members=N, key KEY or 'revision>=N'
     #[arg(required = true, value_name = "CONDITION")]
     pub(crate) words: Vec<String>,
 }

@@ -19,6 +19,9 @@ use crate::wire::response::{self, Format, Response, Sink};
 /// The longest time for which a request is retried, whatever its client allows.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
+/// How long a renewal may still take after the port has closed.
+const RENEWAL_GRACE: Duration = Duration::from_secs(1);
+
 /// A call that was admitted.
 pub(super) struct Call {
     connection: Arc<Connection>,
@@ -95,12 +98,15 @@ impl Call {
         let (sender, mut pieces) = mpsc::unbounded_channel();
         let account = connection.server.streams.open(connection.evicted.clone());
         let handling = handler(context, requests, Sink::new(format, sender.clone(), account));
+        // In JSON, clients renew a lease with a single request, which may finish like any other.
+        let is_short = format == Format::Json && record.method == "LeaseKeepAlive";
+        let grace = if is_short { RENEWAL_GRACE } else { Duration::ZERO };
         tokio::spawn(async move {
             let outcome = tokio::select! {
                 biased;
                 outcome = handling => outcome,
                 () = sender.closed() => return,
-                status = interruption(&connection.node, needs_leader) => Err(status),
+                status = interruption(&connection.node, needs_leader, grace) => Err(status),
             };
             record.conclude(&outcome);
             if let Err(status) = outcome {
@@ -133,10 +139,14 @@ impl Drop for Record {
 }
 
 /// Waits until a stream must end.
-async fn interruption(node: &Node, needs_leader: bool) -> Status {
+async fn interruption(node: &Node, needs_leader: bool, grace: Duration) -> Status {
     let mut leadership = node.leadership.subscribe();
+    let stopped = async {
+        node.stopping.cancelled().await;
+        tokio::time::sleep(grace).await;
+    };
     tokio::select! {
-        () = node.stopping.cancelled() => Status::STOPPED,
+        () = stopped => Status::STOPPED,
         _ = leadership.wait_for(|it| *it == Leadership::Lost), if needs_leader => Status::NO_LEADER,
     }
 }

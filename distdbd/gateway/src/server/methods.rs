@@ -86,6 +86,7 @@ const ELSEWHERE: [(&str, &str, &str); 8] = [
 pub(super) fn route(connection: &Arc<Connection>, request: hyper::Request<Incoming>) -> Responding {
     if request.method() != hyper::Method::POST {
         return Box::pin(probes::answer(
+            connection.node.client().clone(),
             Some(Arc::clone(&connection.node)),
             request.into_parts().0,
         ));

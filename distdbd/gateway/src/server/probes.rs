@@ -4,8 +4,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::ops::failure::ErrorCode;
+use common::ops::request::{Call, Request};
+use distdb_client::tokio::Client;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::api::cluster::{self, CLUSTER_VERSION, VERSION};
@@ -22,7 +26,12 @@ const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Answers a request that is no call. There is no `node` while the daemon does not serve.
-pub(super) async fn answer(node: Option<Arc<Node>>, head: Parts) -> Result<Response, Infallible> {
+pub(super) async fn answer(
+    daemon: Client,
+    node: Option<Arc<Node>>,
+    head: Parts,
+) -> Result<Response, Infallible> {
+    let node = node.filter(|node| !node.stopping.is_cancelled());
     let context = node.map(|node| Context::new(&node, TIMEOUT));
     let has = |pair| head.uri.query().unwrap_or_default().split('&').any(|it| it == pair);
     let is_get = matches!(head.method, Method::GET | Method::HEAD);
@@ -43,13 +52,26 @@ pub(super) async fn answer(node: Option<Arc<Node>>, head: Parts) -> Result<Respo
             let text = json!({ "health": code.is_success().to_string(), "reason": reason });
             plain(code, JSON, text.to_string())
         }
-        path @ ("/readyz" | "/livez") => {
-            let majority = path == "/readyz" && !has("exclude=linearizable_read");
+        "/livez" => match check_alive(&daemon).await {
+            Ok(()) => plain(StatusCode::OK, TEXT, "ok\n".to_owned()),
+            Err(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, TEXT, reason + "\n"),
+        },
+        "/readyz" => {
+            let majority = !has("exclude=linearizable_read");
             let (code, reason) = check(context, Needs { majority, space: false }).await;
             plain(code, TEXT, if code.is_success() { "ok\n".to_owned() } else { reason + "\n" })
         }
         _ => plain(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned()),
     })
+}
+
+/// Any answer will do: a restart does not help a node that is catching up, or busy.
+async fn check_alive(daemon: &Client) -> Result<(), String> {
+    let daemon = daemon.with_timeout(TIMEOUT);
+    match daemon.request::<IgnoredAny>(Call::new(Request::Hello)).await {
+        Err(error) if error.code() != Some(ErrorCode::Overloaded) => Err(error.to_string()),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// What a probe asks for, beyond a daemon that answers.
