@@ -45,6 +45,25 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} lacks {{ $value }} writes. Check its disk and network."
 
+      - alert: DistdbMemberStalled
+        expr: >
+          max by (job, member) (distdb_member_behind{state="stalled"})
+          unless on (job) (distdb_disk_full == 1 or distdb_delay_seconds{part="running_sync"} > 5)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} is connected, but stores nothing. Run distdbctl explain there."
+
+      - alert: DistdbMemberCatchingUp
+        expr: >
+          max by (job, member) (distdb_member_behind{state="catching_up"}
+          and on (job, instance) distdb_ready == 1)
+          unless on (job) ALERTS{alertname="DistdbPeerBehind"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} does not catch up. Check its disk and network before you stop another member."
+
       - alert: DistdbLeaderUnstable
         expr: increase(distdb_leader_changes_total[15m]) > 5
         labels: {severity: warning}

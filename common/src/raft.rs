@@ -43,7 +43,9 @@
 //!    election at once (thesis §3.10).
 //! 9. **Observers** (`seats`, `feeding`). The number of voters is limited. The other members get
 //!    committed entries through a tree of followers and observers, and can replace a voter that
-//!    stays absent.
+//!    stays absent or stalled.
+//! 10. **Health** (`health`). A member works if it stores and applies entries. Only such members
+//!     are promoted, feed others, or count for a change of the voters.
 //!
 //! ```text
 //!          leader                       follower
@@ -79,6 +81,7 @@ mod election;
 mod feeders;
 mod feeding;
 mod free_space;
+mod health;
 pub mod log;
 mod membership;
 pub mod message;
@@ -100,6 +103,7 @@ mod transfer;
 mod tree;
 
 pub use agreement::Machine;
+pub(crate) use health::{Applying, HANG_TIME};
 pub use membership::NotNow;
 pub use read::Round;
 pub use recovery::RecoverError;
@@ -124,6 +128,7 @@ use crate::raft::configuration::Configurations;
 use crate::raft::delay::OwnDisk;
 use crate::raft::feeders::Feeders;
 use crate::raft::feeding::Feeding;
+use crate::raft::health::Health;
 use crate::raft::log::Log;
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
@@ -188,6 +193,7 @@ pub struct Raft {
     removed_told: Option<NodeId>,
     feeding: Feeding,
     relay: Relay,
+    health: Health,
     /// The names of voters that are being replaced, and since when their seats are reserved.
     successors: BTreeMap<NodeName, Time>,
     /// The members that were found to lack entries that they had acknowledged, and when.
@@ -263,7 +269,7 @@ impl Protocol for Raft {
         match input {
             Input::Start => self.on_start(now, effects),
             Input::Tick => self.on_tick(now, effects),
-            Input::PeerUp(hello) => self.on_peer_up(&hello, effects),
+            Input::PeerUp(hello) => self.on_peer_up(now, &hello, effects),
             Input::PeerDown(peer) => self.on_peer_down(now, peer, effects),
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Receiving(from) => self.on_receiving(now, from, effects),
@@ -305,10 +311,15 @@ impl Protocol for Raft {
         self.advance_commit(now, effects, way);
         self.time_feeder(now);
         self.plan_heartbeat(now);
+        self.update_links(now, effects);
+        self.review_health(now, effects);
     }
 
     fn deadline(&self) -> Option<Time> {
-        self.timers.next().into_iter().chain(self.feeder_deadline()).min()
+        [self.timers.next(), self.feeder_deadline(), self.health.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
@@ -371,10 +382,12 @@ impl Raft {
         }
     }
 
-    fn on_peer_up(&mut self, hello: &Hello, effects: &mut Effects) {
+    fn on_peer_up(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
         let node = hello.node;
         self.peers.insert(node, hello.patience(self.config.election_timeout));
         self.snapshots.forget(node);
+        self.health.on_peer_up(now, hello);
+        self.feeding.on_new_link();
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&node)
         {
@@ -391,6 +404,7 @@ impl Raft {
             return;
         }
         self.feeding.forget(peer);
+        self.health.on_peer_down(peer);
         if self.feeder() == Some(peer) {
             self.complain(now, Some(peer), effects);
         }
@@ -423,6 +437,9 @@ impl Raft {
             Message::Sated => self.feeding.forget(from),
             Message::Unfed(feeder) => self.on_unfed(now, from, feeder, effects),
             Message::Fed(committed) => self.on_fed(now, from, committed, effects),
+            Message::Health(report) => self.on_health(now, from, report, effects),
+            Message::Volunteer => self.on_volunteer(now, from, effects),
+            Message::Reaches(members) => self.on_reaches(from, members),
             Message::Removed => self.on_removed(effects),
             Message::Diverged { index } => self.on_diverged(now, index, effects),
         }

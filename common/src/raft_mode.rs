@@ -65,7 +65,7 @@ use crate::ops::Id;
 use crate::ops::request::Call;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
-use crate::raft::{self, Raft, RecoverError, Standing, Way};
+use crate::raft::{self, Applying, Raft, RecoverError, Standing, Way};
 use crate::raft_mode::clients::Clients;
 use crate::raft_mode::contribution::Form;
 use crate::raft_mode::leadership::{Leadership, Leading, holds_writes};
@@ -172,8 +172,17 @@ impl Protocol for RaftMode {
         if self.replica.sweep() {
             self.timers.set_first(Timer::Sweep, now + SWEEP_PAUSE);
         }
+        self.leading(effects).end_trials(now);
+        let is_over_quota = self.raft().leads() && self.leadership.is_over_quota(&self.replica);
+        self.replica.raft_mut().note_quota(is_over_quota);
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
         self.follow_raft(now, Way::after_save(effects.saving), effects);
+        if self.leadership.has_ended_trial(now, self.raft()) {
+            self.timers.set_by(Timer::Rest, now);
+        }
+        if self.raft().applying() == Applying::Stuck {
+            self.clients.on_stuck(&mut Responder::early(&self.replica, effects));
+        }
         self.replica.take_snapshot(effects);
         self.plan_maintenance(now);
         self.trace_state(before, effects);

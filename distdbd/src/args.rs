@@ -111,7 +111,7 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_SEATS", value_name = "N", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) seats: u8,
 
-    /// An observer replaces a voter that has been down for this long. The leader's setting applies
+    /// An observer replaces a voter that has been down or stalled for this long. The leader's setting applies
     #[arg(long, env = "DISTDB_SEAT_AFTER", value_name = "DURATION", default_value = "10m", value_parser = age)]
     pub(crate) seat_after: Duration,
 

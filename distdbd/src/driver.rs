@@ -360,6 +360,7 @@ impl Driver {
             self.clients.meter.see_leader(leader);
         }
         let mut current = View::of(&self.node, &self.keyring.used);
+        self.log_progress(current.hello.node);
         self.view.send_if_modified(|view| {
             if self.is_view_behind {
                 if view.hello.cluster.is_none() {

@@ -118,6 +118,22 @@ only() {
     only DistdbPeerBehind
 }
 
+@test "a peer is connected, but stores nothing" {
+    begin 3
+    ctl --node node3 fault disk 60s
+    ctl put a 1
+    eventually shows 'distdb_member_behind.*node3.*stalled.* 1'
+    only DistdbMemberStalled
+}
+
+@test "a peer lacks a few long values" {
+    begin 3
+    ctl fault rate node3 20K
+    head -c 1000000 /dev/zero | ctl put long
+    eventually shows 'distdb_member_behind.*node3.*catching_up.* 1'
+    only DistdbMemberCatchingUp
+}
+
 @test "the disk fills up" {
     begin 1
     fallocate -l $(($(stat -fc '%a * %S' disk) - 5000000)) disk/filler

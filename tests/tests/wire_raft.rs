@@ -13,7 +13,7 @@ use common::ops::failure::{Applied, ErrorCode};
 use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
-use common::raft::message::{Append, Appended, Message, Relayed};
+use common::raft::message::{Append, Appended, HealthReport, Message, Relayed};
 use common::raft::record::{Record, Tail};
 use common::raft_mode::message::{Answered, Ask, Message as ModeMessage, Newcomer};
 use common::storage::FreeSpace;
@@ -113,6 +113,13 @@ fn the_tree_of_observers_keeps_its_bytes_of_version_2() {
     assert_message(Message::Relayed(relayed), "01000b 02 09 04 03 01 f403 01");
     assert_message(Message::Sated, "01000c");
     assert_message(Message::Unfed(Some(NodeId(7))), "01000d0107");
+}
+
+#[test]
+fn health_keeps_its_bytes_of_version_3() {
+    assert_message(Message::Health(HealthReport::SOUND), "01000e 00 00 00");
+    assert_message(Message::Volunteer, "01000f");
+    assert_message(Message::Reaches(vec![NodeId(7)]), "010010 01 07");
 }
 
 #[test]

@@ -47,6 +47,8 @@ impl Replica {
             disk_full: self.disk_full,
             causal: None,
             raft: None,
+            progress: None,
+            stalled: Vec::new(),
         }
     }
 

@@ -10,8 +10,9 @@ use crate::node::host::HostFacts;
 use crate::node::syncing::hang;
 use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
-use crate::ops::status::{PeerState, PeerStatus, Status, Suspicion};
+use crate::ops::status::{MemberProgress, PeerState, PeerStatus, Status, Suspicion};
 use crate::raft::Standing;
+use crate::raft::message::Obstacle;
 use crate::raft_mode::RaftMode;
 use crate::time::Time;
 
@@ -53,8 +54,9 @@ impl Node {
                 let check = self.broadcast.readiness();
                 let mut facts = vec![fact("mode", "broadcast: writes need no quorum", true)];
                 facts.push(fact("node", &check.reason, check.ok));
-                facts
-                    .extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
+                facts.extend(
+                    status.peers.iter().map(|it| advice.host().about(it, peer_health(&status, it))),
+                );
                 let verb = if check.ok { "work" } else { "don't work" };
                 let next = (!check.ok).then(|| "distdbctl wait synced".to_owned());
                 Explain { ok: check.ok, verdict: format!("{subject} {verb}"), facts, next }
@@ -93,7 +95,9 @@ impl Node {
         let is = ready.as_ref().map_or_else(|failure| failure.message.as_str(), |()| "serves");
         let mode = "causal: writes need no quorum, and replicate in the background";
         let mut facts = vec![fact("mode", mode, true), fact("node", is, ready.is_ok())];
-        facts.extend(status.peers.iter().map(|it| advice.host().about(it, causal_peer_health(it))));
+        facts.extend(
+            status.peers.iter().map(|it| advice.host().about(it, causal_peer_health(status, it))),
+        );
         let disk = if status.disk_full {
             "full: this node accepts only deletions"
         } else {
@@ -115,8 +119,8 @@ impl Node {
     }
 }
 
-fn causal_peer_health(peer: &PeerStatus) -> (String, bool) {
-    let (mut is, mut ok) = peer_health(peer);
+fn causal_peer_health(status: &Status, peer: &PeerStatus) -> (String, bool) {
+    let (mut is, mut ok) = peer_health(status, peer);
     if let Some(Suspicion { level, suspected: true, .. }) = peer.suspicion {
         is = format!("{is}; suspected to have failed (phi {level:.1})");
         ok = false;
@@ -162,26 +166,32 @@ fn explain_raft(
         (true, false) => "full: this node still votes, serves reads and accepts deletions",
         (true, true) => "full: this node is falling behind and can't serve linearizable reads",
     };
-    let serves = match purpose {
+    let has_space = match purpose {
         None => !falls_behind && writable.is_ok(),
         Some(Purpose::Read) => !falls_behind,
         Some(Purpose::Write) => writable.is_ok(),
     };
+    let delay = delay(raft_mode, purpose);
+    let serves = has_space && delay.is_none();
     let disk = fact("disk", disk, !status.disk_full);
     let writable = match writable {
         Ok(()) => fact("room", "a majority has free disk space for writes", true),
         Err(reason) => fact("room", &reason, false),
     };
-    let log = format!("committed {}, applied {}", status.commit_index, status.applied_index);
     let leads = status.role == "leader";
     let takes_part = raft_mode.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
-    let next = if ok { advice.reconnect() } else { next_step(raft_mode, status, advice, serves) };
+    let next = if ok {
+        advice.reconnect().or_else(|| about_lag(status))
+    } else {
+        next_step(raft_mode, status, advice, has_space)
+    };
     let mut facts =
         vec![fact("mode", "raft: writes need a majority of the voters", true), node, leader];
     facts.extend([quorum, disk, writable]);
-    facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(it))));
-    facts.push(fact("log", &log, true));
+    facts.extend(delay.map(|is| fact("progress", &is, false)));
+    facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(status, it))));
+    facts.push(log_fact(raft_mode, status));
     let verdict = if ok {
         format!("{subject} work")
     } else {
@@ -192,14 +202,59 @@ fn explain_raft(
     Explain { ok, verdict, facts, next }
 }
 
+/// Why requests wait for a member that is behind: reads for this node, and writes for a majority.
+fn delay(raft_mode: &RaftMode, purpose: Option<Purpose>) -> Option<String> {
+    raft_mode.participation().ok()?;
+    let own =
+        raft_mode.readiness().and_then(|_| raft_mode.check_applying().map_err(|it| it.message));
+    let majority = raft_mode.commits_writes().map_err(str::to_owned);
+    match purpose {
+        None => own.and(majority).err(),
+        Some(Purpose::Read) => own.err(),
+        Some(Purpose::Write) => majority.err(),
+    }
+}
+
+fn log_fact(raft_mode: &RaftMode, status: &Status) -> Fact {
+    let committed = status.commit_index + raft_mode.raft().lacking();
+    let is = format!("committed {committed}, applied {}", status.applied_index);
+    if raft_mode.check_applying().is_err() {
+        return fact(
+            "log",
+            &format!("{is}; only root and the daemon's user can write here"),
+            false,
+        );
+    }
+    match status.progress.filter(|it| *it != MemberProgress::CaughtUp && status.leader.is_some()) {
+        Some(progress) => fact("log", &format!("{is}; {}", progress.in_words()), false),
+        None => fact("log", &is, true),
+    }
+}
+
+/// What to do about the member that is connected, but works least.
+fn about_lag(status: &Status) -> Option<String> {
+    let peers = status.peers.iter().map(|peer| (status.progress_of(peer), &peer.name));
+    let all = peers.chain(status.progress.map(|own| (own, &status.node)));
+    match all.filter(|(progress, _)| *progress != MemberProgress::Down).max()? {
+        (MemberProgress::Stalled, name) => {
+            Some(format!("check the disk and the network of {name}"))
+        }
+        (MemberProgress::CatchingUp, name) => {
+            Some(format!("run distdbctl wait synced on {name} before you stop another member"))
+        }
+        (MemberProgress::CaughtUp | MemberProgress::Down, _) => None,
+    }
+}
+
 /// How a peer is, and whether that is well.
-fn peer_health(peer: &PeerStatus) -> (String, bool) {
+fn peer_health(status: &Status, peer: &PeerStatus) -> (String, bool) {
     let contact = match peer.last_contact_ms {
         Some(ms) => format!("last contact {ms} ms ago"),
         None => "no contact since this node started".to_owned(),
     };
     let disk = if peer.disk_full { "; its disk is full" } else { "" };
-    let mut is = format!("{} at {}, {contact}{disk}", peer.state.as_str(), peer.address);
+    let state = if status.stalled.contains(&peer.name) { "stalled" } else { peer.state.as_str() };
+    let mut is = format!("{state} at {}, {contact}{disk}", peer.address);
     if peer.is_one_way() {
         is += "; one-way link: it last reported that it does not hear this node";
     }
@@ -232,8 +287,17 @@ fn next_step(
     if !advice.quorum().ok {
         return advice.without_quorum(status);
     }
+    if raft_mode.raft().obstacle() == Some(Obstacle::Quota) {
+        let how = "delete keys, or raise the leader's --quota, which a quarter of its disk limits";
+        return Some(format!("{how}; distdbctl member transfer lets another member lead"));
+    }
     if !has_space {
         return Some("delete keys or free disk space; writes resume automatically".to_owned());
+    }
+    if status.leader.is_some() {
+        let steps = [about_lag(status), advice.reconnect()].into_iter().flatten();
+        let steps = steps.reduce(|first, second| format!("{first}; {second}"));
+        return steps.or_else(|| Some("check this node's disk, and the leader's links".to_owned()));
     }
     Some(advice.without_leader())
 }

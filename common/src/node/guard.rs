@@ -18,7 +18,7 @@ use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::{Call, Request};
 use crate::ops::watching::{Events, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Delegated, Effects, RequestId};
-use crate::raft_mode::refused;
+use crate::raft_mode::{RaftMode, refused};
 
 /// The open reads of users that rules may limit, now or later.
 #[derive(Debug, Default)]
@@ -69,7 +69,7 @@ impl Node {
     ///
     /// # Errors
     ///
-    /// `denied`, or `not_ready` until this node has heard of the rules.
+    /// `denied`, or `not_ready` while this node does not know the current rules.
     pub fn permit(&self, call: &mut Call) -> Result<(), Failure> {
         let Some(user) = call.user.as_deref().filter(|user| !user.is_privileged) else {
             return Ok(());
@@ -101,7 +101,19 @@ impl Node {
                 }
             }
         }
-        Ok(())
+        self.check_rules_are_current(&call.request)
+    }
+
+    /// A node that can't apply entries may have missed the revocation of a permission. Without a
+    /// leader every node may have, and the other modes must stay writable all the same.
+    fn check_rules_are_current(&self, request: &Request) -> Result<(), Failure> {
+        let Some(Err(failure)) = self.raft_mode.as_ref().map(RaftMode::check_applying) else {
+            return Ok(());
+        };
+        let has_leader = self.raft().is_some_and(|raft| raft.leader().is_some());
+        let is_refused =
+            request.may_change() && (has_leader || self.mode_of_write(request) == Mode::Raft);
+        if is_refused { Err(failure) } else { Ok(()) }
     }
 
     /// Remembers a request if its answers have to be judged.

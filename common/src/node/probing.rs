@@ -15,7 +15,7 @@ use crate::node::{Message, Node};
 use crate::protocol::{Effects, Recipients};
 use crate::raft_mode::RaftMode;
 use crate::time::Time;
-use crate::{broadcast, causal};
+use crate::{broadcast, causal, raft, raft_mode};
 
 /// Peers learn the time of this node's syncs from its probes. They all do so at once when it crosses
 /// this line, from which on `explain` names a slow disk, but at most once in so many timeouts.
@@ -175,6 +175,7 @@ impl Node {
 pub(super) fn traffic_of(message: &Message) -> Traffic {
     match message {
         Message::Probe(_)
+        | Message::Raft(raft_mode::message::Message::Raft(raft::message::Message::Health(_)))
         | Message::Broadcast(broadcast::message::Message::Heartbeat(_))
         | Message::Causal(causal::message::Message::Beat(_)) => Traffic::Control,
         Message::Raft(_) => Traffic::Answered,

@@ -12,7 +12,8 @@ use crate::ops::admin::Explain;
 use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
 use crate::ops::status::{
-    Check, Health, Hello, Limits, Members, PeerCredentials, PeerState, Status, Suspicion,
+    Check, Health, Hello, Limits, MemberProgress, Members, PeerCredentials, PeerState, Status,
+    Suspicion,
 };
 use crate::ops::urls::{ListedMember, MemberList};
 use crate::ops::{self, line};
@@ -104,6 +105,11 @@ impl Node {
             return status;
         };
         raft_mode.report(now, &mut status);
+        let own = self.config.node;
+        status.progress = match self.is_ready() && self.works(own) {
+            true => Some(MemberProgress::CaughtUp),
+            false => self.progress_of(own),
+        };
         // Without keys, the hash of broadcast mode is zero.
         let causal_hash = self.causal.as_ref().map_or(0, |causal| causal.store().hash());
         let hash = raft_mode.state_hash() ^ self.broadcast.store().hash() ^ causal_hash;
@@ -111,6 +117,9 @@ impl Node {
         for peer in &mut status.peers {
             if let Some(node) = raft_mode.raft().configuration().named(&peer.name) {
                 peer.state = self.peer_state(raft_mode, node);
+                if self.progress_of(node) == Some(MemberProgress::Stalled) {
+                    status.stalled.push(peer.name.clone());
+                }
                 if let Some(causal) = &self.causal {
                     peer.suspicion = causal.suspicion_of(now, node);
                     peer.unacked = Some(causal.lag_of(node));
@@ -133,7 +142,7 @@ impl Node {
             for member in &mut members.members {
                 raft_mode.raft().role_of(member.id).clone_into(&mut member.role);
                 member.state = match member.id == self.config.node {
-                    true if self.is_ready() => PeerState::Up,
+                    true if self.is_ready() && self.works(member.id) => PeerState::Up,
                     true => PeerState::Syncing,
                     false => self.peer_state(raft_mode, member.id),
                 };
@@ -158,9 +167,35 @@ impl Node {
         Reply::Members(Members { members: members.into_iter().map(|it| it.member).collect() })
     }
 
-    /// The state of another member where Raft runs: it is ready once it is no learner.
+    fn progress_of(&self, member: NodeId) -> Option<MemberProgress> {
+        Some(self.raft()?.progress_of(member))
+    }
+
+    /// Whether a member's progress leaves nothing to wait for. Without a leader, nobody can catch
+    /// up; without keys in raft mode, nobody has to.
+    pub(super) fn works(&self, member: NodeId) -> bool {
+        self.raft_mode.as_ref().is_none_or(|it| match it.raft().progress_of(member) {
+            MemberProgress::CaughtUp => true,
+            MemberProgress::CatchingUp => {
+                it.raft().leader().is_none() || !it.state().modes.has(Mode::Raft)
+            }
+            MemberProgress::Stalled | MemberProgress::Down => false,
+        })
+    }
+
+    /// The connected members that do not work, in words. This node is among them.
+    fn lagging_members(&self) -> impl Iterator<Item = String> {
+        let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
+        members.filter(|(id, _)| !self.works(*id)).filter_map(|(id, member)| {
+            let progress = self.progress_of(id).filter(|it| *it != MemberProgress::Down)?;
+            Some(format!("{} is {}", member.name, progress.in_words()))
+        })
+    }
+
+    /// The state of another member where Raft runs: it is up if it works, and is no learner.
     pub(super) fn peer_state(&self, raft_mode: &RaftMode, node: NodeId) -> PeerState {
-        let is_behind = self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
+        let is_behind =
+            !self.works(node) || self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
         match self.is_connected(node) {
             false => PeerState::Down,
             true if is_behind || !raft_mode.raft().configuration().is_voter_or_observer(node) => {
@@ -202,7 +237,7 @@ impl Node {
 
     /// The answer to `health`, with the facts of the host.
     pub fn health_with(&self, now: Time, host: &HostFacts) -> Health {
-        let Check { ok, mut reason } = self.unless_hanging(now, self.check_members(host));
+        let Check { ok, mut reason } = self.unless_hanging(now, self.check_members(now, host));
         let age = self.backup_age(now);
         if let Some(age) = age {
             let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
@@ -211,8 +246,8 @@ impl Node {
         Health { ok, reason, backup_age_ms: age.map(millis) }
     }
 
-    /// Healthy means: this node and all other members are connected and ready, and can store writes.
-    fn check_members(&self, host: &HostFacts) -> Check {
+    /// Healthy means: this node and all other members have caught up, and can store writes.
+    fn check_members(&self, now: Time, host: &HostFacts) -> Check {
         let Check { ok, reason } = self.readiness();
         let (up, all) = self.members_up();
         let full = self.broadcast.full_disks();
@@ -228,7 +263,16 @@ impl Node {
             let reason = format!("the causal keys of {peer} differ from this node's; {reason}");
             return Check { ok: false, reason };
         }
-        Check { ok: ok && up == all, reason }
+        if !ok {
+            return Check { ok, reason };
+        }
+        let led = self.raft_mode.as_ref().filter(|it| it.raft().obstacle().is_some());
+        let refusal = led.and_then(|it| {
+            it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
+        });
+        let ok = up == all && refusal.is_none();
+        let reasons: Vec<_> = self.lagging_members().chain(refusal).chain([reason]).collect();
+        Check { ok, reason: reasons.join("; ") }
     }
 
     /// The state in one line, for `systemctl status`.

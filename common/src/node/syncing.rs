@@ -26,12 +26,9 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::Check;
 use crate::protocol::held::{Held, Needs, Saving, Wait};
 use crate::protocol::{Delegated, Effects, Group, Input, Outbox, Protocol};
-use crate::raft::Raft;
+use crate::raft::{HANG_TIME, Raft};
 use crate::storage::Save;
 use crate::time::Time;
-
-/// A disk hangs if a sync takes longer than a client waits by default.
-const HANG_TIME: Duration = Duration::from_secs(5);
 
 /// An older sync says nothing about the disk.
 const RECENT: Duration = Duration::from_secs(10);

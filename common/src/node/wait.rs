@@ -184,11 +184,12 @@ impl Node {
 
     fn holds(&self, condition: &Condition) -> bool {
         match condition {
+            // Scripts expect a node that lacks little to be ready afterwards.
             Condition::Leader => {
-                self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.raft().leader().is_some())
+                self.raft().is_some_and(|it| it.leader().is_some() && !it.is_settling())
             }
-            Condition::Synced => self.is_ready(),
             Condition::Stopping => false,
+            Condition::Synced => self.is_ready() && self.works(self.config.node),
             Condition::Members(n) => self.is_ready() && self.members_up().0 >= *n,
             Condition::Key(key) => match (self.mode_of(key.as_str()), &self.raft_mode) {
                 (Ok(Mode::Raft), Some(raft_mode)) => raft_mode.state().store.get(key).is_some(),
@@ -281,12 +282,13 @@ impl Node {
     }
 
     /// The number of ready members, as far as this node knows, and the number of all members. Where
-    /// Raft runs, learners do not count as ready.
+    /// Raft runs, only those count that have caught up and are no learners.
     pub fn members_up(&self) -> (usize, usize) {
         let all = self.other_members().count() + 1;
         let Some(raft_mode) = &self.raft_mode else { return (self.broadcast.members_up(), all) };
         let is_up = |node| {
             raft_mode.raft().configuration().is_voter_or_observer(node)
+                && self.works(node)
                 && (node == self.config.node || self.peer_state(raft_mode, node) == PeerState::Up)
         };
         let nodes = self.other_members().map(|member| member.id).chain([self.config.node]);

@@ -112,6 +112,52 @@ pub struct Status {
     /// Only where raft mode runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
+    /// This node's progress; absent without a log, and before version 0.4.0. A stalled node is
+    /// still `ready` as long as it applies entries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<MemberProgress>,
+    /// The peers that are stalled. Their state is `syncing`, like that of peers that catch up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stalled: Vec<NodeName>,
+}
+
+impl Status {
+    /// The progress of one of the `peers`.
+    pub fn progress_of(&self, peer: &PeerStatus) -> MemberProgress {
+        match peer.state {
+            PeerState::Up => MemberProgress::CaughtUp,
+            PeerState::Syncing if self.stalled.contains(&peer.name) => MemberProgress::Stalled,
+            PeerState::Syncing => MemberProgress::CatchingUp,
+            PeerState::Down => MemberProgress::Down,
+        }
+    }
+}
+
+/// Whether a member works, by what it has recently stored and applied. Worse is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum MemberProgress {
+    /// It has what was committed a few seconds ago.
+    CaughtUp,
+    /// It lacks older entries, or has no leader to compare itself with.
+    CatchingUp,
+    /// It is connected, but can't store or apply entries.
+    Stalled,
+    /// It is not connected.
+    Down,
+}
+
+impl MemberProgress {
+    /// The state in a sentence: "node2 is catching up".
+    pub fn in_words(self) -> &'static str {
+        match self {
+            Self::CaughtUp => "caught up",
+            Self::CatchingUp => "catching up",
+            Self::Stalled => "stalled",
+            Self::Down => "down",
+        }
+    }
 }
 
 /// What a node holds in raft mode beyond keys.
@@ -285,9 +331,9 @@ pub struct CausalStatus {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PeerState {
-    /// Connected and ready.
+    /// Connected and caught up.
     Up,
-    /// Connected, but not ready yet.
+    /// Connected, but catching up or stalled.
     Syncing,
     Down,
 }

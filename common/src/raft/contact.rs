@@ -34,6 +34,7 @@ impl Raft {
         } else {
             return;
         }
+        self.health.on_receiving(now, self.free_space);
         self.await_leader(now);
         self.signal(leader, self.term, STILL_RECEIVING, effects);
     }

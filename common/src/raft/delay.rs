@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::raft::{Effects, Raft, Role};
+use crate::raft::configuration::Configuration;
+use crate::raft::{Effects, HANG_TIME, Raft, Role};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::{Time, millis};
@@ -101,12 +102,19 @@ impl Raft {
         let voters = self.configuration();
         let mut delays: Vec<_> = (leader.progress.iter())
             .filter(|(id, it)| voters.is_voter(**id) && it.free_space == FreeSpace::Free)
-            .filter(|(id, _)| self.is_heard(now, **id))
+            .filter(|(id, _)| self.is_working(now, **id))
             .map(|(id, it)| (it.delay.at(now), *id))
             .collect();
         delays.sort_unstable();
         let (slowest, _) = delays.get(voters.majority() - 1)?;
         Some((delays[0].1, *slowest))
+    }
+
+    /// The longest time that one of these voters has last taken to store entries.
+    pub(crate) fn longest_delay(&self, members: &Configuration) -> Duration {
+        let Role::Leader(leader) = &self.role else { return Duration::ZERO };
+        let of = |voter| leader.progress.get(&voter).map_or(leader.disk.delay, |it| it.delay).last;
+        members.voters().map(of).max().unwrap_or_default().min(HANG_TIME)
     }
 
     /// How long a member takes to store entries, including the network; `None` if this node does

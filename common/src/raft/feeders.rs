@@ -3,7 +3,7 @@
 //!
 //! The leader feeds a member itself until it has caught up, while it is a candidate for promotion,
 //! and if others can't. Only the leader sends snapshots. The tree is checked at each heartbeat. A
-//! member feeds no others if it is disconnected, leaves a poll unanswered, or lags, or if an
+//! member feeds no others if it has not caught up, leaves a poll unanswered, or lags, or if an
 //! observer has complained about it and it has not answered since.
 //!
 //! A slow transfer is limited at one of its ends, and that end answers the leader later than usual.
@@ -17,6 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::identity::NodeId;
+use crate::ops::status::MemberProgress;
 use crate::raft::message::{Append, Message, Relayed};
 use crate::raft::progress::{Pace, Progress};
 use crate::raft::replication::send;
@@ -111,7 +112,7 @@ impl Raft {
     }
 
     fn can_feed(&self, now: Time, member: NodeId, progress: &Progress) -> bool {
-        self.peers.contains_key(&member)
+        self.progress_of(member) == MemberProgress::CaughtUp
             && progress.is_active(now, self.config.election_timeout)
             && progress.pace != Pace::Snapshot
             && !progress.free_space.is_full()
@@ -150,6 +151,7 @@ impl Raft {
             feeder: it.source.feeder,
             is_fit: self.can_feed(now, *id, it),
             avoided: it.source.avoided(),
+            reachable: it.source.reachable.as_ref(),
         });
         observers.collect()
     }
@@ -163,11 +165,11 @@ impl Raft {
         let is_eligible = |(id, it): &(&NodeId, &Progress)| {
             !self.configuration().is_voter(**id)
                 && it.free_space == FreeSpace::Free
-                && self.is_heard(now, **id)
+                && self.is_working(now, **id)
                 && self.has_seat_for(now, **id)
         };
         let mut all: Vec<_> = leader.progress.iter().filter(is_eligible).collect();
-        all.sort_by_key(|(_, it)| it.source.lags(now));
+        all.sort_by_key(|(id, it)| (self.progress_of(**id), it.source.lags(now)));
         all.into_iter().take(CANDIDATES_MAX).map(|(id, _)| *id).collect()
     }
 
@@ -304,6 +306,13 @@ impl Raft {
             let observer = leader.progress.entry(member);
             observer.and_modify(|it| it.source.leave_feeder(now, matched, timeout));
         }
+    }
+
+    /// An observer has links only to these members.
+    pub(super) fn on_reaches(&mut self, from: NodeId, members: Vec<NodeId>) {
+        let Role::Leader(leader) = &mut self.role else { return };
+        let reachable = Some(members.into_iter().collect());
+        leader.progress.entry(from).and_modify(|it| it.source.reachable = reachable);
     }
 
     /// An observer gets nothing or too little from `feeder`, or has lost contact and names nobody.

@@ -23,6 +23,9 @@
 //! An observer that stays behind although entries arrive asks the leader for another feeder. It does
 //! so between two messages, so nothing is sent twice if its own link is the slow one.
 //!
+//! An observer that is given a feeder to which it has no link tells the leader whom it `Reaches`. It
+//! then gets only those.
+//!
 //! This file moves the entries. The leader names the feeders in [`super::feeders`], with the shape
 //! from [`super::tree`]. [`super::relay`] notices a feeder that fails.
 //!
@@ -57,6 +60,8 @@ pub(super) struct Feeding {
     owed: Option<(Index, Time)>,
     /// Until then it asks for nothing, because it expects another feeder.
     paused_until: Time,
+    /// When it last told a leader which members it reaches, and whether it has more links by now.
+    links_told: Option<(Time, bool)>,
     /// At a feeder: its observers.
     hungry: BTreeMap<NodeId, Appetite>,
     next: Time,
@@ -74,6 +79,10 @@ struct Appetite {
 impl Feeding {
     pub(super) fn observers(&self) -> impl Iterator<Item = NodeId> {
         self.hungry.keys().copied()
+    }
+
+    pub(super) fn on_new_link(&mut self) {
+        self.links_told = self.links_told.map(|(at, _)| (at, true));
     }
 
     /// An observer has another feeder, or is disconnected.
@@ -118,7 +127,11 @@ impl Raft {
             return;
         }
         let mut feeder = Some(named).filter(|_| named != from);
-        if !self.has_relay() && feeder.is_some() && !self.is_connected(named) {
+        let is_unreachable = feeder.is_some() && !self.is_connected(named);
+        if is_unreachable {
+            self.tell_links(now, effects);
+        }
+        if is_unreachable && !self.has_relay() {
             // There is no way to complain at version 1.
             feeder = self.configuration().voters().find(|it| *it != from && self.is_connected(*it));
         }
@@ -126,6 +139,21 @@ impl Raft {
             self.ask_feeder(effects);
         } else {
             self.ask_again(now, effects);
+        }
+    }
+
+    /// Tells the leader of new links, if it has a list of them; at most once per election timeout.
+    pub(super) fn update_links(&mut self, now: Time, effects: &mut Effects) {
+        let is_due = |(at, has_more)| has_more && now.since(at) >= self.config.election_timeout;
+        if self.feeding.links_told.is_some_and(is_due) {
+            self.tell_links(now, effects);
+        }
+    }
+
+    fn tell_links(&mut self, now: Time, effects: &mut Effects) {
+        if let Some(leader) = self.leader().filter(|leader| self.sends_reports(*leader)) {
+            self.feeding.links_told = Some((now, false));
+            self.tell(leader, Message::Reaches(self.peers().collect()), Way::Early, effects);
         }
     }
 

@@ -5,6 +5,7 @@
 
 use crate::identity::NodeId;
 use crate::observe::Event;
+use crate::ops::status::MemberProgress;
 use crate::protocol::Task;
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft::free_space::cost;
@@ -118,9 +119,10 @@ impl Raft {
             && self.configuration().voters().any(is_unheard)
     }
 
+    /// Whether a majority of these voters works.
     pub(crate) fn has_quorum(&self, now: Time, configuration: &Configuration) -> bool {
         configuration.voters().next().is_some()
-            && configuration.is_majority(|voter| self.is_heard(now, voter))
+            && configuration.is_majority(|voter| self.is_working(now, voter))
     }
 
     /// A learner has answered: it becomes a voter if it has caught up (thesis §4.2.1).
@@ -128,6 +130,7 @@ impl Raft {
         if self.configuration().is_voter(node)
             || self.check_change().is_err()
             || !self.has_seat_for(now, node)
+            || self.progress_of(node) != MemberProgress::CaughtUp
         {
             return;
         }
@@ -137,14 +140,20 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&node) else { return };
         let matched = progress.match_index();
+        let is_proven = now.since(progress.stored_at) <= within;
         // Another voter with a full disk could leave no majority with free space.
         if matched > Index(0)
             && progress.free_space == FreeSpace::Free
             && self.free_space == FreeSpace::Free
             && progress.catch_up.is_over(now, matched, last, within)
             && let Some(after) = self.configuration().after(&Change::Promote(node))
+            && self.has_quorum(now, &after)
         {
-            self.propose_configuration(now, after, effects);
+            if is_proven {
+                self.propose_configuration(now, after, effects);
+            } else if matched == last && !self.is_transferring() {
+                self.append_trial(effects);
+            }
         }
     }
 

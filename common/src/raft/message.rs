@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeId;
+use crate::ops::status::MemberProgress;
 use crate::raft::log::Entry;
 use crate::sizes::ENTRY_BYTES_MAX;
 use crate::storage::FreeSpace;
@@ -10,6 +11,9 @@ use crate::term::{Ballot, EntryId, Index, Match, Term};
 
 /// Higher numbers come only from faulty peers: no cluster gets this far (R25).
 pub const NUMBER_MAX: u64 = 1 << 53;
+
+/// The most members in `Reaches`: more than a cluster has.
+const REACHED_MAX: usize = 1_024;
 
 /// A message. Add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +68,38 @@ pub enum Message {
     /// An observer tells the leader that it gets nothing from this feeder, or from anybody. From
     /// version 2 on.
     Unfed(Option<NodeId>),
+    /// The sender's progress. This and the next two go only to peers that support version 3.
+    Health(HealthReport),
+    /// The sender reaches a majority that can store writes, which its leader does not.
+    Volunteer,
+    /// An observer tells the leader that only these members can feed it: it has no other links.
+    Reaches(Vec<NodeId>),
+}
+
+/// What a member reports of itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    pub(super) progress: MemberProgress,
+    pub(super) is_disk_full: bool,
+    /// Only from a leader.
+    pub(super) obstacle: Option<Obstacle>,
+}
+
+impl HealthReport {
+    /// That of a member which has caught up, and has free space.
+    pub const SOUND: Self =
+        Self { progress: MemberProgress::CaughtUp, is_disk_full: false, obstacle: None };
+}
+
+/// What keeps a leader from committing writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Obstacle {
+    /// It reaches no majority that can store them.
+    NoMajority,
+    /// That majority includes a voter which is catching up.
+    CatchUp,
+    /// Its quota is used up.
+    Quota,
 }
 
 /// A heartbeat that feeders pass on.
@@ -142,6 +178,9 @@ impl Message {
             Self::Removed
             | Self::Sated
             | Self::Unfed(_)
+            | Self::Health(_)
+            | Self::Volunteer
+            | Self::Reaches(_)
             | Self::Diverged { .. }
             | Self::Everywhere(_)
             | Self::FeedFrom(_)
@@ -187,7 +226,11 @@ impl Message {
                     && everywhere <= commit
                     && *interval_ms > 0
             }
-            Self::Removed | Self::FeedFrom(_) | Self::Sated | Self::Unfed(_) => true,
+            Self::Health(report) => report.progress != MemberProgress::Down,
+            Self::Reaches(members) => members.len() <= REACHED_MAX,
+            Self::Removed | Self::FeedFrom(_) | Self::Sated | Self::Unfed(_) | Self::Volunteer => {
+                true
+            }
         }
     }
 }

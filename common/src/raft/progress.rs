@@ -36,6 +36,10 @@ pub(super) struct Progress {
     pub(super) snapshot_in: Option<u64>,
     /// When it last answered anything.
     pub(super) heard: Option<Time>,
+    /// When it last answered without being stalled, or else when this leader first knew of it.
+    pub(super) worked: Time,
+    /// When `match_index` last grew.
+    pub(super) stored_at: Time,
     /// The highest round of reads that it acknowledged.
     pub(super) round: u64,
     /// The highest round that it was sent.
@@ -88,6 +92,8 @@ impl Progress {
             matched_in: 0,
             snapshot_in: None,
             heard: None,
+            worked: now,
+            stored_at: now,
             round: 0,
             round_sent: 0,
             commit_sent: Index(0),
@@ -117,6 +123,7 @@ impl Progress {
     pub(super) fn reconnect(&mut self) {
         self.probe(self.next_index);
         self.delay = Delay::default();
+        self.source.reachable = None;
         self.round_sent = self.round;
         self.commit_sent = Index(0);
     }

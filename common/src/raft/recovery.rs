@@ -162,6 +162,7 @@ impl Raft {
             leader_heard: Time::default(),
             removed_told: None,
             relay: Default::default(),
+            health: Default::default(),
             feeding: Feeding::default(),
             successors: BTreeMap::new(),
             fell_back: BTreeMap::new(),

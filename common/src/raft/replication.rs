@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::identity::NodeId;
 use crate::observe::Event;
+use crate::ops::status::MemberProgress;
 use crate::protocol::Recipients;
 use crate::protocol::held::Saving;
 use crate::raft::contact::STILL_RECEIVING;
@@ -165,6 +166,7 @@ impl Raft {
             return;
         }
         let last = self.log.last().index;
+        let is_stalled = self.progress_of(from) == MemberProgress::Stalled;
         let Role::Leader(leader) = &mut self.role else {
             return self.on_stray_answer(from, &appended, effects);
         };
@@ -173,6 +175,7 @@ impl Raft {
             return; // It answers an earlier leader, maybe this node (R8).
         }
         (progress.heard, progress.free_space) = (Some(now), appended.room);
+        progress.worked = if is_stalled { progress.worked } else { now };
         if appended.round <= leader.rounds.last {
             progress.round = progress.round.max(appended.round);
         }
@@ -180,8 +183,9 @@ impl Raft {
             Match::Up(index) if index <= last => {
                 let is_news = progress.on_match(index);
                 progress.delay.on_stored(now, index);
-                progress.matched_in =
-                    if is_news { leader.rounds.last } else { progress.matched_in };
+                if is_news {
+                    (progress.matched_in, progress.stored_at) = (leader.rounds.last, now);
+                }
                 if appended.room.is_full() {
                     // Other messages that are under way will be refused as well.
                     progress.probe(progress.match_index().next());

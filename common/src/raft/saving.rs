@@ -169,6 +169,7 @@ impl Raft {
         let was_voting = self.voted_for.is_some() && !self.is_vote_durable();
         let took = self.syncing.map_or(Duration::ZERO, |syncing| now.since(syncing.since));
         self.end_sync(now, effects);
+        self.health.on_synced(now);
         effects.tell_durable();
         // The vote, or the request for votes, leaves only now: the election has just begun. The
         // other voters may have to end a sync as long as this one, and then make their own.

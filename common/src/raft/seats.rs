@@ -1,7 +1,7 @@
 //! Chooses the voters. The leader keeps their number at the configured count (the *seats*).
 //!
-//! If a voter stays absent, an observer is promoted first, and then there is one voter too many:
-//! the absent one is demoted by a second entry. One entry for both would change two voters, and the
+//! If a voter stays absent or stalled, an observer is promoted first, and then there is one voter too
+//! many: the first is demoted by a second entry. One entry for both would change two voters, and the
 //! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
 //!
 //! A voter whose data was lost is removed before its successor is added. The seat is reserved
@@ -13,6 +13,7 @@
 //!
 //! - Snapshots don't hold reservations. A leader that starts from one may give the seat away.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
@@ -34,10 +35,10 @@ impl Raft {
         !member.is_observer && (is_free || voters == seats && self.is_seat_open(now))
     }
 
-    /// Whether a seat is free, or its voter has been away for long.
+    /// Whether a seat is free, or its voter has not worked for long.
     pub(super) fn is_seat_open(&self, now: Time) -> bool {
         let (members, patience) = (self.configuration(), self.seat_patience());
-        let is_away = |voter| self.last_heard(voter).is_some_and(|at| now.since(at) >= patience);
+        let is_away = |voter| self.last_worked(voter).is_some_and(|at| now.since(at) >= patience);
         members.voters().count() < members.seats() || members.voters().any(is_away)
     }
 
@@ -52,7 +53,7 @@ impl Raft {
         let (members, node) = (self.configuration(), self.configuration().named(name));
         let has_space =
             |node| leader.progress.get(&node).is_some_and(|it| it.free_space == FreeSpace::Free);
-        let is_catching_up = node.is_some_and(|node| has_space(node) && self.is_heard(now, node));
+        let is_catching_up = node.is_some_and(|node| has_space(node) && self.is_working(now, node));
         let is_coming = |since: &Time| now.since(*since) < self.seat_patience() || is_catching_up;
         let needs_seat = |member: &Member| !member.votes && !member.is_observer;
         self.successors.get(name).is_some_and(is_coming)
@@ -80,13 +81,13 @@ impl Raft {
         self.successors.extend(replaced.map(|(_, member)| (member.name.clone(), now)));
     }
 
-    /// When another member last answered this leader, or its leadership began.
-    fn last_heard(&self, member: NodeId) -> Option<Time> {
+    /// When another member last worked, or this leadership began.
+    fn last_worked(&self, member: NodeId) -> Option<Time> {
         let Role::Leader(leader) = &self.role else { return None };
-        leader.progress.get(&member).map(|progress| progress.heard.unwrap_or(leader.since))
+        leader.progress.get(&member).map(|progress| progress.worked)
     }
 
-    /// If there are too many voters, demotes the one that was silent for longest.
+    /// If there are too many voters, demotes the one that works least.
     pub(super) fn consider_demotion(&mut self, now: Time, effects: &mut Effects) {
         let members = self.configuration();
         let is_crowded = members.voters().count() > members.seats();
@@ -94,10 +95,18 @@ impl Raft {
             return;
         }
         let others = members.voters().filter(|voter| *voter != self.config.node);
-        let least =
-            others.min_by_key(|voter| (self.is_heard(now, *voter), self.last_heard(*voter)));
+        let least = others.min_by_key(|voter| {
+            (
+                self.is_heard(now, *voter),
+                Reverse(self.progress_of(*voter)),
+                self.last_worked(*voter),
+            )
+        });
+        // The entry that has made them too many shows whose disks work.
+        let latest = self.configurations.latest_index();
         if let Some(next) = least.and_then(|voter| members.after(&Change::Demote(voter)))
             && self.has_quorum(now, &next)
+            && next.is_majority(|voter| self.has_stored(voter, latest))
             && self.check_reserves(now, &next).is_ok()
         {
             self.propose_configuration(now, next, effects);

@@ -1,5 +1,6 @@
 //! What a leader knows of one member's position in the tree of observers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::identity::NodeId;
@@ -44,6 +45,8 @@ pub(super) struct Source {
     stuck_until: Time,
     avoided: Vec<NodeId>,
     avoided_until: Time,
+    /// The members that it has links to, if it has found that it lacks some.
+    pub(super) reachable: Option<BTreeSet<NodeId>>,
     /// Of heartbeats and polls, whose answers do not wait for its disk.
     pub(super) round_trip: Delay<u64>,
     /// The round trip without queues, which only shows the distance.

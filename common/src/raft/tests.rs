@@ -125,6 +125,7 @@ impl<P: Member<Message: Clone + From<Message>>> Members<P> {
         for node in 1..=voters {
             (1..=voters).filter(|peer| *peer != node).for_each(|peer| cluster.connect(node, peer));
         }
+        cluster.settle();
         cluster
     }
 

@@ -62,7 +62,7 @@ impl Raft {
     pub(super) fn best_successor(&self, now: Time) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let voters = self.configuration().voters().filter(|voter| *voter != self.config.node);
-        let heard = voters.filter(|voter| self.is_heard(now, *voter));
+        let heard = voters.filter(|voter| self.is_working(now, *voter));
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
             // Its own vote has to be synced before it can win, and it must catch up first.

@@ -21,6 +21,14 @@ pub(super) struct Observer<'a> {
     pub(super) is_fit: bool,
     /// The feeders that have failed it.
     pub(super) avoided: &'a [NodeId],
+    /// The members that it has links to, if not all.
+    pub(super) reachable: Option<&'a BTreeSet<NodeId>>,
+}
+
+impl Observer<'_> {
+    fn accepts(&self, feeder: &NodeId) -> bool {
+        !self.avoided.contains(feeder) && self.reachable.is_none_or(|it| it.contains(feeder))
+    }
 }
 
 /// Returns the feeder of each observer. Those that no member can feed are left out.
@@ -53,13 +61,13 @@ impl Tree {
     }
 
     fn least_busy(&self, observer: &Observer<'_>) -> Option<NodeId> {
-        let usable = self.open.iter().filter(|(feeder, _)| !observer.avoided.contains(feeder));
+        let usable = self.open.iter().filter(|(feeder, _)| observer.accepts(feeder));
         usable.min_by_key(|(_, fed)| **fed).map(|(feeder, _)| *feeder)
     }
 
     /// Returns whether `feeder` takes the observer.
     fn attach(&mut self, observer: &Observer<'_>, feeder: Option<NodeId>) -> bool {
-        let Some(feeder) = feeder.filter(|it| !observer.avoided.contains(it)) else { return false };
+        let Some(feeder) = feeder.filter(|it| observer.accepts(it)) else { return false };
         let Some(fed) = self.open.get_mut(&feeder) else { return false };
         *fed += 1;
         if *fed == FED_MAX {
@@ -80,7 +88,13 @@ mod tests {
 
     #[test]
     fn the_most_members_need_three_levels_and_a_failure_moves_few() {
-        let fresh = |n| Observer { node: NodeId(n), feeder: None, is_fit: true, avoided: &[] };
+        let fresh = |n| Observer {
+            node: NodeId(n),
+            feeder: None,
+            is_fit: true,
+            avoided: &[],
+            reachable: None,
+        };
         let mut observers: Vec<_> = (3..256).map(fresh).collect();
         let before = arrange(&ROOTS, &observers);
         assert_eq!(observers.iter().map(|it| depth(&before, it.node)).max(), Some(3));
@@ -104,6 +118,7 @@ mod tests {
                     feeder: Some(NodeId(*feeder)),
                     is_fit: *is_fit,
                     avoided,
+                    reachable: None,
                 })
                 .collect();
             let tree = arrange(&ROOTS, &observers);

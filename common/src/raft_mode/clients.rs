@@ -350,6 +350,17 @@ impl Clients {
         }
     }
 
+    /// This node applies nothing, so it would never see a lock change hands. A claim keeps its
+    /// position: its client repeats it, here or elsewhere, and hears of the grant from the leader.
+    pub(super) fn on_stuck(&mut self, out: &mut Responder<'_>) {
+        for id in self.grants.all() {
+            self.fail_try(id, out.replica().cannot_apply(), out);
+        }
+        for id in self.reads.take_all_observers() {
+            self.fail(id, out.replica().cannot_apply(), out);
+        }
+    }
+
     pub(super) fn deadline(&self) -> Option<Time> {
         self.requests.deadline()
     }

@@ -10,6 +10,7 @@ mod maintenance;
 mod members;
 mod proposals;
 mod rounds;
+mod trials;
 
 use std::collections::BTreeMap;
 
@@ -35,10 +36,11 @@ use crate::raft_mode::leadership::maintenance::Maintenance;
 use crate::raft_mode::leadership::members::Plan;
 use crate::raft_mode::leadership::proposals::{Proposal, Proposals};
 use crate::raft_mode::leadership::rounds::Rounds;
+use crate::raft_mode::leadership::trials::{Trial, Trials};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
-use crate::term::{EntryId, Term};
+use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
 
 /// The state of a leader. Some of it outlasts the term: the next leader may still commit this one's
@@ -50,6 +52,7 @@ pub(super) struct Leadership {
     rounds: Rounds,
     handover: Handover,
     joining: Joining,
+    trials: Trials,
     maintenance: Maintenance,
     /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
     asked: BTreeMap<NodeId, u64>,
@@ -84,6 +87,16 @@ impl Leadership {
         self.proposals.has_forwarded()
     }
 
+    /// Whether [`Leading::end_trials`] has work.
+    pub(super) fn has_ended_trial(&self, now: Time, raft: &Raft) -> bool {
+        self.trials.first_ended(now, raft).is_some()
+    }
+
+    /// Whether writes fail for this node's quota while it leads.
+    pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
+        self.admission.is_over_quota(replica)
+    }
+
     /// The size of the writes that wait to be proposed.
     pub(super) fn held_bytes(&self) -> u64 {
         self.handover.held_bytes()
@@ -111,7 +124,7 @@ impl Leading<'_> {
             Duty::Read => self.parts.rounds.queue(requester),
             Duty::Lead(request) => {
                 self.clients.on_accepted(id, term);
-                self.lead(now, requester, &request);
+                self.lead(now, requester, request, None);
             }
             Duty::Write(command) => {
                 let Err(failure) = self.admit(&command) else {
@@ -142,7 +155,7 @@ impl Leading<'_> {
         match what {
             Ask::Propose(command) => self.on_write(command, requester),
             Ask::Read => self.parts.rounds.queue(requester),
-            Ask::Lead(request) => self.lead(now, requester, &request),
+            Ask::Lead(request) => self.lead(now, requester, *request, None),
         }
     }
 
@@ -249,10 +262,11 @@ impl Leading<'_> {
         self.await_successor();
     }
 
-    /// Passes the held writes back, because the next leader may accept them.
+    /// Passes the held requests back, because the next leader may accept them.
     pub(super) fn await_successor(&mut self) {
         self.parts.handover.on_resigned();
-        for (_, requester) in self.parts.handover.take_held() {
+        let held = self.parts.handover.take_held().into_iter().map(|(_, requester)| requester);
+        for requester in held.chain(self.parts.trials.take_requesters()) {
             self.respond(requester, Answered::NotLeader, Way::Early);
         }
     }
@@ -337,20 +351,38 @@ impl Leading<'_> {
         }
     }
 
+    /// Decides the changes of the voters whose trials have ended.
+    pub(super) fn end_trials(&mut self, now: Time) {
+        while let Some(trial) = self.parts.trials.take_ended(now, self.replica.raft()) {
+            self.lead(now, trial.requester, trial.request, Some(trial.entry));
+        }
+    }
+
     /// Handles a request that only the leader can do, for a client of any node.
-    fn lead(&mut self, now: Time, requester: Requester, request: &Request) {
-        let plan = members::plan(self.replica, now, request);
-        if let Err(failure) = plan.and_then(|plan| self.carry_out(now, requester, plan)) {
+    fn lead(&mut self, now: Time, requester: Requester, request: Request, trial: Option<Index>) {
+        let plan = members::plan(self.replica, now, &request, trial);
+        if let Err(failure) = plan.and_then(|plan| self.carry_out(now, requester, request, plan)) {
             self.respond(requester, Answered::refused(failure), Way::Early);
         }
     }
 
-    fn carry_out(&mut self, now: Time, requester: Requester, plan: Plan) -> Result<(), Failure> {
+    fn carry_out(
+        &mut self,
+        now: Time,
+        requester: Requester,
+        request: Request,
+        plan: Plan,
+    ) -> Result<(), Failure> {
         match plan {
             Plan::Answer(answered) => self.respond(requester, answered, Way::Late),
             Plan::Configure(next, answered) => {
                 let entry = self.configure(now, next);
                 self.parts.proposals.add(entry, requester, Some(answered));
+            }
+            Plan::Try(next) => {
+                self.parts.trials.check_limit()?;
+                let entry = self.replica.with_raft(self.effects, Raft::append_trial);
+                self.parts.trials.add(Trial { requester, request, next, entry, since: now });
             }
             Plan::Transfer(target) => {
                 let chosen = self.hand_over(now, target)?;
@@ -374,7 +406,8 @@ impl Leading<'_> {
             .replica
             .with_raft(self.effects, |raft, inner| raft.begin_transfer(now, target, inner));
         chosen.ok_or_else(|| {
-            let message = "no voter that could take over has responded recently";
+            let message =
+                "no voter that could take over has responded recently, or all are stalled";
             if self.replica.raft().is_yet_to_hear(now) {
                 return Failure::new(ErrorCode::NotReady, message).retry_after_ms(100);
             }

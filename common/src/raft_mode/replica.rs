@@ -278,6 +278,19 @@ impl Replica {
             .with_hint("run distdbctl wait synced")
     }
 
+    /// The failure while this node does not apply the entries that it knows to be committed.
+    pub(super) fn cannot_apply(&self) -> Failure {
+        let (name, lacking) = (&self.config.name, self.raft.lacking());
+        let message = if self.raft.free_space().is_full() {
+            format!("the disk of {name} is full, so it is falling behind")
+        } else {
+            format!("{name} is stalled, and can't apply {lacking} committed entries")
+        };
+        Failure::new(ErrorCode::NotReady, message)
+            .retry_after_ms(500)
+            .with_hint("use another node; distdbctl explain shows why")
+    }
+
     /// Whether this node's state has reached `revision`.
     pub(super) fn has_reached(&self, revision: u64) -> bool {
         self.knows_modes() && self.state.revision >= revision

@@ -7,7 +7,8 @@ use crate::modes::{Mode, ModeRow};
 use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Served};
 use crate::ops::status::{RaftStatus, Status};
-use crate::raft::Standing;
+use crate::raft::message::Obstacle;
+use crate::raft::{Applying, Standing};
 use crate::raft_mode::RaftMode;
 use crate::storage::FreeSpace;
 use crate::time::{Time, millis};
@@ -100,13 +101,20 @@ impl RaftMode {
     /// Whether the node can serve clients, with the reason.
     pub fn readiness(&self) -> Result<String, String> {
         let reason = self.participation()?;
-        if self.raft().falls_behind() {
-            return Err(format!(
-                "the disk of {} is full, so it is falling behind",
-                self.replica.config().name
-            ));
+        if self.raft().falls_behind() || self.raft().applying() == Applying::Stuck {
+            return Err(self.replica.cannot_apply().message);
+        }
+        if !self.raft().has_caught_up() {
+            let (name, lacking) = (&self.replica.config().name, self.raft().lacking());
+            return Err(format!("{name} is catching up, and lacks {lacking} committed entries"));
         }
         Ok(reason)
+    }
+
+    /// Fails while this node knows that it can't apply committed entries.
+    pub(crate) fn check_applying(&self) -> Result<(), Failure> {
+        let applies = self.raft().applying() == Applying::Advancing && !self.raft().falls_behind();
+        if applies { Ok(()) } else { Err(self.replica.cannot_apply()) }
     }
 
     /// Whether the node takes part in the cluster, with the reason.
@@ -144,17 +152,35 @@ impl RaftMode {
     /// Whether the node hears from the cluster: then it is up to date, except for messages under
     /// way.
     pub fn is_fresh(&self, now: Time) -> bool {
-        self.is_ready() && self.raft().is_fresh(now)
+        self.is_ready() && self.raft().is_fresh(now) && self.check_applying().is_ok()
     }
 
     /// Whether the cluster accepts writes, as far as this node knows; if not, why.
     pub(crate) fn takes_writes(&self, now: Time) -> Result<(), String> {
-        if let Some(quota) = self.replica.config().keeping.quota_bytes
-            && self.replica.stored_of(quota) >= quota
-        {
-            return Err(format!("the quota of {quota} bytes is used up"));
+        let raft = self.raft();
+        // Only the leader's quota counts. If it does not report that, it probably has the same.
+        let reporting = raft.leader().filter(|it| !raft.leads() && raft.sends_reports(*it));
+        match reporting.and_then(|leader| raft.configuration().get(leader)) {
+            Some(leader) if raft.obstacle() == Some(Obstacle::Quota) => {
+                Err(format!("the quota of {}, the leader, is used up", leader.name))
+            }
+            None if self.leadership.is_over_quota(&self.replica) => {
+                let quota = self.replica.config().keeping.quota_bytes.unwrap_or_default();
+                Err(format!("the quota of {quota} bytes is used up"))
+            }
+            Some(_) | None => raft.has_space_for_writes(now),
         }
-        self.raft().has_space_for_writes(now)
+    }
+
+    /// Whether the leader has a majority that stores writes without delay; if not, why.
+    pub(crate) fn commits_writes(&self) -> Result<(), &'static str> {
+        match self.raft().obstacle() {
+            Some(Obstacle::NoMajority) => {
+                Err("the leader reaches no majority that can store writes")
+            }
+            Some(Obstacle::CatchUp) => Err("writes wait until a voter has caught up"),
+            Some(Obstacle::Quota) | None => Ok(()),
+        }
     }
 
     /// The size of the log entries in the next frames, including those that may be proposed before

@@ -8,7 +8,9 @@ use std::time::Duration;
 use clap::Args as ClapArgs;
 use common::identity::NodeName;
 use common::ops::request::Request;
-use common::ops::status::{MemberStatus, PeerState, PeerStatus, RaftStatus, Status, Suspicion};
+use common::ops::status::{
+    MemberProgress, MemberStatus, PeerState, PeerStatus, RaftStatus, Status, Suspicion,
+};
 use common::ops::urls::{ListedMember, MemberList};
 
 use crate::cmd::ask::Ask;
@@ -136,13 +138,19 @@ fn verdict(found: &[Status], others: &[String]) -> String {
 /// What is wrong, as one node sees it.
 fn troubles(status: &Status) -> Vec<String> {
     let full = |name| format!("the disk of {name} is full");
+    let is = |name, progress: MemberProgress| format!("{name} is {}", progress.in_words());
     let peers = status.peers.iter().map(|peer| match peer.state {
         PeerState::Up => peer.disk_full.then(|| full(&peer.name)),
-        PeerState::Syncing => Some(format!("{} is catching up", peer.name)),
+        PeerState::Syncing => Some(if peer.disk_full {
+            full(&peer.name)
+        } else {
+            is(&peer.name, status.progress_of(peer))
+        }),
         PeerState::Down => Some(format!("{} is unreachable", peer.name)),
     });
     let unready = (!status.ready).then(|| format!("{}: {}", status.node, status.reason));
-    let own = [unready, status.disk_full.then(|| full(&status.node))];
+    let lag = own_lag(status).map(|progress| is(&status.node, progress));
+    let own = [unready.or(lag), status.disk_full.then(|| full(&status.node))];
     own.into_iter().chain(peers).flatten().collect()
 }
 
@@ -249,7 +257,12 @@ fn down(peer: &PeerStatus) -> String {
 }
 
 fn own_state(status: &Status) -> PeerState {
-    if status.ready { PeerState::Up } else { PeerState::Syncing }
+    if status.ready && own_lag(status).is_none() { PeerState::Up } else { PeerState::Syncing }
+}
+
+/// The node's progress, unless it has caught up.
+fn own_lag(status: &Status) -> Option<MemberProgress> {
+    status.progress.filter(|progress| *progress != MemberProgress::CaughtUp)
 }
 
 pub(super) fn members() -> Ask {

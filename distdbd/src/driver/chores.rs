@@ -23,11 +23,13 @@ pub(crate) struct Chores {
     busy: Instant,
     reported: Instant,
     wall_read: Instant,
+    /// Whether the log says that the node is stalled.
+    pub(super) is_stall_logged: bool,
 }
 
 impl Chores {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { busy: now, reported: now, wall_read: now }
+        Self { busy: now, reported: now, wall_read: now, is_stall_logged: false }
     }
 
     pub(super) fn on_work(&mut self, now: Instant) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use common::identity::{NodeId, NodeName};
 use common::node::HostFacts;
 use common::ops::cluster::Fact;
+use common::ops::status::MemberProgress;
 
 use crate::driver::Driver;
 use crate::peers::pulse::Timing;
@@ -40,6 +41,17 @@ impl Driver {
         let running = |it: Measured| Some((it.name, it.timing.running_sync?));
         host.running_syncs = self.measured().into_iter().filter_map(running).collect();
         host
+    }
+
+    /// Logs when this node stalls, and when it has caught up again.
+    pub(super) fn log_progress(&mut self, own: NodeId) {
+        let progress = self.node.raft().map(|raft| raft.progress_of(own));
+        let is_logged = &mut self.chores.is_stall_logged;
+        if progress == Some(MemberProgress::Stalled) && !std::mem::replace(is_logged, true) {
+            tracing::warn!("this node is stalled; distdbctl explain shows why");
+        } else if progress == Some(MemberProgress::CaughtUp) && std::mem::take(is_logged) {
+            tracing::info!("this node has caught up");
+        }
     }
 
     /// The other members.

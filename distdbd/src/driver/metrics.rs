@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use common::ops::failure::ErrorCode;
 use common::ops::metrics::{Activity, BUCKETS_US, HeldLock, Histogram};
-use common::ops::status::{PeerState, PeerStatus, Status};
+use common::ops::status::{MemberProgress, PeerState, PeerStatus, Status};
 use common::time::micros;
 use nix::time::{ClockId, clock_gettime};
 
@@ -40,6 +40,7 @@ impl Driver {
         page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
         self.of_cluster(&status, &mut page);
+        of_progress(&status, &mut page);
         self.of_delays(&mut page);
         self.of_data(&status, &mut page);
         self.of_requests(&mut page);
@@ -199,6 +200,22 @@ impl Driver {
             locks,
             locks_held,
         }
+    }
+}
+
+/// The connected members that have not caught up, including this node.
+fn of_progress(status: &Status, page: &mut Page) {
+    let peers = status.peers.iter().map(|peer| (&peer.name, status.progress_of(peer)));
+    let own = status.progress.map(|progress| (&status.node, progress));
+    let mut behind: Vec<_> = own.into_iter().chain(peers).collect();
+    behind.retain(|(_, it)| matches!(it, MemberProgress::CatchingUp | MemberProgress::Stalled));
+    if !behind.is_empty() {
+        let help = "Members that are catching up or stalled. If any, run distdbctl explain there.";
+        page.family("distdb_member_behind", "gauge", help);
+    }
+    for (name, progress) in behind {
+        let state = progress.in_words().replace(' ', "_");
+        page.sample(format_args!("{{member=\"{name}\",state=\"{state}\"}}"), 1);
     }
 }
 

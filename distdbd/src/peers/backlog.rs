@@ -74,6 +74,9 @@ impl Lane {
                 | Raft::Hungry(_)
                 | Raft::Relayed(_)
                 | Raft::Sated
+                | Raft::Health(_)
+                | Raft::Volunteer
+                | Raft::Reaches(_)
                 | Raft::Unfed(_) => Self::Urgent,
                 Raft::Append(_)
                 | Raft::Fed(_)

@@ -99,6 +99,9 @@ fn consensus(message: &Message) -> String {
         Message::Relayed(it) => {
             format!("Relayed term {}, round {}, commit {}", it.term.0, it.round, it.commit.0)
         }
+        Message::Health(report) => format!("{report:?}"),
+        Message::Volunteer => "Volunteer".to_owned(),
+        Message::Reaches(members) => format!("Reaches {} members", members.len()),
         Message::Sated => "Sated".to_owned(),
         Message::Unfed(Some(feeder)) => format!("Unfed by {feeder}"),
         Message::Unfed(None) => "Unfed".to_owned(),

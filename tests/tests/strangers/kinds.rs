@@ -142,7 +142,10 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         }),
         Raft::Relayed(_) => Raft::Sated,
         Raft::Sated => Raft::Unfed(Some(node)),
-        Raft::Unfed(_) => return None,
+        Raft::Unfed(_) => Raft::Health(common::raft::message::HealthReport::SOUND),
+        Raft::Health(_) => Raft::Volunteer,
+        Raft::Volunteer => Raft::Reaches(vec![node]),
+        Raft::Reaches(_) => return None,
     })
 }
 

@@ -4,6 +4,23 @@ use super::*;
 use crate::raft::FED_MAX;
 
 #[test]
+fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
+    let mut tree = Tree::of(24, 3, PROTOCOL);
+    let pairs = || (4..=24).flat_map(|a| (4..=24).map(move |b| (a, b))).filter(|(a, b)| a != b);
+    pairs().for_each(|(a, b)| tree.cluster.step(a, Input::PeerDown(NodeId(b))));
+    tree.run(ELECTION * 4, &[]);
+    // That is longer than the leader remembers feeders that have failed.
+    let sent = tree.run(ELECTION * 70, &[]);
+    assert!(!sent.iter().any(|it| matches!(it.2, Message::FeedFrom(NodeId(4..)))));
+    tree.cluster.propose(1);
+    tree.run(HEARTBEAT, &[]);
+    tree.assert_current(&[]);
+    pairs().for_each(|(a, b)| tree.cluster.connect(a, b));
+    tree.run(ELECTION * 4, &[]);
+    assert!((4..=24).all(|node| tree.cluster.raft(node).feeder().is_some()));
+}
+
+#[test]
 fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
     let mut tree = Tree::of(30, 3, PROTOCOL);
     assert_eq!(tree.all().into_iter().map(|node| tree.depth(node)).max(), Some(2));

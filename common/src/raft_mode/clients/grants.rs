@@ -42,6 +42,10 @@ impl Grants {
         std::mem::take(&mut self.decisions)
     }
 
+    pub(super) fn all(&self) -> Vec<RequestId> {
+        self.waiting.iter().map(|(_, id)| *id).collect()
+    }
+
     /// The requests that wait with this token.
     pub(super) fn of(&self, token: u64) -> Vec<RequestId> {
         let id = |number| RequestId { connection: number, sequence: number };

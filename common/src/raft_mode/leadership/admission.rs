@@ -34,6 +34,8 @@ pub(super) struct Admission {
     /// The answers that the proposed writes with `once` will add when they are applied.
     once: VecDeque<(Index, u64)>,
     once_bytes: u64,
+    /// The size of the last write that stores anything, if the quota had no space for it.
+    refused_bytes: u64,
 }
 
 impl Admission {
@@ -82,16 +84,28 @@ impl Admission {
     }
 
     pub(super) fn on_elected(&mut self) {
-        (self.once, self.once_bytes) = (VecDeque::new(), 0);
+        (self.once, self.once_bytes, self.refused_bytes) = (VecDeque::new(), 0, 0);
+    }
+
+    /// Whether the quota is used up. Writes fail shortly before its last byte, but one that is
+    /// larger than half of it says nothing about the others.
+    pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
+        let is_over = |quota| replica.stored_of(quota) + self.refused_bytes.min(quota / 2) >= quota;
+        replica.config().keeping.quota_bytes.is_some_and(is_over)
     }
 
     /// Whether a proposal fits into the quota. Proposals that free space are always accepted.
-    fn check_quota(&self, replica: &Replica, proposal: &Bytes) -> Result<(), Failure> {
+    fn check_quota(&mut self, replica: &Replica, proposal: &Bytes) -> Result<(), Failure> {
         let Some(quota) = replica.config().keeping.quota_bytes else { return Ok(()) };
         self.check_once(replica, quota, proposal)?;
         let needed = proposal.len() as u64;
         let taken = replica.stored_of(quota) + replica.raft().unapplied_bytes();
-        if taken + needed <= quota || !grows(proposal) {
+        let fits = taken + needed <= quota;
+        if fits && self.refused_bytes == 0 || !grows(proposal) {
+            return Ok(());
+        }
+        self.refused_bytes = if fits { 0 } else { needed };
+        if fits {
             return Ok(());
         }
         let message = format!(

@@ -11,10 +11,12 @@ use crate::ops::failure::{ErrorCode, Failure, disk_full};
 use crate::ops::request::Request;
 use crate::ops::rules::unknown;
 use crate::ops::served::LeaderOp;
-use crate::raft::NotNow;
+use crate::ops::status::MemberProgress;
 use crate::raft::configuration::{Change, Configuration, Member, SEATS_MAX};
+use crate::raft::{NotNow, Raft};
 use crate::raft_mode::message::Answered;
 use crate::raft_mode::replica::Replica;
+use crate::term::Index;
 use crate::time::Time;
 
 /// A learner that lacks more entries than this is not promoted, not even on request: it could not
@@ -27,16 +29,24 @@ pub(super) enum Plan {
     Answer(Answered),
     /// It proposes this configuration, and gives the answer once that is committed.
     Configure(Configuration, Answered),
+    /// It first sees whether a majority of these voters stores an entry, and then plans again.
+    Try(Configuration),
     /// It hands over to this member, or to any.
     Transfer(Option<NodeId>),
     /// It hands over, and passes the request back.
     Leave,
 }
 
-pub(super) fn plan(replica: &Replica, now: Time, request: &Request) -> Result<Plan, Failure> {
+/// `trial` is the entry of an earlier [`Plan::Try`].
+pub(super) fn plan(
+    replica: &Replica,
+    now: Time,
+    request: &Request,
+    trial: Option<Index>,
+) -> Result<Plan, Failure> {
     match LeaderOp::of(request).ok_or_else(|| unknown(request.name()))? {
-        LeaderOp::MemberRemove(it) => change_member(replica, now, Change::Remove, it),
-        LeaderOp::MemberPromote(it) => change_member(replica, now, Change::Promote, it),
+        LeaderOp::MemberRemove(it) => change_member(replica, now, Change::Remove, it, trial),
+        LeaderOp::MemberPromote(it) => change_member(replica, now, Change::Promote, it, trial),
         LeaderOp::TransferLeader(it) => transfer(replica, now, it.member.as_deref()),
         LeaderOp::MemberSeats(it) => change_settings(replica, now, &next_seats(replica, it.seats)?),
         LeaderOp::UpgradeFinalize => {
@@ -66,6 +76,7 @@ fn change_member(
     now: Time,
     change: fn(NodeId) -> Change,
     OfMember { member, dry_run }: &OfMember,
+    trial: Option<Index>,
 ) -> Result<Plan, Failure> {
     let node = member_called(replica, member)?;
     let change = change(node);
@@ -78,13 +89,21 @@ fn change_member(
         let failure = Failure::new(ErrorCode::ConditionFailed, message);
         return Err(failure.with_hint("raise that number with distdbctl member seats"));
     }
-    let told = consequences(replica, now, node, &next);
+    let told = consequences(replica, now, node, &next, trial);
     if !told.safe && replica.raft().is_yet_to_hear(now) {
         let message = "the leader was just elected and has not heard from all voters yet";
         return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
     }
+    let needs_trial = trial.is_none()
+        && told.safe
+        && told.voters_before != told.voters_after
+        && replica.raft().check_disks(now).is_ok();
     if *dry_run {
-        return Ok(Plan::Answer(Answered::Member(told)));
+        return Ok(if needs_trial {
+            Plan::Try(next)
+        } else {
+            Plan::Answer(Answered::Member(told))
+        });
     }
     replica.raft().check_change()?;
     check_reserves(replica, now, &next)?;
@@ -93,6 +112,9 @@ fn change_member(
     }
     if matches!(change, Change::Promote(_)) {
         check_lag(replica, node, member)?;
+    }
+    if needs_trial {
+        return Ok(Plan::Try(next));
     }
     if node == replica.config().node {
         // "... a leader that is removed": it hands over first, and the new leader gets the
@@ -111,6 +133,9 @@ fn transfer(replica: &Replica, now: Time, member: Option<&str>) -> Result<Plan, 
         return Err(Failure::bad_request("only a voter can become leader"));
     }
     check_reserves(replica, now, replica.raft().configuration())?;
+    if let Some((node, member)) = target.zip(member) {
+        check_progress(replica, node, member, "the leader")?;
+    }
     Ok(Plan::Transfer(target))
 }
 
@@ -151,23 +176,69 @@ fn member_called(replica: &Replica, member: &str) -> Result<NodeId, Failure> {
 fn check_lag(replica: &Replica, node: NodeId, member: &str) -> Result<(), Failure> {
     let lag = replica.raft().lag_of(node).unwrap_or(0);
     if lag <= PROMOTE_LAG_MAX {
-        return Ok(());
+        return check_progress(replica, node, member, "a voter");
     }
     let message =
         format!("{member} is {lag} entries behind; it can become a voter once it has caught up");
     Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(1_000))
 }
 
+/// Fails if a connected member has not caught up, and so can't take `role`.
+fn check_progress(
+    replica: &Replica,
+    node: NodeId,
+    member: &str,
+    role: &str,
+) -> Result<(), Failure> {
+    match replica.raft().progress_of(node) {
+        MemberProgress::CaughtUp | MemberProgress::Down => Ok(()),
+        progress @ (MemberProgress::CatchingUp | MemberProgress::Stalled) => {
+            let is = progress.in_words();
+            let message = format!("{member} is {is}; it can become {role} once it has caught up");
+            Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(200))
+        }
+    }
+}
+
+/// Why a voter that answers would not help to commit writes, if that is so.
+fn defect_of(raft: &Raft, now: Time, voter: NodeId, trial: Option<Index>) -> Option<&'static str> {
+    let progress = raft.progress_of(voter);
+    if progress == MemberProgress::Stalled {
+        Some("is stalled")
+    } else if !raft.can_store(voter) && raft.check_disks(now).is_ok() {
+        // If the cluster is out of space already, a removal may be the way out.
+        Some("has a full disk")
+    } else if trial.is_none_or(|entry| raft.has_stored(voter, entry)) {
+        None
+    } else if progress == MemberProgress::CatchingUp {
+        Some("is catching up")
+    } else {
+        Some("did not store a trial entry in time")
+    }
+}
+
 /// How a change of the members affects the quorum.
-fn consequences(replica: &Replica, now: Time, node: NodeId, next: &Configuration) -> MemberChanged {
+fn consequences(
+    replica: &Replica,
+    now: Time,
+    node: NodeId,
+    next: &Configuration,
+    trial: Option<Index>,
+) -> MemberChanged {
     let before = replica.raft().configuration();
     let voters_before = before.voters().count();
     let (voters_after, quorum_after) = (next.voters().count(), next.majority());
-    let reachable_after =
-        next.voters().filter(|voter| replica.raft().is_heard(now, *voter)).count();
-    let safe = voters_after > 0 && reachable_after >= quorum_after;
+    let reachable =
+        || next.members().filter(|(id, it)| it.votes && replica.raft().is_heard(now, *id));
+    let reachable_after = reachable().count();
+    let defects = reachable().filter_map(|(id, it)| {
+        Some(format!("{} {}; ", it.name, defect_of(replica.raft(), now, id, trial)?))
+    });
+    let defects: Vec<_> = defects.collect();
+    let safe = voters_after > 0 && reachable_after - defects.len() >= quorum_after;
     let member = before.get(node).expect("it was found there").name.clone();
-    let then = if safe { "writes go on" } else { "writes would stop" };
+    let then =
+        if safe { "writes go on".to_owned() } else { defects.concat() + "writes would stop" };
     let summary = format!(
         "{member}: voters {voters_before} -> {voters_after}, quorum {} -> {quorum_after}, \
              {reachable_after} of the {voters_after} reachable; {then}",

@@ -12,12 +12,22 @@ fn remove(cluster: &mut Cluster, at: u64, member: &str) -> RequestId {
     cluster.ask(at, request, None)
 }
 
+/// Delivers messages until node 1 has ended its trial, and has changed the number of voters.
+fn pass_trial(cluster: &mut Cluster) {
+    let before = cluster.raft(1).configuration().voters().count();
+    while cluster.raft(1).configuration().voters().count() == before {
+        let (from, to, message) = cluster.pool.remove(0);
+        cluster.receive(from, to, message);
+    }
+}
+
 /// "A server always uses the latest configuration in its log, regardless of whether the entry is
 /// committed" (thesis §4.1; M1), and falls back when it is dropped.
 #[test]
 fn a_configuration_that_was_cut_counts_no_more() {
     let mut cluster = Cluster::led(4);
     let removal = remove(&mut cluster, 1, "n4");
+    pass_trial(&mut cluster);
     let voters = |cluster: &Cluster, node| cluster.raft(node).configuration().voters().count();
     assert_eq!((voters(&cluster, 1), voters(&cluster, 2)), (3, 4));
     cluster.step(1, Input::Abandoned(removal)); // Or the next leader would be asked.
@@ -34,6 +44,7 @@ fn a_configuration_that_was_cut_counts_no_more() {
 fn a_second_change_waits_for_the_first() {
     let mut cluster = Cluster::led(5);
     remove(&mut cluster, 1, "n5");
+    pass_trial(&mut cluster);
     let second = remove(&mut cluster, 1, "n4");
     assert!(matches!(cluster.answer(second), Some(Answer::Reply(_, Err(_)))));
     cluster.settle();
@@ -112,10 +123,9 @@ fn who_joins_knows_the_modes_once_it_has_seen_that_it_is_a_member() {
 #[test]
 fn a_removal_is_durable_before_it_is_told() {
     let mut cluster = Cluster::led(2);
-    let request = Request::MemberRemove(OfMember::new("n2".to_owned()));
-    let id = RequestId { connection: 9, sequence: 1 };
-    let inputs = vec![Input::Request { id, call: Call::new(request) }];
-    let [early, late] = cluster.commit(1, inputs);
+    remove(&mut cluster, 1, "n2");
+    // That has stored the trial entry.
+    let [early, late] = cluster.commit(1, vec![Input::Tick]);
     let tells = |outbox: &Outbox<RaftMode>| {
         outbox.messages.iter().any(|envelope| envelope.message == Message::Raft(Consensus::Removed))
     };

@@ -64,7 +64,7 @@ impl<'a> Claim<'a> {
     /// Waits until the lock is granted and enough of the lease is left to start a command.
     pub(super) fn wait(mut self, output: &Output) -> Result<Outcome, Problem> {
         let alarm = Alarm::new()?;
-        let (mut token, mut renew_by) = (None, None);
+        let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
         let is_watched = !self.no_wait && output.has_spectator();
         let mut note_at = is_watched.then(|| BootTime::now() + NOTE_AFTER);
         loop {
@@ -94,6 +94,12 @@ impl<'a> Claim<'a> {
             }
             if token.is_none() && note_at.take_if(|at| BootTime::now() >= *at).is_some() {
                 self.note_holder(output);
+            }
+            let is_overdue = BootTime::now() >= self.held_lease.deadlines().kill_at;
+            if !std::mem::replace(&mut was_overdue, is_overdue) && is_overdue && token.is_none() {
+                output.note(
+                    "still waiting, but the lease is not renewed; distdbctl explain shows why",
+                );
             }
             self.sleep(&alarm, token.is_some(), note_at);
         }

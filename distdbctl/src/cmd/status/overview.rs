@@ -1,6 +1,6 @@
 //! The list of members that `status` shows on a terminal.
 
-use common::ops::status::{MemberStatus, PeerState, Status};
+use common::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
 
 const HEADER: [&str; 4] = ["MEMBER", "ROLE", "ADDRESS", "STATE"];
 
@@ -27,7 +27,9 @@ fn row(status: &Status, member: &MemberStatus) -> [String; 4] {
         PeerState::Down => peer.and_then(|peer| peer.reason.as_deref()),
         PeerState::Up | PeerState::Syncing => is_full.then_some("disk full"),
     };
-    let state = member.state.as_str();
+    let progress = peer.map_or(status.progress, |peer| Some(status.progress_of(peer)));
+    let state =
+        if progress == Some(MemberProgress::Stalled) { "stalled" } else { member.state.as_str() };
     let state = detail.map_or_else(|| state.to_owned(), |detail| format!("{state} ({detail})"));
     // Clusters in broadcast mode have no roles.
     let role = if member.role == "none" { "-" } else { &member.role };

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::identity::NodeName;
 use common::ops::cluster::Fact;
 use common::ops::metrics::{Activity, HeldLock, Histogram};
-use common::ops::status::{MemberStatus, PeerState, Status};
+use common::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
 use serde::Serialize;
 use textwrap::core::display_width;
 
@@ -77,7 +77,10 @@ fn row(cluster: &Cluster, member: &MemberStatus) -> Row {
     let state = match (member.state, report) {
         (PeerState::Up, None) => "silent",
         (PeerState::Up, Some(_)) if !suspected_by.is_empty() => "suspect",
-        (PeerState::Up, Some(report)) if report.status.disk_full => "full",
+        (PeerState::Up | PeerState::Syncing, Some(report)) if report.status.disk_full => "full",
+        (PeerState::Syncing, Some(it)) if it.status.progress == Some(MemberProgress::Stalled) => {
+            "stalled"
+        }
         (state, _) => state.as_str(),
     };
     Row {

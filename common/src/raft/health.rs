@@ -1,0 +1,230 @@
+//! Which members work. A connection proves nothing: a member can answer heartbeats for ever
+//! without storing an entry.
+//!
+//! 1. Each node measures its own progress (`gauge`), and reports it to its peers (`exchange`).
+//!    Probes, guards, promotion and the choice of feeders all ask [`Raft::progress_of`].
+//! 2. A leader also reports what keeps it from committing writes.
+//! 3. If it reaches no majority that can store them, a voter that does reach one volunteers, and
+//!    gets the leadership. The leader does not just step down: it still serves reads, and a hung
+//!    disk can't store a vote for a successor.
+//! 4. The disk of an idle member may hang unnoticed. So before a majority comes to depend on a
+//!    member, the leader appends an empty entry, and waits until the member has stored it.
+//!
+//! Reports concern one link and are never stored. So they go to every peer that supports version 3,
+//! and protect a rolling upgrade before it is finalized. None of this affects safety.
+
+mod exchange;
+mod gauge;
+
+pub(crate) use gauge::{Applying, HANG_TIME};
+
+use std::time::Duration;
+
+use crate::cluster::hello::Hello;
+use crate::identity::NodeId;
+use crate::observe::Event;
+use crate::ops::status::MemberProgress;
+use crate::protocol::Recipients;
+use crate::protocol::held::Saving;
+use crate::raft::free_space::cost;
+use crate::raft::health::exchange::Exchange;
+use crate::raft::health::gauge::{Gauge, Sample};
+use crate::raft::log::{Entry, Payload};
+use crate::raft::message::{HealthReport, Message, Obstacle};
+use crate::raft::{Effects, Raft, Role, Way};
+use crate::storage::FreeSpace;
+use crate::term::Index;
+use crate::time::Time;
+
+/// The first version with `Health`, `Volunteer` and `Reaches`.
+const VERSION: u32 = 3;
+
+/// How often the state is checked while time alone can change it.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+
+/// After an election or a start, sound members have caught up within this time.
+const SETTLING: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    gauge: Gauge,
+    exchange: Exchange,
+    reviewed: Time,
+    /// Since when this node has known a leader.
+    led_since: Option<Time>,
+    /// Since when it has been leading without a majority that has caught up.
+    short_since: Option<Time>,
+    is_over_quota: bool,
+    obstacle: Option<Obstacle>,
+}
+
+impl Health {
+    pub(super) fn on_peer_up(&mut self, now: Time, hello: &Hello) {
+        self.exchange.on_peer_down(hello.node);
+        if hello.protocol_max >= VERSION {
+            self.exchange.on_peer_up(now, hello.node);
+        }
+    }
+
+    pub(super) fn on_peer_down(&mut self, peer: NodeId) {
+        self.exchange.on_peer_down(peer);
+    }
+
+    pub(super) fn on_synced(&mut self, now: Time) {
+        self.gauge.on_synced(now);
+    }
+
+    pub(super) fn on_receiving(&mut self, now: Time, free_space: FreeSpace) {
+        self.gauge.on_receiving(now, free_space.is_full());
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let is_running = self.gauge.is_running() || self.exchange.is_running();
+        is_running.then(|| self.reviewed + REVIEW_INTERVAL)
+    }
+}
+
+impl Raft {
+    /// The progress of this node or of another member, as far as this node knows.
+    pub fn progress_of(&self, member: NodeId) -> MemberProgress {
+        self.report_of(member).progress
+    }
+
+    /// Whether this node has caught up since its start or its last interruption.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.health.gauge.has_caught_up()
+    }
+
+    /// Whether this node has only just met its leader, and has not caught up yet.
+    pub(crate) fn is_settling(&self) -> bool {
+        let is_recent = |since| self.health.reviewed.since(since) < SETTLING;
+        !self.has_caught_up() && self.health.led_since.is_none_or(is_recent)
+    }
+
+    pub(crate) fn applying(&self) -> Applying {
+        self.health.gauge.applying()
+    }
+
+    /// The number of committed entries that this node knows it has not applied.
+    pub(crate) fn lacking(&self) -> u64 {
+        self.health.gauge.lacking()
+    }
+
+    /// What keeps the leader from committing writes, by its own report.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        self.report_of(self.leader()?).obstacle
+    }
+
+    /// Whether a member is this node, or is connected and supports the messages of version 3.
+    pub(crate) fn sends_reports(&self, member: NodeId) -> bool {
+        member == self.config.node || self.health.exchange.includes(member)
+    }
+
+    /// Whether this node would refuse writes for its quota. That matters only while it leads.
+    pub(crate) fn note_quota(&mut self, is_used_up: bool) {
+        self.health.is_over_quota = is_used_up;
+    }
+
+    /// At the leader: whether a member answers, and is not stalled.
+    pub(crate) fn is_working(&self, now: Time, member: NodeId) -> bool {
+        self.is_heard(now, member) && self.progress_of(member) != MemberProgress::Stalled
+    }
+
+    /// Whether a member is connected, and its disk takes new writes.
+    pub(crate) fn can_store(&self, member: NodeId) -> bool {
+        let report = self.report_of(member);
+        report.progress < MemberProgress::Stalled && !report.is_disk_full
+    }
+
+    fn report_of(&self, member: NodeId) -> HealthReport {
+        if member == self.config.node {
+            let (progress, obstacle) = (self.health.gauge.progress(), self.health.obstacle);
+            HealthReport { progress, is_disk_full: self.free_space != FreeSpace::Free, obstacle }
+        } else if self.is_connected(member) {
+            self.health.exchange.of(member)
+        } else {
+            HealthReport { progress: MemberProgress::Down, ..HealthReport::SOUND }
+        }
+    }
+
+    /// Measures and reports this node's progress, at the end of each commit.
+    pub(super) fn review_health(&mut self, now: Time, effects: &mut Effects) {
+        let led_in = self.leader().map(|_| self.term);
+        // Raft mode applies all committed entries within the same step.
+        let applied = self.commit_index;
+        let sample = Sample {
+            led_in,
+            committed: if self.leads() { applied } else { applied.max(self.leader_commit) },
+            applied,
+            applied_term: self.term_of(applied),
+            stored: self.durable,
+            is_disk_full: self.free_space.is_full(),
+            is_disk_busy: self.syncing.is_some() || effects.saving == Saving::Postponed,
+        };
+        self.health.gauge.update(now, &sample);
+        self.health.reviewed = now;
+        self.health.led_since = led_in.and(self.health.led_since.or(Some(now)));
+        self.health.obstacle = self.find_obstacle(now);
+        let (own, members) = (self.report_of(self.config.node), self.configuration().len());
+        let peers = self.health.exchange.due(now, own, members);
+        if !peers.is_empty() {
+            effects.send_early(Recipients::Each(peers.into()), Message::Health(own));
+        }
+    }
+
+    fn find_obstacle(&mut self, now: Time) -> Option<Obstacle> {
+        let stores = |voter| self.is_heard(now, voter) && self.can_store(voter);
+        let is_level = |voter| stores(voter) && self.progress_of(voter) == MemberProgress::CaughtUp;
+        let is_short = self.leads() && !self.configuration().is_majority(is_level);
+        let since = is_short.then(|| self.health.short_since.unwrap_or(now));
+        let obstacle = match since.filter(|since| now.since(*since) >= SETTLING) {
+            Some(_) if self.configuration().is_majority(stores) => Some(Obstacle::CatchUp),
+            Some(_) => Some(Obstacle::NoMajority),
+            None => (self.leads() && self.health.is_over_quota).then_some(Obstacle::Quota),
+        };
+        self.health.short_since = since;
+        obstacle
+    }
+
+    pub(super) fn on_health(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        report: HealthReport,
+        effects: &mut Effects,
+    ) {
+        self.health.exchange.on_report(now, from, report);
+        self.consider_promotion(now, from, effects);
+        if self.leader() == Some(from)
+            && report.obstacle == Some(Obstacle::NoMajority)
+            && self.may_lead()
+            && self.can_store(self.config.node)
+            && self.configuration().is_majority(|voter| self.can_store(voter))
+        {
+            self.tell(from, Message::Volunteer, Way::Early, effects);
+        }
+    }
+
+    pub(super) fn on_volunteer(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
+        if self.health.obstacle == Some(Obstacle::NoMajority) && self.configuration().is_voter(from)
+        {
+            self.begin_transfer(now, Some(from), effects);
+        }
+    }
+
+    /// Appends an empty entry, to see who stores it. The caller has checked that this node leads.
+    pub(crate) fn append_trial(&mut self, effects: &mut Effects) -> Index {
+        let entry = Entry { term: self.term, payload: Payload::Noop };
+        self.free_space.take(cost(entry.bytes()));
+        let index = self.append(entry);
+        effects.observe(Event::Propose { entry: self.log.last() });
+        index
+    }
+
+    /// At the leader: whether a member has the log up to `index` on its disk.
+    pub(crate) fn has_stored(&self, member: NodeId, index: Index) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let stored = leader.progress.get(&member).map(super::Progress::match_index);
+        stored.or((member == self.config.node).then_some(self.durable)) >= Some(index)
+    }
+}

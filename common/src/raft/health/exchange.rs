@@ -1,0 +1,86 @@
+//! The health reports that this node has sent and received.
+//!
+//! A report goes to each peer when it connects, and to all when it changes. A bad one is repeated,
+//! and expires otherwise. So a lost message does no lasting harm, and a sound cluster sends nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::identity::NodeId;
+use crate::ops::status::MemberProgress;
+use crate::raft::message::HealthReport;
+use crate::time::Time;
+
+/// A bad report is repeated after this time for each member, which bounds a node's message rate.
+const REPEAT_PER_MEMBER: Duration = Duration::from_millis(100);
+
+/// Smaller clusters repeat it as if they had this many.
+const MEMBERS_MIN: u32 = 10;
+
+/// A report expires if so many repetitions are missing. By then, a silent link is given up.
+const REPEATS_MISSED_MAX: u32 = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct Exchange {
+    /// The connected peers that know reports.
+    peers: BTreeSet<NodeId>,
+    /// Those that have not had one yet.
+    new: Vec<NodeId>,
+    /// The last report to all of them, and when it was sent.
+    sent: Option<(HealthReport, Time)>,
+    /// Their bad reports, and when these arrived.
+    received: BTreeMap<NodeId, (HealthReport, Time)>,
+}
+
+impl Exchange {
+    /// A peer counts as catching up until its first report arrives.
+    pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId) {
+        self.peers.insert(peer);
+        self.new.push(peer);
+        let unknown = HealthReport { progress: MemberProgress::CatchingUp, ..HealthReport::SOUND };
+        self.received.insert(peer, (unknown, now));
+    }
+
+    pub(super) fn on_peer_down(&mut self, peer: NodeId) {
+        self.peers.remove(&peer);
+        self.new.retain(|other| *other != peer);
+        self.received.remove(&peer);
+    }
+
+    pub(super) fn on_report(&mut self, now: Time, from: NodeId, report: HealthReport) {
+        if report == HealthReport::SOUND {
+            self.received.remove(&from);
+        } else if self.peers.contains(&from) {
+            self.received.insert(from, (report, now));
+        }
+    }
+
+    pub(super) fn includes(&self, peer: NodeId) -> bool {
+        self.peers.contains(&peer)
+    }
+
+    /// A peer of an older version counts as sound.
+    pub(super) fn of(&self, peer: NodeId) -> HealthReport {
+        self.received.get(&peer).map_or(HealthReport::SOUND, |(report, _)| *report)
+    }
+
+    /// Whether a report has to be repeated, or can expire.
+    pub(super) fn is_running(&self) -> bool {
+        let is_bad = self.sent.is_some_and(|(report, _)| report != HealthReport::SOUND);
+        is_bad && !self.peers.is_empty() || !self.received.is_empty()
+    }
+
+    /// Drops the expired reports, and returns the peers that get this node's `own` now.
+    pub(super) fn due(&mut self, now: Time, own: HealthReport, members: usize) -> Vec<NodeId> {
+        let repeat = REPEAT_PER_MEMBER * u32::try_from(members).unwrap_or(0).max(MEMBERS_MIN);
+        self.received.retain(|_, (_, at)| now.since(*at) < repeat * REPEATS_MISSED_MAX);
+        let new = std::mem::take(&mut self.new);
+        let is_current =
+            |(report, at)| report == own && (own == HealthReport::SOUND || now.since(at) < repeat);
+        if self.sent.is_some_and(is_current) {
+            return new;
+        }
+        self.sent = Some((own, now));
+        self.peers.iter().copied().collect()
+    }
+}

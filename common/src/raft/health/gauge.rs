@@ -1,0 +1,195 @@
+//! Measures this node's progress: the one definition of caught up, catching up and stalled.
+//!
+//! | progress | the node |
+//! |---|---|
+//! | stalled | has waited [`HANG_TIME`] for one sync; or lacks committed entries, and has a full disk or has received nothing for that time |
+//! | caught up | has stored and applied what was committed [`LAG_MAX`] ago |
+//! | catching up | all others, including one that has had no leader for that time |
+//!
+//! The lag is measured in rounds (thesis §4.2.1): the time until the node has what was committed
+//! when the round began. So neither idleness nor the size of the load matters, and slow syncs
+//! extend the limits.
+
+use std::time::Duration;
+
+use crate::ops::status::MemberProgress;
+use crate::term::{Index, Term};
+use crate::time::Time;
+
+/// A disk hangs if a sync takes longer than a client waits by default.
+pub(crate) const HANG_TIME: Duration = Duration::from_secs(5);
+
+/// A member that lags by more would let requests time out, if a majority needed it.
+const LAG_MAX: Duration = HANG_TIME;
+
+/// To count as caught up again, it must lag by less. The gap keeps its state from flapping.
+const LAG_REGAINED: Duration = Duration::from_secs(2);
+
+/// If the disk keeps committed entries out for this long, it is no passing delay.
+const BLOCKED_MIN: Duration = Duration::from_millis(500);
+
+/// A node's position at the end of a commit.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Sample {
+    /// The term of the leader, if one is known.
+    pub(super) led_in: Option<Term>,
+    /// The commit index, by the leader's last message.
+    pub(super) committed: Index,
+    pub(super) applied: Index,
+    pub(super) applied_term: Term,
+    pub(super) stored: Index,
+    pub(super) is_disk_full: bool,
+    pub(super) is_disk_busy: bool,
+}
+
+/// Whether a node applies the entries that it knows to be committed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Applying {
+    #[default]
+    Advancing,
+    /// Its disk keeps them out, so its state is out of date.
+    Blocked,
+    /// It has applied none of them for so long that its clients should not wait.
+    Stuck,
+}
+
+/// How close a node is to its leader. A node is ready from `Lagging` on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    #[default]
+    Started,
+    /// It was stuck, or without a leader.
+    Returning,
+    Lagging,
+    Level,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Gauge {
+    phase: Phase,
+    applying: Applying,
+    is_stalled: bool,
+    /// The highest commit index of the latest leader: a heartbeat can overtake older entries.
+    committed: (Term, Index),
+    applied: Index,
+    /// The entry that ends the current round, and when that began.
+    round: Option<(Index, Time)>,
+    /// Since when the node has lacked committed entries without receiving any.
+    starved_since: Option<Time>,
+    leaderless_since: Option<Time>,
+    syncing_since: Option<Time>,
+    last_sync: Duration,
+}
+
+impl Gauge {
+    pub(super) fn progress(&self) -> MemberProgress {
+        match self.phase {
+            _ if self.is_stalled => MemberProgress::Stalled,
+            Phase::Level => MemberProgress::CaughtUp,
+            Phase::Started | Phase::Returning | Phase::Lagging => MemberProgress::CatchingUp,
+        }
+    }
+
+    /// Whether the node has caught up, and has kept advancing since then.
+    pub(super) fn has_caught_up(&self) -> bool {
+        self.phase >= Phase::Lagging
+    }
+
+    pub(super) fn applying(&self) -> Applying {
+        self.applying
+    }
+
+    /// The number of committed entries that the node knows it has not applied.
+    pub(super) fn lacking(&self) -> u64 {
+        self.committed.1.0.saturating_sub(self.applied.0)
+    }
+
+    /// Whether time alone can change the result.
+    pub(super) fn is_running(&self) -> bool {
+        self.round.is_some()
+            || self.starved_since.or(self.syncing_since).is_some()
+            || self.leaderless_since.is_some() && self.has_caught_up()
+    }
+
+    pub(super) fn on_synced(&mut self, now: Time) {
+        let since = self.syncing_since.take().unwrap_or(now);
+        self.last_sync = now.since(since).min(HANG_TIME);
+    }
+
+    /// A long message or a snapshot is arriving. That helps only if the disk can take it.
+    pub(super) fn on_receiving(&mut self, now: Time, is_disk_full: bool) {
+        if !is_disk_full && !self.is_sync_late(now) {
+            self.starved_since = None;
+        }
+    }
+
+    pub(super) fn update(&mut self, now: Time, sample: &Sample) {
+        if let Some(term) = sample.led_in {
+            self.committed = self.committed.max((term, sample.committed));
+        }
+        self.syncing_since = sample.is_disk_busy.then(|| self.syncing_since.unwrap_or(now));
+        self.time_applying(now, sample);
+        self.is_stalled = self.applying == Applying::Stuck
+            || self.applying == Applying::Blocked && sample.is_disk_full
+            || elapsed(now, self.syncing_since) >= HANG_TIME;
+        let is_cut_off = elapsed(now, self.leaderless_since) >= LAG_MAX;
+        if is_cut_off || self.applying == Applying::Stuck {
+            (self.phase, self.round) = (self.phase.min(Phase::Returning), None);
+        }
+        match sample.led_in {
+            Some(term) => self.time_round(now, term, sample),
+            None => self.leaderless_since = self.leaderless_since.or(Some(now)),
+        }
+    }
+
+    fn time_applying(&mut self, now: Time, sample: &Sample) {
+        if std::mem::replace(&mut self.applied, sample.applied) < sample.applied {
+            self.starved_since = None;
+        }
+        let is_sync_late = self.is_sync_late(now);
+        // Without a leader, nothing arrives even at a sound node.
+        let is_starved =
+            self.lacking() > 0 && (sample.led_in.is_some() || sample.is_disk_full || is_sync_late);
+        self.starved_since = is_starved.then(|| self.starved_since.unwrap_or(now));
+        let starved = elapsed(now, self.starved_since);
+        let is_behind_disk = is_sync_late && starved >= BLOCKED_MIN / 2;
+        self.applying = if starved >= if sample.is_disk_full { BLOCKED_MIN } else { HANG_TIME } {
+            Applying::Stuck
+        } else if is_starved && sample.is_disk_full || is_behind_disk {
+            Applying::Blocked
+        } else {
+            Applying::Advancing
+        };
+    }
+
+    fn time_round(&mut self, now: Time, term: Term, sample: &Sample) {
+        let (position, committed) = (sample.applied.min(sample.stored), self.committed.1);
+        // What it lacks may have been committed as soon as it lost its leader.
+        let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
+        let (target, since) = *self.round.get_or_insert((committed, begun));
+        // An entry waits for the running sync, and then for its own.
+        let lag = now.since(since).saturating_sub(self.last_sync * 2);
+        // A new leader knows the commit index only when an entry of its term is committed (Raft §8).
+        let is_known = self.phase > Phase::Started || sample.applied_term == term;
+        if is_known && (position >= committed || position >= target && lag <= LAG_REGAINED) {
+            self.phase = Phase::Level;
+        } else if lag >= LAG_MAX {
+            self.phase = self.phase.min(Phase::Lagging);
+        }
+        if position >= target.min(committed) {
+            self.round = (position < committed).then_some((committed, now));
+        }
+    }
+
+    /// Whether the running sync takes much longer than the last one.
+    fn is_sync_late(&self, now: Time) -> bool {
+        elapsed(now, self.syncing_since) >= (self.last_sync * 3).clamp(BLOCKED_MIN, HANG_TIME)
+    }
+}
+
+fn elapsed(now: Time, since: Option<Time>) -> Duration {
+    since.map_or(Duration::ZERO, |since| now.since(since))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,63 @@
+//! Changes of the voters that wait until those of the new majority have stored a trial entry.
+
+use std::time::Duration;
+
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::request::Request;
+use crate::raft::Raft;
+use crate::raft::configuration::Configuration;
+use crate::raft_mode::responder::Requester;
+use crate::term::Index;
+use crate::time::Time;
+
+/// How long the voters have, beside the time of their last syncs. A client waits longer by default.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// Changes are made by operators, one at a time.
+const WAITING_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct Trials {
+    waiting: Vec<Trial>,
+}
+
+#[derive(Debug)]
+pub(super) struct Trial {
+    pub(super) requester: Requester,
+    pub(super) request: Request,
+    /// The members after the change.
+    pub(super) next: Configuration,
+    pub(super) entry: Index,
+    pub(super) since: Time,
+}
+
+impl Trials {
+    pub(super) fn check_limit(&self) -> Result<(), Failure> {
+        if self.waiting.len() < WAITING_MAX {
+            return Ok(());
+        }
+        let message = "too many membership changes are waiting";
+        Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100))
+    }
+
+    pub(super) fn add(&mut self, trial: Trial) {
+        self.waiting.push(trial);
+    }
+
+    /// Removes one that has succeeded, or whose time is over.
+    pub(super) fn take_ended(&mut self, now: Time, raft: &Raft) -> Option<Trial> {
+        self.first_ended(now, raft).map(|at| self.waiting.remove(at))
+    }
+
+    pub(super) fn first_ended(&self, now: Time, raft: &Raft) -> Option<usize> {
+        let has_ended = |it: &Trial| {
+            it.next.is_majority(|voter| raft.can_store(voter) && raft.has_stored(voter, it.entry))
+                || now.since(it.since) >= PATIENCE + raft.longest_delay(&it.next) * 2
+        };
+        self.waiting.iter().position(has_ended)
+    }
+
+    pub(super) fn take_requesters(&mut self) -> Vec<Requester> {
+        self.waiting.drain(..).map(|trial| trial.requester).collect()
+    }
+}
