@@ -57,6 +57,7 @@ pub mod profile;
 mod questions;
 mod raft_healing;
 mod raft_mischief;
+mod raft_stalls;
 pub mod recorder;
 pub mod report;
 mod sessions;

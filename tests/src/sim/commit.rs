@@ -116,6 +116,11 @@ impl World {
         if machine.life != life || !machine.is_up() {
             return Ok(());
         }
+        if machine.is_disk_hung {
+            let later = self.now + self.profile.pace.election_timeout;
+            self.agenda.put(later, Happening::Synced { index, life, group });
+            return Ok(());
+        }
         if machine.host.disk_mut().work(usize::MAX).is_err() {
             self.crash(index, false);
             return Ok(());

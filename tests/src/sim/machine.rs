@@ -53,6 +53,8 @@ pub(super) struct Machine {
     /// Counts starts of processes: what was meant for an earlier one is not for this one.
     pub(super) life: u64,
     pub(super) is_paused: bool,
+    /// Its syncs do not end.
+    pub(super) is_disk_hung: bool,
     /// What it says of itself, as far as that is durable; before the first nobody hears of it.
     pub(super) hello: Option<Hello>,
     /// What others are to it, as of then, but for strangers.
@@ -78,6 +80,7 @@ impl Machine {
             seeds: Vec::new(),
             life: 0,
             is_paused: false,
+            is_disk_hung: false,
             hello: None,
             relations: BTreeMap::new(),
             is_stranger: false,

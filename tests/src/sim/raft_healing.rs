@@ -10,8 +10,8 @@ use common::node::Node;
 use common::ops::bytes;
 use common::ops::failure::ErrorCode;
 use common::ops::reply::Reply;
-use common::ops::request::{Call, Request};
-use common::protocol::{Answer, Input};
+use common::ops::request::Request;
+use common::protocol::Answer;
 use common::raft::{FED_MAX, Raft};
 use common::raft_mode::RaftMode;
 use common::time::Time;
@@ -31,6 +31,9 @@ const ELECTION_MAX: u32 = 12;
 
 /// How many terms may begin after all faults have ended.
 const TERMS_MAX: u64 = 8;
+
+/// The share of the runs in which disks stall for good afterwards.
+const STALLS: f64 = 0.4;
 
 impl World {
     /// Ends all faults and clients, waits until all is well, and looks whether it is.
@@ -53,6 +56,12 @@ impl World {
         self.judge_members()?;
         self.judge_stranger()?;
         self.judge_logs()?;
+        // The specification has no leases.
+        if !self.recorder.is_tracing() && !self.is_storm && self.dice.chance(STALLS) {
+            self.live_with_stalls()?;
+            self.tell_all()?;
+            self.judge_logs()?;
+        }
         if self.profile.disk_full.is_some() {
             self.live_without_space()?;
             self.tell_all()?;
@@ -277,9 +286,7 @@ impl World {
     }
 
     fn inquire_of(&mut self, index: usize, request: &Request) -> Result<Option<Answer>, Violation> {
-        let id = self.callers.connect();
-        self.inquiries.insert(id, index);
-        self.give(index, Input::Request { id, call: Call::new(request.clone()) });
+        self.request(index, request.clone());
         // A member that is behind may need two snapshots, each of which takes up to one of these.
         let until = self.now + self.profile.pace.election_timeout * 4;
         self.run(until, |world| world.inquiries.is_empty())?;
