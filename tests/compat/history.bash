@@ -27,9 +27,10 @@ check_out() {
 
 # Makes $cache/COMMIT/bin the programs of a commit.
 build_commit() {
-    local commit=$1 place=$cache/$1
+    local commit=$1 place=$cache/$1 programs=(distdbd distdbctl)
     check_out "$commit"
     [ ! -d "$place/bin" ] || return 0
+    [ ! -d "$place/tree/distdbd/gateway" ] || programs+=(distdb-etcd)
     "$root/.ci/tools" cargo cc
     echo "building $commit" >&2
     # The commits share their compiled dependencies. Cargo tells their own crates apart only by the
@@ -37,7 +38,7 @@ build_commit() {
     find "$place/tree" -name '*.rs' -exec touch {} +
     (cd "$place/tree" && cargo build --quiet --locked "${CHEAP[@]}" \
         --config profile.dev.package.common.opt-level=0 --config profile.dev.package.rustls.opt-level=0 \
-        --target-dir "$cache/build" -p distdbd -p distdbctl)
-    install -Dt "$place/bin.new" "$cache"/build/debug/{distdbd,distdbctl}
+        --target-dir "$cache/build" "${programs[@]/#/--package=}")
+    install -Dt "$place/bin.new" "${programs[@]/#/$cache/build/debug/}"
     mv "$place/bin.new" "$place/bin"
 }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bats
-# The distdbctl of the latest release, in DISTDB_RELEASED_BIN, and this tree's share their jobs.
+# The distdbctl of a release, in DISTDB_RELEASED_BIN, and this tree's share their jobs.
 
 load ../bats/common
 load ../bats/locks

@@ -1,13 +1,18 @@
 #!/usr/bin/env bats
-# Nodes of the latest release, in DISTDB_RELEASED_BIN, and of this tree, in one cluster.
+# Nodes of a release, in DISTDB_RELEASED_BIN, and of this tree, in one cluster. DISTDB_OLDEST_BIN has
+# the first release.
 
 load ../bats/common
+load gateway
 
 mode=raft
 # Ten daemons and nine writers need a minute on two cores.
 export BATS_TEST_TIMEOUT=300
 released=$DISTDB_RELEASED_BIN
+oldest=${DISTDB_OLDEST_BIN:-$released}
 today=$bin
+# This tree's cluster version.
+NEWEST=3
 # Often enough that each version reads snapshots of the other.
 FLAGS=(--snapshot-every 50)
 
@@ -91,17 +96,23 @@ no_key_is_lost() {
     done
 }
 
-is_finalized() {
-    [ "$(of "$1" status 'raft | .cluster_version == .node_version')" = true ]
+is_at_version() {
+    [ "$(of "$1" status raft.cluster_version)" = "$2" ]
 }
 
 NUMERIC='if number(count) > 0 then'
 
-is_too_early_at() {
+# All nodes have the features of this cluster version, and no later ones.
+serves_version() {
     local node
-    for node; do
-        expect 76 ctl --node "$node" txn "$NUMERIC"
-        [[ $stderr == *'distdbctl upgrade finalize'* ]]
+    for node in node1 node2 node3; do
+        if [ "$1" = 1 ]; then
+            expect 76 ctl --node $node txn "$NUMERIC"
+            [[ $stderr == *'distdbctl upgrade finalize'* ]]
+        else
+            ctl --node $node txn "$NUMERIC"
+        fi
+        eventually is_at_version $node "$1"
     done
 }
 
@@ -110,7 +121,7 @@ release_is_refused() {
     local token
     token=$(invite node1)
     bin=$released refused --node late --listen 127.0.0.1:0 --data-dir data-late --join "$token"
-    [[ $stderr == *'the cluster is at version 3'*'install the newer distdbd'* ]]
+    [[ $stderr == *"the cluster is at version $NEWEST"*'install the newer distdbd'* ]]
     kill -TERM "${pids[node3]}"
     reap node3
     bin=$released refused --node node3 --listen 127.0.0.1:0 --data-dir data-node3
@@ -124,6 +135,7 @@ release_is_refused() {
 
 @test "three nodes roll forward, back and forward under load, finalize, and lose no write" {
     bin=$released start_cluster 3 "${FLAGS[@]}"
+    version=$(of node1 status raft.cluster_version)
     set_modes
     start_writers raft causal broadcast
     roll "$today" node1 node2 node3
@@ -131,14 +143,13 @@ release_is_refused() {
     roll "$today" node2 node3
     for leader in node1 node2; do
         ctl --node node1 member transfer $leader
-        is_too_early_at node1 node2 node3
+        serves_version "$version"
         expect 3 ctl --node node3 upgrade finalize
     done
     roll "$today" node1
-    is_too_early_at node1 node2 node3
+    serves_version "$version"
     expect 0 ctl --node node2 upgrade finalize
-    for node in node1 node2 node3; do ctl --node $node txn "$NUMERIC"; done
-    for node in node1 node2 node3; do eventually is_finalized $node; done
+    serves_version $NEWEST
     roll "$today" node1
     stop_writers
     # Each number was given out once.
@@ -164,11 +175,82 @@ release_is_refused() {
     [[ $stderr == *'held back by node1'* ]]
     roll "$today" node1
     wait_for node2 members=3
-    [ "$("$released/distdbctl" --node node2 upgrade finalize)" = 'the cluster is now at version 3' ]
+    [ "$("$released/distdbctl" --node node2 upgrade finalize)" = "the cluster is now at version $NEWEST" ]
     roll "$today" node1
     stop_writers
     no_key_is_lost broadcast
     release_is_refused
+}
+
+@test "three versions serve one cluster, which is then finalized at each in turn" {
+    [ "$oldest" != "$released" ] || skip 'there is no earlier release'
+    bin=$oldest start_cluster 3 "${FLAGS[@]}"
+    set_modes
+    start_writers raft causal broadcast
+    roll "$released" node2
+    roll "$today" node3
+    for leader in node1 node2 node3; do
+        ctl --node node1 member transfer $leader
+        serves_version 1
+        expect 3 ctl --node node3 upgrade finalize
+    done
+    roll "$released" node1 node3
+    ctl --node node1 upgrade finalize
+    serves_version "$(of node1 status raft.node_version)"
+    roll "$today" node1 node2 node3
+    ctl --node node1 upgrade finalize
+    serves_version $NEWEST
+    stop_writers
+    sort -n confirmed-raft-* | cmp - <(seq "$(ctl --node node1 get count)")
+    no_key_is_lost causal
+    no_key_is_lost broadcast
+    eventually have_one_state node1 node2 node3
+}
+
+# Each gateway at these URLs becomes ready, and stores a key with the lease 7.
+gateways_write() {
+    local url value
+    for url; do
+        value=$url/$(of node1 status revision)
+        eventually fetch /readyz --fail
+        fetch /v3/kv/put --fail-with-body \
+            --data "$(jq -n --arg it "$value" '{key: "aw==", value: ($it | @base64), lease: 7}')"
+        holds node1 k "$value"
+    done
+}
+
+@test "the gateways of both versions serve beside the daemons of both, before and after finalizing" {
+    [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
+    bin=$released start_cluster 3
+    start_gateway node1
+    urls=("$url")
+    bin=$released start_gateway node2
+    urls+=("$url")
+    fetch /v3/lease/grant --fail-with-body --data '{"ID":7,"TTL":3600}'
+    gateways_write "${urls[@]}"
+    start_writers raft
+    for node in node1 node2 node3; do
+        roll "$today" $node
+        gateways_write "${urls[@]}"
+    done
+    ctl --node node1 upgrade finalize
+    gateways_write "${urls[@]}"
+    stop_writers
+}
+
+@test "at version 1, the gateway refuses writes until the upgrade is finalized" {
+    bin=$released start_single
+    wait_for node1 synced
+    is_at_version node1 1 || skip 'the release starts at a later version'
+    kill_node node1
+    start_node node1
+    start_gateway node1
+    fetch /livez --fail
+    [[ $(fetch /readyz) == *'upgrade finalize'* ]]
+    [[ $(fetch /v3/kv/put --data '{"key":"aw=="}') == *'upgrade finalize'* ]]
+    ctl --node node1 upgrade finalize
+    fetch /v3/lease/grant --fail-with-body --data '{"ID":7,"TTL":3600}'
+    gateways_write "$url"
 }
 
 # Writes at one node, and reads that at all.
@@ -193,7 +275,7 @@ all_read() {
         all_read "node$n" "rolled $n"
     done
     expect 0 ctl --node node10 upgrade finalize
-    for node in "${!pids[@]}"; do eventually is_finalized "$node"; done
+    for node in "${!pids[@]}"; do eventually is_at_version "$node" $NEWEST; done
     roll "$today" node2 node7
     all_read node9 finalized
     stop_writers
@@ -219,7 +301,7 @@ all_read() {
     eventually have_one_state node1 node2 node3
 }
 
-# The release would drop a link on which a message arrives in fragments.
+# Version 0.2.0 would drop a link on which a message arrives in fragments.
 @test "long values pass between the versions in all modes, and no link breaks" {
     bin=$released start_single
     start_node node2 --join "$(invite node1)"

@@ -9,7 +9,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/history.bash"
 cd "$root"
 
 STEPS=(recorded program rolling jobs api old-client new-client shell format2)
-# These need neither cargo-semver-checks nor the commit of format 2, and take seconds once built.
+# These need neither cargo-semver-checks nor the commit of format 2.
 QUICK=(program rolling)
 # The last commit that wrote data format 2.
 FORMAT2=df4fc9d
@@ -17,7 +17,6 @@ FORMAT2=df4fc9d
 MIXED=(manual raft_cli causal_cli data backup)
 
 mapfile -t releases <"$compat/releases/commits"
-latest=${releases[-1]}
 
 step_recorded() {
     build_today
@@ -25,6 +24,7 @@ step_recorded() {
 }
 
 step_program() {
+    build_today
     "$compat/library.sh" program
 }
 
@@ -32,34 +32,24 @@ step_api() {
     "$compat/library.sh" api "${releases[@]}"
 }
 
-# Only neighbouring versions run side by side.
 step_rolling() {
-    build_today
-    build_commit "$latest"
-    DISTDB_RELEASED_BIN=$cache/$latest/bin bats "$compat/rolling.bats"
+    for_each_release beside rolling.bats
 }
 
 step_jobs() {
-    build_today
-    build_commit "$latest"
-    DISTDB_RELEASED_BIN=$cache/$latest/bin bats "$compat/jobs.bats"
+    for_each_release beside jobs.bats
 }
 
 step_old-client() {
-    mixed "$cache/$latest/bin/distdbctl" "$DISTDB_BIN/distdbd"
+    for_each_release mixed distdbctl distdb-etcd
 }
 
 step_new-client() {
-    mixed "$DISTDB_BIN/distdbctl" "$cache/$latest/bin/distdbd"
+    for_each_release mixed distdbd
 }
 
 step_shell() {
-    local commit status=0
-    build_today
-    for commit in "${releases[@]}"; do
-        "$compat/released-tests.sh" "$commit" || status=1
-    done
-    return $status
+    for_each_release released_tests
 }
 
 step_format2() {
@@ -68,16 +58,39 @@ step_format2() {
     DISTDB_FORMAT2_BIN=$cache/$FORMAT2/bin bats "$compat/format2.bats"
 }
 
-mixed() {
+# Runs a command with each release in $commit, also after it has failed for one.
+for_each_release() {
+    local commit status=0
     build_today
-    build_commit "$latest"
-    rm -rf "$cache/mixed"
-    install -Dt "$cache/mixed" "$@"
-    DISTDB_BIN=$cache/mixed "$compat/released-tests.sh" "$latest" "${MIXED[@]}"
+    for commit in "${releases[@]}"; do build_commit "$commit"; done
+    for commit in "${releases[@]}"; do
+        echo "--- $commit"
+        "$@" || status=1
+    done
+    return $status
+}
+
+beside() {
+    DISTDB_RELEASED_BIN=$cache/$commit/bin DISTDB_OLDEST_BIN=$cache/${releases[0]}/bin bats "$compat/$1"
+}
+
+released_tests() {
+    "$compat/released-tests.sh" "$commit" "$@"
+}
+
+# Takes the named programs from the release, if it has them, and the others from this tree.
+mixed() {
+    local program from
+    for program in distdbd distdbctl distdb-etcd; do
+        from=$cache/$commit/bin
+        [[ " $* " == *" $program "* && -e $from/$program ]] || from=$DISTDB_BIN
+        install -Dt "$cache/mixed" "$from/$program" || return
+    done
+    DISTDB_BIN=$cache/mixed released_tests "${MIXED[@]}"
 }
 
 build_today() {
-    .ci/tools bats parallel socat jq script man
+    .ci/tools bats parallel socat jq script man curl openssl
     [ -z "$is_built" ] || return 0
     .ci/tools cargo cc
     # As `make test` builds them: with other features, cargo would compile everything again.
