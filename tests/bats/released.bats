@@ -18,7 +18,7 @@ still_offered() {
 }
 
 COMMAND_LINE='^(command|switch|option|value) '
-RUNNING='^(metric|label|line|variable|exported) '
+RUNNING='^(metric|label|line|variable|exported|route) '
 
 @test "the released commands, flags and their values are accepted" {
     grep -hE "$COMMAND_LINE" "${releases[@]/%/interface.txt}" | sort -u |
@@ -35,29 +35,34 @@ switch distdbctl put --ttl
 option distdbctl put --rain
 option distdbctl put --previous
 option distdbd --rain
+command distdb-etcd rain
+option distdb-etcd --rain
 value distdbctl get --read rain
 END
     [ -z "$output" ]
 }
 
-@test "the released operations, fields, codes, files and make targets exist" {
+@test "the released operations, fields, codes, files, units and make targets exist" {
     interface_of_tree "$root" >today
     still_offered -v "$COMMAND_LINE|$RUNNING"
 }
 
-@test "the released metrics, variables and fields of lines exist" {
+@test "the released metrics, variables, routes and fields of lines exist" {
     interface_of_cluster >today
     still_offered "$RUNNING"
 }
 
-# Runs a function for each release, in a directory with its unpacked data.
+# Runs a function for each release, in a directory with its unpacked data, whose cluster version is
+# in $version.
 for_each_release() {
-    local release
+    local release version
     for release in "${releases[@]}"; do
         echo "the data of $release"
         mkdir "$dir/$(basename "$release")"
         cd "$dir/$(basename "$release")" || return
         tar --extract --gzip --no-same-owner --file "$release/data.tar.gz"
+        # The first release has no such file.
+        version=$(cat cluster.version 2>/dev/null || echo 1)
         "$1"
         for node in "${!pids[@]}"; do kill_node "$node"; done
     done
@@ -91,14 +96,20 @@ open_data_directories() {
     works_off_the_queue node2
     [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
     holds node2 new/counter/key 4
-    compares_numbers_once_finalized
+    keeps_its_version_until_finalized
+    answers_as_recorded node1 members
 }
 
-compares_numbers_once_finalized() {
+keeps_its_version_until_finalized() {
     local node txn='if number(none) < 1 then'
     for node in node1 node2; do
-        expect 76 ctl --node $node txn "$txn"
-        [[ $stderr == *'distdbctl upgrade finalize'* ]]
+        if [ "$version" = 1 ]; then
+            expect 76 ctl --node $node txn "$txn"
+            [[ $stderr == *'distdbctl upgrade finalize'* ]]
+        else
+            ctl --node $node txn "$txn"
+        fi
+        [ "$(of $node status raft.cluster_version)" = "$version" ]
     done
     [ "$(ctl --node node1 upgrade finalize)" = 'the cluster is now at version 3' ]
     for node in node1 node2; do ctl --node $node txn "$txn"; done
@@ -111,7 +122,7 @@ compares_numbers_once_finalized() {
 open_broadcast_directory() {
     data_dir=$PWD/data-lone start_node lone --moved
     answers_as_recorded lone lone
-    [[ $(of lone status reason) == *'at version 1 until distdbctl upgrade finalize' ]]
+    [[ $(of lone status reason) == *"at version $version until distdbctl upgrade finalize" ]]
     [ "$(ctl --node lone upgrade finalize)" = 'the cluster is now at version 3' ]
     kill_node lone
     data_dir=$PWD/data-lone start_node lone

@@ -43,7 +43,8 @@ probed() {
 accepted() {
     local asked known
     asked=$(cat)
-    known=$(in_completion && in_help distdbd && in_help distdbd recover)
+    known=$(in_completion && in_help distdbd && in_help distdbd recover &&
+        in_help distdb-etcd && in_help distdb-etcd migrate)
     grep -xF "$known" <<<"$asked" || true
     { grep -vxF "$known" <<<"$asked" || true; } | probed
 }
@@ -96,9 +97,10 @@ candidates() {
     for value in $(possible_values "$@" first '?'); do echo "value $* first $value"; done
 }
 
+# Of an enumeration. Its aliases are among the hidden words.
 possible_values() {
     { "$bin/$1" "${@:2}" -h 2>&1 >/dev/null || true; } |
-        sed -n 's/.*\[possible values: \(.*\)\].*/\1/p' | tr -d ,
+        sed -n "s/.*\[possible values: \(.*\)\].*/\1 ${hidden[*]}/p" | tr -d ,
 }
 
 # The words that the completion script offers after a command, and the aliases in the sources.
@@ -122,7 +124,7 @@ descend() {
 
 list() {
     local tree=$1 sources completion hidden hidden_shorts global=()
-    sources=$(find "$tree"/distdb{ctl,d}/src -name '*.rs' -exec cat {} +)
+    sources=$(find "$tree"/distdb{ctl,d,d/gateway}/src -name '*.rs' -exec cat {} +)
     mapfile -t hidden < <({
         grep -oP 'alias = "\K[^"]+' <<<"$sources"
         grep -A 1 'hide = true' <<<"$sources" | grep -oP '\b[a-z_]+(?=: )' | tr _ -
@@ -133,6 +135,9 @@ list() {
     echo 'command distdbd recover'
     candidates distdbd
     candidates distdbd recover
+    echo 'command distdb-etcd migrate'
+    candidates distdb-etcd
+    candidates distdb-etcd migrate
     descend distdbctl
 }
 

@@ -4,6 +4,8 @@
 # shellcheck shell=bash disable=SC2154
 
 compat=$root/tests/compat
+# shellcheck source=tests/compat/gateway.bash
+source "$compat/gateway.bash"
 
 # What the source tree in $1 documents in generated pages, and what its Makefile offers.
 interface_of_tree() {
@@ -24,6 +26,9 @@ installed_files() {
     MAKEFLAGS='' make -s -C "$1" MAKE=true RELEASE="$dir/release" DESTDIR="$dir/installed" install >&2
     find installed -not -type d -printf 'file /%P\n'
     sed -n 's/^ *- alert: */alert /p' installed/usr/local/share/distdb/alerts.yml
+    # Operators' access rules, settings and mounts name these.
+    grep -E '^(User|Group|EnvironmentFile|StateDirectory)=' installed/usr/local/lib/systemd/system/* |
+        sed -E 's|^[^:]*/([^:]*):|unit \1 |'
 }
 
 # What only running programs show.
@@ -34,18 +39,28 @@ interface_of_cluster() {
     client_variables
     daemon_variables
     exported_variables
+    gateway_variables
+    start_gateway node1
+    gateway_routes
+    fetch /metrics | metric_names
 }
 
 metrics() {
     # The age of a backup is reported only if there was one.
     ctl --node node1 call backup_done >/dev/null
     eventually has_peer_metrics
-    sed -nE 's/^# TYPE /metric /p; s/^([a-z_]+)\{([a-z_]+)=.*/label \1 \2/p' scraped
+    metric_names <scraped
 }
 
-# Only the leader knows how far its peers lag.
+metric_names() {
+    awk -F '[{,]' 'sub(/^# TYPE/, "metric")
+        /^[a-z_]+[{]/ { for (i = 2; i <= NF; i++) if (sub(/=".*/, "", $i)) print "label", $1, $i }'
+}
+
+# Only the leader knows how far its peers lag, and their delays take a moment to measure.
 has_peer_metrics() {
-    ctl --node "$(leader node1)" metrics >scraped && grep -q '^distdb_peer_lag_writes' scraped
+    ctl --node "$(leader node1)" metrics >scraped && grep -q '^distdb_peer_lag_writes' scraped &&
+        grep -q '^distdb_delay_seconds.*peer=' scraped
 }
 
 # The fields around those of the operations, in requests, answers and the lines of a watch. Requests
@@ -117,6 +132,9 @@ exported_variables() {
     exported register register web value
     exported watch watch k --initial --count 1
     exported watch-batch watch k --initial --count 1 --deliver batch
+    echo text >template
+    ctl --node node1 render template rendered --once --check 'env >check.env' --reload 'env >reload.env'
+    grep -o '^DISTDB_FILE' check.env reload.env | sed 's/^/exported render-/; s/\.env:/ /'
 }
 
 exported() {

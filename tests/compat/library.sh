@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks that programs which use a released `common` still work with this tree's.
-#   library.sh program          compiles and runs each release's program
+# Checks that programs which use the released libraries still work with this tree's.
+#   library.sh program          compiles and runs each release's program, with the daemon in DISTDB_BIN
 #   library.sh api COMMIT...    compares the public items with those of these commits
 set -euo pipefail
 
@@ -15,18 +15,20 @@ SEMVER_CHECKS_VERSION=0.49.0
 ALLOWED_LINTS='enum_variant_added|constructible_struct_adds_(private_)?field'
 ALLOWED_LINTS+='|enum_(struct|tuple)_variant_field_added|[a-z_]*_now_doc_hidden'
 
-# A field of the package in a tree whose library is `common`.
-of_common() {
+# The libraries that users may depend on, each with the features that show all its items.
+declare -A FEATURES=([common]='' [distdb_client]='"tokio"' [distdb_input]='')
+
+# Prints a line for each of these that a tree has: its name, its package and its directory.
+libraries_of() {
     cargo metadata --no-deps --format-version 1 --manifest-path "$1/Cargo.toml" |
-        jq -er --arg field "$2" '.packages[] | select(any(.targets[]; .name == "common"))[$field]'
+        jq -er '.packages[] | (.targets[].name | select(IN($ARGS.positional[]))) as $library
+            | "\($library) \(.name) \(.manifest_path | rtrimstr("/Cargo.toml"))"' --args "${!FEATURES[@]}"
 }
 
-# Runs cargo in a package of a user of the `common` in TREE, with that tree's versions of all crates.
+# Runs cargo in a package of a user of the libraries in TREE, with that tree's versions of all crates.
 #   cargo_as_user TREE MAIN ARGUMENT...
 cargo_as_user() {
-    local tree=$1 main=$2 package=$cache/user name manifest
-    name=$(of_common "$tree" name)
-    manifest=$(of_common "$tree" manifest_path)
+    local tree=$1 main=$2 package=$cache/user library name path
     mkdir -p "$package"
     cp "$tree/Cargo.lock" "$package"
     cat >"$package/Cargo.toml" <<END
@@ -41,9 +43,13 @@ name = "user"
 path = "$main"
 
 [dependencies]
-common = { package = "$name", path = "${manifest%/*}" }
+clap = { version = "4", features = ["env"] }
 serde_json = "1"
+tokio = { version = "1", features = ["macros", "rt"] }
 END
+    libraries_of "$tree" | while read -r library name path; do
+        echo "$library = { package = '$name', path = '$path', features = [${FEATURES[$library]}] }"
+    done >>"$package/Cargo.toml"
     (cd "$package" && CARGO_TARGET_DIR=$cache/build cargo "${CHEAP[@]}" "${@:3}")
 }
 
@@ -52,19 +58,39 @@ program() {
     for main in "$compat"/releases/*/program/main.rs; do
         # Cargo may take another release's program for this one, if its files are not newer.
         rm -rf "$cache"/build/debug/.fingerprint/user-*
-        cargo_as_user "$root" "$main" run --quiet
+        cargo_as_user "$root" "$main" build --quiet
+        with_node "$cache/build/debug/user"
     done
 }
 
-# Writes the rustdoc JSON of the `common` in a tree to a file. cargo-semver-checks would build it
-# with the newest versions of all dependencies, and compile these once for each side.
+# Runs a program with the socket of a new cluster in DISTDB_SOCKET.
+with_node() (
+    bin=${DISTDB_BIN:-$built/debug} dir=$(mktemp -d)
+    unset "${!DISTDB_@}"
+    "$bin/distdbd" --node node1 --bootstrap --listen 127.0.0.1:0 --data-dir "$dir/data" \
+        --runtime-dir "$dir/run" --log-level error &
+    trap 'kill $!; wait; rm -rf "$dir"' EXIT
+    export DISTDB_SOCKET=$dir/run/node1/control.sock
+    "$bin/distdbctl" wait synced --timeout 30s >/dev/null
+    "$1"
+)
+
+# Writes the rustdoc JSON of each library in a tree to a directory. cargo-semver-checks would build
+# it with the newest versions of all dependencies, and compile these once for each side.
 describe() {
-    local json=$cache/build/doc/common.json
-    rm -f "$json"
-    RUSTC_BOOTSTRAP=1 cargo_as_user "$1" main.rs rustdoc --quiet --lib --package "$(of_common "$1" name)" -- \
-        -Z unstable-options --output-format json --document-private-items --document-hidden-items \
-        --cap-lints allow
-    mv "$json" "$2"
+    local tree=$1 to=$2 library name items
+    rm -rf "$to"
+    mkdir -p "$to"
+    libraries_of "$tree" | while read -r library name _; do
+        items=(--document-private-items)
+        # What the client has hidden in a release is only for distdb's own programs.
+        [[ $library == distdb_client && $tree != "$root" ]] || items+=(--document-hidden-items)
+        rm -f "$cache/build/doc/$library.json"
+        RUSTC_BOOTSTRAP=1 cargo_as_user "$tree" main.rs rustdoc --quiet --lib --package "$name" -- \
+            -Z unstable-options --output-format json "${items[@]}" --cap-lints allow
+        mv "$cache/build/doc/$library.json" "$to"
+    done
+    rustc --version >"$to/rustc"
 }
 
 # Several clones share it, and `cargo clean` leaves it alone: it takes minutes to build.
@@ -80,10 +106,9 @@ find_semver_checks() {
 
 # Lints can be turned off only in a manifest, and rustdoc JSON has none. So the report is filtered.
 compare() {
-    local report=$cache/$1/api.log status=0 failures
+    local report=${1%.json}.log status=0 failures
     cargo-semver-checks semver-checks --release-type minor --color never \
-        --baseline-rustdoc "$cache/$1/common.json" --current-rustdoc "$cache/common.json" >"$report" 2>&1 ||
-        status=$?
+        --baseline-rustdoc "$1" --current-rustdoc "$2" >"$report" 2>&1 || status=$?
     awk -v allowed="^($ALLOWED_LINTS):\$" '/^--- / { is_hidden = $3 ~ allowed } !is_hidden' "$report"
     # 100 means that a lint has found something; any other code is a failure of the tool.
     [ $status = 100 ] || return $status
@@ -94,27 +119,28 @@ compare() {
 
 compare_types() {
     local changed
-    changed=$(jq --null-input --raw-output --from-file "$compat/signatures.jq" \
-        "$cache/$1/common.json" "$cache/common.json") || return
+    changed=$(jq --null-input --raw-output --from-file "$compat/signatures.jq" "$1" "$2") || return
     echo "${changed:-no public function, field or constant has changed its type}"
     [ -z "$changed" ]
 }
 
 api() {
-    local commit status=0
+    local commit released status=0
     for commit; do
         check_out "$commit"
         # The format of the JSON changes with the toolchain.
-        if [ "$(rustc --version)" != "$(cat "$cache/$commit/common.rustc" 2>/dev/null)" ]; then
-            describe "$cache/$commit/tree" "$cache/$commit/common.json"
-            rustc --version >"$cache/$commit/common.rustc"
+        if [ "$(rustc --version)" != "$(cat "$cache/$commit/api/rustc" 2>/dev/null)" ]; then
+            describe "$cache/$commit/tree" "$cache/$commit/api"
         fi
     done
-    describe "$root" "$cache/common.json"
+    describe "$root" "$cache/api"
     find_semver_checks
     for commit; do
-        compare "$commit" || status=1
-        compare_types "$commit" || status=1
+        for released in "$cache/$commit"/api/*.json; do
+            echo "--- $(basename "$released" .json) of $commit"
+            compare "$released" "$cache/api/${released##*/}" || status=1
+            compare_types "$released" "$cache/api/${released##*/}" || status=1
+        done
     done
     return $status
 }

@@ -19,7 +19,7 @@ def described_values: if env.IS_RECORDING then
         capture("^ (Required\\. |In causal mode: )?(?<all>(`[^`]+`(, | or ))+`[^`]+`)").all
     else . end | quoted;
 
-def plain_type: gsub("\\*\\*\\w+\\*\\*"; "object") | sub("one of .*"; "string") | sub(", `.*"; "");
+def plain_type: gsub("\\*\\*\\w+\\*\\*"; "object") | sub("one of .*"; "string") | sub("(, `|; ).*"; "");
 
 # Each field of a table with its type and its enumerated values, and the fields of inner objects.
 def fields($objects; $path): rows | ($path + .name) as $field
@@ -36,4 +36,5 @@ sections("##") as $page
   "header \($objects.Header | fields($objects; ""))",
   "failure \($objects.Failure | fields($objects; ""))",
   "event \($objects.WatchEvent | fields($objects; ""))",
+  "range-event \($objects.RangeEvent | fields($objects; ""))",
   "error \($page["Error codes"] | rows.name)"

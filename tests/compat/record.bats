@@ -6,6 +6,8 @@ load ../bats/common
 load interface
 
 mode=raft
+# The command lines take thousands of probes.
+export BATS_TEST_TIMEOUT=900
 # No test listens here, so a node that dials a recorded address reaches nobody.
 listen=127.77.0.1:0
 # Leases count only the time during which the cluster runs, so these never end in a test.
@@ -17,6 +19,7 @@ TTL=300d
     interface_of_cluster >>listed
     LC_ALL=C sort -u listed >"$RECORD_TO/interface.txt"
     grep -qx 'switch distdbctl put --if-absent' listed
+    grep -qx 'route grpc /etcdserverpb.KV/Put' listed
 }
 
 # Writes one of everything below a prefix. Nothing but $1 differs between two calls.
@@ -69,8 +72,37 @@ END
     context=$(ctl put "$it/siblings/key" first --acks all -o json | jq -r .context)
     ctl --node node1 put "$it/siblings/key" left --context "$context" --acks all
     ctl --node node2 put "$it/siblings/key" right --context "$context" --acks all
+    fill_version_2 "$it" "$lease"
     fill_queue "$it"
     ctl member invite --name "$it-node"
+}
+
+fill_version_2() {
+    local it=$1 lease=$2
+    jq -cn --arg it "$it" --arg lease "$lease" '{op: "put_many",
+        puts: [range(6) | {key: "\($it)/many/\(.)", value: tostring, $lease}]}' | ctl batch
+    remembered_writes "$it" | ctl batch
+    ctl txn "if number($it/raft/count) >= 7 && version($it/raft/name) <= 2 then put $it/raft/compared yes end"
+    ctl put "$it/many/5" --keep-value
+    head -c 1536K /dev/zero | tr '\0' v | ctl put "$it/long"
+    ctl once "$it" --per 1d -- true
+    ctl queue push "$it-delayed" item
+    expect 1 ctl queue take "$it-delayed" --retry-after $TTL -- false
+}
+
+# Their answers are stored too, and are given again when they are repeated.
+remembered_writes() {
+    jq -c . <<END
+{"op":"delete_range","once":"$1-range","start":"$1/many/0","end":"$1/many/2","previous":true}
+{"op":"transact","once":"$1-transact",
+    "if":[{"prefix":"$1/many/","target":"version","is":">=","to":1}],
+    "then":[
+        {"op":"put","key":"$1/many/2","value_b64":"/w==","keep_lease":true,"previous":true},
+        {"op":"incr","key":"$1/many/count"},
+        {"op":"transact","then":[
+            {"op":"delete_range","key":"$1/many/3","previous":true},
+            {"op":"scan","prefix":"$1/many/","sort":"mod","limit":2}]}]}
+END
 }
 
 # Leaves an item that is done, one that has failed for good, one whose worker has died, one that has
@@ -91,7 +123,9 @@ questions() {
     local it key
     printf '{"op":"%s"}\n' modes access_list lease_list conflicts
     for it; do
-        printf '{"op":"list","prefix":"%s"}\n' "$it/raft/" "queue/$it"
+        printf '{"op":"list","prefix":"%s"}\n' "$it"/{raft/,many/,long} "queue/$it" "once/$it"
+        printf '{"op":"history","key":"%s"}\n' "$it"/many/{0,2,5}
+        remembered_writes "$it"
         printf '{"op":"history","key":"%s"}\n' "$it"/raft/{name,gone,binary}
         printf '{"op":"leader","name":"%s"}\n' "$it"/{lock,pool,primary}
         printf '{"op":"get","key":"%s"}\n' "$it"/{siblings,lww,max,min,counter,set}/key \
@@ -128,6 +162,8 @@ hash_of() {
     mkdir data
     start_cluster 2 --snapshot-every 1
     ctl member rotate-key node2
+    of node1 status raft.cluster_version >data/cluster.version
+    ctl --node node1 call member_urls '{"urls":["http://127.77.0.1:2379"]}'
     fill_prefix old
     applied=$(of node1 status applied_index)
     for node in node1 node2; do eventually has_snapshots $node "$applied"; done
@@ -142,6 +178,7 @@ hash_of() {
     eventually ctl backup verify data/follow
     ctl put old/raft/name carol -v >data/earlier.revision
     printf '{"op":"list","prefix":"%s/raft/"}\n' old new | record_answers earlier
+    ctl --node node2 call member_urls '{"urls":["https://127.77.0.2:2379","https://node2.test:2379"]}'
     fill_prefix new
     questions old new | record_answers durable
     echo '{"op":"list","prefix":"cache/"}' | record_answers broadcast

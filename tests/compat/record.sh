@@ -6,8 +6,8 @@ set -euo pipefail
 # shellcheck source=tests/compat/history.bash
 source "$(dirname "${BASH_SOURCE[0]}")/history.bash"
 
-commit=$(git -C "$root" rev-parse --short=7 --verify "${1:?usage: record.sh COMMIT}^{commit}")
-"$root/.ci/tools" bats jq socat
+commit=$(git -C "$root" rev-parse --short=8 --verify "${1:?usage: record.sh COMMIT}^{commit}")
+"$root/.ci/tools" bats curl jq socat
 build_commit "$commit"
 export DISTDB_BIN=$cache/$commit/bin RELEASE_TREE=$cache/$commit/tree RECORD_TO=$cache/$commit/recorded
 mkdir -p "$RECORD_TO"

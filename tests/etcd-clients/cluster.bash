@@ -92,8 +92,8 @@ roll_cluster() {
         eventually prints kept ctl $n get before-upgrade
     done
     eventually prints ok http "${urls[1]}/livez"
-    expect '*upgrade finalize*' http "${urls[1]}/readyz"
-    refused 'upgrade finalize' on 1 put early write
+    eventually prints ok http "${urls[1]}/readyz"
+    expect OK on 1 put early write
     eventually prints '*' ctl 1 upgrade finalize
     eventually prints ok http "${urls[1]}/readyz"
     expect kept on 1 get before-upgrade --print-value-only
