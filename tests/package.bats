@@ -3,35 +3,22 @@
 # Each test boots a container of its own, which has no network but its loopback and keeps no change.
 
 load bats/common
+load container
 
 deb=$DISTDB_DEB
-suite=bookworm
-# It is bootstrapped once.
-debian=$bin/deb-check/$suite
+debian=$bin/deb-check/$DEBIAN_SUITE
 export BATS_TEST_TIMEOUT=300
 
 setup_file() {
-    [ ! -d "$debian" ] || return 0
-    rm -rf "$debian.new"
-    mkdir -p "$debian.new"
-    debootstrap --variant=minbase --include=systemd,dbus $suite "$debian.new" >/dev/null
-    mv "$debian.new" "$debian"
+    bootstrap_debian "$debian"
 }
 
 prepare() {
-    local alone=()
-    # Without a systemd out here, nobody can give the container a unit.
-    [ -d /run/systemd/system ] || alone=(--keep-unit)
-    background systemd-nspawn --boot --directory "$debian" --machine "distdb-$$" --register=no \
-        "${alone[@]}" --volatile=overlay --private-network --link-journal=no --console=read-only \
+    background exec_container "$debian" "distdb-$$" \
         --bind-ro "$deb:/root/${deb##*/}" >console.log 2>&1
     container=$helper
-    eventually has_booted
+    eventually has_booted "$container"
     inside 'apt install -y ./distdb_*.deb'
-}
-
-has_booted() {
-    init=$(pgrep -P "$container" -x systemd) && inside 'systemctl is-active -q multi-user.target'
 }
 
 teardown() {
@@ -39,12 +26,6 @@ teardown() {
     kill "$container"
     wait "$container" || true
     stop_nodes
-}
-
-# Runs a script as the container's root, in its home: the argument, or else stdin.
-inside() {
-    nsenter --all --target "$init" env -i -C /root PATH=/usr/sbin:/usr/bin HOME=/root \
-        DEBIAN_FRONTEND=noninteractive bash -eo pipefail -c "${1:-$(cat)}"
 }
 
 # The README's steps, with addresses of the loopback for its machines.
