@@ -50,6 +50,7 @@ AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
+    $(wildcard tests/*.bash tests/rehearsal/*sh tests/rehearsal/*/*sh) \
     $(addprefix distdbd/debian/,config postinst prerm postrm)
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
@@ -62,6 +63,7 @@ DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
 COMMA := ,
 LGPL := /usr/share/common-licenses/LGPL-2.1
+PACKAGE = $(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1)))
 UNITS := lib/systemd/system
 # The C file comes after rustc's libraries, so libc is named again; -lc would be the shared one.
 # Left to itself, getrandom looks for its call with dlsym, finds none, and needs /dev/random.
@@ -69,7 +71,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check static manual clean help
+    check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
 
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
@@ -280,8 +282,10 @@ deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb
 deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=FILE, in a booted Debian container
 	@.ci/tools bats curl debootstrap systemd-nspawn
 	mkdir -p $(BUILT)
-	DISTDB_DEB=$(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1))) \
-	    DISTDB_BIN=$(BUILT) bats tests/package.bats
+	DISTDB_DEB=$(PACKAGE) DISTDB_BIN=$(BUILT) bats tests/package.bats
+
+rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 15 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE
+	@tests/rehearsal/run.sh "$(PACKAGE)" "$(ONLY)"
 
 # Only with --target do the flags spare build scripts and macros, which can't be static.
 static: ## build the programs in target/static, where they need no library
