@@ -15,7 +15,7 @@ setup_file() {
 
 prepare() {
     background exec_container "$debian" "distdb-$$" \
-        --bind-ro "$deb:/root/${deb##*/}" >console.log 2>&1
+        --bind-ro "$deb:/root/distdb_checked.deb" >console.log 2>&1
     container=$helper
     eventually has_booted "$container"
     inside 'apt install -y ./distdb_*.deb'
