@@ -4,11 +4,11 @@
 operate 1 'distdbctl backup before-upgrade.backup'
 for n in "${running[@]}"; do
     step "machine $n installs distdb $(dpkg-deb --field shared/new.deb Version)"
-    # A daemon of 0.3.0 that stops cuts off the writes in its gateway.
-    in_rush operate "$n" "systemctl stop distdb-etcd@node$n"
-    operate "$n" 'apt-get install -y /srv/new.deb'
+    # A leader of 0.3.0 may stop without answering the writes that were forwarded to it.
+    eventually has_leader
+    [ "$n" != "$leader" ] || in_rush operate "$n" "distdbctl member transfer node$follower"
+    in_rush operate "$n" 'apt-get install -y /srv/new.deb'
     await_healthy "$n"
-    operate "$n" "systemctl start distdb-etcd@node$n"
     for unit in distdbd distdb-etcd; do
         # A program that still runs from the old package would be "(deleted)".
         expect "/usr/bin/$unit" at "$n" "readlink /proc/$(property "$n" "$unit@node$n" MainPID)/exe"
