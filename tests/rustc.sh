@@ -64,7 +64,8 @@ case $kind:$name in
     # To optimize unit tests takes longer than it saves.
     test:*) level=0 ;;
     # These are large, and no part of the daemon.
-    lib:cc | lib:h2 | lib:hyper* | lib:jiff* | lib:minijinja | lib:syn) ;;
+    lib:cc | lib:h2 | lib:hyper* | lib:jiff* | lib:minijinja* | lib:syn) ;;
+    lib:regex_lite | lib:saphyr* | lib:toml* | lib:winnow) ;;
     # The daemon reuses the generic code that its dependencies have compiled.
     lib:*) [ "$level $origin $goal" != '0 registry code' ] || level=1 ;;
 esac
