@@ -11,7 +11,7 @@ mod documents;
 mod entries;
 mod env;
 pub(crate) mod flags;
-mod object;
+pub(super) mod object;
 mod reader;
 mod record;
 mod remarks;

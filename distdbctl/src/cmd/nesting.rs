@@ -20,6 +20,10 @@ impl Nesting {
         }
     }
 
+    pub(super) fn depth(&self) -> usize {
+        self.depth
+    }
+
     pub(super) fn is_in_string(&self) -> bool {
         self.is_in_string
     }

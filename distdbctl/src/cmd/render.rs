@@ -1,12 +1,11 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass reads a [`snapshot`] of the keys, fills the [`source`] template with it, and gives the
+//! Each pass reads a [`Snapshot`] of the keys, fills the [`source`] template with it, and gives the
 //! text to the [`target`]. The keys that the pass has read are watched until the next one.
 
 mod flags;
 mod foreign;
 mod jinja;
-mod snapshot;
 mod source;
 mod target;
 mod template;
@@ -20,9 +19,9 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 
 use crate::cmd::changes::{Changes, Woke};
-use crate::cmd::render::snapshot::Snapshot;
 use crate::cmd::render::source::{Source, Unfilled};
 use crate::cmd::render::target::{Outcome, Target};
+use crate::cmd::snapshot::Snapshot;
 use crate::process::child::{self, Runner};
 use crate::process::signals;
 use crate::term::exit::Exit;

@@ -3,7 +3,7 @@
 pub(crate) mod destination;
 pub(crate) mod rights;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -90,6 +90,19 @@ impl Replacement {
         let mode = wanted.mode.or(old.map(|old| old.mode())).or(Some(mode));
         let set = Rights { mode, ..Rights::default() }.give(&self.file);
         set.map_err(|error| failed("mode can't be set", error))
+    }
+
+    /// Gives the unfinished file a hidden name that ends in `name`, for programs that tell its
+    /// format by that. It stays in its directory, where they look for the files that it includes.
+    pub(crate) fn end_name_in(&mut self, name: &OsStr) -> Result<&Path, Problem> {
+        let old = self.unfinished.as_mut();
+        let old = old.ok_or_else(|| unwritable(&self.path, &"it is not a regular file"))?;
+        let mut new = OsString::from(format!(".{:016x}.", rand::random::<u64>()));
+        new.push(name);
+        let new = old.with_file_name(new);
+        fs::rename(&old, &new).map_err(|error| unwritable(&self.path, &error))?;
+        *old = new;
+        Ok(old)
     }
 
     /// Makes it durable, and gives it its name.

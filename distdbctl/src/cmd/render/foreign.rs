@@ -53,6 +53,26 @@ pub(super) fn in_prefix(prefix: &str) -> Option<String> {
     Some(why.to_owned())
 }
 
+/// Why the argument of Jinja's `keys` is probably not meant as a prefix.
+pub(super) fn in_jinja_prefix(prefix: &str) -> Option<String> {
+    let advice = if prefix.contains("{{") {
+        "tags are not evaluated within a string; join its parts with ~"
+    } else if prefix.contains('*') {
+        "write the prefix without a star"
+    } else if in_prefix(prefix).is_some() || prefix.trim() != prefix {
+        "keys() takes only a prefix"
+    } else {
+        return None;
+    };
+    Some(format!("no key has the prefix {prefix:?}; {advice}"))
+}
+
+/// The first line with `\\{{`, which is a backslash and a tag in Handlebars.
+pub(super) fn doubled_backslash(text: &[u8]) -> Option<usize> {
+    let at = memchr::memmem::find(text, br"\\{{")?;
+    Some(text[..at].split(|byte| *byte == b'\n').count())
+}
+
 /// The first line with a statement of Jinja.
 pub(super) fn jinja_statement(text: &[u8]) -> Option<usize> {
     let at = memchr::memmem::find_iter(text, b"{%").find(|at| {

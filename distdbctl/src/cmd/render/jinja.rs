@@ -1,21 +1,44 @@
 //! The language of `render --jinja`. Its functions read keys while the template is evaluated, so
 //! the snapshot knows exactly which keys the text depends on.
+//!
+//! A template gives the same text as in Jinja2 with Ansible's filters, or an error. MiniJinja is
+//! more lenient than Python, so [`program`] replaces some of its operators, and [`filters`] some of
+//! its filters. `tests/jinja` has the table that compares them.
 
+mod arguments;
 mod filters;
 mod functions;
+mod header;
+mod json;
+mod lists;
+mod literals;
+mod maps;
+mod methods;
+mod names;
+mod numbers;
+mod operators;
+mod patterns;
+mod predicates;
+mod program;
+mod python;
+mod strings;
+mod yaml;
 
 use std::error::Error as _;
-use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use common::identity::NodeName;
 use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::Selection;
 use common::text::CONVERT_HINT;
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, UndefinedBehavior};
 
-use crate::cmd::render::snapshot::Snapshot;
+use crate::cmd::render::jinja::literals::Literals;
+use crate::cmd::render::jinja::program::Program;
 use crate::cmd::render::source::Unfilled;
+use crate::cmd::snapshot::Snapshot;
+use crate::term::output::Output;
 use crate::term::problem::Problem;
 
 /// Limits time and memory: a step is an instruction, or 64 bytes that are created. It is enough for
@@ -29,25 +52,52 @@ const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
 #[derive(Debug)]
 pub(super) struct Jinja {
     name: String,
-    source: String,
+    syntax: SyntaxConfig,
+    literals: Literals,
+    /// 1 if a header was removed from the text.
+    lines_skipped: usize,
+    /// Prefixes that look like a mistake, with the message. They count if they have no keys.
+    doubts: Vec<(String, String)>,
+}
+
+/// What is wrong in a line of a template, whatever the keys hold.
+#[derive(Debug)]
+struct Mistake {
+    line: usize,
+    why: String,
+}
+
+impl From<Error> for Mistake {
+    fn from(error: Error) -> Self {
+        Self { line: error.line().unwrap_or(1), why: describe(&error) }
+    }
 }
 
 impl Jinja {
-    pub(super) fn parse(name: &str, text: Vec<u8>) -> Result<Self, Problem> {
+    pub(super) fn parse(name: &str, text: Vec<u8>, output: &Output) -> Result<Self, Problem> {
         let source = String::from_utf8(text).map_err(|error| {
             let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
             let line = valid.split(|byte| *byte == b'\n').count();
             Failure::bad_request(format!("{name}, line {line}: it is not UTF-8; {CONVERT_HINT}"))
         })?;
-        let jinja = Self { name: name.to_owned(), source };
-        let parsed = environment().template_from_named_str(name, &jinja.source).map(drop);
-        parsed.map_err(|error| jinja.explain(&error, false).into_problem())?;
-        Ok(jinja)
+        let (syntax, body) = header::split(&source)
+            .map_err(|why| Failure::bad_request(format!("{name}, line 1: {why}")))?;
+        let lines_skipped = usize::from(body.len() < source.len());
+        let locate = |it: Mistake| format!("{name}, line {}: {}", it.line + lines_skipped, it.why);
+        let refuse = |mistake| Failure::bad_request(locate(mistake));
+        let literals = Literals::extract(body, &syntax).map_err(refuse)?;
+        let program = Program::compile(&literals, &syntax).map_err(|it| refuse(it.into()))?;
+        let findings = names::check(&program, &literals, &environment()).map_err(refuse)?;
+        for warning in findings.warnings {
+            output.note(&format!("warning: {}", locate(warning)));
+        }
+        let doubts = findings.doubts.into_iter().map(|(it, why)| (it, locate(why))).collect();
+        Ok(Self { name: name.to_owned(), syntax, literals, lines_skipped, doubts })
     }
 
     /// The text, and the snapshot with what was read for it.
     pub(super) fn fill(
-        &self,
+        &mut self,
         snapshot: Snapshot,
         node: &NodeName,
     ) -> (Result<Vec<u8>, Unfilled>, Snapshot) {
@@ -56,23 +106,33 @@ impl Jinja {
         let snapshot = Arc::into_inner(shared).expect("the functions hold it only weakly");
         let snapshot = snapshot.into_inner().expect("no holder panics");
         let has_read = !snapshot.to_watch().is_empty();
-        (filled.map_err(|error| self.explain(&error, has_read)), snapshot)
+        let filled = filled.map_err(|error| self.explain(&error, has_read));
+        (self.settle_doubts(&snapshot).and(filled), snapshot)
+    }
+
+    /// A prefix that has had keys is meant as it is written, and is not doubted again.
+    fn settle_doubts(&mut self, snapshot: &Snapshot) -> Result<(), Unfilled> {
+        self.doubts.retain(|(prefix, _)| snapshot.below(prefix).next().is_none());
+        let was_read = |prefix: &String| snapshot.covers(&Selection::Prefix(prefix.clone()));
+        match self.doubts.iter().find(|(prefix, _)| was_read(prefix)) {
+            Some((_, why)) => Err(Unfilled::Template(Failure::bad_request(why.clone()).into())),
+            None => Ok(()),
+        }
     }
 
     fn evaluate(&self, snapshot: &Arc<Mutex<Snapshot>>, node: &NodeName) -> Result<Vec<u8>, Error> {
         let mut environment = environment();
         functions::add(&mut environment, snapshot, node);
-        filters::add(&mut environment);
-        let mut text = Bounded(Vec::new());
-        let template = environment.template_from_named_str(&self.name, &self.source)?;
-        template.render_captured_to((), &mut text)?;
-        Ok(text.0)
+        let text = Program::compile(&self.literals, &self.syntax)?.run(&environment)?;
+        arguments::check_length(text.len())?;
+        Ok(text.into_bytes())
     }
 
     /// Names the line. If no key was read, the keys can't be the cause.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the library may add kinds")]
     fn explain(&self, error: &Error, has_read: bool) -> Unfilled {
-        let line = error.line().map(|line| format!(", line {line}")).unwrap_or_default();
+        let line = error.line().map(|line| line + self.lines_skipped);
+        let line = line.map(|line| format!(", line {line}")).unwrap_or_default();
         let locate = |why: &str| format!("{}{line}: {why}", self.name);
         let located = |it: &Problem| Problem { message: locate(&it.message), ..it.clone() };
         let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
@@ -82,15 +142,14 @@ impl Jinja {
             Some(Unfilled::Template(problem)) => return Unfilled::Template(located(problem)),
             None => {}
         }
-        let (code, why) = match (error.kind(), error.detail()) {
-            (ErrorKind::OutOfFuel, _) => {
+        let (code, why) = match error.kind() {
+            ErrorKind::OutOfFuel => {
                 (ErrorCode::TooLarge, format!("the evaluation takes more than {STEPS_MAX} steps"))
             }
-            (ErrorKind::WriteFailure, _) => {
+            ErrorKind::WriteFailure => {
                 (ErrorCode::TooLarge, format!("the text is longer than {TEXT_BYTES_MAX} bytes"))
             }
-            (kind, Some(detail)) => (ErrorCode::BadRequest, format!("{kind}: {detail}")),
-            (kind, None) => (ErrorCode::BadRequest, kind.to_string()),
+            _ => (ErrorCode::BadRequest, describe(error)),
         };
         let problem = Problem::from(Failure::new(code, locate(&why)));
         match error.kind() {
@@ -105,33 +164,24 @@ impl Jinja {
     }
 }
 
-/// Set up for configuration files: nothing is escaped, what is undefined can't be printed, and a
-/// line with only a statement leaves no line behind.
+fn describe(error: &Error) -> String {
+    let kind = error.kind();
+    error.detail().map_or_else(|| kind.to_string(), |detail| format!("{kind}: {detail}"))
+}
+
+/// Set up for configuration files: nothing is escaped, and what is undefined can't be printed.
 fn environment<'a>() -> Environment<'a> {
-    let mut syntax = SyntaxConfig::builder();
-    syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true);
     let mut environment = Environment::new();
-    environment.set_syntax(syntax.build().expect("it has the default delimiters"));
+    filters::add(&mut environment);
+    operators::add(&mut environment);
+    predicates::add(&mut environment);
+    environment.set_unknown_method_callback(methods::call);
+    environment.add_function("dict", maps::dict);
+    environment.add_function("joiner", minijinja_contrib::globals::joiner);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     environment.set_fuel(Some(STEPS_MAX));
     // Errors then name what is undefined.
     environment.set_debug(true);
     environment
-}
-
-/// A text of at most [`TEXT_BYTES_MAX`].
-struct Bounded(Vec<u8>);
-
-impl Write for Bounded {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.0.len() + bytes.len() > TEXT_BYTES_MAX {
-            return Err(io::ErrorKind::FileTooLarge.into());
-        }
-        self.0.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }

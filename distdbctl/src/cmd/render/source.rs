@@ -12,8 +12,8 @@ use crate::cmd::changes::SELECTIONS_MAX;
 use crate::cmd::render::flags::Render;
 use crate::cmd::render::foreign;
 use crate::cmd::render::jinja::Jinja;
-use crate::cmd::render::snapshot::Snapshot;
 use crate::cmd::render::template::Template;
+use crate::cmd::snapshot::Snapshot;
 use crate::term::output::Output;
 use crate::term::problem::{OwnCode, Problem};
 
@@ -67,7 +67,7 @@ impl Source {
             return Err(Problem::usage("FILE is the template itself"));
         }
         let language = if asked.jinja {
-            Language::Jinja(Jinja::parse(&name, text)?)
+            Language::Jinja(Jinja::parse(&name, text, output)?)
         } else {
             Language::Plain(parse_plain(&name, &text, output)?)
         };
@@ -115,6 +115,10 @@ impl Source {
 fn parse_plain(name: &str, text: &[u8], output: &Output) -> Result<Template, Problem> {
     if let Some(line) = foreign::jinja_statement(text) {
         let what = "this Jinja statement is copied literally; add --jinja to evaluate it";
+        output.note(&format!("warning: {name}, line {line}: {what}"));
+    }
+    if let Some(line) = foreign::doubled_backslash(text) {
+        let what = r"\\{{ gives \{{, not a backslash and a value; for that, use --jinja";
         output.note(&format!("warning: {name}, line {line}: {what}"));
     }
     let template = Template::parse(text).map_err(|why| refusal(name, &why))?;

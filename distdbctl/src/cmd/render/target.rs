@@ -155,8 +155,8 @@ impl<'a> Target<'a> {
         if fits && fs::read(path).is_ok_and(|old| old == text) {
             return Ok(Exit::DONE);
         }
-        let file = self.prepare(text, mode)?;
-        let verdict = self.check(&file, runner)?;
+        let mut file = self.prepare(text, mode)?;
+        let verdict = self.check(&mut file, runner)?;
         if verdict == Exit::DONE {
             self.install(file)?;
         }
@@ -177,7 +177,7 @@ impl<'a> Target<'a> {
             let name = format!("distdbctl-{:016x}", rand::random::<u64>());
             let mut copy = Replacement::begin(&std::env::temp_dir().join(name))?;
             copy.write(text)?;
-            let verdict = self.check(&copy, runner)?;
+            let verdict = self.check(&mut copy, runner)?;
             if verdict != Exit::DONE {
                 return Ok(verdict);
             }
@@ -202,10 +202,18 @@ impl<'a> Target<'a> {
         Ok(file)
     }
 
-    fn check(&self, new: &Replacement, runner: &Runner<'_>) -> Result<Exit, Problem> {
+    fn check(&self, new: &mut Replacement, runner: &Runner<'_>) -> Result<Exit, Problem> {
         let Some(line) = &self.asked.check else { return Ok(Exit::DONE) };
-        let path = new.unfinished.as_deref();
-        let path = path.ok_or_else(|| unwritable(&new.path, &"it is not a regular file"))?;
+        let Render { template, file, .. } = self.asked;
+        let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
+        let has_ending =
+            template.extension().is_some_and(|its| endings.iter().any(|it| its == *it));
+        let name = match self.kind {
+            Kind::File => file.file_name(),
+            Kind::Stdout | Kind::Stream if has_ending => template.file_stem(),
+            Kind::Stdout | Kind::Stream => template.file_name(),
+        };
+        let path = new.end_name_in(name.unwrap_or_default())?;
         // What it prints are messages; our stdout may be the text.
         run(&format!("exec >&2; {line}"), path, runner)
     }

@@ -1,123 +1,180 @@
-//! JSON and quoting, and the methods that users of Ansible expect.
+//! The filters that the library lacks, or evaluates differently from Jinja2 and Ansible.
 
-use minijinja::value::{Kwargs, Rest, StringInput, ValueKind, ValueOrKwargs};
-use minijinja::{Environment, Error, ErrorKind, State, Value};
-use serde_json::Value as Json;
+use minijinja::value::{Rest, ValueOrKwargs};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Value, filters as library};
 
-/// As deep as `from_json` reads. It also ends the walk through a value that contains itself.
-const DEPTH_MAX: usize = 128;
+use crate::cmd::render::jinja::arguments::{self, bind, invalid};
+use crate::cmd::render::jinja::program::COLLECTION;
+use crate::cmd::render::jinja::python::{self, all_defined, defined};
+use crate::cmd::render::jinja::{json, lists, maps, numbers, patterns, strings, yaml};
+
+/// Its names, with blanks between them, and what it does. Its arguments are all defined.
+pub(super) type Filter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
+
+/// A filter that takes undefined values, or calls other filters.
+type Special = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
+
+const TABLES: [&[Filter]; 7] = [
+    json::FILTERS,
+    lists::FILTERS,
+    maps::FILTERS,
+    numbers::FILTERS,
+    patterns::FILTERS,
+    strings::FILTERS,
+    yaml::FILTERS,
+];
+
+const SPECIAL: &[Special] = &[
+    ("bool", |_, it| numbers::boolean(it)),
+    ("d", default),
+    ("default", default),
+    ("extract", extract),
+    ("format", format),
+    ("groupby", groupby),
+    ("mandatory", mandatory),
+    ("map", map),
+    ("sum", sum),
+    ("ternary", ternary),
+];
 
 pub(super) fn add(to: &mut Environment<'_>) {
-    for (reader, writer) in [("from_json", "to_json"), ("fromjson", "tojson")] {
-        to.add_filter(reader, from_json);
-        to.add_filter(writer, to_json);
+    for (names, filter) in TABLES.into_iter().flatten() {
+        for name in names.split(' ') {
+            to.add_filter(name, move |state: &State<'_, '_>, all: Rest<ValueOrKwargs>| {
+                filter(&all_defined(state, &all.into_values())?)
+            });
+        }
     }
-    to.add_filter("join", join);
-    let quote = |it: StringInput<'_>| shell_words::quote(it.as_str()).into_owned();
-    add_writer(to, "quote", Value::from_function(quote));
-    add_writer(to, "string", Value::from_function(minijinja::filters::string));
-    add_writer(to, "format", Value::from_function(minijinja::filters::format));
-    to.add_filter("pprint", |state: &State<'_, '_>, value: &Value| {
-        check_defined(state, value, 0).map(|()| minijinja::filters::pprint(value))
-    });
+    for (name, filter) in SPECIAL {
+        to.add_filter(*name, move |state: &mut State<'_, '_>, all: Rest<ValueOrKwargs>| {
+            filter(state, &all.into_values())
+        });
+    }
+    for (name, filter) in [
+        ("capitalize", Value::from_function(library::capitalize)),
+        ("lower", Value::from_function(library::lower)),
+        ("safe", Value::from_function(library::safe)),
+        ("string", Value::from_function(library::string)),
+        ("title", Value::from_function(library::title)),
+        ("upper", Value::from_function(library::upper)),
+    ] {
+        to.add_filter(name, move |state: &mut State<'_, '_>, value: &Value| {
+            let text = printable(state, value)?;
+            filter.call(state, &[text])
+        });
+    }
+    for (name, filter) in [
+        ("list", Value::from_function(library::list)),
+        ("slice", Value::from_function(library::slice)),
+        ("zip", Value::from_function(library::zip)),
+    ] {
+        to.add_filter(name, move |state: &mut State<'_, '_>, all: Rest<Value>| {
+            let lists = if name == "zip" { all.len() } else { 1 };
+            all.iter().take(lists).try_for_each(|it| python::iterable(it).map(drop))?;
+            filter.call(state, &all)
+        });
+    }
     to.set_formatter(|output, state, value| {
-        check_items(state, value)?;
-        minijinja::escape_formatter(output, state, value)
-    });
-    to.set_unknown_method_callback(method);
-}
-
-/// Adds a filter that turns its arguments into text.
-fn add_writer(to: &mut Environment<'_>, name: &'static str, filter: Value) {
-    to.add_filter(name, move |state: &mut State<'_, '_>, arguments: Rest<ValueOrKwargs>| {
-        let arguments = arguments.into_values();
-        arguments.iter().try_for_each(|it| check_items(state, it))?;
-        filter.call(state, &arguments)
+        let mut text = printable(state, value)?;
+        if *state.auto_escape() == AutoEscape::Html {
+            text = strings::escape(&[text])?;
+        }
+        minijinja::escape_formatter(output, state, &text)
     });
 }
 
-fn from_json(text: &str) -> Result<Value, Error> {
-    let json = serde_json::from_str(text.trim_start_matches(common::text::MARK));
-    json.map(value_of).map_err(|error| {
-        Error::new(ErrorKind::InvalidOperation, format!("the value is not JSON ({error})"))
-    })
-}
-
-fn value_of(json: Json) -> Value {
-    match json {
-        Json::Null => Value::from(()),
-        Json::Bool(it) => it.into(),
-        Json::Number(it) => it.as_i128().map_or_else(|| it.as_f64().into(), Value::from),
-        Json::String(it) => it.into(),
-        Json::Array(all) => all.into_iter().map(value_of).collect(),
-        Json::Object(all) => {
-            Value::from_pairs(all.into_iter().map(|(key, it)| (key, value_of(it))))
-        }
+fn printable(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
+    if value.as_str().is_some() {
+        return Ok(value.clone());
     }
+    python::text(&defined(state, value)?).map(Value::from)
 }
 
-/// The library's filter would write a misspelt field as `null`.
-fn to_json(
-    state: &State<'_, '_>,
-    value: &Value,
-    indent: Option<Value>,
-    named: Kwargs,
-) -> Result<Value, Error> {
-    check_defined(state, value, 0)?;
-    minijinja::filters::tojson(value, indent, named)
+fn default(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let [value, default, boolean] = bind(arguments, "value default_value boolean")?;
+    let value = value.value()?;
+    let is_missing = value.is_undefined() || boolean.flag_or(false) && !value.is_true();
+    Ok(if is_missing { default.given.unwrap_or_else(|| "".into()) } else { value.clone() })
 }
 
-/// The library's filter would write a misspelt field as nothing.
-fn join(
-    state: &mut State<'_, '_>,
-    value: &Value,
-    joiner: Option<StringInput<'_>>,
-    attribute: Option<&str>,
-    named: Kwargs,
-) -> Result<Value, Error> {
-    check_defined(state, value, 0)?;
-    minijinja::filters::join(state, value, joiner, attribute, named)
-}
-
-/// In a list or a map, the library would write a misspelt field as `undefined`. Other values it
-/// judges by itself: that of an `if` without `else` is undefined, but may be written.
-fn check_items(state: &State<'_, '_>, value: &Value) -> Result<(), Error> {
-    if value.as_object().is_some() { check_defined(state, value, 0) } else { Ok(()) }
-}
-
-fn check_defined(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
-    state.consume_fuel(1 + value.as_str().map_or(0, |it| it.len() as u64 / 64))?;
-    if value.is_undefined() {
-        return Err(Error::new(ErrorKind::UndefinedError, "an undefined value can't be printed"));
+fn mandatory(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let [value, message] = bind(arguments, "value msg")?;
+    if value.value()?.is_undefined() && message.optional().is_some() {
+        return Err(Error::new(ErrorKind::UndefinedError, message.string()?.to_owned()));
     }
-    if depth > DEPTH_MAX {
-        return Err(Error::new(ErrorKind::InvalidOperation, "the value is nested too deeply"));
-    }
-    if matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable | ValueKind::Map) {
-        for item in value.try_iter()? {
-            let item = if value.kind() == ValueKind::Map { value.get_item(&item)? } else { item };
-            check_defined(state, &item, depth + 1)?;
-        }
-    }
-    Ok(())
+    defined(state, value.value()?)
 }
 
-/// The most common methods of Python, through the filters that do the same.
-fn method(
-    state: &mut State<'_, '_>,
-    value: &Value,
-    name: &str,
-    arguments: &[Value],
-) -> Result<Value, Error> {
-    let filter = match (value.kind(), name, arguments) {
-        (ValueKind::Map, "items", []) => "items",
-        (ValueKind::Map, "keys", []) => "list",
-        (ValueKind::Map, "values", []) => {
-            return value.try_iter()?.map(|key| value.get_item(&key)).collect();
-        }
-        (ValueKind::String, "split" | "replace" | "lower" | "upper", _) => name,
-        (ValueKind::String, "strip", _) => "trim",
-        _ => return Err(ErrorKind::UnknownMethod.into()),
+fn ternary(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let [value, yes, no, none] = bind(arguments, "value true_val false_val none_val")?;
+    let (value, yes, no) = (value.value()?, yes.value()?, no.value()?);
+    let chosen = none.optional().filter(|_| value.is_none());
+    Ok(chosen.unwrap_or(if value.is_true() { yes } else { no }).clone())
+}
+
+fn extract(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let [item, container, more] = bind(arguments, "item container morekeys")?;
+    let path = match more.optional() {
+        Some(list) if python::is_list(list) => python::items(&defined(state, list)?)?,
+        one => Vec::from_iter(one.cloned()),
     };
-    state.apply_filter(filter, &[std::slice::from_ref(value), arguments].concat())
+    path.iter().try_fold(container.value()?.get_item(item.value()?)?, |it, key| it.get_item(key))
+}
+
+/// The library's would drop the named arguments of the filter that it applies.
+fn map(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let ([all, name, ..], _) = arguments::split(arguments) else {
+        return Value::from_function(library::map).call(state, arguments);
+    };
+    let name = name.as_str().ok_or_else(|| invalid("map takes the name of a filter"))?;
+    let all = python::items(&library::list(state, all.clone())?)?;
+    let apply = |item| {
+        let arguments = [&[item], &arguments[2..]].concat();
+        let result = state.apply_filter(name.trim_start_matches(COLLECTION), &arguments)?;
+        let size = result.as_str().map_or_else(|| result.len().unwrap_or(0), |it| it.len() / 64);
+        state.consume_fuel(1 + size as u64).map(|()| result)
+    };
+    all.into_iter().map(apply).collect()
+}
+
+/// The library's would skip an item that lacks the attribute.
+fn sum(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let [all, attribute, start] = bind(&all_defined(state, arguments)?, "value attribute start")?;
+    let items = lists::attributes(&all, &attribute)?.into();
+    Value::from_function(library::sum)
+        .call(state, &[items, ().into(), start.given.unwrap_or(0.into())])
+}
+
+/// The library's would form a group of the items that lack the attribute.
+fn groupby(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let arguments = all_defined(state, arguments)?;
+    let groups = Value::from_function(library::groupby).call(state, &arguments)?;
+    let name = |group: &Value| defined(state, &group.get_attr("grouper")?);
+    let names = python::items(&groups)?.iter().map(name).collect::<Result<Vec<_>, _>>()?;
+    names.windows(2).try_for_each(|it| python::order(&it[0], &it[1]).map(drop))?;
+    Ok(groups)
+}
+
+/// The library's would ignore surplus values, so `key("n") % 2` would be the value of the key.
+fn format(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let mut arguments = all_defined(state, arguments)?;
+    let (pattern, values) = arguments.split_first_mut().ok_or(ErrorKind::MissingArgument)?;
+    let pattern = python::text(pattern)?.replace("%%", "");
+    if !pattern.contains("%(") {
+        if pattern.matches('%').count() != values.len() {
+            return Err(invalid(
+                "the format does not have a % for each value; to calculate, use the filter int",
+            ));
+        }
+        for (field, value) in pattern.split('%').skip(1).zip(values) {
+            match field.chars().find(char::is_ascii_alphabetic) {
+                Some('s') => *value = printable(state, value)?,
+                Some('d' | 'i') if value.is_number() => {
+                    *value = state.apply_filter("int", std::slice::from_ref(value))?;
+                }
+                _ => {}
+            }
+        }
+    }
+    Value::from_function(library::format).call(state, &arguments)
 }

@@ -11,8 +11,12 @@ use minijinja::value::{Kwargs, Rest, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, Value};
 
 use crate::cmd::changes::SELECTIONS_MAX;
-use crate::cmd::render::snapshot::Snapshot;
+use crate::cmd::render::jinja::arguments::invalid;
 use crate::cmd::render::source::Unfilled;
+use crate::cmd::snapshot::Snapshot;
+
+/// All that [`add`] defines.
+pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
 
 pub(super) fn add(to: &mut Environment<'_>, snapshot: &Arc<Mutex<Snapshot>>, node: &NodeName) {
     let reader = Reader(Arc::downgrade(snapshot));
@@ -110,10 +114,6 @@ fn one(name: &str) -> Result<Selection, Error> {
 fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
     let text = str::from_utf8(value).map(Value::from);
     text.map_err(|_| invalid(format!("the value of {key} is not UTF-8")))
-}
-
-fn invalid(why: String) -> Error {
-    Error::new(ErrorKind::InvalidOperation, why)
 }
 
 /// Ends the evaluation with an error of ours.

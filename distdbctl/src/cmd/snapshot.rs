@@ -1,4 +1,4 @@
-//! The keys that one pass of `render` reads.
+//! The keys that one pass of `render` or `exec` reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -100,7 +100,7 @@ impl Snapshot {
         match self.client.ask::<IgnoredAny>(&Request::get(key, Some(Read::Stale))) {
             Err(problem) if problem.code == Code::Node(ErrorCode::Denied) => {
                 let message = format!(
-                    "this user lacks the right read for the whole prefix {prefix:?}, so the file \
+                    "this user lacks the right read for the whole prefix {prefix:?}, so the result \
                      would be incomplete"
                 );
                 Err(Problem { message, ..problem })

@@ -1,0 +1,148 @@
+//! Python's methods. Most are those of `minijinja-contrib`.
+
+use minijinja::{Error, State, Value};
+use minijinja_contrib::pycompat::unknown_method_callback as library;
+
+use crate::cmd::render::jinja::arguments::{Argument, bind, invalid, only};
+use crate::cmd::render::jinja::{lists, python};
+
+/// Those of strings, maps, lists and `loop`.
+const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
+    isalnum isalpha isascii isdigit islower isnumeric isspace isupper items join keys ljust lower \
+    lstrip partition removeprefix removesuffix replace rfind rjust rpartition rsplit rstrip split \
+    splitlines startswith strip title upper values zfill";
+
+pub(super) fn exists(name: &str) -> bool {
+    NAMES.split(' ').any(|it| it == name)
+}
+
+pub(super) fn call(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    name: &str,
+    arguments: &[Value],
+) -> Result<Value, Error> {
+    if let Some(text) = value.as_str() {
+        let all = [vec![value.clone()], python::all_defined(state, arguments)?].concat();
+        return of_string(state, text, name, &all);
+    }
+    match (name, arguments) {
+        ("copy", []) if value.as_object().is_some() => Ok(value.clone()),
+        // The library would turn an undefined default into `none`.
+        ("get", [key, default]) if python::is_map(value) && !default.is_kwargs() => {
+            let found = value.get_item(&python::defined(state, key)?)?;
+            Ok(if found.is_undefined() { default.clone() } else { found })
+        }
+        ("index", [item]) if python::is_list(value) => {
+            let position = python::defined(state, value)?.try_iter()?.position(|it| it == *item);
+            position.map(Value::from).ok_or_else(|| invalid("the item is not in the list"))
+        }
+        ("keys" | "values", []) => {
+            python::items(&library(state, value, name, &[])?).map(Value::from)
+        }
+        _ => {
+            let arguments = python::all_defined(state, arguments)?;
+            library(state, value, name, &arguments)
+        }
+    }
+}
+
+/// `all` begins with the string itself.
+fn of_string(
+    state: &mut State<'_, '_>,
+    text: &str,
+    name: &str,
+    all: &[Value],
+) -> Result<Value, Error> {
+    let (own, arguments) = (&all[0], &all[1..]);
+    Ok(match name {
+        "center" | "ljust" | "rjust" => pad(name, all)?,
+        "format" if text.contains(":0") => {
+            // With `{:03}`, Python turns the string "4" into 400, and the library adds blanks.
+            let padded = regex_lite::Regex::new(r"(\{[^{}]*:0\d+)\}").expect("it is well-formed");
+            let for_numbers = Value::from(&*padded.replace_all(text, "${1}f}"));
+            library(state, &for_numbers, name, arguments)?;
+            library(state, own, name, arguments)?
+        }
+        "index" => {
+            let at = text.find(only(arguments)?.string()?);
+            text[..at.ok_or_else(|| invalid("the substring was not found"))?].chars().count().into()
+        }
+        "join" => {
+            let items = only(arguments)?.items()?;
+            if items.iter().any(|it| it.as_str().is_none()) {
+                return Err(invalid("the method join takes only strings; use the filter join"));
+            }
+            lists::join(&[items.into(), own.clone()])?
+        }
+        "partition" | "rpartition" => {
+            let mark = only(arguments)?;
+            let mark = separator(&mark)?;
+            let (found, otherwise) = match name {
+                "partition" => (text.split_once(mark), (text, "", "")),
+                _ => (text.rsplit_once(mark), ("", "", text)),
+            };
+            found.map_or(otherwise, |(before, after)| (before, mark, after)).into()
+        }
+        "removeprefix" => text.strip_prefix(only(arguments)?.string()?).unwrap_or(text).into(),
+        "removesuffix" => text.strip_suffix(only(arguments)?.string()?).unwrap_or(text).into(),
+        "split" | "rsplit" => split(all, name == "rsplit")?,
+        "splitlines" => {
+            let [keepends] = bind(arguments, "keepends")?;
+            Value::from_iter(python::lines(text, keepends.flag_or(false)))
+        }
+        "title" => {
+            only(all)?;
+            let words = text.split_inclusive(|it: char| !it.is_lowercase() && !it.is_uppercase());
+            let words =
+                words.map(|it| Ok(library(state, &it.into(), "capitalize", &[])?.to_string()));
+            words.collect::<Result<String, Error>>()?.into()
+        }
+        "zfill" => {
+            let zeros = "0".repeat(only(arguments)?.size()?.saturating_sub(text.chars().count()));
+            let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));
+            format!("{sign}{zeros}{digits}").into()
+        }
+        _ => library(state, own, name, arguments)?,
+    })
+}
+
+pub(super) fn pad(method: &str, arguments: &[Value]) -> Result<Value, Error> {
+    let [value, width, fillchar] = bind(arguments, "value width fillchar")?;
+    let (text, width, fill) = (value.string()?, width.size()?, fillchar.string_or(" ")?);
+    if fill.chars().count() != 1 {
+        return Err(fillchar.expected("one character"));
+    }
+    let missing = width.saturating_sub(text.chars().count());
+    let left = match method {
+        "ljust" => 0,
+        "rjust" => missing,
+        _ => (missing + width % 2) / 2,
+    };
+    Ok(format!("{}{text}{}", fill.repeat(left), fill.repeat(missing - left)).into())
+}
+
+pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, Error> {
+    let [value, mark, most] = bind(arguments, "value sep maxsplit")?;
+    let turned = |it: &str| if is_from_right { it.chars().rev().collect() } else { it.to_owned() };
+    let mark = mark.optional().map(|_| separator(&mark).map(|it| turned(it).into())).transpose()?;
+    let most = i64::try_from(limit(&most)?).ok();
+    let parts = minijinja::filters::split(&turned(value.string()?).into(), mark, most)?;
+    let mut parts = Vec::from_iter(parts.try_iter()?.map(|part| turned(&part.to_string())));
+    if is_from_right {
+        parts.reverse();
+    }
+    Ok(Value::from_iter(parts))
+}
+
+fn separator(mark: &Argument) -> Result<&str, Error> {
+    Some(mark.string()?)
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| invalid("the separator is empty"))
+}
+
+/// A negative count means no limit.
+pub(super) fn limit(count: &Argument) -> Result<usize, Error> {
+    let is_negative = count.optional().and_then(Value::as_i64).is_some_and(i64::is_negative);
+    if is_negative { Ok(usize::MAX) } else { count.size_or(usize::MAX) }
+}

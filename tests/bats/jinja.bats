@@ -1,0 +1,77 @@
+#!/usr/bin/env bats
+# render --jinja gives the text of Jinja2 and Ansible, or an error. tests/jinja has their results.
+
+load common
+
+mode=raft
+
+prepare() {
+    start_single
+    export DISTDB_NODE=node1
+    ctl import "$root/tests/jinja/values.json"
+}
+
+@test "each expression of the table gives Ansible's text, or an error with its line" {
+    cat >compare <<'SCRIPT'
+prelude=$(<"$1/prelude.j2")
+while IFS= read -rd '' template && IFS= read -rd '' wanted; do
+    [[ $template == '{%'* ]] || template="{{ $template }}"
+    printf '%s\n[%s]' "$prelude" "$template" >row
+    got=$("$2" render --jinja row - --once 2>&1)
+    [[ $? == 65 && $got == *'row, line 2: '* && $wanted == error ]] && got=error
+    [ "$got" = "$wanted" ] && echo same || echo "$template: $got, not $wanted"
+done
+SCRIPT
+    jq -Rj 'split("\t") | .[0], "\u0000",
+        if .[1] == "null" or .[2] then "error" else "[\(.[1] | fromjson)]" end, "\u0000"' \
+        "$root/tests/jinja/table.tsv" | bash compare "$root/tests/jinja" "$bin/distdbctl" >verdicts
+    refute grep -vx same verdicts
+    [ "$(wc -l <verdicts)" = "$(wc -l <"$root/tests/jinja/table.tsv")" ]
+}
+
+@test "a misspelt name is found at the start, also in a loop without keys" {
+    for wrong in 'v | uper' 'v is strng' 'v.uper()' 'kye(v)' 'v | map("uper")' 'key("")' \
+        'v | selectattr("a", "equal", 1)'; do
+        printf '{%% for v in keys("later/") %%}\n{{ %s }}{%% endfor %%}' "$wrong" >jinja
+        expect 65 ctl render --jinja jinja file --once
+        [[ $stderr == *'jinja, line 2: '* && ! -e file ]]
+    done
+    echo '{% for v in keys("later/") %}{{ value }}{{ port | default(1) }}{% endfor %}' >jinja
+    expect 0 ctl render --jinja jinja file --once
+    [[ $stderr == *'line 1: value is never defined' && $stderr != *port* ]]
+}
+
+@test "the habits of other languages are noticed" {
+    for wrong in '{{ keys("web/*") }}' '{{ keys("{{ node }}/") }}' '{{key}}' '{{app/port}}' \
+        '{{#each web/}}' '{% include "other" ignore missing %}'; do
+        echo "$wrong" >jinja
+        expect 65 ctl render --jinja jinja file --once
+        [[ $stderr == *'jinja, line 1: '* && ! -e file ]]
+    done
+    ctl put 'web/*.example.com' 1
+    expect 0 ctl render --jinja <(echo '{{ keys("web/*") }}') - --once
+    expect 0 ctl render <(printf '%s' 'CORP\\{{tls}}') - --once
+    [[ $stderr == *'warning: '*'line 1'* ]]
+}
+
+@test "a header sets the syntax, and counts as a line" {
+    printf '%s\r\n%s' "#jinja2: lstrip_blocks: False, variable_start_string:'[['" \
+        '  {% if true %}{{ [[ 1 }}{% endif %}' >jinja
+    ctl render --jinja jinja - --once | cmp - <(printf '  {{ 1')
+    printf '%s\n' '#jinja2:trim_blocks:False' '{{ "a' 'b" }}' '{{ key("workers") > 1 }}' >jinja
+    expect 65 ctl render --jinja jinja - --once
+    [[ $stderr == *'line 4: '*'filter int'* ]]
+    for wrong in 'trim_block: True' 'trim_blocks: "false"'; do
+        expect 65 ctl render --jinja <(echo "#jinja2: $wrong") - --once
+        [[ $stderr == *'line 1: '*trim_block* ]]
+    done
+}
+
+@test "the checked file is hidden beside FILE, and its name ends in that of FILE" {
+    mkdir out
+    echo '{{ key("workers") }}' >unit.service.j2
+    expect 7 ctl render --jinja unit.service.j2 out/app.json --once --check 'echo "$DISTDB_FILE"; false'
+    [[ $stderr == "$PWD"/out/.*.app.json$'\n'* && -z $(ls -A out) ]]
+    expect 0 ctl render --jinja unit.service.j2 - --once --check 'echo "$DISTDB_FILE"'
+    [[ $stderr == *.unit.service ]]
+}

@@ -1,0 +1,39 @@
+#!/usr/bin/env bash
+# Lets ansible-core, and its Jinja2, write the results in table.tsv. tests/bats/jinja.bats compares
+# `render --jinja` with them. To add a row, append its first column, and run this. The results are
+# from ansible-core 2.19.15 with Jinja2 3.1.6.
+#
+# The columns are an expression, or a template if it begins with {%; its text in JSON, or null for
+# an error; and `refused` where distdb gives an error instead. The keys are those of values.json.
+set -euo pipefail
+
+cd "$(dirname "${BASH_SOURCE[0]}")"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+prelude="#jinja2: lstrip_blocks: True
+{% set key = (lookup('file', '$PWD/values.json') | from_json).get %}$(<prelude.j2)"
+count=0
+while IFS=$'\t' read -r template _; do
+    # Ansible would print none as nothing, unlike Jinja2.
+    [[ $template == '{%'* ]] || template="{{ ($template) | string }}"
+    printf '%s[%s]' "$prelude" "$template" >"$work/$count.j2"
+    count=$((count + 1))
+done <table.tsv
+
+cat >"$work/play.yml" <<YAML
+- hosts: localhost
+  gather_facts: false
+  tasks:
+    - debug: {msg: "{{ lookup('template', '$work/' ~ item ~ '.j2') }}"}
+      loop: "{{ range($count) | list }}"
+      register: rows
+      ignore_errors: true
+    - copy: {content: "{{ rows.results | to_json }}", dest: $work/rows}
+YAML
+LC_ALL=C.UTF-8 ansible-playbook "$work/play.yml" </dev/null >"$work/log" 2>&1 ||
+    { tail "$work/log" && exit 1; }
+jq '.[] | if .failed then null else .msg[1:-1] end' "$work/rows" >"$work/results"
+paste <(cut -f 1 table.tsv) "$work/results" <(awk -F '\t' '{ print $3 }' table.tsv) |
+    sed 's/\t$//' >"$work/table"
+cp "$work/table" table.tsv
