@@ -48,6 +48,7 @@ BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --p
 AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
     CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
+    tests/jinja/judge.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
     $(wildcard tests/*.bash tests/rehearsal/*sh tests/rehearsal/*/*sh) \
@@ -85,7 +86,7 @@ build-quick: ## build slower binaries in much less time, also in target/release
 	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git
 	$(BUILD_COMMON)
 	$(BUILD_DEV) --tests
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" TEST_PART=$(PART) \

@@ -1,6 +1,7 @@
 //! The commands, a file for each group of them.
 
 mod access;
+mod apply;
 pub(crate) mod args;
 mod ask;
 mod backup;
@@ -14,6 +15,9 @@ mod command;
 mod complete;
 mod conflicts;
 mod dollar_quote;
+mod edit;
+mod environment;
+mod exec;
 mod export;
 mod fault;
 mod flags;
@@ -31,10 +35,12 @@ mod merging;
 mod nesting;
 mod once;
 mod pipeline;
+mod plan;
 mod queue;
 mod ranges;
 mod register;
 mod render;
+mod revert;
 mod siblings;
 mod snapshot;
 mod status;
@@ -48,7 +54,6 @@ use crate::cmd::bundle::Debugging;
 use crate::cmd::cluster::flags::Member;
 use crate::cmd::command::Command;
 use crate::cmd::conflicts::{Conflicts, Resolve};
-use crate::cmd::history::History;
 use crate::cmd::lease::Lease;
 use crate::cmd::status::StatusFlags;
 use crate::term::client::Client;
@@ -87,10 +92,14 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Conflicts(Conflicts::Resolve(Resolve { key, take: Some(dot), .. })) => {
             conflicts::take(&mut client()?, (&key, dot), output)
         }
-        Command::History(History { key, limit: Some(limit) }) => {
-            history::latest(&mut client()?, &key, limit, output)
+        Command::History(asked) => history::log::print(&mut client()?, &asked, output),
+        Command::Diff(diff) if diff.revisions().is_none() => {
+            history::diff_times(&mut client()?, &diff, output)
         }
-        Command::Revert(revert) => history::revert(&mut client()?, &revert, output),
+        Command::Revert(revert) => revert::revert(globals, &revert, output),
+        Command::Apply(apply) => apply::apply(globals, &apply, output),
+        Command::Edit(edit) => edit::edit(globals, &edit, output),
+        Command::Exec(exec) => exec::exec(globals, &exec, output),
         Command::Lease(Lease::Show { id }) => lease::show_all(&mut client()?, id, output),
         Command::Lease(Lease::List) => lease::list_all(&mut client()?, output),
         Command::Lease(Lease::Keep { id }) => lease::keep(&mut client()?, id),

@@ -1,5 +1,6 @@
 //! `backup`: fetches a backup from a node.
 
+mod export;
 pub(crate) mod flags;
 mod folder;
 mod follow;
@@ -22,6 +23,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use crate::cmd::backup::flags::{Backup, Look};
 use crate::cmd::backup::format2::Migrated;
+use crate::cmd::kv;
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
@@ -37,10 +39,14 @@ pub(crate) fn run(globals: &Globals, args: &Backup, output: &mut Output) -> Resu
     let asked = backup::Backup { read, no_history, ..backup::Backup::new() };
     match (&args.look, &args.follow) {
         (Some(_), _) if args.file.is_some() || args.follow.is_some() => {
-            Err(Problem::usage("show and verify take only a path"))
+            Err(Problem::usage("show, verify and export take only a path"))
         }
         (Some(Look::Show { path, spans }), _) => look::show(path, *spans, output),
         (Some(Look::Verify { path }), _) => look::verify(path, output),
+        (Some(Look::Export { path, at, prefix }), _) => {
+            let prefix = kv::prefix(prefix.as_deref())?;
+            export::export(path, at.as_ref().map(|at| at.warned(output)), &prefix, output)
+        }
         (None, Some(directory)) => follow::follow(globals, directory, &asked, &args.keep, output),
         (None, None) => {
             let file = args.file.as_deref().filter(|file| *file != Path::new("-"));

@@ -10,6 +10,7 @@ use common::ops::metrics::Metrics;
 use common::ops::request::Request;
 
 use crate::cmd::access::{self, Access};
+use crate::cmd::apply::Apply;
 use crate::cmd::ask::Ask;
 use crate::cmd::backup::flags::Backup;
 use crate::cmd::bundle::Debugging;
@@ -17,9 +18,11 @@ use crate::cmd::call::Call;
 use crate::cmd::cluster;
 use crate::cmd::cluster::flags::{Explain, Health, Member, Mode, Sync, Upgrade, Wait};
 use crate::cmd::conflicts::{self, Conflicts};
+use crate::cmd::edit::Edit;
+use crate::cmd::exec::Exec;
 use crate::cmd::export::Export;
 use crate::cmd::fault::{self, Fault};
-use crate::cmd::history::{self, Compact, Diff, History, Revert};
+use crate::cmd::history::{self, Compact, Diff, History};
 use crate::cmd::hold::flags::{Elect, Lock};
 use crate::cmd::import::flags::Import;
 use crate::cmd::kv::{self, Delete, Get, List, Put};
@@ -30,6 +33,7 @@ use crate::cmd::once::Once;
 use crate::cmd::queue::flags::Queue;
 use crate::cmd::register::Register;
 use crate::cmd::render::Render;
+use crate::cmd::revert::Revert;
 use crate::cmd::status::{self, StatusFlags};
 use crate::cmd::txn::{self, Txn};
 use crate::cmd::watch::flags::Watch;
@@ -56,11 +60,15 @@ pub(crate) enum Command {
     List(List),
     /// Add to a number, and print the result
     Incr(Incr),
-    /// Print the changes of a key
+    /// Change a value in your editor
+    Edit(Edit),
+    /// Make the keys with a prefix equal to a file or directory
+    Apply(Apply),
+    /// Print the changes of a key, or of all keys with a prefix
     History(History),
-    /// Print the keys that differ between two revisions
+    /// Print the keys that differ between two revisions or times
     Diff(Diff),
-    /// Restore an old value of a key
+    /// Restore the old value of a key, or of all keys with a prefix
     Revert(Revert),
     /// Delete old history
     Compact(Compact),
@@ -71,7 +79,7 @@ pub(crate) enum Command {
     Lease(Lease),
     /// Write a backup, once or continuously, or verify one
     Backup(Backup),
-    /// Print keys and values as JSON
+    /// Print keys and values as JSON or as a .env file
     Export(Export),
     /// Import keys from distdb, etcd, Consul, .env or JSON
     Import(Import),
@@ -99,6 +107,8 @@ pub(crate) enum Command {
     Register(Register),
     /// Keep a file up to date from a template
     Render(Render),
+    /// Run a command with keys as its environment
+    Exec(Exec),
     /// Wait for a key, a leader, or the members
     Wait(Wait),
     /// Show the health of the cluster and its members
@@ -208,8 +218,8 @@ impl Command {
             Self::Conflicts(Conflicts::List { prefix }) => conflicts::list(prefix.as_deref()),
             Self::Conflicts(Conflicts::Show { key }) => conflicts::show(&key),
             Self::Conflicts(Conflicts::Resolve(it)) if it.take.is_none() => conflicts::resolve(it),
-            Self::History(history) if history.limit.is_none() => history::history(&history.key),
-            Self::Diff(diff) => history::diff(diff),
+            Self::History(History { key: Some(key), limit: None, .. }) => history::history(&key),
+            Self::Diff(diff) => history::diff(&diff),
             Self::Compact(compact) => history::compact(&compact),
             Self::Txn(txn) => txn::txn(txn),
             Self::Lease(Lease::Grant { ttl, id, once }) => Ok(lease::grant(ttl, id).once(once)),

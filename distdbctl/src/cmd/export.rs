@@ -4,21 +4,24 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use clap::Args as ClapArgs;
+use clap::{Args as ClapArgs, ValueEnum};
 use common::client::retry::modes_of;
 use common::identity::LeaseId;
 use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
-use common::ops::bytes::{Base64Bytes, TextBytes};
+use common::ops::bytes::{self, Base64Bytes, TextBytes};
 use common::ops::conflict::Conflicts;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::{self, Range, Read};
 use common::ops::locks::LeaseList;
 use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
+use common::value::Value;
 use serde::{Deserialize, Serialize};
 
+use crate::cmd::environment::{self, Naming};
 use crate::cmd::kv;
+use crate::term::answer;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::Freshness;
@@ -31,6 +34,20 @@ pub(crate) struct Export {
     pub(crate) prefix: Option<OsString>,
     #[command(flatten)]
     pub(crate) freshness: Freshness,
+    /// The format of the output
+    #[arg(long, alias = "to", value_enum, default_value_t = Format::Json)]
+    format: Format,
+    #[command(flatten)]
+    naming: Naming,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// One object per line
+    Json,
+    /// Lines of NAME=VALUE, with the names that exec uses
+    #[value(alias = "dotenv")]
+    Env,
 }
 
 /// The TTL of a key whose lease is about to end.
@@ -38,7 +55,7 @@ const TTL_MS_MIN: u64 = 1_000;
 
 /// A key with its value in one of two ways; or one element of a set.
 #[derive(Debug, Serialize)]
-struct Line {
+pub(super) struct Line {
     key: Key,
     /// Only `export` writes it, so it tells `import` that there must be a last line.
     mode: Mode,
@@ -53,6 +70,20 @@ struct Line {
     value: Option<TextBytes>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_b64: Option<Base64Bytes>,
+}
+
+impl Line {
+    pub(super) fn new(
+        key: Key,
+        mode: Mode,
+        element: bool,
+        ttl_ms: Option<u64>,
+        value: Value,
+    ) -> Self {
+        let (ttl_ms, (value, value_b64)) =
+            (ttl_ms.map(|ms| ms.max(TTL_MS_MIN)), bytes::split(value));
+        Self { key, mode, element, ttl_ms, lease: None, value, value_b64 }
+    }
 }
 
 /// The last line.
@@ -72,6 +103,12 @@ pub(crate) fn export(
 ) -> Result<Exit, Problem> {
     let (prefix, read) = (kv::prefix(export.prefix.as_deref())?, export.freshness.read());
     let range = Range { prefix: prefix.clone(), read, ..Range::new() };
+    if export.format == Format::Env {
+        return export_variables(client, range, &export.naming, output);
+    }
+    if export.naming != Naming::default() {
+        return Err(Problem::usage("--upper and --allow need --format env"));
+    }
     let mut lookup = Lookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
     let (mut lines, mut without_ttl, mut is_torn, mut is_causal) = (0, 0_u64, false, false);
     client.pages(Request::List(range), |header, page: List| {
@@ -108,6 +145,24 @@ pub(crate) fn export(
         );
     }
     Ok(Exit::DONE)
+}
+
+/// Nothing marks such a file as complete, so it is printed only when all is read.
+fn export_variables(
+    client: &mut Client,
+    range: Range,
+    naming: &Naming,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let (prefix, mut values) = (range.prefix.clone(), BTreeMap::new());
+    client.pages(Request::List(range), |_, page: List| {
+        for item in page.items {
+            values.insert(item.key.clone(), answer::of(&item)?);
+        }
+        Ok(())
+    })?;
+    let text = environment::to_file(&naming.variables(&prefix, &values, output)?)?;
+    output.bytes(text.as_bytes()).map(|()| Exit::DONE)
 }
 
 /// The warning about keys of which only one value was exported, if there are any.

@@ -12,6 +12,7 @@ use common::ops::request::OnceId;
 use distdb_input::time::Clock;
 
 use crate::term::arguments::duration;
+use crate::term::output::Output;
 
 // What every write takes.
 #[derive(Debug, Clone, Default, ClapArgs)]
@@ -114,6 +115,34 @@ impl When {
 }
 
 /// A point in time, in milliseconds since 1970.
+/// A revision or a time.
+#[derive(Debug, Clone)]
+pub(crate) struct Point {
+    pub(crate) moment: Moment,
+    doubts: Vec<String>,
+}
+
+impl Point {
+    pub(crate) fn read(text: &str) -> Result<Self, String> {
+        let clock = Clock::system();
+        match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
+            Some(revision) => {
+                let doubts = Vec::from_iter(clock.revision_doubt(revision));
+                Ok(Self { moment: Moment::Revision(revision), doubts })
+            }
+            None => clock
+                .read(text)
+                .map(|it| Self { moment: Moment::UnixMs(it.unix_ms), doubts: it.doubts }),
+        }
+    }
+
+    /// The moment, after the warnings about how it was written.
+    pub(crate) fn warned(&self, output: &Output) -> Moment {
+        self.doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+        self.moment
+    }
+}
+
 fn unix_ms(text: &str) -> Result<u64, String> {
     let is_revision = text.parse::<u64>().is_ok();
     let explain =

@@ -1,23 +1,24 @@
-//! `history`, `diff`, `revert` and `compact`: the past values of keys.
+//! `history`, `diff` and `compact`: the past values of keys.
 
-use std::collections::VecDeque;
+pub(super) mod log;
+
 use std::ffi::{OsStr, OsString};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args as ClapArgs;
-use common::ops::compare::Conditions;
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Moment, Selection};
+use common::ops::keys::{self, Moment};
 use common::ops::reply::{self, Compacted, Difference, Version};
 use common::ops::request::Request;
 use common::time::millis;
 
 use crate::cmd::ask::Ask;
-use crate::cmd::flags::Once;
-use crate::cmd::{items, kv};
+use crate::cmd::flags::Point;
+use crate::cmd::kv;
+use crate::cmd::plan::{self, Keys};
 use crate::term::answer::{self, Said, Text, or_dash};
 use crate::term::arguments::{self, duration};
-use crate::term::client::{Client, decode};
+use crate::term::client::Client;
 use crate::term::exit::Exit;
 use crate::term::output::Output;
 use crate::term::problem::Problem;
@@ -25,7 +26,11 @@ use crate::term::problem::Problem;
 #[derive(Debug, ClapArgs)]
 pub(crate) struct History {
     /// The key
-    pub(crate) key: OsString,
+    #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
+    pub(crate) key: Option<OsString>,
+    /// All keys with this prefix, including deleted ones
+    #[arg(long)]
+    pub(crate) prefix: Option<OsString>,
     /// Print only this many of the latest changes
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
@@ -33,23 +38,26 @@ pub(crate) struct History {
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct Diff {
-    /// The older revision
-    pub(crate) from: u64,
-    /// The newer revision; default: the latest
-    pub(crate) to: Option<u64>,
+    /// The older revision or time
+    #[arg(value_parser = Point::read)]
+    pub(crate) from: Point,
+    /// The newer revision or time; default: the latest
+    #[arg(value_parser = Point::read)]
+    pub(crate) to: Option<Point>,
     /// Only keys with this prefix
     #[arg(long)]
     pub(crate) prefix: Option<OsString>,
 }
 
-#[derive(Debug, ClapArgs)]
-pub(crate) struct Revert {
-    /// The key
-    pub(crate) key: OsString,
-    /// Restore its value as of this revision
-    pub(crate) revision: u64,
-    #[command(flatten)]
-    pub(crate) once: Once,
+impl Diff {
+    /// `None` if it has a time.
+    pub(super) fn revisions(&self) -> Option<(u64, Option<u64>)> {
+        match (self.from.moment, self.to.as_ref().map(|to| to.moment)) {
+            (Moment::Revision(from), None) => Some((from, None)),
+            (Moment::Revision(from), Some(Moment::Revision(to))) => Some((from, Some(to))),
+            (Moment::UnixMs(_), _) | (_, Some(Moment::UnixMs(_))) => None,
+        }
+    }
 }
 
 #[derive(Debug, ClapArgs)]
@@ -62,32 +70,15 @@ pub(crate) struct Compact {
     pub(crate) keep: Option<Duration>,
 }
 
+/// For a batch, which has only one request for it.
 pub(super) fn history(key: &OsStr) -> Result<Ask, Problem> {
     let request = Request::History(keys::History::new(arguments::key(key)?));
-    Ok(Ask::trying(request, |reply: reply::History| told(reply.versions)))
-}
-
-/// The most recent changes. Finding them takes reading the whole history.
-pub(super) fn latest(
-    client: &mut Client,
-    key: &OsStr,
-    limit: u64,
-    output: &mut Output,
-) -> Result<Exit, Problem> {
-    let mut latest = VecDeque::new();
-    let last = client.pages(history(key)?.request, |_, page: reply::History| {
-        latest.extend(page.versions);
-        let rest = latest.len() as u64;
-        drop(latest.drain(..usize::try_from(rest.saturating_sub(limit)).unwrap_or(0)));
-        Ok(())
-    });
-    last?;
-    output.answer(&told(latest.into())?)
-}
-
-fn told(versions: Vec<Version>) -> Result<Said<Version>, Problem> {
-    let lines = versions.iter().map(cells).collect::<Result<_, _>>()?;
-    Ok(Said::each(Text::Cells(lines), versions))
+    Ok(Ask::trying(request, |reply: reply::History| {
+        let lines = reply.versions.iter().map(cells).collect::<Result<_, _>>()?;
+        let more = reply.more.then(|| "a batch prints only the first page of a history".to_owned());
+        Ok(Said::each(Text::Cells(lines), reply.versions)
+            .with_warning(more.or(log::cut_at(reply.floor))))
+    }))
 }
 
 fn cells(version: &Version) -> Result<Vec<Vec<u8>>, Problem> {
@@ -103,14 +94,34 @@ fn cells(version: &Version) -> Result<Vec<Vec<u8>>, Problem> {
     Ok(cells.into_iter().map(String::into_bytes).chain(value).collect())
 }
 
-pub(super) fn diff(diff: Diff) -> Result<Ask, Problem> {
+pub(super) fn diff(diff: &Diff) -> Result<Ask, Problem> {
     let prefix = kv::prefix(diff.prefix.as_deref())?;
-    let request = Request::Diff(keys::Diff { prefix, to: diff.to, ..keys::Diff::new(diff.from) });
+    let (from, to) =
+        diff.revisions().ok_or_else(|| Problem::usage("in a batch, diff takes only revisions"))?;
+    let request = Request::Diff(keys::Diff { prefix, to, ..keys::Diff::new(from) });
     Ok(Ask::trying(request, |reply: reply::Diff| {
-        let (lines, is_one) = (reply.items.iter().map(difference), reply.items.is_empty());
-        let text = Text::Cells(lines.collect::<Result<_, _>>()?);
-        Ok(Said::each(text, reply.items).or(is_one, Exit::NO))
+        let is_same = reply.items.is_empty();
+        Ok(differences(reply.items)?.or(is_same, Exit::NO))
     }))
+}
+
+/// A node compares only revisions, so both states are read.
+pub(super) fn diff_times(
+    client: &mut Client,
+    diff: &Diff,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let prefix = kv::prefix(diff.prefix.as_deref())?;
+    let before = Keys::read(client, &prefix, Some(diff.from.warned(output)))?;
+    let after = Keys::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
+    let items = plan::differences(&before.settings, &after.settings);
+    let is_same = items.is_empty();
+    output.answer(&differences(items)?.or(is_same, Exit::NO))
+}
+
+pub(super) fn differences(items: Vec<Difference>) -> Result<Said<Difference>, Problem> {
+    let lines = items.iter().map(difference).collect::<Result<_, _>>()?;
+    Ok(Said::each(Text::Cells(lines), items))
 }
 
 fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, Problem> {
@@ -123,37 +134,6 @@ fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, Problem> {
     };
     let name = [mark, item.key.as_str()].map(|cell| cell.as_bytes().to_vec());
     Ok(name.into_iter().chain(before).chain(after).collect())
-}
-
-/// The write is conditional on the revision that was read, so it undoes no concurrent write.
-pub(super) fn revert(
-    client: &mut Client,
-    revert: &Revert,
-    output: &mut Output,
-) -> Result<Exit, Problem> {
-    let key = arguments::key(&revert.key)?;
-    let at = Some(Moment::Revision(revert.revision));
-    let then: reply::Get =
-        client.ask(&Request::Get(keys::Get { at, ..keys::Get::new(key.clone()) }))?;
-    let now: reply::Get = client.ask(&Request::get(key.clone(), None))?;
-    let seen = now.item.as_ref().map_or(0, |item| item.mod_revision);
-    // Done once it is the same whenever it is tried: it must not name what is seen this time.
-    let if_revision = if revert.once.once.is_some() { None } else { Some(seen) };
-    let conditions = Conditions { if_revision, ..Conditions::default() };
-    let once = revert.once.once.as_ref();
-    let written = match then.item {
-        Some(item) => {
-            let value = answer::of(&item)?;
-            let put = keys::Put { conditions, ..keys::Put::new(key, kv::checked(value)?) };
-            decode::result(&client.ask_line(&Request::Put(put), once)?)?
-        }
-        None => {
-            let delete = keys::Delete::new(Selection::Key(key));
-            let delete = Request::Delete(keys::Delete { conditions, ..delete });
-            decode::result::<reply::Delete>(&client.ask_line(&delete, once)?)?.written
-        }
-    };
-    output.answer(&items::written(written))
 }
 
 pub(super) fn compact(compact: &Compact) -> Result<Ask, Problem> {

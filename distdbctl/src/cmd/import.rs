@@ -7,9 +7,10 @@
 //! A document is a JSON object or array, or all of a .env file. It is validated completely before
 //! any of its keys is stored. Information that cannot be imported is counted in [`remarks`].
 
-mod documents;
-mod entries;
-mod env;
+pub(super) mod documents;
+pub(super) mod entries;
+pub(super) mod env;
+mod existing;
 pub(crate) mod flags;
 pub(super) mod object;
 mod reader;
@@ -71,8 +72,9 @@ pub(crate) fn import(
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let (file, on_conflict) = (import.file.as_deref(), import.on_conflict);
-    let entries = Entries::new(kv::prefix(import.prefix.as_deref())?, import.partial);
-    let target = Target::new(Client::new(globals)?, on_conflict)?;
+    let prefix = kv::prefix(import.prefix.as_deref())?;
+    let entries = Entries::new(prefix.clone(), import.partial);
+    let target = Target::new(Client::new(globals)?, on_conflict, prefix)?;
     let documents = Documents::new(pipeline::open(file)?, import.from == Some(Origin::Env));
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress(bytes, output);

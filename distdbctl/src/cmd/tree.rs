@@ -1,6 +1,7 @@
 //! Nested settings, whatever their format. Fields keep their order, and scalars their spelling.
 
 pub(super) mod json;
+pub(super) mod toml;
 pub(super) mod yaml;
 
 /// As deep as `serde_json` reads. It bounds the recursion of all that walk a tree.

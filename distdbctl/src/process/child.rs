@@ -95,6 +95,12 @@ impl<'a> Runner<'a> {
         exit
     }
 
+    /// Runs it once, with our stdin.
+    pub(crate) fn run_interactively(&self) -> Result<Exit, Problem> {
+        let launched = Launch::spawn(Setup::new(self.voice), Signal::SIGTERM, self.words, |_| {});
+        launched.and_then(|it| self.attend(it)).map_err(|error| not_run(&self.words[0], &error))
+    }
+
     fn attend(&self, mut launched: Launched) -> io::Result<Exit> {
         loop {
             let running = launched.gate.is_none().then_some(launched.pid);

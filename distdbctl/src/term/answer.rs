@@ -27,6 +27,11 @@ pub(crate) trait Answer: Object {
         None
     }
 
+    /// What is to be said in any format, also in a batch.
+    fn warning(&self) -> Option<&str> {
+        None
+    }
+
     fn exit(&self) -> Exit {
         Exit::DONE
     }
@@ -107,6 +112,8 @@ pub(crate) struct Said<R> {
     text: Text,
     #[serde(skip)]
     exit: Exit,
+    #[serde(skip)]
+    warning: Option<String>,
 }
 
 impl<R: Serialize> Said<R> {
@@ -116,7 +123,11 @@ impl<R: Serialize> Said<R> {
 
     /// As JSON, each has a line.
     pub(crate) fn each(text: Text, replies: Vec<R>) -> Self {
-        Self { replies, text, exit: Exit::DONE }
+        Self { replies, text, exit: Exit::DONE, warning: None }
+    }
+
+    pub(crate) fn with_warning(self, warning: Option<String>) -> Self {
+        Self { warning, ..self }
     }
 
     /// The same, which is good news only if `is_well`.
@@ -137,6 +148,10 @@ impl<R: Serialize> Answer for Said<R> {
 
     fn json(&self, lines: &mut Vec<u8>) {
         self.replies.iter().for_each(|reply| reply.object(lines));
+    }
+
+    fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
     }
 
     fn exit(&self) -> Exit {

@@ -125,6 +125,7 @@ impl Output {
 
     /// What a command has to say, in the way that is wanted; the exit code tells the same.
     pub(crate) fn answer(&mut self, answer: &dyn Answer) -> Result<Exit, Problem> {
+        answer.warning().into_iter().for_each(|warning| self.note(warning));
         if self.format == Format::Json {
             let mut lines = Vec::new();
             answer.json(&mut lines);

@@ -66,6 +66,7 @@ const HABITS: &[Habit] = &[
     ("lock", "lock", programs::lock),
     ("unlock", "lock", programs::unlock),
     ("elect", "elect", programs::elect),
+    ("exec", "exec", programs::separate),
     ("once", "once", programs::separate),
     ("register", "register", programs::separate),
     ("queue take", "queue take", programs::separate),

@@ -7,6 +7,7 @@ use clap::{Args as ClapArgs, Subcommand};
 use common::backup::directory::Keep;
 use distdb_input::duration;
 
+use crate::cmd::flags::Point;
 use crate::term::flags::Freshness;
 
 #[derive(Debug, ClapArgs)]
@@ -58,6 +59,17 @@ pub(crate) enum Look {
         /// List time spans and gaps, as on a terminal, instead of the full backups
         #[arg(long)]
         spans: bool,
+    },
+    /// Print the keys of a backup as export does; it needs no daemon
+    Export {
+        /// A file, a directory of --follow, or '-' for stdin
+        path: PathBuf,
+        /// A time or a revision; default: the end of the backup
+        #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = Point::read)]
+        at: Option<Point>,
+        /// Only keys with this prefix
+        #[arg(long)]
+        prefix: Option<OsString>,
     },
     /// Restore a backup in memory, and check its hash; exit 7 if it is damaged
     Verify {

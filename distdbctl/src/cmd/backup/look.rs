@@ -140,7 +140,7 @@ fn summarize(head: Head, output: &mut Output) -> Result<Exit, Problem> {
     output.answer(&Said::new(text, Summary { cluster, node, mode, time, revision, hash, counts }))
 }
 
-fn open(path: &Path) -> io::Result<Box<dyn Read>> {
+pub(super) fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     if path == Path::new("-") {
         return Ok(Box::new(io::stdin().lock()));
     }

@@ -75,6 +75,7 @@ impl Told {
         let (exit, id) = match self {
             Self::Command(view, _) => match view(reply) {
                 Ok(answer) if output.format() != Format::Json => {
+                    answer.warning().into_iter().for_each(|warning| output.note(warning));
                     return print_text(&*answer, output);
                 }
                 Err(problem) if output.format() != Format::Json => {

@@ -12,7 +12,7 @@ use crate::cmd::command::Command;
 use crate::cmd::conflicts::{Conflicts, Resolve};
 use crate::cmd::flags::Source;
 use crate::cmd::guess::{Fact, Guess, Moment};
-use crate::cmd::history::Diff;
+use crate::cmd::history::{Diff, History};
 use crate::cmd::kv::{Delete, Get, List, Put};
 use crate::cmd::queue::flags::{Push, Queue};
 use crate::cmd::txn::Txn;
@@ -53,7 +53,12 @@ impl Setting {
                 Vec::new()
             }
             Command::Get(get) => self.get(&get.key, list),
-            Command::History(history) => self.key(&history.key, Moment::End, list),
+            Command::History(History { key: Some(key), .. }) => {
+                self.key(key, Moment::End, |line, _, prefix| {
+                    line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))
+                })
+            }
+            Command::History(History { prefix, .. }) => self.prefix(prefix.as_deref(), Moment::End),
             Command::Delete(Delete { key: Some(key), .. }) => {
                 self.key(key, Moment::Miss, |line, _, prefix| {
                     line.without_last_operand().with_flag("--prefix", Some(prefix.as_ref()))

@@ -14,10 +14,11 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 15] = files![
+const TOPICS: [&str; 16] = files![
     "distdb",
     "distdbctl",
     "distdbd",
+    "configuration",
     "scripts",
     "security",
     "trouble",
@@ -68,6 +69,7 @@ pub(crate) fn page(word: &str) -> Option<Page> {
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
         "modes" => "distdb",
         "upgrades" | "downgrade" => "upgrading",
+        "config" | "undo" => "configuration",
         "templates" => "jinja",
         "recovery" => "recover",
         "troubleshooting" => "trouble",

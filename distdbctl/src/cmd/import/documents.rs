@@ -26,11 +26,11 @@ pub(super) struct Documents {
 
 /// What is read as a whole.
 #[derive(Debug)]
-pub(super) struct Document {
+pub(crate) struct Document {
     /// Where it begins.
-    pub(super) line: u64,
-    pub(super) text: Vec<u8>,
-    pub(super) is_json: bool,
+    pub(crate) line: u64,
+    pub(crate) text: Vec<u8>,
+    pub(crate) is_json: bool,
 }
 
 /// What one read has brought.

@@ -12,10 +12,10 @@ use crate::term::problem::Problem;
 
 /// A key with its value, or with one element of its set.
 #[derive(Debug)]
-pub(super) struct Entry {
-    pub(super) line: u64,
-    pub(super) key: Key,
-    pub(super) value: Value,
+pub(crate) struct Entry {
+    pub(crate) line: u64,
+    pub(crate) key: Key,
+    pub(crate) value: Value,
     /// In which it was exported.
     pub(super) mode: Option<Mode>,
     pub(super) element: bool,
@@ -24,7 +24,7 @@ pub(super) struct Entry {
 
 /// The entries that wait for their requests.
 #[derive(Debug)]
-pub(super) struct Entries {
+pub(crate) struct Entries {
     prefix: String,
     /// Whether what another store holds, and distdb can't, is left out.
     is_partial: bool,
@@ -34,12 +34,12 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    pub(super) fn new(prefix: String, is_partial: bool) -> Self {
+    pub(crate) fn new(prefix: String, is_partial: bool) -> Self {
         let (waiting, remarks) = Default::default();
         Self { prefix, is_partial, waiting, has_had_any: false, remarks }
     }
 
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         line: u64,
         key: &str,
@@ -94,6 +94,10 @@ impl Entries {
         replaced.iter().rev().for_each(|it| self.remarks.add(Remark::Repeated, it.key.as_str()));
     }
 
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.remarks.warnings()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -102,12 +106,12 @@ impl Entries {
         self.has_had_any
     }
 
-    pub(super) fn pop(&mut self) -> Option<Entry> {
+    pub(crate) fn pop(&mut self) -> Option<Entry> {
         self.waiting.pop_front()
     }
 }
 
 /// A fault of the input.
-pub(super) fn wrong(line: u64, why: &str) -> Problem {
+pub(crate) fn wrong(line: u64, why: &str) -> Problem {
     Failure::bad_request(format!("line {line}: {why}")).into()
 }

@@ -18,7 +18,7 @@ type Fault = (&'static str, &'static str);
 
 const SINGLE_QUOTES: &str = "put the exact value in single quotes";
 
-pub(super) fn read(document: &Document, entries: &mut Entries) -> Result<(), Problem> {
+pub(crate) fn read(document: &Document, entries: &mut Entries) -> Result<(), Problem> {
     let text = with_newlines(&document.text);
     let (mut rest, mut line, mut count) = (text.as_slice(), document.line, 0);
     while !rest.is_empty() {

@@ -15,6 +15,7 @@ use common::value::Value;
 
 use crate::cmd::export::modes;
 use crate::cmd::import::entries::Entry;
+use crate::cmd::import::existing::Existing;
 use crate::cmd::import::flags::OnConflict;
 use crate::term::client::Client;
 use crate::term::problem::{Code, Problem};
@@ -26,6 +27,7 @@ pub(super) struct Target {
     modes: ModeTable,
     /// The keys that are there in causal and broadcast mode, which have no conditions.
     there: BTreeSet<Key>,
+    existing: Existing,
     skipped: u64,
 }
 
@@ -38,7 +40,11 @@ pub(super) struct Pending {
 }
 
 impl Target {
-    pub(super) fn new(mut client: Client, on_conflict: OnConflict) -> Result<Self, Problem> {
+    pub(super) fn new(
+        mut client: Client,
+        on_conflict: OnConflict,
+        prefix: String,
+    ) -> Result<Self, Problem> {
         client.connect(Awaits::Known, client.deadline())?;
         let (modes, mut there) = (modes(&mut client)?, BTreeSet::new());
         let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
@@ -52,12 +58,20 @@ impl Target {
                 if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
             })?;
         }
-        Ok(Self { client, on_conflict, modes, there, skipped: 0 })
+        Ok(Self { client, on_conflict, modes, there, existing: Existing::new(prefix), skipped: 0 })
     }
 
     /// The number of entries that took no request.
     pub(super) fn skipped(&self) -> u64 {
         self.skipped
+    }
+
+    /// Whether a conflict is known before the request is sent.
+    fn is_conflict(&mut self, key: &Key, mode: Mode) -> Result<bool, Problem> {
+        if mode != Mode::Raft {
+            return Ok(self.there.contains(key));
+        }
+        Ok(self.on_conflict == OnConflict::Fail && !self.existing.insert(&mut self.client, key)?)
     }
 
     /// `None` if the entry is skipped.
@@ -74,7 +88,7 @@ impl Target {
             let last = lines.next_back().unwrap_or_default();
             lines.try_for_each(|line| self.client.ask::<reply::Written>(&add(line)).map(drop))?;
             add(last)
-        } else if rule.mode() == Mode::Raft || !self.there.contains(&key) {
+        } else if !self.is_conflict(&key, rule.mode())? {
             let if_absent = rule.mode() == Mode::Raft && self.on_conflict != OnConflict::Overwrite;
             let conditions = Conditions { if_absent, ..Conditions::default() };
             Request::Put(keys::Put { conditions, ttl_ms, ..keys::Put::new(key.clone(), value) })

@@ -12,7 +12,7 @@ const BEHIND_DASHES: &str = "put the command to run after --, and the flags of d
 /// Where the program of a command begins, if no `--` says so.
 pub(super) fn begins(command: &str) -> fn(usize, &OsStr) -> bool {
     match command {
-        "lock" | "exec-watch" | "once" | "queue take" => |operands, _| operands == 1,
+        "lock" | "exec" | "exec-watch" | "once" | "queue take" => |operands, _| operands == 1,
         "elect" | "register" => |operands, _| operands == 2,
         // The second operand may also be the end of a range.
         "watch" => |operands, word| operands > 0 && is_program(word),

@@ -1,0 +1,79 @@
+//! `backup export`: restores a backup in memory, and prints its keys.
+
+use std::io;
+use std::path::Path;
+
+use common::backup::directory::Chain;
+use common::backup::{Contents, RestoreError, restore, restore_moment};
+use common::modes::{Mode, Resolver};
+use common::ops::keys::Moment;
+
+use crate::cmd::backup::folder::names;
+use crate::cmd::backup::look::{open, unreadable};
+use crate::cmd::export::{Line, Trailer};
+use crate::cmd::kv;
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+pub(super) fn export(
+    path: &Path,
+    at: Option<Moment>,
+    prefix: &str,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
+    let (mut rows, mut conflicts) = (Vec::new(), 0_u64);
+    for (key, item) in state.store.range(prefix, None) {
+        let ends_ms = item.lease.map(|id| state.leases.get(id).map_or(0, |lease| lease.ends_ms));
+        rows.push((
+            key,
+            Mode::Raft,
+            ends_ms.map(|ms| ms.saturating_sub(state.log_ms)),
+            item.value(),
+        ));
+    }
+    for (key, versions) in causal.store.from(prefix, None) {
+        let resolver = state.modes.resolver_of(key.as_str()).unwrap_or_default();
+        let view = resolver.view(versions);
+        conflicts += u64::from(view.conflict);
+        for value in if resolver == Resolver::Set { view.elements } else { vec![&*view.value] } {
+            rows.push((key, Mode::Causal, None, kv::checked(value.to_vec())?));
+        }
+    }
+    rows.extend(
+        broadcast.range(prefix, None).map(|(key, _, it)| (key, Mode::Broadcast, None, it.clone())),
+    );
+    rows.retain(|(key, mode, ..)| state.modes.mode_of(key.as_str()) == *mode);
+    rows.sort_by_key(|(key, ..)| *key);
+    let lines = rows.len() as u64;
+    for (key, mode, ttl_ms, value) in rows {
+        let is_element = state.modes.resolver_of(key.as_str()) == Some(Resolver::Set);
+        output.json(&Line::new(key.clone(), mode, is_element, ttl_ms, value))?;
+    }
+    output.json(&Trailer { end: true, lines })?;
+    if conflicts > 0 {
+        output.note(&format!(
+            "keys with siblings, of which only the latest value is exported: {conflicts}"
+        ));
+    }
+    if lines == 0 {
+        output.note(&format!("at revision {}, no key has the prefix {prefix:?}", state.revision));
+    }
+    Ok(Exit::DONE)
+}
+
+fn read(path: &Path, at: Option<Moment>, output: &Output) -> Result<Contents, Problem> {
+    if !path.is_dir() {
+        let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), at));
+        return Ok(restored.map_err(|error| unreadable(path, &error))?.contents);
+    }
+    let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
+    let restored = restore_moment(&Chain::traces_among(&names), at, |file| open(&path.join(file)));
+    let (restored, doubts) = restored.map_err(|error| match error {
+        RestoreError::Damage(damage) => unreadable(&path.join(&damage.file), &damage.error),
+        RestoreError::Other(error) => unreadable(path, &error),
+    })?;
+    doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+    Ok(restored.contents)
+}

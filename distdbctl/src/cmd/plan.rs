@@ -1,0 +1,210 @@
+//! Changes the keys with a prefix to a wanted state in one transaction, for `apply` and `revert`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::identity::LeaseId;
+use common::key::Key;
+use common::modes::{Mode, ModeTable};
+use common::ops::bytes;
+use common::ops::compare::{Relation, Target};
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::keys::{Moment, Range};
+use common::ops::reply::{Difference, Item, List};
+use common::ops::request::{Call, Request};
+use common::ops::scan::{DeleteRange, Page, Scan};
+use common::ops::span::Span;
+use common::ops::transaction::{Assign, Comparison, STEPS_MAX, Step, Transacted, Transaction};
+use common::sizes::LINE_BYTES_MAX;
+use common::value::Value;
+
+use crate::cmd::{export, history, kv};
+use crate::term::answer;
+use crate::term::client::{Client, decode};
+use crate::term::exit::Exit;
+use crate::term::output::Output;
+use crate::term::problem::Problem;
+
+/// What a key has, or should have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Setting {
+    pub(super) value: Value,
+    pub(super) lease: Option<LeaseId>,
+}
+
+impl Setting {
+    pub(super) fn of(item: &Item) -> Result<Self, Problem> {
+        Ok(Self { value: kv::checked(answer::of(item)?)?, lease: item.lease })
+    }
+}
+
+/// The keys in raft mode with a prefix, at one moment.
+pub(super) struct Keys {
+    prefix: String,
+    modes: ModeTable,
+    /// That of the latest write to any of them. All later writes have a higher one.
+    revision: u64,
+    pub(super) settings: BTreeMap<Key, Setting>,
+}
+
+impl Keys {
+    pub(super) fn read(
+        client: &mut Client,
+        prefix: &str,
+        at: Option<Moment>,
+    ) -> Result<Self, Problem> {
+        let modes = export::modes(client)?;
+        if !modes.may_have(prefix, Mode::Raft) {
+            return Err(needs_raft(prefix, modes.mode_of(prefix)));
+        }
+        let at = at.map_or_else(|| latest(client, prefix).map(Moment::Revision), Ok)?;
+        let (mut revision, mut settings) = (0, BTreeMap::new());
+        for item in items_at(client, prefix, at, &modes)? {
+            revision = revision.max(item.mod_revision);
+            settings.insert(item.key.clone(), Setting::of(&item)?);
+        }
+        Ok(Self { prefix: prefix.to_owned(), modes, revision, settings })
+    }
+
+    /// Writes what differs, unless these keys have changed since they were read, and prints it.
+    pub(super) fn change_to(
+        &self,
+        wanted: &BTreeMap<Key, Setting>,
+        is_dry_run: bool,
+        client: &mut Client,
+        output: &mut Output,
+    ) -> Result<Exit, Problem> {
+        let mut modes = wanted.keys().map(|key| (key.as_str(), self.modes.mode_of(key.as_str())));
+        if let Some((key, mode)) = modes.find(|(_, mode)| *mode != Mode::Raft) {
+            return Err(needs_raft(key, mode));
+        }
+        if [Mode::Causal, Mode::Broadcast].iter().any(|it| self.modes.may_have(&self.prefix, *it)) {
+            output.note("keys in causal and broadcast mode stay as they are");
+        }
+        let changes = differences(&self.settings, wanted);
+        if changes.is_empty() {
+            output.note("nothing to change");
+            return Ok(Exit::DONE);
+        }
+        let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
+        if is_dry_run {
+            return output.answer(&history::differences(changes)?);
+        }
+        let done: Transacted = client.ask(&request)?;
+        if !done.succeeded {
+            let message = format!(
+                "another client has changed {:?} meanwhile; nothing was applied",
+                self.prefix
+            );
+            let problem = Problem::from(Failure::new(ErrorCode::ConditionFailed, message));
+            return Err(problem.with_hint("check its history, and try again").applied(Applied::No));
+        }
+        let printed = output.answer(&history::differences(changes)?).and_then(|_| output.flush());
+        printed.map_err(|problem| problem.applied(Applied::Yes))?;
+        output.note(&format!("written as revision {}", done.revision));
+        Ok(Exit::DONE)
+    }
+
+    fn request(
+        &self,
+        changes: &[Difference],
+        wanted: &BTreeMap<Key, Setting>,
+    ) -> Result<Request, Problem> {
+        let too_large = |size, unit, limit| {
+            let message =
+                format!("the change has {size} {unit}, but one transaction is limited to {limit}");
+            let failure = Failure::new(ErrorCode::TooLarge, message);
+            Err(failure.with_hint("nothing was applied; split it by longer prefixes").into())
+        };
+        if changes.len() > STEPS_MAX {
+            return too_large(changes.len(), "keys", STEPS_MAX);
+        }
+        let changed = BTreeSet::from_iter(changes.iter().map(|change| &change.key));
+        let mut transaction =
+            Transaction::of(changed.iter().map(|key| self.step(key, wanted.get(*key))));
+        // One condition finds any put, but a deletion takes one for its key. If there are too many
+        // keys, those that stay go without: it is as if they were deleted right afterwards.
+        let no_put = Comparison::new(
+            Span::prefix(&self.prefix),
+            Relation::Less,
+            Target::Mod(self.revision + 1),
+        );
+        let mut existing = Vec::from_iter(self.settings.keys());
+        existing.sort_by_key(|key| !changed.contains(key));
+        let exists =
+            |key: &Key| Comparison::new(key.clone().into(), Relation::Greater, Target::Version(0));
+        transaction.compares =
+            [no_put].into_iter().chain(existing.into_iter().map(exists)).take(STEPS_MAX).collect();
+        let call = Call::new(Request::Transact(transaction));
+        let bytes = call.to_line().len();
+        if bytes > LINE_BYTES_MAX {
+            too_large(bytes, "bytes", LINE_BYTES_MAX)
+        } else {
+            Ok(call.request)
+        }
+    }
+
+    fn step(&self, key: &Key, wanted: Option<&Setting>) -> Step {
+        let Some(Setting { value, lease }) = wanted else {
+            return Step::DeleteRange(DeleteRange::new(key.clone().into()));
+        };
+        let mut put = Assign::new(key.clone());
+        put.value = Some(value.clone());
+        put.keep_lease =
+            lease.is_some() && self.settings.get(key).is_some_and(|now| now.lease == *lease);
+        put.lease = lease.filter(|_| !put.keep_lease);
+        Step::Put(put)
+    }
+}
+
+/// The current revision of raft mode, whatever the modes within the prefix.
+pub(super) fn latest(client: &mut Client, prefix: &str) -> Result<u64, Problem> {
+    let mut scan = Scan::new(Span::prefix(prefix));
+    scan.count_only = true;
+    client.ask::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
+}
+
+/// Only those in raft mode.
+pub(super) fn items_at(
+    client: &mut Client,
+    prefix: &str,
+    at: Moment,
+    modes: &ModeTable,
+) -> Result<Vec<Item>, Problem> {
+    let (range, mut items) =
+        (Range { prefix: prefix.to_owned(), at: Some(at), ..Range::new() }, Vec::new());
+    client.pages(Request::List(range), |_, page: List| {
+        items.extend(
+            page.items.into_iter().filter(|it| modes.mode_of(it.key.as_str()) == Mode::Raft),
+        );
+        Ok(())
+    })?;
+    Ok(items)
+}
+
+/// The keys whose values differ.
+pub(super) fn differences(
+    before: &BTreeMap<Key, Setting>,
+    after: &BTreeMap<Key, Setting>,
+) -> Vec<Difference> {
+    let keys = BTreeSet::from_iter(before.keys().chain(after.keys()));
+    keys.into_iter().filter_map(|key| difference(key, before.get(key), after.get(key))).collect()
+}
+
+pub(super) fn difference(
+    key: &Key,
+    before: Option<&Setting>,
+    after: Option<&Setting>,
+) -> Option<Difference> {
+    let values = [before, after].map(|setting| setting.map(|it| it.value.clone()));
+    (values[0] != values[1]).then(|| {
+        let [(before, before_b64), (after, after_b64)] =
+            values.map(|it| it.map_or((None, None), bytes::split));
+        Difference { key: key.clone(), before, before_b64, after, after_b64 }
+    })
+}
+
+pub(super) fn needs_raft(name: &str, mode: Mode) -> Problem {
+    let message =
+        format!("{name:?} is in {} mode, but this command needs raft mode", mode.as_str());
+    Failure::new(ErrorCode::ModeMismatch, message).into()
+}

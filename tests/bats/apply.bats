@@ -1,0 +1,113 @@
+#!/usr/bin/env bats
+# apply: its sources, and what it refuses.
+
+load common
+load jobs
+
+mode=raft
+
+prepare() {
+    start_single
+    export DISTDB_NODE=node1
+}
+
+# A file with this name and text is refused with these words, and nothing is stored.
+is_refused() {
+    printf '%b' "$2" >"$1"
+    expect 65 ctl apply "$1" --prefix app/ --prune
+    [[ $stderr == *"$3"* && -z $(ctl list app/) ]] || { echo "$stderr" && false; }
+}
+
+@test "only what differs is written, in one revision" {
+    printf 'put %s\n' 'app/same 1' 'app/b old' 'app/extra 1' 'apple 1' | ctl batch
+    printf '%s\n' same=1 b=new c=3 >.env.production
+    expect 0 ctl apply .env.production --prefix app/ --prune --dry-run
+    [ "$output" = $'~\tapp/b\told\tnew\n+\tapp/c\t3\n-\tapp/extra\t1' ]
+    ctl apply .env.production --prefix app/
+    [ "$(ctl list -o json | jq .mod_revision | xargs)" = '6 6 4 2 5' ]
+    expect 0 ctl apply - --from env --prefix app/ --prune <.env.production
+    [ "$output" = $'-\tapp/extra\t1' ]
+    expect 2 ctl apply .env.production --prefix app --prune
+    expect 2 ctl apply .env.production --prefix '' --prune
+    expect 66 ctl apply missing --prefix app/ --prune
+}
+
+@test "all formats give the same keys, however they were saved" {
+    printf '%s\n' '--- # note' 'a: &a {tls: no, v: 1.10}' 'b:' '  <<: *a' '  tls: 010' \
+        'l: [1.0, no]' 't: |' '  ö' >f.yml
+    printf '%s\n' 'l = [1.0, "no"] # note' 't = """' ö '"""' 'a = {tls = "no", v = 1.10}' '[b]' \
+        'tls = "010"' 'v = 1.10' >f.toml
+    printf '%s\n' '{"a": {"tls": "no", "v": 1.10}, "b/tls": "010",' \
+        '"b": {"v": 1.10}, "l": [1.0, "no"], "t": "ö\n"}' >f.json
+    printf '+\tp/%s\t%s\n' a/tls no a/v 1.10 b/tls 010 b/v 1.10 l '[1.0,"no"]' t 'ö\n' >wanted
+    for file in f.yml f.toml f.json; do
+        sed '1s/^/\xef\xbb\xbf/; s/$/\r/' $file >windows.$file
+        iconv -f UTF-8 -t UTF-16 $file >wide.$file
+        for saved in {,windows.,wide.}$file; do
+            ctl apply "$saved" --prefix p/ --dry-run | diff - wanted
+        done
+    done
+}
+
+@test "a bad file is refused with its line" {
+    for second in 'a: 2' 'b: !vault x' 'b: {{ x }}' 'b: *none' 'b: &b [*b]' 'b: \xf6' 'b: a text\0' \
+        '--- {b: 1}' 'b: c: d'; do
+        is_refused f.yaml "a: 1\n$second\n" 'f.yaml: line 2'
+    done
+    is_refused f.toml 'a = 1\nb = no\n' 'line 2'
+    is_refused f.json '{"a/b": 1,\n"a": {"b": 2}}' 'line 2: the key app/a/b is set twice'
+    is_refused f.json '{"a": 1,\n}' 'line 2'
+    is_refused f.yaml '# nothing\n---\n' empty
+    is_refused f.json '{}' empty
+}
+
+@test "deep nesting, expanding aliases and large changes are refused" {
+    deep=$(printf '[%.0s' {1..20000})
+    is_refused f.yaml "a: $deep" 'line 1'
+    is_refused f.yaml "${deep//[/- }" 'line 1'
+    is_refused f.toml "a = $deep" 'line 1'
+    is_refused f.json "$deep" 'line 1'
+    is_refused f.yaml "a0: &a0 x\n$(for n in {0..40}; do echo "a$((n + 1)): &a$((n + 1)) [*a$n, *a$n]"; done)" aliases
+    is_refused f.env "$(seq -f K%g=1 513)" 'limited to 512'
+    mkdir large
+    for n in {1..5}; do head -c 1000000 /dev/zero | tr '\0' x >"large/$n"; done
+    expect 65 ctl apply large --prefix app/ --dry-run
+    [[ $stderr == *'limited to'* ]]
+    for value in 1 2; do seq -f K%g=$value 512 | ctl apply - --from env --prefix app/ >/dev/null; done
+}
+
+@test "a directory gives its files as they are, without git's and without those outside" {
+    mkdir -p tree/.git tree/db
+    touch tree/.git/config tree/db/.gitkeep outside
+    expect 65 ctl apply tree --prefix app/ --prune
+    printf '\xff\r\n' >tree/db/blob
+    ln -s db/blob tree/link
+    ctl apply tree --prefix app/
+    [ "$(ctl list | cut -f 1 | xargs)" = 'app/db/blob app/link' ]
+    ctl get app/link -o raw | cmp - tree/db/blob
+    for target in ../outside .git/config .; do
+        ln -sfn $target tree/link
+        expect 65 ctl apply tree --prefix app/
+    done
+}
+
+@test "after a concurrent change, nothing is applied" {
+    # It stands in for ssh, and makes its change just before it passes on the transaction.
+    mkdir fake
+    cat >fake/ssh <<SCRIPT
+#!/bin/bash
+while IFS= read -r line; do
+    [[ \$line != *'"transact"'* ]] || "$bin/distdbctl" batch -f change >/dev/null
+    printf '%s\n' "\$line"
+done | "$bin/distdbctl" bridge
+SCRIPT
+    chmod +x fake/ssh
+    printf '%s\n' same=1 new=1 >f.env
+    for change in 'put app/same 2' 'put app/other 1' 'delete app/same'; do
+        ctl put app/same 1
+        echo "$change" >change
+        PATH=$PWD/fake:$PATH expect 3 ctl --host localhost apply f.env --prefix app/
+        [[ -z $output && $stderr == *'nothing was applied'* ]]
+        expect 1 ctl get app/new
+    done
+}

@@ -1,0 +1,74 @@
+#!/usr/bin/env bats
+# exec, export --format env, and edit.
+
+load common
+load jobs
+
+mode=raft
+
+prepare() {
+    start_single
+    export DISTDB_NODE=node1
+}
+
+@test "exec passes values as text, and reports keys that it leaves out" {
+    printf 'put app/%s\n' "db/host '\$(x) y'" 'PATH /none' 'ld-preload x' '1st x' | ctl batch
+    expect 9 ctl exec app/ --upper -- sh -c 'cat; echo "$DB_HOST ${LD_PRELOAD-} $PATH"; exit 9' <<<input
+    [[ $output == $'input\n$(x) y  '"$PATH" && $stderr == *app/1st*'--allow PATH'*LD_PRELOAD* ]]
+    [ "$(ctl exec app/ --allow PATH -- /bin/sh -c 'echo "$PATH"')" = /none ]
+    expect 127 ctl exec app/ -- no-such-program
+    ctl put app/db_host other
+    expect 65 ctl exec app/ -- true
+    [[ $stderr == *'app/db/host and app/db_host'* ]]
+    printf 'a\0b' | ctl put nul/A
+    expect 65 ctl exec nul/ -- true
+}
+
+@test "exec --restart ends the old processes first, and outlasts bad keys" {
+    ctl put app/A_B 1
+    expect 9 ctl exec app/ --restart -- sh -c 'exit 9'
+    echo '[ "$A_B" != 1 ] || trap "" TERM; echo "$A_B" >>runs; exec tail -f /dev/null' >service
+    job exec app/ --restart --kill-after 200ms -- flock -n held sh service
+    eventually has_lines runs 1
+    ctl put app/A-B 2
+    eventually grep -q 'both set A_B' said
+    ctl delete --prefix app/
+    eventually grep -q 'no variables are left' said
+    ctl put app/A_B 3
+    eventually has_lines runs 2
+    kill "$helper"
+    wait "$helper" || code=$?
+    [[ $code == 143 && $(xargs <runs) == '1 3' ]]
+}
+
+@test "a shell and import read an exported .env file alike" {
+    values=('' plain ' a #b' '$HOME `x`' "it's \"\$x\" \`x\`" $'C:\\temp\\' $'a\nö\n' '~')
+    for at in "${!values[@]}"; do ctl put "a/V$at" -- "${values[at]}"; done
+    ctl export a/ --format env >a.env
+    ctl import a.env --prefix b/
+    for at in "${!values[@]}"; do
+        [ "$(sh -c ". ./a.env; printf %s. \"\$V$at\"")" = "${values[at]}." ]
+    done
+    diff <(ctl list a/ | cut -c 2-) <(ctl list b/ | cut -c 2-)
+    ctl put a/Z $'\r'
+    expect 65 ctl export a/ --format env
+    [ -z "$output" ]
+}
+
+@test "edit stores a change, or keeps the text" {
+    mkdir drafts
+    export TMPDIR=$PWD/drafts VISUAL=''
+    EDITOR='echo first >' ctl edit k
+    ctl get k -o raw | cmp - <(printf first)
+    EDITOR='echo >>' expect 0 ctl edit k
+    [[ $stderr == *unchanged* ]]
+    ctl put k $'line\n' --ttl 1h
+    EDITOR='cat >>' ctl edit k <<<typed
+    ctl get k -o json | jq -e '.lease and .value == "line\ntyped\n"'
+    refute compgen -G 'drafts/distdb-*'
+    EDITOR="'$bin/distdbctl' put k theirs; echo mine >" expect 3 ctl edit k
+    draft=$(grep -o "$TMPDIR/[^ ;]*" <<<"$stderr")
+    [[ $(<"$draft") == mine && $(stat -c %a "$draft") == 600 ]]
+    EDITOR='echo aborted >"$1"; false' expect 1 ctl edit k
+    [[ $stderr == *"$TMPDIR"* && $(ctl get k) == theirs ]]
+}
