@@ -13,7 +13,7 @@ use common::ops::keys::Read;
 use common::ops::request::{Call, Request};
 use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
-use common::ops::status::Status;
+use common::ops::status::{MemberProgress, Status};
 use common::ops::urls::{MemberUrls, UrlsSet};
 use distdb_client::Config;
 use distdb_client::tokio::Lines;
@@ -60,9 +60,11 @@ impl Daemon {
         let mut daemon = Self { lines, writer, is_stopping: false };
         let wait = Call::new(Request::Wait(Condition::Stopping));
         daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
-        if_ready(daemon.ask(Request::Status).await?)?;
-        daemon.catch_up().await?;
-        let status = if_ready(daemon.ask(Request::Status).await?)?;
+        let mut status = if_ready(daemon.ask(Request::Status).await?)?;
+        if status.progress.is_none() {
+            daemon.catch_up().await?;
+            status = if_ready(daemon.ask(Request::Status).await?)?;
+        }
         Ok((daemon, status))
     }
 
@@ -127,7 +129,7 @@ impl Daemon {
     /// reads; one that was removed from its cluster does not.
     async fn status(&mut self) -> Result<Status, Error> {
         let status: Status = self.ask(Request::Status).await?;
-        if status.ready || status.leader.is_some() {
+        if status.ready || is_unfit(&status) {
             return if_ready(status);
         }
         match self.read(Read::Stale).await {
@@ -173,6 +175,11 @@ impl Daemon {
             |_| Error::new(ErrorKind::Node(ErrorCode::Timeout), "the daemon is not responding");
         decode::result(&timeout(SILENCE_MAX, exchange).await.map_err(hangs)??)
     }
+}
+
+/// Whether the node is not ready for a reason of its own, so that another may serve better.
+pub(crate) fn is_unfit(status: &Status) -> bool {
+    !status.ready && (status.leader.is_some() || status.progress == Some(MemberProgress::Stalled))
 }
 
 fn if_ready(status: Status) -> Result<Status, Error> {

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use crate::api::cluster::{self, CLUSTER_VERSION, VERSION};
 use crate::api::kv;
-use crate::daemon::check_version;
+use crate::daemon::{check_version, is_unfit};
 use crate::metrics;
 use crate::node::{Context, Leadership, Node};
 use crate::wire::response::{Response, plain};
@@ -86,6 +86,9 @@ async fn check(context: Option<Context>, needs: Needs) -> (StatusCode, String) {
     let checked = async {
         let context = context.ok_or("the daemon is not serving")?;
         let status = cluster::node_status(&context).await.map_err(|it| it.to_string())?;
+        if is_unfit(&status) {
+            return Err(status.reason);
+        }
         if needs.majority {
             check_version(&status)?;
         }
