@@ -114,6 +114,41 @@ miss_two_joins() {
     ctl --node node3 put k v
 }
 
+@test "a stopped voter that has missed a change of the voters claims no majority" {
+    start_cluster 3
+    ctl --node node1 member seats 5
+    kill_node node3
+    add_nodes node4 node5
+    eventually has_voters node2 5
+    for node in node1 node2 node4 node5; do kill_node $node; done
+    summaries=("$(recover node2 --plan)" "$(recover node3 --plan)")
+    expect 0 recover node3 --plan "${summaries[@]}"
+    [[ $output == 'survivor: node2'*'on the machine of node2'* && $output != *'majority is left'* ]]
+    expect 7 recover node3 --apply "${summaries[@]}"
+    expect 0 recover node2 --apply "${summaries[@]}"
+}
+
+@test "two stopped voters are a majority only if they know each other" {
+    start_cluster 3
+    kill_node node3
+    ctl --node node1 member seats 4
+    add_nodes node4
+    eventually has_voters node4 4
+    ctl --node node1 member remove node2
+    eventually has_voters node4 3
+    for node in node1 node4; do kill_node $node; done
+    reap node2
+    expect 7 recover node4 --plan "$(recover node3 --plan)"
+    [[ $stderr == *'node3 may have missed'*explain* && $output$stderr != *'majority is left'* ]]
+    expect 7 recover node1 --plan "$(recover node3 --plan)"
+    [[ $stderr == *'a majority is left (node1, node3)'* ]]
+    for node in node3 node4; do start_node $node; done
+    eventually advises node3 ' --join '
+    kill_node node3
+    start_node node3 --join "${next##* }"
+    ctl --node node3 put k v
+}
+
 @test "a survivor and the members that it never heard of are not introduced" {
     start_cluster 3
     kill_node node3

@@ -126,6 +126,9 @@ fn play(seed: u64) {
     let left = strike(&mut fleet, &lost, &mut writes);
     let mut operator = Operator { fleet: &mut fleet, left, writes: &writes };
     operator.try_everywhere();
+    if dice.chance(0.5) {
+        operator.recover_at_once();
+    }
     let leader = operator.follow_advice();
     assert!(put(&mut fleet, "last".to_owned()).is_some(), "the leader takes no write");
     let store = &fleet.node(leader).raft_mode().expect("it leads").state().store;

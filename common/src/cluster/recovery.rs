@@ -3,13 +3,15 @@
 //! The inputs are the node's own [`Knowledge`], a [`Survey`] of the running members, and the
 //! [`LogSummary`] of each stopped one, which the operator passes on.
 //!
-//! 1. If a majority of the newest configuration is left, it can elect a leader without a loss.
+//! 1. If a majority of the newest configuration is left, and can elect a leader, nothing needs to
+//!    be lost. A summary names no voters, so only the node with the newest log can tell.
 //! 2. A running member must provide a log summary. A voter's summary counts only if the operator
 //!    passes it, because its log may grow until it is stopped. A member that accepts connections
 //!    may be running, however slow it is.
 //! 3. The survivor is the node whose log would win an election (Raft §5.4.1), voter or not. Among
 //!    equal summaries the first name wins, so that all machines come to the same plan.
 
+pub(crate) mod prospect;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +21,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::cluster::members::Member;
+pub use crate::cluster::recovery::prospect::History;
+use crate::cluster::recovery::prospect::{Elector, Prospect};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::term::{EntryId, Index, Term};
@@ -69,16 +73,8 @@ pub enum Objection {
         listed(.left)
     )]
     Led { left: Vec<NodeName>, leader: NodeName },
-    /// These voters are a majority. A stopped node with a `newer` log may know other voters.
-    #[error(
-        "waiting is better: a majority is left ({}). Start these nodes, or fix the network between \
-         them, and nothing is lost{}",
-        listed(.left),
-        .newer.as_ref().map_or(String::new(), |newer| format!(
-            ". If they elect no leader, run this on {newer}: its log is newer, and may have other \
-             voters"
-        ))
-    )]
+    /// These voters are a majority, unless a stopped node with a `newer` log knows other voters.
+    #[error("{}", about_majority(&listed(.left), .newer.as_ref()))]
     MajorityLeft { left: Vec<NodeName>, newer: Option<NodeName> },
     /// These members have removed this node.
     #[error(
@@ -129,12 +125,36 @@ pub enum Objection {
          this node, use --apply --force"
     )]
     NotListening(String),
+    /// These voters are a majority, but depend on nodes that are `behind`.
+    #[error(
+        "a recovery may not be needed, but {} may have missed a change of the members, and then \
+         {} elect no leader until they are introduced. Start all remaining nodes, and run \
+         distdbctl explain on each: it prints the --join that introduces them. Only if it says \
+         that no voter can win, use --apply --force on {survivor}",
+        listed(.behind),
+        listed(.left)
+    )]
+    Outdated { left: Vec<NodeName>, behind: Vec<NodeName>, survivor: NodeName },
+}
+
+fn about_majority(left: &str, newer: Option<&NodeName>) -> String {
+    match newer {
+        Some(newer) => format!(
+            "run distdbd recover --plan on the machine of {newer}, with all log summaries. Its \
+             log is newer and may have other voters, so only it can tell whether {left} can elect \
+             a leader without a recovery"
+        ),
+        None => format!(
+            "waiting is better: a majority is left ({left}). Start all remaining nodes, or fix \
+             the network between them, and nothing is lost"
+        ),
+    }
 }
 
 impl Objection {
     /// Whether the cluster can continue without a recovery.
     pub fn is_majority_left(&self) -> bool {
-        matches!(self, Self::Led { .. } | Self::MajorityLeft { .. })
+        matches!(self, Self::Led { .. } | Self::MajorityLeft { newer: None, .. })
     }
 }
 
@@ -156,11 +176,24 @@ pub struct Plan {
 
 impl Plan {
     /// The plan as the node that knows `own` sees it. The caller has checked that the summaries are
-    /// of its cluster.
+    /// of its cluster. It assumes that any majority can elect a leader; see [`Self::with_history`].
     pub fn new(own: &Knowledge, survey: &Survey, summaries: &[LogSummary]) -> Self {
-        let evidence = Evidence::new(own, survey, summaries);
+        Self::of(&Evidence::new(own, None, survey, summaries), !summaries.is_empty())
+    }
+
+    /// The same, but it considers what the nodes with older logs have missed.
+    pub fn with_history(
+        own: &Knowledge,
+        history: &History,
+        survey: &Survey,
+        summaries: &[LogSummary],
+    ) -> Self {
+        Self::of(&Evidence::new(own, Some(history), survey, summaries), !summaries.is_empty())
+    }
+
+    fn of(evidence: &Evidence<'_>, has_summaries: bool) -> Self {
+        let Evidence { own, survey, newest, .. } = *evidence;
         let (survivor, last) = evidence.survivor();
-        let newest = evidence.newest;
         let (_, gone) = evidence.voters_left_and_gone();
         let members = newest.names().map(|(_, name)| name).chain(evidence.running.values());
         let members = members.chain(evidence.given.keys().copied());
@@ -171,7 +204,7 @@ impl Plan {
             gone,
             members: members.cloned().collect(),
             answered: survey.knowledge().chain([own]).cloned().collect(),
-            has_summaries: !summaries.is_empty(),
+            has_summaries,
             objection: evidence.objection(),
         }
     }
@@ -245,6 +278,7 @@ impl fmt::Display for Plan {
 /// All that is known of the nodes that are left.
 struct Evidence<'a> {
     own: &'a Knowledge,
+    history: Option<&'a History>,
     survey: &'a Survey,
     newest: &'a Knowledge,
     running: BTreeMap<NodeId, NodeName>,
@@ -253,14 +287,26 @@ struct Evidence<'a> {
 }
 
 impl<'a> Evidence<'a> {
-    fn new(own: &'a Knowledge, survey: &'a Survey, summaries: &'a [LogSummary]) -> Self {
+    fn new(
+        own: &'a Knowledge,
+        history: Option<&'a History>,
+        survey: &'a Survey,
+        summaries: &'a [LogSummary],
+    ) -> Self {
         let mut given: BTreeMap<_, EntryId> = BTreeMap::new();
         for LogSummary { name, last, .. } in summaries {
             let known = given.entry(name).or_default();
             *known = (*known).max(*last);
         }
         given.insert(&own.name, own.last);
-        Self { own, survey, newest: survey.newest(own), running: survey.running(own), given }
+        Self {
+            own,
+            history,
+            survey,
+            newest: survey.newest(own),
+            running: survey.running(own),
+            given,
+        }
     }
 
     /// A member that runs wins only with a newer log: it makes no plan of its own.
@@ -277,15 +323,67 @@ impl<'a> Evidence<'a> {
         let (mut left, mut gone) = (Vec::new(), Vec::new());
         for (id, name) in &self.newest.voters {
             // A voter with this node's name and another id has replaced it.
-            let is_given = *name != self.own.name && self.given.contains_key(name);
+            let is_given = *name != self.own.name && self.id_of_given(name) == Some(*id);
             let is_left = *id == self.own.node || is_given || self.running.contains_key(id);
             if is_left { &mut left } else { &mut gone }.push(name.clone());
         }
         (left, gone)
     }
 
-    fn objection(&self) -> Option<Objection> {
+    /// The member that a summary is of. Another one may have taken its name since.
+    fn id_of_given(&self, name: &NodeName) -> Option<NodeId> {
+        let last = *self.given.get(name)?;
+        let then = self.history.and_then(|history| history.at(last)?.named(name));
+        then.or_else(|| self.newest.names().find(|(_, its)| *its == name).map(|(id, _)| id))
+    }
+
+    /// The nodes that are left, each by the best evidence that there is of it.
+    fn electors(&self, history: &History) -> BTreeMap<NodeId, Elector> {
+        let running = self.running.keys().map(|id| (*id, Elector::knowing(self.newest)));
+        let mut all: BTreeMap<_, _> = running.collect();
+        let unacquainted = self.survey.responding(Response::Unacquainted);
+        all.extend(unacquainted.map(|member| (member.id, Elector::default())));
+        for (name, last) in self.given.iter().filter(|(name, _)| ***name != self.own.name) {
+            let elector = match history.at(*last) {
+                Some(configuration) => Elector::with_log(*last, configuration),
+                None if *last == self.newest.last => Elector::knowing(self.newest),
+                None => Elector::default(),
+            };
+            all.extend(self.id_of_given(name).map(|id| (id, elector)));
+        }
+        let answered = self.survey.knowledge().chain([self.own]);
+        all.extend(answered.map(|it| (it.node, Elector::knowing(it))));
+        all
+    }
+
+    /// Rule 1.
+    fn objection_of_majority(&self) -> Option<Objection> {
         let ((survivor, last), (left, _)) = (self.survivor(), self.voters_left_and_gone());
+        if left.len() < self.newest.majority() {
+            return None;
+        }
+        let mut leaders = self.survey.knowledge().filter_map(|it| it.leader.clone());
+        if let Some(leader) = leaders.find(|leader| *leader != self.own.name) {
+            return Some(Objection::Led { left, leader });
+        }
+        if last > self.newest.last {
+            return Some(Objection::MajorityLeft { left, newer: Some(survivor.clone()) });
+        }
+        match self.history.map_or(Prospect::Elects, |it| Prospect::of(&self.electors(it))) {
+            Prospect::Elects => Some(Objection::MajorityLeft { left, newer: None }),
+            Prospect::Depends(ids) => {
+                let behind = self.newest.names().filter(|(id, _)| ids.contains(id));
+                let behind: BTreeSet<_> = behind.map(|(_, name)| name.clone()).collect();
+                let (behind, survivor) = (Vec::from_iter(behind), survivor.clone());
+                // Removed members must not be introduced.
+                (!behind.is_empty()).then_some(Objection::Outdated { left, behind, survivor })
+            }
+            Prospect::Deadlocked => None,
+        }
+    }
+
+    fn objection(&self) -> Option<Objection> {
+        let (survivor, _) = self.survivor();
         let removers = self.survey.responding(Response::Removed).map(|member| member.name.clone());
         let removers = Vec::from_iter(removers);
         let strangers = self.without_summary(self.survey.strangers());
@@ -295,13 +393,8 @@ impl<'a> Evidence<'a> {
         let unsettled = self.unsettled();
         if !removers.is_empty() {
             Some(Objection::Removed(removers))
-        } else if left.len() >= self.newest.majority() {
-            let newer = (last > self.newest.last).then(|| survivor.clone());
-            let leaders = self.survey.knowledge().filter_map(|it| it.leader.clone());
-            Some(match { leaders }.find(|leader| *leader != self.own.name) {
-                Some(leader) => Objection::Led { left, leader },
-                None => Objection::MajorityLeft { left, newer },
-            })
+        } else if let Some(objection) = self.objection_of_majority() {
+            Some(objection)
         } else if !split.is_empty() {
             Some(Objection::Split(split))
         } else if !strangers.is_empty() {

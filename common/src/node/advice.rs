@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::members::Member;
+use crate::cluster::recovery::prospect::{Elector, Prospect};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{NodeId, NodeName};
 use crate::node::host::HostFacts;
@@ -201,8 +202,23 @@ impl<'a> Advice<'a> {
             Some(leader) => {
                 format!("the others have a leader, {leader}; check the network connection to it")
             }
+            None if self.is_deadlocked() => format!(
+                "{}no voter can win an election, because they have missed a change of the voters. \
+                 Only if the other members are gone for good, stop this node and run distdbd \
+                 recover --plan",
+                self.reconnect().map_or(String::new(), |reconnect| format!("{reconnect}; "))
+            ),
             None => "an election is in progress; run distdbctl wait leader".to_owned(),
         }
+    }
+
+    /// Whether all running members have answered, and none of them can become the leader.
+    fn is_deadlocked(&self) -> bool {
+        let answered = || self.findings.survey.knowledge().chain([&self.own]);
+        let all: BTreeMap<_, _> = answered().map(|it| (it.node, Elector::knowing(it))).collect();
+        answered().all(|it| it.leader.is_none() && !it.is_estimate)
+            && self.running.keys().all(|id| all.contains_key(id))
+            && Prospect::of(&all) == Prospect::Deadlocked
     }
 }
 

@@ -1,6 +1,7 @@
 //! A node's part in a survey ([`crate::cluster::survey`]).
 
 use crate::cluster::generation::Generation;
+use crate::cluster::recovery::History;
 use crate::cluster::survey::{Knowledge, Survey};
 use crate::node::Node;
 use crate::raft::Raft;
@@ -29,6 +30,14 @@ impl Node {
             causal: self.causal().map(|causal| causal.clock().clone()).unwrap_or_default(),
             lacks_causal_mode: !self.has_causal_keys(),
         }
+    }
+
+    /// The configurations in this node's log.
+    pub fn configuration_history(&self) -> History {
+        self.raft().map_or_else(History::default, |raft| History {
+            configurations: raft.configuration_history(),
+            last: raft.log().last(),
+        })
     }
 
     /// That of this node's log, if it has one.

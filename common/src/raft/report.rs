@@ -22,6 +22,14 @@ impl Raft {
         self.configurations.latest()
     }
 
+    /// The configuration at the start of the log, and the later ones with their entries.
+    pub(crate) fn configuration_history(&self) -> Vec<(EntryId, Configuration)> {
+        let base = self.log.base();
+        let later = self.configurations.between(base.index, self.log.last().index).into_iter();
+        let later = later.filter_map(|(index, it)| Some((self.log.id_at(index)?, it)));
+        [(base, self.configurations.at(base.index).clone())].into_iter().chain(later).collect()
+    }
+
     /// The entry of that configuration; its term is 0 once it was dropped from the log.
     pub(crate) fn configuration_id(&self) -> EntryId {
         let index = self.configurations.latest_index();

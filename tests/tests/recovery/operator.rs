@@ -28,7 +28,6 @@ pub(super) struct Operator<'a> {
 impl Operator<'_> {
     /// Returns the leader that the advice leads to.
     pub(super) fn follow_advice(&mut self) -> usize {
-        let mut has_waited = false;
         for _ in 0..ROUNDS_MAX {
             self.fleet.run(ROUND_BEATS);
             if let Some(leader) = self.fleet.leader() {
@@ -46,7 +45,7 @@ impl Operator<'_> {
                 None if advice.iter().any(|(_, next)| next.contains("election")) => continue,
                 None => self.left.clone().into_iter().find(|it| self.summary(*it).is_some()),
             };
-            self.recover(first.expect("a node with a log is left"), &mut has_waited);
+            self.recover(first.expect("a node with a log is left"));
         }
         panic!("the advice leads to no leader");
     }
@@ -86,7 +85,7 @@ impl Operator<'_> {
     }
 
     /// Runs `recover --apply`, and follows its refusals from machine to machine.
-    fn recover(&mut self, mut machine: usize, has_waited: &mut bool) {
+    fn recover(&mut self, mut machine: usize) {
         for _ in 0..ROUNDS_MAX {
             self.fleet.stop(machine);
             self.fleet.run(ROUND_BEATS);
@@ -98,13 +97,17 @@ impl Operator<'_> {
                     self.fleet.hosts[machine].become_survivor(&survey).expect("its disk works");
                     return self.fleet.start(machine);
                 }
-                Some(Objection::MajorityLeft { newer: Some(name), .. }) if *has_waited => {
-                    machine = number(name.as_str());
+                Some(
+                    Objection::MajorityLeft { newer: Some(name), .. }
+                    | Objection::OtherSurvivor { name, .. },
+                ) => machine = number(name.as_str()),
+                Some(Objection::MajorityLeft { .. }) => {
+                    self.start(&self.stopped());
+                    self.fleet.run(4 * ROUND_BEATS);
+                    return assert!(self.fleet.leader().is_some(), "the majority elects nobody");
                 }
-                Some(Objection::OtherSurvivor { name, .. }) => machine = number(name.as_str()),
-                Some(Objection::MajorityLeft { left, .. } | Objection::Led { left, .. }) => {
-                    *has_waited = true;
-                    self.start(&Vec::from_iter(left.iter().map(|name| number(name.as_str()))));
+                Some(Objection::Led { .. } | Objection::Outdated { .. }) => {
+                    self.start(&self.stopped());
                     return;
                 }
                 Some(Objection::Running(names) | Objection::Strangers(names)) => {
@@ -127,6 +130,13 @@ impl Operator<'_> {
             self.plan(number(summary.name.as_str()), &[]);
             self.plan(number(summary.name.as_str()), &summaries);
         }
+    }
+
+    /// Stops all nodes, and begins with `recover` instead of `explain`.
+    pub(super) fn recover_at_once(&mut self) {
+        self.fleet.running().into_iter().for_each(|machine| self.fleet.stop(machine));
+        let first = self.summaries().pop().expect("a node with a log is left");
+        self.recover(number(first.name.as_str()));
     }
 
     fn stopped(&self) -> Vec<usize> {
@@ -159,7 +169,13 @@ impl Operator<'_> {
         let running = self.fleet.running();
         self.fleet.open(machine);
         let survey = self.fleet.survey(machine, true);
-        let plan = Plan::new(&self.fleet.node(machine).knowledge(), &survey, summaries);
+        let node = self.fleet.node(machine);
+        let plan = Plan::with_history(
+            &node.knowledge(),
+            &node.configuration_history(),
+            &survey,
+            summaries,
+        );
         println!("on n{machine}, with {} summaries:\n{plan}", summaries.len());
         let given = summaries.iter().map(|summary| number(summary.name.as_str()));
         let given: Vec<_> = given.filter(|other| *other != machine).collect();

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::clock::Dot;
-use crate::identity::Keys;
+use crate::identity::{Keys, PublicKey};
+use crate::raft::configuration::{Change, Configuration};
 
 #[test]
 fn a_majority_of_the_newest_configuration_counts_though_this_node_knows_none_of_it() {
@@ -30,6 +31,35 @@ fn a_majority_by_summaries_points_to_the_newer_log() {
     let plan = plan(&knowledge(3, (1, 5), &[1, 2, 3], &ALL), &[], &["n2:2:9:7"]);
     let (left, newer) = (names(&[2, 3]), Some(name(2)));
     assert_eq!(plan.objection(), Some(&Objection::MajorityLeft { left, newer }));
+    assert!(!plan.to_string().contains("majority is left"), "{plan}");
+}
+
+#[test]
+fn a_voter_that_has_missed_a_join_needs_an_introduction_or_a_common_acquaintance() {
+    let changes = [add(4, 4), add(5, 5), Change::Promote(NodeId(5)), Change::Demote(NodeId(2))];
+    let (left, behind) = (names(&[3, 5]), names(&[3]));
+    let outdated = Some(Objection::Outdated { left: left.clone(), behind, survivor: name(5) });
+    let elects = Some(Objection::MajorityLeft { left, newer: None });
+    assert_eq!(objection_after(&changes, 5, &["n3:1:11:7"]), outdated);
+    assert_eq!(objection_after(&changes, 5, &["n3:1:9:7"]), outdated, "before the snapshot");
+    assert_eq!(objection_after(&changes, 5, &["n3:1:12:7"]), elects);
+    assert_eq!(objection_after(&changes, 5, &["n3:1:11:7", "n4:1:12:7"]), elects);
+}
+
+/// The voters still need three of four votes, and the node that knows better refuses its own.
+#[test]
+fn voters_that_have_all_missed_a_demotion_are_no_majority() {
+    let changes = [add(4, 4), Change::Promote(NodeId(4)), Change::Demote(NodeId(4))];
+    assert_eq!(objection_after(&changes, 4, &["n2:1:12:7", "n3:1:12:7"]), None);
+    let one_knows = objection_after(&changes, 4, &["n2:1:12:7", "n3:1:13:7"]);
+    assert!(one_knows.is_some_and(|it| it.is_majority_left()));
+}
+
+#[test]
+fn the_summary_of_a_replaced_voter_does_not_count_for_its_successor() {
+    let changes = [Change::Remove(NodeId(3)), add(9, 3), Change::Promote(NodeId(9))];
+    assert_eq!(objection_after(&changes, 2, &["n3:1:10:7"]), None);
+    assert!(objection_after(&changes, 2, &["n3:1:12:7"]).is_some_and(|it| it.is_majority_left()));
 }
 
 #[test]
@@ -139,6 +169,33 @@ fn plan(own: &Knowledge, running: &[Knowledge], summaries: &[&str]) -> Plan {
     }
     let summaries: Vec<_> = summaries.iter().map(|it| it.parse().expect("a summary")).collect();
     Plan::new(own, &survey, &summaries)
+}
+
+/// The objection on a node whose snapshot has three voters at entry 10, and whose log has `changes`.
+fn objection_after(changes: &[Change], node: u64, summaries: &[&str]) -> Option<Objection> {
+    let first = [add(2, 2), add(3, 3), Change::Promote(NodeId(2)), Change::Promote(NodeId(3))];
+    let mut latest = Configuration::alone(NodeId(1), name(1), PublicKey::default());
+    let mut history = History::default();
+    for (index, change) in (7..).zip(first.iter().chain(changes)) {
+        latest = latest.after(change).expect("it is a change");
+        history.last = EntryId { term: Term(1), index: Index(index) };
+        history.configurations.extend((index >= 10).then(|| (history.last, latest.clone())));
+    }
+    let members = latest.members().map(|(id, member)| (id, member.name.clone()));
+    let (voters, non_voters) = members.partition(|(id, _)| latest.is_voter(*id));
+    let own =
+        Knowledge { last: history.last, voters, non_voters, ..knowledge(node, (0, 0), &[], &[]) };
+    let summaries: Vec<_> = summaries.iter().map(|it| it.parse().expect("a summary")).collect();
+    Plan::with_history(&own, &history, &Survey::new(&own), &summaries).objection().cloned()
+}
+
+fn add(node: u64, named: u64) -> Change {
+    Change::Add {
+        node: NodeId(node),
+        name: name(named),
+        key: PublicKey::default(),
+        is_observer: false,
+    }
 }
 
 fn knowledge(node: u64, (term, index): (u64, u64), voters: &[u64], members: &[u64]) -> Knowledge {
