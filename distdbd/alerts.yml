@@ -25,7 +25,7 @@ groups:
           summary: "The data of {{ $labels.instance }} differs from its peers'. Run distdbctl explain."
 
       - alert: DistdbNotReady
-        expr: distdb_ready == 0 unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1 or distdb_files_lost == 1)
+        expr: distdb_ready == 0 unless (distdb_has_leader == 0 or distdb_diverged == 1 or distdb_disk_full == 1 or distdb_files_lost == 1 or distdb_twin == 1)
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -82,6 +82,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The files of {{ $labels.instance }} were deleted. Run distdbctl explain before you stop it."
+
+      - alert: DistdbTwin
+        expr: distdb_twin == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports two processes with the identity of one member. Run distdbctl health there."
 
       - alert: DistdbEntriesLost
         expr: distdb_peer_lost_entries == 1

@@ -94,8 +94,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Accept a data directory that is a copy. The original must not have run since it was copied, and
-    /// must never run again. Needed only once
+    /// Accept a data directory that is a copy, or is marked as a twin. The original must not have run
+    /// since it was copied, and must never run again. Needed only once
     #[arg(long, env = "DISTDB_MOVED", value_parser = switch)]
     pub(crate) moved: bool,
 

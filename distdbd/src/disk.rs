@@ -20,6 +20,7 @@ mod spare;
 pub(crate) mod temporary;
 #[cfg(test)]
 mod tests;
+pub(crate) mod twin_mark;
 pub(crate) mod untouched;
 pub(crate) mod writer;
 

@@ -131,6 +131,9 @@ impl Driver {
         let mut effects = Effects::default();
         self.tell_wall(&mut effects);
         self.node.step(self.now(), Input::Start, &mut effects);
+        if self.peers.shared().excluded.is_cancelled() {
+            self.on_twin(&mut effects);
+        }
         // No peer may hear of this process before it is on the disk.
         self.commit_and_wait(effects)?;
         self.report();
@@ -280,7 +283,11 @@ impl Driver {
                     self.node.step(now, Input::Receiving(from), effects);
                 }
             }
-            PeerInput::Knocked(peer) => self.node.step(now, Input::Knocked(peer), effects),
+            PeerInput::Knocked { from, process, answer } => {
+                drop(answer.send(self.peers.judge(from, process)));
+                self.node.step(now, Input::Knocked(from), effects);
+            }
+            PeerInput::Excluded => self.on_twin(effects),
             PeerInput::Down { from, serial } => {
                 if self.peers.is_current(from, serial) {
                     self.peers.disconnect(from);
@@ -372,6 +379,6 @@ impl Driver {
             *view = current;
             is_other
         });
-        self.supervisor.status(self.node.summary());
+        self.supervisor.status(self.loss.summary().unwrap_or_else(|| self.node.summary()));
     }
 }

@@ -24,6 +24,7 @@ pub(crate) mod report;
 pub(crate) mod snapshot;
 mod strangers;
 pub(crate) mod survey;
+mod twin;
 pub(crate) mod verify;
 
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::generation::Generation;
-use common::cluster::greeting::Greeting;
+use common::cluster::greeting::{Greeting, ProcessId};
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
@@ -48,9 +49,11 @@ use common::sizes::LONG_FRAMES_MAX;
 use common::time::Time;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::disk::lengths::Length;
+use crate::disk::twin_mark;
 use crate::fault::Faults;
 use crate::peers::backlog::Lane;
 use crate::peers::dial::DialEvent;
@@ -58,6 +61,7 @@ use crate::peers::link::{Encoded, Link};
 use crate::peers::pulse::Timing;
 use crate::peers::strangers::Strangers;
 use crate::peers::survey::Surveyed;
+use crate::peers::twin::Verdict;
 use crate::snapshotter::Files;
 use crate::tls::NodeKey;
 
@@ -81,8 +85,10 @@ pub(crate) enum PeerInput {
     Messages { from: NodeId, serial: u64, messages: Stamped, bytes: usize },
     /// A long message, or a snapshot, is still arriving.
     Receiving { from: NodeId, serial: u64 },
-    /// It has dialled this node, so it has no link at its end.
-    Knocked(NodeId),
+    /// It has dialled this node, so it has no link at its end, or it has a twin.
+    Knocked { from: NodeId, process: Option<ProcessId>, answer: oneshot::Sender<Verdict> },
+    /// A member has proven that this node has a twin.
+    Excluded,
     /// Its connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
@@ -126,7 +132,8 @@ impl PeerInput {
             Self::Messages { bytes, .. } => *bytes,
             Self::Up { .. }
             | Self::Receiving { .. }
-            | Self::Knocked(_)
+            | Self::Knocked { .. }
+            | Self::Excluded
             | Self::Down { .. }
             | Self::Newcomer { .. }
             | Self::Receptions(_)
@@ -197,10 +204,11 @@ impl View {
         Self { hello, ..self.clone() }
     }
 
-    /// What this node says first when it dials.
+    /// What this node says first.
     fn greeting(&self) -> Greeting {
         let mut greeting = Greeting::of(self.hello.clone());
         greeting.generation = self.generation;
+        greeting.process = Some(*twin::PROCESS);
         greeting
     }
 
@@ -269,7 +277,11 @@ pub(crate) struct Shared {
     pub(crate) strangers: Strangers,
     /// The strangers from before a recovery.
     pub(crate) left_behind: Strangers,
+    /// The processes that stay out because they are twins, and still run.
+    pub(crate) twins: Strangers,
     pub(crate) files: Files,
+    /// Cancelled if this node has a twin. It then makes no links.
+    pub(crate) excluded: CancellationToken,
     /// Held while a member is asked to let this node join.
     joining: Arc<tokio::sync::Mutex<()>>,
     /// A permit to receive one snapshot at a time.
@@ -294,6 +306,10 @@ impl Shared {
     ) -> (Self, mpsc::Receiver<PeerInput>, mpsc::UnboundedReceiver<DialEvent>) {
         let (inputs, inputs_receiver) = mpsc::channel(INPUTS_MAX);
         let (dial, dial_receiver) = mpsc::unbounded_channel();
+        let excluded = CancellationToken::new();
+        if twin_mark::exists(&files.path) {
+            excluded.cancel();
+        }
         let shared = Self {
             view,
             clock: Arc::default(),
@@ -303,7 +319,9 @@ impl Shared {
             troubles: Troubles::default(),
             strangers: Strangers::default(),
             left_behind: Strangers::default(),
+            twins: Strangers::default(),
             files,
+            excluded,
             joining: Arc::default(),
             receiving: snapshot::receiving(),
             lacks_space: Arc::default(),
@@ -421,6 +439,14 @@ impl Peers {
     /// A pulse has arrived on the current link of `peer`.
     pub(crate) fn hear_pulse(&mut self, peer: NodeId, pulse: Pulse) {
         self.links.entry(peer).and_modify(|link| link.pulses.hear(Instant::now(), pulse));
+    }
+
+    /// Whether a process that has dialled as `peer` is a twin of the connected one.
+    pub(crate) fn judge(&mut self, peer: NodeId, caller: Option<ProcessId>) -> Verdict {
+        // A caller without an id would not understand the proof.
+        self.links.get_mut(&peer).zip(caller).map_or(Verdict::Alone, |(link, caller)| {
+            link.rivals.judge(Instant::now(), caller, &mut link.pulses)
+        })
     }
 
     /// What was measured of a peer; nothing if it is not connected.

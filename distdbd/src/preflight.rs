@@ -12,6 +12,7 @@ use common::node::files::RECORD;
 
 use crate::args::Args;
 use crate::control::socket::{self, Access};
+use crate::disk::twin_mark::{self, ADVICE, CAUSE};
 use crate::peers::address;
 use crate::peers::join::Seeds;
 use crate::process::Failure;
@@ -34,6 +35,9 @@ pub(crate) fn check(
             "{} has no data yet, so a start needs --bootstrap, --join or --restore",
             data_dir.display()
         );
+    }
+    if !args.moved && data_dir.join(RECORD).exists() && twin_mark::exists(data_dir) {
+        tracing::warn!("{CAUSE}, so it would stay out of its cluster; {ADVICE}");
     }
     if args.restore_only {
         return Ok(());

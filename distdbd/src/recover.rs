@@ -23,7 +23,7 @@ use crate::args::Args;
 use crate::directories;
 use crate::disk::keyring::Keyring;
 use crate::disk::untouched::Untouched;
-use crate::disk::{self, DataDir};
+use crate::disk::{self, DataDir, twin_mark};
 use crate::fault::Faults;
 use crate::peers::address::seen_from;
 use crate::peers::survey::{Caller, Surveyor, reacts};
@@ -71,6 +71,14 @@ impl Recover {
             return Err(Failure::Configuration(message));
         }
         let disk = Untouched(DataDir::open(path.clone(), true, args.moved)?);
+        let is_twin = twin_mark::exists(&path);
+        if is_twin && !args.moved {
+            return Err(Failure::Configuration(anyhow!(
+                "{}. Its log may lack acknowledged writes. To use it anyway, make sure that the \
+                 other never runs again, and add --moved",
+                twin_mark::CAUSE
+            )));
+        }
         let opened = Storage::scan(disk, &args.node, args.segment_size);
         let (storage, found, _) = opened.map_err(|it| disk::failure(&path, &args.node, it))?;
         let known = found.identity.as_ref().map(|identity| &identity.broadcast);
@@ -84,16 +92,16 @@ impl Recover {
             faults: Faults::new(false),
             patience: PATIENCE,
         };
-        let mut own = node.knowledge();
+        let (mut own, history) = (node.knowledge(), node.configuration_history());
         let mut survey = self.survey(&surveyor, &own)?;
         let snapshot = node.into_survivor_of(&survey).expect("it is a member");
         // Only the snapshot has the end of the log applied.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
-        let mut plan = Plan::new(&own, &survey, &self.summaries);
+        let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
         if matches!(plan.objection(), Some(it @ Objection::Unresponsive(_)) if self.is_stopped_by(it))
         {
             give_up_frozen(&mut survey, &surveyor.ours.hello.address)?;
-            plan = Plan::new(&own, &survey, &self.summaries);
+            plan = Plan::with_history(&own, &history, &survey, &self.summaries);
         }
         if self.plan {
             self.print(&summary, &plan);
@@ -104,6 +112,9 @@ impl Recover {
         if self.apply {
             let owner = storage.owner().expect("it has a record");
             disk::snapshot::write(&path, owner, &snapshot, true).map_err(Failure::of_write)?;
+            if is_twin {
+                twin_mark::clear(&path)?;
+            }
             say(&format!(
                 "{} is now the only member, at revision {}. Start it as usual. Make sure that these \
                  stay off, or move their data directories aside and let them join with new tokens: \
@@ -122,7 +133,7 @@ impl Recover {
             return say(plan);
         }
         say(summary);
-        if !plan.objection().is_some_and(Objection::is_majority_left) {
+        if !plan.objection().is_some_and(|it| self.is_stopped_by(it)) {
             note(&format!("If no other node is left:\n{plan}"));
         }
     }
@@ -147,11 +158,12 @@ impl Recover {
         if self.apply {
             !self.force
         } else if self.summaries.is_empty() {
-            objection.is_majority_left()
+            objection.is_majority_left() || matches!(objection, Objection::Outdated { .. })
         } else {
             !matches!(
                 objection,
                 Objection::OtherSurvivor { .. }
+                    | Objection::MajorityLeft { newer: Some(_), .. }
                     | Objection::Unresponsive(_)
                     | Objection::NotListening(_)
             )

@@ -13,7 +13,7 @@ use common::text::{self, unquoted};
 
 use crate::args::{Args, Fsync, address};
 use crate::disk::keyring::Keyring;
-use crate::disk::{self, DataDir, in_place};
+use crate::disk::{self, DataDir, in_place, twin_mark};
 use crate::peers::join::Seeds;
 use crate::process::Failure;
 
@@ -119,6 +119,11 @@ pub(crate) fn read(args: &Args, path: &Path) -> Result<(Storage<DataDir>, Scanne
         opened.map_err(|error| disk::failure(path, &args.node, error))?;
     for warning in warnings {
         tracing::warn!("{warning}");
+    }
+    // A directory that was emptied belongs to a new member.
+    if (args.moved || found.identity.is_none()) && twin_mark::exists(path) {
+        twin_mark::clear(path)?;
+        tracing::warn!("this node is no longer marked as a twin; its twin must never run again");
     }
     Ok((storage, found))
 }

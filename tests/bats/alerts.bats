@@ -154,6 +154,16 @@ only() {
     only DistdbFilesLost
 }
 
+@test "the node is marked as a twin" {
+    begin 1
+    kill_node node1
+    touch disk/node1/TWIN
+    data_dir=$dir/disk/node1 start_node node1 --metrics "$port"
+    eventually shows 'distdb_twin 1'
+    scrape >before
+    only DistdbTwin
+}
+
 @test "the disk is slow" {
     begin 1
     ctl fault disk 1100ms

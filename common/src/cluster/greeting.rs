@@ -5,6 +5,11 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::generation::Generation;
 use crate::cluster::hello::Hello;
 
+/// A number that a daemon draws at its start. It distinguishes two processes of the same member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ProcessId(pub u64);
+
 /// A hello with its optional fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -18,12 +23,18 @@ pub struct Greeting {
     /// [`Knowledge`](crate::cluster::survey::Knowledge).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asks_knowledge: bool,
+    /// That of the sender; `None` before version 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<ProcessId>,
+    /// Whether the sender only reports that it stays out, because it has a twin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_excluded: bool,
 }
 
 impl Greeting {
     /// A plain hello.
     pub fn of(hello: Hello) -> Self {
-        Self { hello, generation: None, asks_knowledge: false }
+        Self { hello, generation: None, asks_knowledge: false, process: None, is_excluded: false }
     }
 
     /// Whether its sender is from before a recovery, for a node that has never heard of it.
@@ -77,6 +88,12 @@ mod tests {
             heartbeat: Duration::MAX,
             clock: u64::MAX,
         };
-        Greeting { hello, generation: Generation::of(Index(u64::MAX)), asks_knowledge: true }
+        Greeting {
+            hello,
+            generation: Generation::of(Index(u64::MAX)),
+            asks_knowledge: true,
+            process: Some(ProcessId(u64::MAX)),
+            is_excluded: true,
+        }
     }
 }

@@ -137,6 +137,9 @@ pub enum HelloError {
     /// One node is from before a recovery, and the other from after it.
     #[error("a recovery has split the cluster between these nodes; see distdbctl help recover")]
     Split,
+    /// The node that was dialled has found that another process runs as the same member.
+    #[error("the dialled node has a twin, and stays out; run distdbctl explain there")]
+    Excluded,
 }
 
 impl Hello {

@@ -67,7 +67,7 @@ pub enum ErrorCode {
     NoQuorum,
     /// The node has not recovered or synced yet.
     NotReady,
-    /// The node is no longer a member, or has left its cluster because its files are lost.
+    /// The node is no longer a member, or has left its cluster because of lost files or a twin.
     Removed,
     /// The node has not seen everything that the session has seen.
     Behind,

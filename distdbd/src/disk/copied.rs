@@ -5,7 +5,7 @@
 //! A copy has different ones, whether it is in another directory or was restored from a backup to
 //! the same one. A btrfs snapshot keeps both, so the lock file also names its subvolume. Device
 //! numbers are not compared, because they may change with each boot. A copy of a whole disk or
-//! machine is not recognised.
+//! machine is not recognised here, but [by the members](crate::peers::twin).
 //!
 //! The mark is one line: `INODE [CREATED_NS] [subvol=HEX | fsid=HEX]`. Version 0.2.0 ignores the
 //! last word.
@@ -21,6 +21,7 @@ use common::storage::is_full;
 use rustix::fs::{AtFlags, StatxFlags, fstatvfs, statx};
 
 use crate::disk::nocow::is_on_btrfs;
+use crate::disk::twin_mark;
 use crate::process::Failure;
 
 /// Identifies a file.
@@ -65,8 +66,7 @@ impl Mark {
             Some(Subvolume::Fsid(fsid)) => format!(" fsid={fsid:x}"),
             None => String::new(),
         };
-        // The length is fixed, so that nothing is left of an earlier mark.
-        format!("{:<63}\n", format!("{}{made}{subvolume}", self.inode))
+        padded(&format!("{}{made}{subvolume}", self.inode))
     }
 
     fn is_of_same(self, other: Self) -> bool {
@@ -102,6 +102,11 @@ impl Subvolume {
     }
 }
 
+/// A line of the lock file. The length is fixed, so that nothing is left of an earlier one.
+pub(super) fn padded(mark: &str) -> String {
+    format!("{mark:<63}\n")
+}
+
 /// The mark that the lock file needs, unless it has it. Refuses a directory that is a copy, unless
 /// `is_moved` says that it has replaced the original.
 pub(super) fn needed_mark(
@@ -113,6 +118,9 @@ pub(super) fn needed_mark(
     let present = Mark::of(lock).map_err(failed)?;
     let mut noted = String::new();
     lock.read_to_string(&mut noted).map_err(failed)?;
+    if noted.starts_with(twin_mark::LINE) {
+        return Ok(None);
+    }
     // Earlier versions wrote the directory instead.
     let is_of_directory = |noted: Mark| {
         File::open(directory).and_then(|it| Mark::of(&it)).is_ok_and(|it| noted.is_of_same(it))

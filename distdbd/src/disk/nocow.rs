@@ -3,7 +3,7 @@
 //! Their space is allocated in advance, so that votes and deletions work on a full disk. But btrfs
 //! writes every change to new blocks, unless the file has the attribute NOCOW (`chattr +C`), which
 //! can be set only while the file is empty. Snapshot files don't get it, and so keep the checksums
-//! and the compression of btrfs. The lock file is written only at a start, and may fail then.
+//! and the compression of btrfs. Writes to the lock file are rare, and may fail.
 //!
 //! *Not done:* blocks that a file shares with a later snapshot of the file system, or with a
 //! reflink copy, are still copied at their first change. ZFS has no such attribute.

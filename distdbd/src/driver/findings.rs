@@ -7,7 +7,7 @@ use std::time::Duration;
 use common::identity::{NodeId, NodeName};
 use common::node::HostFacts;
 use common::ops::cluster::Fact;
-use common::ops::status::MemberProgress;
+use common::ops::status::{Health, MemberProgress};
 
 use crate::driver::Driver;
 use crate::peers::pulse::Timing;
@@ -54,6 +54,27 @@ impl Driver {
         }
     }
 
+    /// The core's answer, unless a twin of another member runs.
+    pub(super) fn health(&self) -> Health {
+        let health = self.node.health_with(self.now(), &self.host_facts());
+        self.twins().fold(health, |health, twin| Health {
+            ok: false,
+            reason: format!("{twin}; {}", health.reason),
+            ..health
+        })
+    }
+
+    /// A sentence for each twin of another member that runs.
+    pub(super) fn twins(&self) -> impl Iterator<Item = String> {
+        self.peers.shared().twins.current().into_iter().map(|twin| {
+            format!(
+                "{} has a twin (a clone, or a copy of its data directory), and the process at {} \
+                 stays out; stop both, and replace the node",
+                twin.name, twin.address
+            )
+        })
+    }
+
     /// The other members.
     pub(super) fn measured(&self) -> Vec<Measured> {
         let (now, raft) = (self.now(), self.node.raft());
@@ -68,8 +89,8 @@ impl Driver {
     /// The facts for `explain`; none if all is well.
     pub(super) fn findings(&self) -> Vec<Fact> {
         let own = self.node.header().node;
-        let lost = |what| fact("lost files", format!("on {own}, {what}"));
-        let mut facts = Vec::from_iter(self.loss.what().map(lost));
+        let mut facts = Vec::from_iter(self.loss.finding(&own));
+        facts.extend(self.twins().map(|is| fact("twin", is)));
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for Measured { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));

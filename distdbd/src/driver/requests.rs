@@ -44,7 +44,7 @@ impl Driver {
             DaemonOp::Status => {
                 Reply::Status(Box::new(self.node.status_with(now, &self.host_facts())))
             }
-            DaemonOp::Health => Reply::Health(self.node.health_with(now, &self.host_facts())),
+            DaemonOp::Health => Reply::Health(self.health()),
             DaemonOp::Explain(asked) if self.explains_later() => {
                 self.explain_later(id, asked.clone(), call.timeout);
                 return Ok(None);

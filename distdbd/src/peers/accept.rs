@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::peers::accept::rebind::Rebinder;
 use crate::peers::dial::DialEvent;
 use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{PeerInput, Shared, join, link, member_of, report, snapshot};
+use crate::peers::{Shared, join, link, member_of, report, snapshot, twin};
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -94,7 +94,7 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
     let mut channel = Channel::open(stream, shared.key().accept()?).await?;
     let read = |frame: &Frame<'_>| {
         if frame.kind == Kind::Application {
-            return frame.json().map(|Application { hello, claim }| (Greeting::of(hello), claim));
+            return frame.json().map(|join::Request { hello, claim }| (hello, claim));
         }
         frame.json_of(Kind::Hello).map(|greeting| (greeting, None))
     };
@@ -106,12 +106,29 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         // The member that has admitted this node dials while the node is saving that.
         drop(tokio::time::timeout(JOINED_TIME_MAX, shared.joining.lock()).await);
     }
-    let (ours, theirs) = (shared.view(), greeting.hello.clone());
+    let theirs = greeting.hello.clone();
     if theirs.keys.current != channel.peer {
         return channel.refuse(HelloError::Stranger).await;
     }
     if shared.faults.is_cut_off(&theirs.name) {
         return Err(HandshakeError::Fault);
+    }
+    if greeting.is_excluded {
+        twin::note(&theirs, shared);
+        return Ok(());
+    }
+    if is_connected_already(&theirs, shared)
+        && let Some(twin) = twin::find(&greeting, shared).await
+    {
+        twin::note(&theirs, shared);
+        let (name, refused, error) = (theirs.name, theirs.address, HelloError::Copy);
+        tracing::error!(%name, refused, twin, %error, "two processes run as one member; replace it");
+        return channel.refuse_twin(twin).await;
+    }
+    let ours = shared.view();
+    let cluster = theirs.cluster.or(claim.as_ref().map(|claim| claim.cluster));
+    if shared.excluded.is_cancelled() && cluster == ours.hello.cluster {
+        return channel.refuse(HelloError::Excluded).await;
     }
     if theirs.purpose == Purpose::Join {
         return join::receive(channel, Application { hello: theirs, claim }, &ours, shared).await;
@@ -123,17 +140,12 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         }
         shared.strangers.note(member_of(&theirs));
     }
-    let is_linked = ours.members.get(&theirs.node).is_some_and(|it| it.linked_at.is_some());
-    if is_linked && theirs.purpose == Purpose::Messages && ours.knows(theirs.node, channel.peer) {
-        // An idle link can end unnoticed. If the driver is that busy, the peer's next try will do.
-        let _ = shared.inputs.try_send(PeerInput::Knocked(theirs.node));
-    }
     if let Err(error) = ours.check(&theirs) {
         // A new member is dialled by others before it has heard of them.
         let is_early = error == HelloError::Stranger && ours.is_new;
         return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
     }
-    channel.say(Kind::Hello, &ours.hello).await?;
+    channel.say(Kind::Hello, &ours.greeting()).await?;
     if theirs.purpose == Purpose::Snapshot {
         snapshot::receive(channel, &theirs, &ours, shared)?;
     } else if matches!(theirs.purpose, Purpose::Report | Purpose::Activity) {
@@ -143,9 +155,18 @@ async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeErro
         let Hello { node, incarnation, address, .. } = theirs;
         let _ = shared.dial.send(DialEvent::Knocked { node, incarnation, address });
     } else {
-        link::start(channel, theirs, shared).await;
+        link::start(channel, greeting, shared).await;
     }
     Ok(())
+}
+
+/// Whether a member that has a link asks for one. An idle link can end unnoticed.
+fn is_connected_already(theirs: &Hello, shared: &Shared) -> bool {
+    let ours = shared.view.borrow();
+    matches!(theirs.purpose, Purpose::Messages | Purpose::Join)
+        && theirs.cluster == ours.hello.cluster
+        && ours.knows(theirs.node, theirs.keys.current)
+        && ours.members.get(&theirs.node).is_some_and(|member| member.linked_at.is_some())
 }
 
 #[derive(Default)]

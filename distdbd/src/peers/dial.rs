@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::peers::handshake::{self, HandshakeError};
 use crate::peers::join::Seeds;
-use crate::peers::{PeerInput, Shared, join, link};
+use crate::peers::{PeerInput, Shared, join, link, twin};
 
 /// The pause after the first failure; it doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -77,7 +77,7 @@ enum Phase {
     Linked(Instant),
 }
 
-/// Keeps this node connected to all members until the process ends.
+/// Keeps this node connected to all members until the process ends, or is found to be a twin.
 pub(crate) struct Dialler {
     shared: Shared,
     seeds: Arc<Seeds>,
@@ -104,7 +104,7 @@ impl Dialler {
     /// Returns the reason if this node is denied for good.
     pub(crate) async fn run(mut self) -> Option<String> {
         self.reconcile();
-        loop {
+        while !self.shared.excluded.is_cancelled() {
             let due = self.targets.values().filter_map(State::due).min();
             let wait = async {
                 match due {
@@ -125,6 +125,8 @@ impl Dialler {
                 () = wait => self.try_due(),
             }
         }
+        twin::announce(&self.seeds.addresses, &self.shared);
+        None
     }
 
     /// Whether joining has failed at all other addresses. A stranger may answer at any one of them.
@@ -275,6 +277,9 @@ impl Dialler {
         let keeps_failing = self.targets.get(&target).is_some_and(|it| it.pause == PAUSE_MAX);
         let is_stranded = keeps_failing && self.linked.is_empty() && seeds.token.is_some();
         tokio::spawn(async move {
+            if shared.excluded.is_cancelled() {
+                return;
+            }
             let outcome = match target {
                 Target::Seed(_) => join::ask(&address, &seeds, &shared).await,
                 Target::Member(node) => match attempt(node, &address, &shared).await {
@@ -287,7 +292,9 @@ impl Dialler {
                     outcome => outcome,
                 },
             };
-            if let Err(HandshakeError::Removed) = outcome {
+            if let Err(HandshakeError::Twin { reason, twin }) = &outcome {
+                twin::stay_out(&address, twin, reason, &shared).await;
+            } else if let Err(HandshakeError::Removed) = outcome {
                 let _ = shared.inputs.send(PeerInput::Removed(address)).await;
             }
             let _ = shared.dial.send(DialEvent::Tried(target, outcome));
@@ -381,10 +388,10 @@ async fn attempt(node: NodeId, address: &str, shared: &Shared) -> Result<(), Han
         return Err(HandshakeError::Fault);
     }
     let (channel, theirs) = handshake::dial(node, address, &ours).await?;
-    if shared.faults.is_cut_off(&theirs.name) {
+    if shared.faults.is_cut_off(&theirs.hello.name) {
         return Err(HandshakeError::Fault);
     }
-    if ours.hello.is_dialler_to(theirs.node) {
+    if ours.hello.is_dialler_to(theirs.hello.node) {
         link::start(channel, theirs, shared).await;
     }
     Ok(())

@@ -5,10 +5,11 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
-use common::cluster::hello::{HELLO_BYTES_MAX, Hello, HelloError, Refused};
+use common::cluster::greeting::Greeting;
+use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Refused};
 use common::identity::{NodeId, PublicKey};
 use common::peer::frame::{self, Frame, FrameError, Kind};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -42,6 +43,8 @@ pub(crate) enum HandshakeError {
     Refused(#[from] HelloError),
     #[error("it refused this node: {}", .0.reason)]
     RefusedBy(Refused),
+    #[error("it refused this node: {reason}")]
+    Twin { reason: String, twin: String },
     #[error(
         "a node with an unknown key answers at that address; if this node was offline for a long \
          time, see distdbctl help trouble"
@@ -67,6 +70,25 @@ pub(crate) enum HandshakeError {
     Busy,
 }
 
+/// A refusal as it is sent. Versions before 0.4.0 ignore the twin.
+#[derive(Serialize, Deserialize)]
+struct Refusal {
+    #[serde(flatten)]
+    refused: Refused,
+    /// The address of a process that is proven to run as the same member as the dialler.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    twin: Option<String>,
+}
+
+impl From<Refusal> for HandshakeError {
+    fn from(Refusal { refused, twin }: Refusal) -> Self {
+        match twin {
+            Some(twin) => Self::Twin { reason: refused.reason, twin },
+            None => Self::RefusedBy(refused),
+        }
+    }
+}
+
 /// Describes an error without its number if the system's text is clear.
 fn in_words(error: &io::Error) -> String {
     if error.raw_os_error().is_some() { error.kind().to_string() } else { error.to_string() }
@@ -77,20 +99,20 @@ pub(super) async fn dial(
     node: NodeId,
     address: &str,
     ours: &View,
-) -> Result<(Channel, Hello), HandshakeError> {
+) -> Result<(Channel, Greeting), HandshakeError> {
     let mut channel = Channel::connect(address, ours).await?;
     if !ours.knows(node, channel.peer) {
         return Err(HandshakeError::Another);
     }
     channel.say(Kind::Hello, &ours.greeting()).await?;
-    let theirs: Hello = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
+    let theirs: Greeting = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
         Err(HandshakeError::RefusedBy(it)) if it.is_removed => return Err(HandshakeError::Removed),
         heard => heard?,
     };
-    if (theirs.node, theirs.keys.current) != (node, channel.peer) {
+    if (theirs.hello.node, theirs.hello.keys.current) != (node, channel.peer) {
         return Err(HandshakeError::Another);
     }
-    ours.check(&theirs)?;
+    ours.check(&theirs.hello)?;
     Ok((channel, theirs))
 }
 
@@ -152,6 +174,12 @@ impl Channel {
         Err(error.into())
     }
 
+    /// Tells the other side that its twin runs at this address.
+    pub(super) async fn refuse_twin(mut self, twin: String) -> Result<(), HandshakeError> {
+        let refused = Refused { reason: HelloError::Copy.to_string(), is_removed: false };
+        self.say(Kind::Refused, &Refusal { refused, twin: Some(twin) }).await
+    }
+
     /// Waits for one frame.
     pub(super) async fn hear<T>(
         &mut self,
@@ -189,7 +217,7 @@ impl Channel {
         loop {
             if let Some(frame) = frame::decode(&self.rest, bytes_max)? {
                 if frame.kind == Kind::Refused {
-                    return Err(HandshakeError::RefusedBy(frame.json()?));
+                    return Err(frame.json::<Refusal>()?.into());
                 }
                 let (length, what) = (frame.length, decode(&frame)?);
                 self.rest.advance(length);

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use common::cluster::generation::Generation;
+use common::cluster::greeting::Greeting;
 use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Purpose};
 use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal, Welcome};
 use common::cluster::members::Member;
@@ -33,6 +34,13 @@ const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The most bytes for [`Response::others`]: a frame of a handshake also has the decision itself.
 const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
+
+/// An [`Application`] as it is sent: with the optional fields of its hello.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) hello: Greeting,
+    pub(super) claim: Option<Claim>,
+}
 
 /// A decision as it is sent. Daemons of version 0.2.0 ignore the other members.
 #[derive(Serialize, Deserialize)]
@@ -173,9 +181,12 @@ async fn apply(
         index,
         proof: proof::of_newcomer(&secret, &binding),
     });
-    channel.say(Kind::Application, &Application { hello: ours.hello.clone(), claim }).await?;
+    channel.say(Kind::Application, &Request { hello: ours.greeting(), claim }).await?;
     let Response { decision: Decision { reception, proof }, others } =
-        channel.hear_within(SAVING_TIME_MAX, |it| it.json_of(Kind::Decision)).await?;
+        match channel.hear_within(SAVING_TIME_MAX, |it| it.json_of(Kind::Decision)).await {
+            Err(HandshakeError::Twin { .. }) if !is_known => return Err(HandshakeError::Unproven),
+            heard => heard?,
+        };
     let is_proven = token
         .zip(proof)
         .is_some_and(|(token, proof)| proof::is_of_member(&token.secret, &proof, &binding));

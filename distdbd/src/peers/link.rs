@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::hello::Hello;
+use common::cluster::greeting::Greeting;
 use common::identity::{NodeId, NodeName};
 use common::node::Message;
 use common::peer::frame;
@@ -24,6 +24,7 @@ use crate::peers::handshake::Channel;
 use crate::peers::incoming::Incoming;
 use crate::peers::outgoing::Outgoing;
 use crate::peers::pulse::{Pulses, Timing};
+use crate::peers::twin::Rivals;
 use crate::peers::{PeerInput, Shared};
 use crate::tls::Tls;
 
@@ -46,6 +47,7 @@ pub(crate) struct Link {
     piece: Vec<u8>,
     outgoing: Arc<Outgoing>,
     pub(super) pulses: Pulses,
+    pub(super) rivals: Rivals,
     receiving: Arc<Busy>,
     guard: Option<DropGuard>,
 }
@@ -140,7 +142,7 @@ impl Link {
 /// Starts the two tasks of a connection, and reports it to the driver.
 pub(super) async fn start(
     Channel { stream, tls, rest, .. }: Channel,
-    hello: Hello,
+    Greeting { hello, process, .. }: Greeting,
     shared: &Shared,
 ) {
     static SERIALS: AtomicU64 = AtomicU64::new(1);
@@ -157,6 +159,7 @@ pub(super) async fn start(
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: Pulses::new(Instant::now()),
+        rivals: Rivals::new(process, hello.address.clone()),
         receiving: Arc::clone(&busy),
         guard: Some(cancelled.clone().drop_guard()),
     };

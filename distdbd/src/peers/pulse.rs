@@ -34,6 +34,8 @@ pub(super) struct Pulses {
     sent: Option<Instant>,
     /// The time of a pulse that the peer has not echoed yet.
     unanswered: Option<u64>,
+    /// The time of the latest one that it has echoed.
+    echoed: Option<u64>,
     /// The peer's last time, and when it arrived.
     heard: Option<(u64, Instant)>,
     /// The last two: a single late one is more likely a busy machine than a slow link.
@@ -48,6 +50,7 @@ impl Pulses {
             origin: now,
             sent: None,
             unanswered: None,
+            echoed: None,
             heard: None,
             round_trips: [None; 2],
             sync: None,
@@ -72,11 +75,22 @@ impl Pulses {
         let sync = Duration::from_millis(pulse.sync_ms);
         self.has_sync_grown = self.sync.replace(sync).is_some_and(|before| before < sync);
         let Some((echoed, held)) = pulse.echo_us else { return };
+        self.echoed = self.echoed.max(Some(echoed));
         self.unanswered.take_if(|sent| *sent <= echoed);
         // A pulse that still waits behind other messages takes at least this long.
         let since = echoed.saturating_add(held).min(self.unanswered.unwrap_or(u64::MAX));
         let took = (now - self.origin).saturating_sub(Duration::from_micros(since));
         self.round_trips = [self.round_trips[1], Some(took)];
+    }
+
+    /// Makes the next pulse due.
+    pub(super) fn hurry(&mut self) {
+        self.sent = None;
+    }
+
+    /// Whether the peer has echoed a pulse that was sent after this time.
+    pub(super) fn has_echo_after(&self, time: Instant) -> bool {
+        self.echoed > Some(micros(time - self.origin))
     }
 
     pub(super) fn timing(&self) -> Timing {

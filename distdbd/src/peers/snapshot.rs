@@ -18,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, Purpose, Received, Relation};
 use common::identity::NodeId;
 use common::peer::frame::{self, Kind};
@@ -80,7 +81,7 @@ pub(crate) fn send(to: NodeId, address: String, shared: Shared) {
 
 async fn dial_and_send(to: NodeId, address: &str, shared: &Shared) -> Result<u64, TransferError> {
     let ours = shared.view().with_purpose(Purpose::Snapshot);
-    let (channel, theirs) = handshake::dial(to, address, &ours).await?;
+    let (channel, Greeting { hello: theirs, .. }) = handshake::dial(to, address, &ours).await?;
     let link = Transfer::new(channel, &theirs, shared)?;
     let (files, cluster) = (shared.files.clone(), ours.hello.cluster);
     let owner = Owner { cluster: cluster.ok_or(TransferError::None)?, node: ours.hello.node };

@@ -1,6 +1,6 @@
 //! Nodes that dial this one as members of its cluster, although it does not know them. They may
 //! have been removed since, so they are never dialled or trusted; `explain` and `recover` only name
-//! them.
+//! them. Rejected twins are listed in the same way.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};

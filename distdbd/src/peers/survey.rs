@@ -80,7 +80,8 @@ impl Surveyor {
         }
     }
 
-    /// `None` if nothing listens at the member's address, or another program or node does.
+    /// `None` if nothing listens at the member's address, or another program or node does, or a
+    /// twin that stays out.
     async fn ask(&self, member: &Member) -> Option<Response> {
         if self.faults.is_cut_off(&member.name) {
             return None;
@@ -101,6 +102,11 @@ impl Surveyor {
         Some(match timeout(self.patience, fetch(channel, &self.ours)).await {
             Ok(Ok(Some(knowledge))) if knowledge.node == member.id => {
                 Response::Knows(Box::new(knowledge))
+            }
+            Ok(Err(HandshakeError::RefusedBy(it)))
+                if it.reason == HelloError::Excluded.to_string() =>
+            {
+                return None;
             }
             Ok(Err(HandshakeError::RefusedBy(refused))) => response_of(&refused),
             Ok(_) | Err(_) => Response::Silent,
