@@ -316,3 +316,23 @@ all_read() {
     run ! grep 'invalid message' "$dir"/node?.log
     [ "$status" = 1 ]
 }
+
+@test "the clone of a released node stays out, and the release refuses its marked directory" {
+    [[ $("$released/distdbd" --version) != *0.2.0* ]] || skip 'the release echoes no pulses'
+    export DISTDB_ELECTION_TIMEOUT=4s
+    bin=$released start_cluster 3
+    kill_node node1
+    kill_node node3
+    cp -a data-node3 image
+    start_node node1
+    bin=$released start_node node3
+    for node in node1 node2; do wait_for $node members=3; done
+    flags=(--node node3 --listen 127.0.0.1:0 --data-dir image --runtime-dir "$dir/other")
+    background "$today/distdbd" "${flags[@]}" --moved 2>clone.log
+    eventually grep -q 'this node has a twin' clone.log
+    ctl --node node3 put k v
+    kill "$helper"
+    wait "$helper"
+    bin=$released refused "${flags[@]}"
+    [[ $stderr == *copy*--moved* ]]
+}
