@@ -73,6 +73,16 @@ pub struct Keeping {
 }
 
 impl Keeping {
+    /// As `age`, it stands for one hour, and for 30 days from cluster version 3 on. Its nanosecond
+    /// tells it from an hour that was asked for.
+    pub const AGE_BY_VERSION: Duration = Duration::new(3_600, 1);
+
+    /// The age that applies in a cluster at this version.
+    pub(crate) fn age_at(&self, version: u32) -> Duration {
+        let is_longer = self.age == Self::AGE_BY_VERSION && version >= 3;
+        if is_longer { Duration::from_secs(30 * 24 * 3_600) } else { self.age }
+    }
+
     /// Fits the limits to a disk of this size, which has to hold the log and two snapshots.
     #[must_use]
     pub fn on(self, disk_bytes: u64) -> Self {

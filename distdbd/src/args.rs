@@ -133,9 +133,9 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_SEGMENT_SIZE", value_name = "SIZE", default_value = "16M", value_parser = segment_size)]
     pub(crate) segment_size: u64,
 
-    /// How long the history of keys in raft mode is kept
-    #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", default_value = "1h", value_parser = age)]
-    pub(crate) history_age: Duration,
+    /// How long the history of keys in raft mode is kept [default: 30d; 1h before cluster version 3]
+    #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", value_parser = age)]
+    pub(crate) history_age: Option<Duration>,
 
     /// The approximate maximum number of changes in the history
     #[arg(long, env = "DISTDB_HISTORY_EVENTS", value_name = "N", default_value = "250000", value_parser = clap::value_parser!(u64).range(1..))]
@@ -315,7 +315,7 @@ impl Args {
     /// Raft mode's limits for history, quota and log.
     pub(crate) fn keeping(&self) -> Keeping {
         Keeping {
-            age: self.history_age,
+            age: self.history_age.unwrap_or(Keeping::AGE_BY_VERSION),
             events: self.history_events,
             bytes: self.history_size,
             quota_bytes: Some(self.quota),

@@ -111,7 +111,8 @@ keeps_its_version_until_finalized() {
         fi
         [ "$(of $node status raft.cluster_version)" = "$version" ]
     done
-    [ "$(ctl --node node1 upgrade finalize)" = 'the cluster is now at version 3' ]
+    expect 0 ctl --node node1 upgrade finalize
+    [[ $output == 'the cluster is now at version 3' && $stderr == *history*'30 days'* ]]
     for node in node1 node2; do ctl --node $node txn "$txn"; done
 }
 

@@ -58,7 +58,11 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
 pub(super) fn finalize() -> Ask {
     Ask::new(Request::UpgradeFinalize, |reply: Settings| {
         let when = if reply.changed { "now" } else { "already" };
+        let history = "history, with any deleted secrets, is now kept for up to 30 days, unless \
+                       distdbd has --history-age; see distdbctl help security";
+        let warning = (reply.changed && reply.version >= 3).then(|| history.to_owned());
         Said::new(Text::plain(format!("the cluster is {when} at version {}", reply.version)), reply)
+            .with_warning(warning)
     })
 }
 

@@ -98,10 +98,11 @@ fn is_history_long(replica: &Replica) -> bool {
 /// The revision at which history should begin, if that is later than now.
 fn floor_due(replica: &Replica) -> Option<u64> {
     let history = &replica.state().history;
-    let Keeping { age, events, .. } = &replica.config().keeping;
+    let keeping @ Keeping { events, .. } = &replica.config().keeping;
+    let age = keeping.age_at(replica.raft().version());
     // Changes above the age limit are removed; of the rest, only the last ones up to the count
-    // limit stay.
-    let by_age = replica.state().first_within(replica.stamp().log_ms, millis(*age));
+    // limit stay. The state before the first recent change is kept, so that it can be undone.
+    let by_age = history.first_since(replica.stamp().log_ms.saturating_sub(millis(age))) - 1;
     let by_count = history.nth_from_end(usize::try_from(*events).unwrap_or(usize::MAX));
     let is_long = is_history_long(replica) || replica.raft().check_disks(replica.now()).is_err();
     // A large revision, such as the deletion of many keys, is removed as a whole if more than

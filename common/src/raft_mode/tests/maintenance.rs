@@ -128,9 +128,17 @@ fn history_is_forgotten_by_age() {
     cluster.pass(Duration::from_secs(8));
     (0..3).for_each(|_| assert!(put(&mut cluster)));
     cluster.pass(Duration::from_secs(4));
-    assert_eq!(cluster.node(1).state().history.floor(), 5);
+    assert_eq!(cluster.node(1).state().history.floor(), 4, "the state before a recent put stays");
     cluster.pass(Duration::from_secs(8));
     assert_eq!(cluster.node(1).state().history.floor(), 7);
+}
+
+#[test]
+fn only_the_default_age_grows_with_version_3() {
+    let hours =
+        |age| [2, 3].map(|it| Keeping { age, ..Keeping::default() }.age_at(it).as_secs() / 3_600);
+    assert_eq!(hours(Keeping::AGE_BY_VERSION), [1, 720]);
+    assert_eq!(hours(Duration::from_secs(3_600)), [1, 1]);
 }
 
 const MONTH_MS: u64 = 30 * 24 * 3_600 * 1_000;
