@@ -48,8 +48,9 @@ groups:
       - alert: DistdbMemberStalled
         expr: >
           max by (job, member) (distdb_member_behind{state="stalled"})
-          unless on (job) (distdb_disk_full == 1 or distdb_delay_seconds{part="running_sync"} > 5)
-        for: 1m
+          unless on (job) (count by (job) (max by (job, member) (distdb_member_behind{state="stalled"}))
+          <= count by (job) (distdb_disk_full == 1 or on (job, instance) ALERTS{alertname="DistdbDiskHangs", alertstate="firing"}))
+        for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.member }} is connected, but stores nothing. Run distdbctl explain there."

@@ -105,6 +105,12 @@ impl Rules {
         self.0.is_empty()
     }
 
+    /// Equal for equal rules, on all members.
+    pub(crate) fn digest(&self) -> u64 {
+        let bytes = postcard::to_stdvec(&self.0).expect("maps of texts have no unsized part");
+        xxhash_rust::xxh3::xxh3_64(&bytes)
+    }
+
     /// Their number.
     pub fn len(&self) -> usize {
         self.0.values().map(BTreeMap::len).sum()

@@ -56,6 +56,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 use crate::cluster::joining::Refusal;
 use crate::config::Config;
 use crate::identity::NodeId;
+use crate::key::Key;
 use crate::kv::command::{Command, Origin};
 use crate::kv::journal::Journal;
 use crate::kv::state::{Applied, State};
@@ -65,7 +66,7 @@ use crate::ops::Id;
 use crate::ops::request::Call;
 use crate::protocol::{self, Input, Protocol, RequestId};
 use crate::raft::record::Record;
-use crate::raft::{self, Applying, Raft, RecoverError, Standing, Way};
+use crate::raft::{self, Raft, RecoverError, Standing, Way};
 use crate::raft_mode::clients::Clients;
 use crate::raft_mode::contribution::Form;
 use crate::raft_mode::leadership::{Leadership, Leading, holds_writes};
@@ -180,8 +181,8 @@ impl Protocol for RaftMode {
         if self.leadership.has_ended_trial(now, self.raft()) {
             self.timers.set_by(Timer::Rest, now);
         }
-        if self.raft().applying() == Applying::Stuck {
-            self.clients.on_stuck(&mut Responder::early(&self.replica, effects));
+        if self.raft().lacking() > 0 && self.raft().may_lag(now) {
+            self.clients.on_lag(now, &mut Responder::early(&self.replica, effects));
         }
         self.replica.take_snapshot(effects);
         self.plan_maintenance(now);
@@ -363,6 +364,11 @@ impl RaftMode {
                     &mut Responder::early(&self.replica, effects),
                 );
             }
+            Message::AskClaim { name, token } => self.tell_claim(from, &name, token, effects),
+            Message::ClaimDecided { token, is_granted, revision } => {
+                let out = &mut Responder::early(&self.replica, effects);
+                self.clients.on_claim_decided(token, is_granted, revision, out);
+            }
             Message::Join(newcomer) => self.leading(effects).on_join(from, newcomer),
             Message::JoinRefused(newcomer, refusal) => {
                 self.leadership.on_join_refused(*newcomer, refusal);
@@ -374,6 +380,17 @@ impl RaftMode {
             Message::Ask { ask, term, what } => {
                 self.leading(effects).on_ask(now, from, ask, term, what);
             }
+        }
+    }
+
+    /// Tells a node that lags whether a claim was decided. That is committed, whoever leads by now.
+    fn tell_claim(&self, to: NodeId, name: &Key, token: u64, effects: &mut Effects) {
+        if let Some(is_granted) = clients::is_granted(self.state(), name, token)
+            && self.is_in_good_standing()
+        {
+            let decided =
+                Message::ClaimDecided { token, is_granted, revision: self.state().revision };
+            Responder::early(&self.replica, effects).send(to, decided);
         }
     }
 

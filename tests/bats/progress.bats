@@ -121,27 +121,57 @@ stall() {
     eventually says node1 '^distdb_lock_claims 2' metrics
     background ctl --node node2 lock job --ttl 60s -- sh -c 'echo sound >>order'
     stall node3
+    eventually says node3 '"ready":false' call status
+    expect 9 ctl --node node3 lock job -w 2s -E 9 -- true
     kill -TERM -- "-$holder"
     eventually grep -qs sound order
     [ "$(<order)" = $'stalled\nsound' ]
     eventually grep -q 'WARN.*stalled' node3.log
 }
 
-@test "a stalled node refuses the writes of users, whose permissions it does not know" {
+# Starts a cluster in which the user nobody may write.
+start_with_user() {
     setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
     chmod a+x "$BATS_RUN_TMPDIR"
     cp "$bin/distdbctl" .
-    as_nobody() { setpriv --reuid nobody ./distdbctl --node node3 "$@"; }
     DISTDB_SOCKET_MODE=0666 start_cluster 3 "${CALM[@]}"
     ctl --node node3 access allow --yes nobody read,write app/
     ctl --node node3 access allow daemon read app/
     as_nobody put app/a 1
-    stall node3
-    ctl --node node1 access remove nobody
-    eventually says node3 'only root' explain
+}
+
+as_nobody() {
+    setpriv --reuid nobody ./distdbctl --node node3 "$@"
+}
+
+refuses_nobody() {
     as_nobody call put '{"key":"app/a","value":"2"}' >answer || true
     jq -e '.error | .code == "not_ready" and .applied == "no"' answer
     holds node1 app/a 1
+}
+
+@test "a node that lags serves users until the rules change, and tells waiters of their locks" {
+    start_with_user
+    lease=$(ctl --node node1 call lease_grant '{"ttl_ms":600000}' | scalar lease)
+    ctl --node node1 call lock "{\"name\":\"job\",\"lease\":\"$lease\"}"
+    background ctl --node node3 lock job --ttl 60s -- touch ran
+    eventually says node3 '^distdb_lock_claims 2' metrics
+    ctl --node node1 fault rate node3 50K
+    put_megabytes 6
+    eventually says node3 'node3 is catching up' health
+    as_nobody put app/a 1
+    ctl --node node1 access remove nobody
+    refuses_nobody
+    ctl --node node1 lease revoke "$lease"
+    eventually test -e ran
+    expect 0 ctl --node node3 ready
+}
+
+@test "a stalled node refuses the writes of users, whose permissions it does not know" {
+    start_with_user
+    stall node3
+    eventually says node3 'only root' explain
+    refuses_nobody
     ctl --node node3 put app/a 3
 }
 

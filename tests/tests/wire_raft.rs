@@ -120,6 +120,12 @@ fn health_keeps_its_bytes_of_version_3() {
     assert_message(Message::Health(HealthReport::SOUND), "01000e 00 00 00");
     assert_message(Message::Volunteer, "01000f");
     assert_message(Message::Reaches(vec![NodeId(7)]), "010010 01 07");
+    let name = "l".try_into().expect("a key");
+    assert_message(ModeMessage::AskClaim { name, token: 7 }, "0105 016c 07");
+    let decided = ModeMessage::ClaimDecided { token: 7, is_granted: true, revision: 9 };
+    assert_message(decided, "0106 07 01 09");
+    let what = Ask::ProposeUnder { rules: 5, command: Bytes::from_static(b"c") };
+    assert_message(ModeMessage::Ask { ask: 1, term: Term(2), what }, "0101 01 02 03 05 0163");
 }
 
 #[test]

@@ -231,11 +231,11 @@ fn log_fact(raft_mode: &RaftMode, status: &Status) -> Fact {
     }
 }
 
-/// What to do about the member that is connected, but works least.
+/// What to do about the member that is connected, but works least; among equals, this node.
 fn about_lag(status: &Status) -> Option<String> {
     let peers = status.peers.iter().map(|peer| (status.progress_of(peer), &peer.name));
     let all = peers.chain(status.progress.map(|own| (own, &status.node)));
-    match all.filter(|(progress, _)| *progress != MemberProgress::Down).max()? {
+    match all.filter(|(progress, _)| *progress != MemberProgress::Down).max_by_key(|it| it.0)? {
         (MemberProgress::Stalled, name) => {
             Some(format!("check the disk and the network of {name}"))
         }

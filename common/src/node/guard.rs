@@ -18,7 +18,7 @@ use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::{Call, Request};
 use crate::ops::watching::{Events, WatchEvent, WatchLine};
 use crate::protocol::{Answer, Delegated, Effects, RequestId};
-use crate::raft_mode::{RaftMode, refused};
+use crate::raft_mode::refused;
 
 /// The open reads of users that rules may limit, now or later.
 #[derive(Debug, Default)]
@@ -107,12 +107,14 @@ impl Node {
     /// A node that can't apply entries may have missed the revocation of a permission. Without a
     /// leader every node may have, and the other modes must stay writable all the same.
     fn check_rules_are_current(&self, request: &Request) -> Result<(), Failure> {
-        let Some(Err(failure)) = self.raft_mode.as_ref().map(RaftMode::check_applying) else {
-            return Ok(());
-        };
-        let has_leader = self.raft().is_some_and(|raft| raft.leader().is_some());
+        let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
+        let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
+        // Only a node's own clients can free its disk of causal keys.
+        let frees_space =
+            matches!(request, Request::Delete(_)) && raft_mode.state().rules.is_empty();
+        let is_local = raft_mode.raft().leader().is_none() || frees_space;
         let is_refused =
-            request.may_change() && (has_leader || self.mode_of_write(request) == Mode::Raft);
+            request.may_change() && (!is_local || self.mode_of_write(request) == Mode::Raft);
         if is_refused { Err(failure) } else { Ok(()) }
     }
 

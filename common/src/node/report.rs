@@ -75,6 +75,16 @@ impl Node {
         Reply::Check(self.unless_hanging(now, check))
     }
 
+    /// A stalled node may still serve its clients, but should get no new ones.
+    pub(super) fn ready(&self, now: Time) -> Reply {
+        let mut check = self.readiness();
+        let is_stalled = self.progress_of(self.config.node) == Some(MemberProgress::Stalled);
+        if check.ok && is_stalled && self.uses_raft_mode() {
+            check = Check { ok: false, reason: format!("{} is stalled", self.config.name) };
+        }
+        Reply::Check(self.unless_hanging(now, check))
+    }
+
     /// The answer to `status`, with the facts of the host.
     pub fn status_with(&self, now: Time, host: &HostFacts) -> Status {
         let mut status = Status { wal_bytes: host.wal_bytes, ..self.status(now) };
@@ -176,9 +186,7 @@ impl Node {
     pub(super) fn works(&self, member: NodeId) -> bool {
         self.raft_mode.as_ref().is_none_or(|it| match it.raft().progress_of(member) {
             MemberProgress::CaughtUp => true,
-            MemberProgress::CatchingUp => {
-                it.raft().leader().is_none() || !it.state().modes.has(Mode::Raft)
-            }
+            MemberProgress::CatchingUp => it.raft().leader().is_none() || !self.uses_raft_mode(),
             MemberProgress::Stalled | MemberProgress::Down => false,
         })
     }

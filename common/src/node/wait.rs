@@ -189,7 +189,9 @@ impl Node {
                 self.raft().is_some_and(|it| it.leader().is_some() && !it.is_settling())
             }
             Condition::Stopping => false,
-            Condition::Synced => self.is_ready() && self.works(self.config.node),
+            Condition::Synced => {
+                self.is_ready() && (self.works(self.config.node) || !self.uses_raft_mode())
+            }
             Condition::Members(n) => self.is_ready() && self.members_up().0 >= *n,
             Condition::Key(key) => match (self.mode_of(key.as_str()), &self.raft_mode) {
                 (Ok(Mode::Raft), Some(raft_mode)) => raft_mode.state().store.get(key).is_some(),
@@ -274,6 +276,11 @@ impl Node {
     pub(super) fn has_broadcast_keys(&self) -> bool {
         let of_broadcast = |raft_mode: &RaftMode| raft_mode.state().modes.has(Mode::Broadcast);
         self.raft_mode.as_ref().is_none_or(of_broadcast)
+    }
+
+    /// Whether any key may be in raft mode.
+    pub(super) fn uses_raft_mode(&self) -> bool {
+        self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.state().modes.has(Mode::Raft))
     }
 
     /// Whether any key may be in causal mode.

@@ -27,6 +27,9 @@ const SLOW_TIMEOUTS: u32 = 3;
 /// After an attempt that failed, the next one waits this many election timeouts: each stops writes.
 const RETRY_TIMEOUTS: u32 = 10;
 
+/// An entry is not overdue before this time, however fast the last one was.
+const OVERDUE_MIN: Duration = Duration::from_secs(1);
+
 /// The time from sending an entry until a member has it on its disk, or from sending a round until
 /// its answer. One is timed at a time.
 #[derive(Debug, Clone, Copy, Default)]
@@ -108,6 +111,13 @@ impl Raft {
         delays.sort_unstable();
         let (slowest, _) = delays.get(voters.majority() - 1)?;
         Some((delays[0].1, *slowest))
+    }
+
+    /// Whether a member has owed an entry for much longer than it usually takes.
+    pub(crate) fn is_overdue(&self, now: Time, member: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let delay = leader.progress.get(&member).map(|it| it.delay).unwrap_or_default();
+        delay.pending(now) >= OVERDUE_MIN + delay.last * 2
     }
 
     /// The longest time that one of these voters has last taken to store entries.

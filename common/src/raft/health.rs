@@ -36,7 +36,7 @@ use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
 
-/// The first version with `Health`, `Volunteer` and `Reaches`.
+/// The first version with reports, and with the other messages for members that lag.
 const VERSION: u32 = 3;
 
 /// How often the state is checked while time alone can change it.
@@ -101,6 +101,11 @@ impl Raft {
         !self.has_caught_up() && self.health.led_since.is_none_or(is_recent)
     }
 
+    /// Whether this node's state may be older than the leader's by more than a moment.
+    pub(crate) fn may_lag(&self, now: Time) -> bool {
+        self.health.gauge.may_lag(now) || self.free_space.is_full()
+    }
+
     pub(crate) fn applying(&self) -> Applying {
         self.health.gauge.applying()
     }
@@ -162,6 +167,9 @@ impl Raft {
             is_disk_busy: self.syncing.is_some() || effects.saving == Saving::Postponed,
         };
         self.health.gauge.update(now, &sample);
+        if self.health.gauge.has_hung() && !sample.is_disk_busy && !sample.is_disk_full {
+            self.save_commit();
+        }
         self.health.reviewed = now;
         self.health.led_since = led_in.and(self.health.led_since.or(Some(now)));
         self.health.obstacle = self.find_obstacle(now);

@@ -20,6 +20,8 @@ mod pending;
 mod reads;
 mod timeout;
 
+pub(super) use grants::is_granted;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -36,6 +38,7 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Claimed, Header, Reply, Served, Unlocked};
 use crate::ops::request::{Call, Request};
 use crate::protocol::{ReplyFacts, RequestId};
+use crate::raft::Applying;
 use crate::raft::log::Entry;
 use crate::raft_mode::answer::{RETRY_AFTER_MS, lost};
 use crate::raft_mode::clients::forwarding::Forwarding;
@@ -43,7 +46,7 @@ use crate::raft_mode::clients::grants::Grants;
 use crate::raft_mode::clients::pending::{Pending, Requests};
 use crate::raft_mode::clients::reads::Reads;
 use crate::raft_mode::contribution::{Content, Contribution, Form};
-use crate::raft_mode::message::{Answered, Ask};
+use crate::raft_mode::message::{Answered, Ask, Message};
 use crate::raft_mode::outcome::{incomparable, refused};
 use crate::raft_mode::query::{Query, check_reached};
 use crate::raft_mode::replica::Replica;
@@ -116,6 +119,8 @@ impl Clients {
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let (name, feature) = (call.id.clone(), call.request.newest_feature());
+        let rules =
+            call.user.as_ref().filter(|it| !it.is_privileged).map(|_| replica.rules_digest());
         let (work, freshness) = Work::of(call, &replica.state().rules);
         work.check_size()?;
         let session = match freshness {
@@ -136,11 +141,9 @@ impl Clients {
             let message = "too many requests are waiting on this node";
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS));
         }
-        self.requests.add(
-            id,
-            Pending::new(name, work, form, feature, session, lock),
-            replica.now() + timeout,
-        );
+        let mut pending = Pending::new(name, work, form, feature, session, lock);
+        pending.rules = rules;
+        self.requests.add(id, pending, replica.now() + timeout);
         if let Some(revision) = session {
             self.reads.await_revision(id, revision);
         }
@@ -179,10 +182,18 @@ impl Clients {
         if leader == own {
             return Some(duty);
         }
+        // A node that lags may have missed the revocation of a permission.
+        let is_checked =
+            |_: &u64| replica.raft().may_lag(replica.now()) && replica.raft().sends_reports(leader);
+        let rules = pending.rules.filter(is_checked);
         self.requests.give(id, term);
         match duty {
             Duty::Write(command) => {
-                self.forwarding.ask(leader, vec![id], Ask::Propose(command), out);
+                let ask = match rules {
+                    Some(rules) => Ask::ProposeUnder { rules, command },
+                    None => Ask::Propose(command),
+                };
+                self.forwarding.ask(leader, vec![id], ask, out);
             }
             Duty::Lead(it) => self.forwarding.ask(leader, vec![id], Ask::Lead(Box::new(it)), out),
             Duty::Read => self.forwarding.collect_read(id),
@@ -350,14 +361,34 @@ impl Clients {
         }
     }
 
-    /// This node applies nothing, so it would never see a lock change hands. A claim keeps its
-    /// position: its client repeats it, here or elsewhere, and hears of the grant from the leader.
-    pub(super) fn on_stuck(&mut self, out: &mut Responder<'_>) {
-        for id in self.grants.all() {
-            self.fail_try(id, out.replica().cannot_apply(), out);
+    /// This node lacks committed entries, which may let a lock change hands.
+    pub(super) fn on_lag(&mut self, now: Time, out: &mut Responder<'_>) {
+        let raft = out.replica().raft();
+        if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
+            for (token, id) in self.grants.take_due(now) {
+                if let Some((name, _)) = self.requests.get(id).and_then(|it| it.lock.clone()) {
+                    out.send(leader, Message::AskClaim { name, token });
+                }
+            }
         }
-        for id in self.reads.take_all_observers() {
-            self.fail(id, out.replica().cannot_apply(), out);
+        if raft.applying() == Applying::Stuck {
+            for id in self.reads.take_all_observers() {
+                self.fail(id, out.replica().cannot_apply(), out);
+            }
+        }
+    }
+
+    /// Another node has seen that a claim was granted, or has ended, by this revision.
+    pub(super) fn on_claim_decided(
+        &mut self,
+        token: u64,
+        is_granted: bool,
+        revision: u64,
+        out: &mut Responder<'_>,
+    ) {
+        for id in self.grants.of(token) {
+            self.requests.on_applied(id, revision);
+            self.decide(id, token, is_granted, out);
         }
     }
 

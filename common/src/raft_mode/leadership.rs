@@ -153,7 +153,15 @@ impl Leading<'_> {
             return self.respond(requester, Answered::NotLeader, Way::Early);
         }
         match what {
-            Ask::Propose(command) => self.on_write(command, requester),
+            Ask::ProposeUnder { rules, command } if rules != self.replica.rules_digest() => {
+                let message =
+                    "the access rules have changed, and the node has not applied that yet";
+                let failure = Failure::new(ErrorCode::NotReady, message).retry_after_ms(200);
+                self.refuse_write(&command, requester, failure.with_hint("use another node"));
+            }
+            Ask::Propose(command) | Ask::ProposeUnder { command, .. } => {
+                self.on_write(command, requester)
+            }
             Ask::Read => self.parts.rounds.queue(requester),
             Ask::Lead(request) => self.lead(now, requester, *request, None),
         }
@@ -162,19 +170,24 @@ impl Leading<'_> {
     /// A write that is not from a client of this node. It may have to wait, like theirs.
     pub(super) fn on_write(&mut self, command: Bytes, requester: Requester) {
         if let Err(failure) = self.admit(&command) {
-            let state = self.replica.state();
-            let answered = match state.recall(&command) {
-                Some(outcome) => {
-                    Answered::Applied { outcome, duplicate: true, revision: state.revision }
-                }
-                None => Answered::refused(failure),
-            };
-            self.respond(requester, answered, Way::Early);
+            self.refuse_write(&command, requester, failure);
         } else if holds_writes(self.replica.raft()) {
             self.parts.handover.hold(command, requester);
         } else {
             self.propose(command, requester);
         }
+    }
+
+    /// A repetition of a write that was applied gets its outcome instead.
+    fn refuse_write(&mut self, command: &Bytes, requester: Requester, failure: Failure) {
+        let state = self.replica.state();
+        let answered = match state.recall(command) {
+            Some(outcome) => {
+                Answered::Applied { outcome, duplicate: true, revision: state.revision }
+            }
+            None => Answered::refused(failure),
+        };
+        self.respond(requester, answered, Way::Early);
     }
 
     /// Proposes the maintenance that is due.

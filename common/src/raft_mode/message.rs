@@ -7,6 +7,7 @@ use crate::cluster::hello::is_address;
 use crate::cluster::joining::Refusal;
 use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::invitation::Ticket;
+use crate::key::Key;
 use crate::kv::outcome::Outcome;
 use crate::ops::cluster::{MemberChanged, Settings};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
@@ -41,6 +42,10 @@ pub enum Message {
     Join(Newcomer),
     /// The leader refuses a node that has asked the receiver to join.
     JoinRefused(Box<Newcomer>, Refusal),
+    /// The sender lags, and asks whether a claim to a lock was decided. From version 3 on.
+    AskClaim { name: Key, token: u64 },
+    /// The answer to `AskClaim` if the claim was granted or has ended by this revision.
+    ClaimDecided { token: u64, is_granted: bool, revision: u64 },
 }
 
 /// A node that wants to join.
@@ -63,6 +68,8 @@ pub enum Ask {
     Read,
     /// Do an operation that only the leader does.
     Lead(Box<Request>),
+    /// As `Propose`, but only if the access rules still have this digest. From version 3 on.
+    ProposeUnder { rules: u64, command: Bytes },
 }
 
 /// The leader's answer to an [`Ask`].
@@ -126,6 +133,7 @@ impl Message {
             Self::Raft(message) => message.is_believable(term),
             Self::Ask { term: theirs, .. } => theirs.is_believable(term),
             Self::Answer { .. } | Self::Join(_) | Self::JoinRefused(..) => true,
+            Self::AskClaim { .. } | Self::ClaimDecided { .. } => true,
         }
     }
 
@@ -135,7 +143,8 @@ impl Message {
             Self::Raft(message) => message.is_plausible(),
             Self::Ask { term, .. } => term.0 < NUMBER_MAX,
             Self::Answer { outcome: Answered::ReadAt(index), .. } => index.0 < NUMBER_MAX,
-            Self::Answer { .. } => true,
+            Self::Answer { .. } | Self::AskClaim { .. } => true,
+            Self::ClaimDecided { revision, .. } => *revision < NUMBER_MAX,
             Self::Join(who) => is_address(&who.address),
             Self::JoinRefused(who, why) => {
                 is_address(&who.address) && why.reason.len() <= REASON_BYTES_MAX

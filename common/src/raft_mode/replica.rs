@@ -1,9 +1,11 @@
 //! This node's copy of the replicated state, and the consensus that feeds it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::access::Rules;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::upgrade::Upgrade;
 use crate::config::Config;
@@ -41,6 +43,8 @@ pub(super) struct Replica {
     clock: Clock,
     /// The newest version that each connected peer knows.
     versions: BTreeMap<NodeId, u32>,
+    /// The access rules of `state`, and their digest.
+    rules: (Arc<Rules>, u64),
 }
 
 /// The most changes that are removed from memory in one commit: this takes as long as a few writes.
@@ -50,7 +54,9 @@ impl Replica {
     /// `state` is the result of the entries that `raft` has applied.
     pub(super) fn new(config: Config, raft: Raft, state: State) -> Self {
         let journal = Journal::new(raft.applied_index(), &state);
-        Self { config, raft, state, journal, clock: Clock::default(), versions: BTreeMap::new() }
+        let rules = (Arc::clone(&state.rules), state.rules.digest());
+        let (clock, versions) = Default::default();
+        Self { config, raft, state, journal, clock, versions, rules }
     }
 
     pub(super) fn config(&self) -> &Config {
@@ -67,6 +73,10 @@ impl Replica {
 
     pub(super) fn state(&self) -> &State {
         &self.state
+    }
+
+    pub(super) fn rules_digest(&self) -> u64 {
+        self.rules.1
     }
 
     /// For tests that let a state diverge.
@@ -182,6 +192,9 @@ impl Replica {
 
     /// Tells consensus how the state is now. Returns its hash.
     pub(super) fn describe_state(&mut self) -> u64 {
+        if !Arc::ptr_eq(&self.rules.0, &self.state.rules) {
+            self.rules = (Arc::clone(&self.state.rules), self.state.rules.digest());
+        }
         let (hash, bytes) = (self.state.hash(), self.state.bytes());
         self.raft.describe(Machine { hash, bytes, saved_bytes: self.state.saved_bytes() });
         hash

@@ -113,7 +113,7 @@ impl RaftMode {
 
     /// Fails while this node knows that it can't apply committed entries.
     pub(crate) fn check_applying(&self) -> Result<(), Failure> {
-        let applies = self.raft().applying() == Applying::Advancing && !self.raft().falls_behind();
+        let applies = self.raft().applying() == Applying::Advancing;
         if applies { Ok(()) } else { Err(self.replica.cannot_apply()) }
     }
 

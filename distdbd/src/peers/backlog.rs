@@ -65,7 +65,11 @@ impl Lane {
             Message::Probe(_) => Self::Urgent,
             Message::Raft(RaftMode::Ask { .. }) => Self::Asks,
             Message::Raft(
-                RaftMode::Answer { .. } | RaftMode::Join(_) | RaftMode::JoinRefused(..),
+                RaftMode::Answer { .. }
+                | RaftMode::Join(_)
+                | RaftMode::JoinRefused(..)
+                | RaftMode::AskClaim { .. }
+                | RaftMode::ClaimDecided { .. },
             ) => Self::Answers,
             Message::Raft(RaftMode::Raft(message)) => match message {
                 Raft::RequestVote { .. }

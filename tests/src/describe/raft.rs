@@ -20,6 +20,9 @@ pub(super) fn message(message: &raft_mode::Message) -> String {
             format!("Ask #{} {}", ask % 1_000_000, asked(what))
         }
         raft_mode::Message::Join(who) => format!("Join {}", who.name),
+        raft_mode::Message::AskClaim { .. } | raft_mode::Message::ClaimDecided { .. } => {
+            format!("{message:?}")
+        }
         raft_mode::Message::JoinRefused(_, why) => format!("JoinRefused: {}", why.reason),
         raft_mode::Message::Answer { ask, outcome } => {
             format!("Answer #{} {}", ask % 1_000_000, outcome_of(outcome))
@@ -149,7 +152,7 @@ fn matched(outcome: &Match) -> String {
 
 fn asked(what: &Ask) -> String {
     match what {
-        Ask::Propose(_) => "propose".to_owned(),
+        Ask::Propose(_) | Ask::ProposeUnder { .. } => "propose".to_owned(),
         Ask::Read => "read".to_owned(),
         Ask::Lead(request) => super::request(request),
     }

@@ -100,7 +100,11 @@ fn after_raft_mode(kind: &RaftMode) -> Option<RaftMode> {
             ticket: Ticket { invitation: InvitationId(1), index: 0, is_proven: true },
         }),
         RaftMode::Join(who) => RaftMode::JoinRefused(Box::new(who.clone()), Denial::Used.into()),
-        RaftMode::JoinRefused(..) => return None,
+        RaftMode::JoinRefused(..) => RaftMode::AskClaim { name: key("lock"), token: 1 },
+        RaftMode::AskClaim { .. } => {
+            RaftMode::ClaimDecided { token: 1, is_granted: true, revision: HIGH }
+        }
+        RaftMode::ClaimDecided { .. } => return None,
     })
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | progress | the node |
 //! |---|---|
-//! | stalled | has waited [`HANG_TIME`] for one sync; or lacks committed entries, and has a full disk or has received nothing for that time |
+//! | stalled | has waited [`HANG_TIME`] for its running or its last sync; or lacks committed entries, and has a full disk or has received nothing for that time |
 //! | caught up | has stored and applied what was committed [`LAG_MAX`] ago |
 //! | catching up | all others, including one that has had no leader for that time |
 //!
@@ -27,6 +27,9 @@ const LAG_REGAINED: Duration = Duration::from_secs(2);
 
 /// If the disk keeps committed entries out for this long, it is no passing delay.
 const BLOCKED_MIN: Duration = Duration::from_millis(500);
+
+/// A sound node stores and applies an entry within this time.
+const MOMENT: Duration = Duration::from_millis(100);
 
 /// A node's position at the end of a commit.
 #[derive(Debug, Clone, Copy, Default)]
@@ -104,9 +107,22 @@ impl Gauge {
         self.committed.1.0.saturating_sub(self.applied.0)
     }
 
+    /// Whether the last sync took so long that the disk must prove itself with another one.
+    pub(super) fn has_hung(&self) -> bool {
+        self.last_sync >= HANG_TIME
+    }
+
+    /// Whether the node may have missed more than the last moment, even if it can't know yet.
+    pub(super) fn may_lag(&self, now: Time) -> bool {
+        let waits = [self.round.map(|(_, since)| since), self.syncing_since];
+        self.progress() != MemberProgress::CaughtUp
+            || waits.into_iter().any(|since| elapsed(now, since) >= MOMENT)
+    }
+
     /// Whether time alone can change the result.
     pub(super) fn is_running(&self) -> bool {
         self.round.is_some()
+            || self.is_stalled
             || self.starved_since.or(self.syncing_since).is_some()
             || self.leaderless_since.is_some() && self.has_caught_up()
     }
@@ -131,7 +147,8 @@ impl Gauge {
         self.time_applying(now, sample);
         self.is_stalled = self.applying == Applying::Stuck
             || self.applying == Applying::Blocked && sample.is_disk_full
-            || elapsed(now, self.syncing_since) >= HANG_TIME;
+            || elapsed(now, self.syncing_since) >= HANG_TIME
+            || self.has_hung() && !sample.is_disk_full;
         let is_cut_off = elapsed(now, self.leaderless_since) >= LAG_MAX;
         if is_cut_off || self.applying == Applying::Stuck {
             (self.phase, self.round) = (self.phase.min(Phase::Returning), None);
@@ -152,7 +169,7 @@ impl Gauge {
             self.lacking() > 0 && (sample.led_in.is_some() || sample.is_disk_full || is_sync_late);
         self.starved_since = is_starved.then(|| self.starved_since.unwrap_or(now));
         let starved = elapsed(now, self.starved_since);
-        let is_behind_disk = is_sync_late && starved >= BLOCKED_MIN / 2;
+        let is_behind_disk = is_sync_late && starved >= MOMENT;
         self.applying = if starved >= if sample.is_disk_full { BLOCKED_MIN } else { HANG_TIME } {
             Applying::Stuck
         } else if is_starved && sample.is_disk_full || is_behind_disk {

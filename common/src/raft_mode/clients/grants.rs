@@ -5,8 +5,11 @@
 //! wakes only the next holders. At the claim's deadline, it is first withdrawn through the log, and
 //! then the client is told that the lock is busy: no client holds a lock without knowing it. If the
 //! claim got the lock meanwhile, the client keeps it, and is told so.
+//!
+//! A node that lags or is stalled would see the grant late or never, so it keeps asking its leader.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
@@ -14,6 +17,10 @@ use crate::kv::lock::GrantEvent;
 use crate::kv::state::State;
 use crate::ops::request::Request;
 use crate::protocol::RequestId;
+use crate::time::Time;
+
+/// A lock that is granted to a waiter on a lagging node stays unused for at most this long.
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The waiting claims of this node's clients. Each is also a pending request.
 #[derive(Debug, Default)]
@@ -23,6 +30,7 @@ pub(super) struct Grants {
     waiting: BTreeSet<(u64, RequestId)>,
     /// The claims of all nodes that were granted, or have ended, since the last check.
     decisions: Vec<GrantEvent>,
+    next_question: Time,
 }
 
 impl Grants {
@@ -42,8 +50,13 @@ impl Grants {
         std::mem::take(&mut self.decisions)
     }
 
-    pub(super) fn all(&self) -> Vec<RequestId> {
-        self.waiting.iter().map(|(_, id)| *id).collect()
+    /// The claims about which a node that lags asks its leader now.
+    pub(super) fn take_due(&mut self, now: Time) -> BTreeSet<(u64, RequestId)> {
+        if self.waiting.is_empty() || now < self.next_question {
+            return BTreeSet::new();
+        }
+        self.next_question = now + ASK_INTERVAL;
+        self.waiting.clone()
     }
 
     /// The requests that wait with this token.
@@ -62,7 +75,7 @@ impl Grants {
 
 /// Whether a claim was granted or has ended; `None` while it waits. The state may be older or newer
 /// than the claim.
-pub(super) fn is_granted(state: &State, name: &Key, token: u64) -> Option<bool> {
+pub(in crate::raft_mode) fn is_granted(state: &State, name: &Key, token: u64) -> Option<bool> {
     match state.locks.is_held(name, token) {
         Some(true) => Some(true),
         None if state.revision >= token => Some(false),

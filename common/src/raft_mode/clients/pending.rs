@@ -53,6 +53,8 @@ pub(super) struct Pending {
     pub(super) form: Form,
     /// What it uses that version 1 lacks.
     pub(super) feature: Option<&'static Feature>,
+    /// If rules can limit its user: the digest of those that have allowed it.
+    pub(super) rules: Option<u64>,
     /// For a session's read: the revision that the state must reach.
     pub(super) session: Option<u64>,
     /// For a read: the entry that the state must have.
@@ -84,6 +86,7 @@ impl Pending {
             work,
             form,
             feature,
+            rules: None,
             session,
             index: None,
             lock,
@@ -222,7 +225,7 @@ impl Requests {
         let command = Command::Withdraw { name, token }.encode(&Origin::default());
         // Withdrawing a claim twice is harmless.
         pending.work = Work::Write { command, is_tagged: true };
-        pending.is_withdrawn = true;
+        (pending.is_withdrawn, pending.rules) = (true, None);
         self.all.postpone(id, now + WITHDRAWAL);
         self.retry(id);
         Some(token)

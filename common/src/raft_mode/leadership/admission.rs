@@ -5,6 +5,7 @@
 //! have a limit, which includes the answers of writes that are not applied yet.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -19,6 +20,10 @@ use crate::raft_mode::work::check_size;
 use crate::sizes::UNCOMMITTED_BYTES_MAX;
 use crate::storage::MAINTENANCE_BYTES;
 use crate::term::Index;
+use crate::time::Time;
+
+/// How long a refused write shows that the quota is used up, unless another one is accepted.
+const REFUSAL_REPORTED: Duration = Duration::from_secs(60);
 
 const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
 
@@ -36,6 +41,7 @@ pub(super) struct Admission {
     once_bytes: u64,
     /// The size of the last write that stores anything, if the quota had no space for it.
     refused_bytes: u64,
+    refused_at: Time,
 }
 
 impl Admission {
@@ -88,9 +94,11 @@ impl Admission {
     }
 
     /// Whether the quota is used up. Writes fail shortly before its last byte, but one that is
-    /// larger than half of it says nothing about the others.
+    /// larger than a quarter of it says nothing about the others.
     pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
-        let is_over = |quota| replica.stored_of(quota) + self.refused_bytes.min(quota / 2) >= quota;
+        let is_recent = replica.now().since(self.refused_at) < REFUSAL_REPORTED;
+        let refused = if is_recent { self.refused_bytes } else { 0 };
+        let is_over = |quota| replica.stored_of(quota) + refused.min(quota / 4) >= quota;
         replica.config().keeping.quota_bytes.is_some_and(is_over)
     }
 
@@ -104,7 +112,7 @@ impl Admission {
         if fits && self.refused_bytes == 0 || !grows(proposal) {
             return Ok(());
         }
-        self.refused_bytes = if fits { 0 } else { needed };
+        (self.refused_bytes, self.refused_at) = (if fits { 0 } else { needed }, replica.now());
         if fits {
             return Ok(());
         }

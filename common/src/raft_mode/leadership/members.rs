@@ -97,7 +97,7 @@ fn change_member(
     let needs_trial = trial.is_none()
         && told.safe
         && told.voters_before != told.voters_after
-        && replica.raft().check_disks(now).is_ok();
+        && replica.raft().check_reserves(now, &next).is_ok();
     if *dry_run {
         return Ok(if needs_trial {
             Plan::Try(next)
@@ -190,7 +190,9 @@ fn check_progress(
     member: &str,
     role: &str,
 ) -> Result<(), Failure> {
-    match replica.raft().progress_of(node) {
+    let is_overdue = replica.raft().is_overdue(replica.now(), node);
+    let least = if is_overdue { MemberProgress::CatchingUp } else { MemberProgress::CaughtUp };
+    match replica.raft().progress_of(node).max(least) {
         MemberProgress::CaughtUp | MemberProgress::Down => Ok(()),
         progress @ (MemberProgress::CatchingUp | MemberProgress::Stalled) => {
             let is = progress.in_words();
@@ -201,7 +203,12 @@ fn check_progress(
 }
 
 /// Why a voter that answers would not help to commit writes, if that is so.
-fn defect_of(raft: &Raft, now: Time, voter: NodeId, trial: Option<Index>) -> Option<&'static str> {
+pub(super) fn defect_of(
+    raft: &Raft,
+    now: Time,
+    voter: NodeId,
+    trial: Option<Index>,
+) -> Option<&'static str> {
     let progress = raft.progress_of(voter);
     if progress == MemberProgress::Stalled {
         Some("is stalled")

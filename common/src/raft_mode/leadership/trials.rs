@@ -6,6 +6,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
+use crate::raft_mode::leadership::members::defect_of;
 use crate::raft_mode::responder::Requester;
 use crate::term::Index;
 use crate::time::Time;
@@ -51,7 +52,7 @@ impl Trials {
 
     pub(super) fn first_ended(&self, now: Time, raft: &Raft) -> Option<usize> {
         let has_ended = |it: &Trial| {
-            it.next.is_majority(|voter| raft.can_store(voter) && raft.has_stored(voter, it.entry))
+            it.next.is_majority(|voter| defect_of(raft, now, voter, Some(it.entry)).is_none())
                 || now.since(it.since) >= PATIENCE + raft.longest_delay(&it.next) * 2
         };
         self.waiting.iter().position(has_ended)

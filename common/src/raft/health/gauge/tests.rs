@@ -100,6 +100,17 @@ fn a_node_without_a_leader_is_not_stalled_but_has_to_catch_up_again() {
 }
 
 #[test]
+fn a_disk_that_has_hung_must_end_a_sync_in_time() {
+    let mut gauge = level();
+    for (from, until, progress) in [(0, 9_000, Stalled), (9_000, 9_010, CaughtUp)] {
+        gauge.update(at(from), &Sample { is_disk_busy: true, ..holding(10, 10) });
+        gauge.on_synced(at(until));
+        gauge.update(at(until), &holding(10, 10));
+        assert_eq!(gauge.progress(), progress);
+    }
+}
+
+#[test]
 fn an_election_changes_nothing() {
     let mut gauge = level();
     gauge.update(at(0), &Sample { led_in: None, ..holding(10, 10) });
