@@ -163,7 +163,6 @@ impl Recover {
             !matches!(
                 objection,
                 Objection::OtherSurvivor { .. }
-                    | Objection::MajorityLeft { newer: Some(_), .. }
                     | Objection::Unresponsive(_)
                     | Objection::NotListening(_)
             )

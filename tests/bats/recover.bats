@@ -122,8 +122,8 @@ miss_two_joins() {
     eventually has_voters node2 5
     for node in node1 node2 node4 node5; do kill_node $node; done
     summaries=("$(recover node2 --plan)" "$(recover node3 --plan)")
-    expect 0 recover node3 --plan "${summaries[@]}"
-    [[ $output == 'survivor: node2'*'on the machine of node2'* && $output != *'majority is left'* ]]
+    expect 7 recover node3 --plan "${summaries[@]}"
+    [[ $stderr == *'on the machine of node2'* && $output$stderr != *'majority is left'* ]]
     expect 7 recover node3 --apply "${summaries[@]}"
     expect 0 recover node2 --apply "${summaries[@]}"
 }

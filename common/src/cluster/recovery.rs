@@ -152,9 +152,9 @@ fn about_majority(left: &str, newer: Option<&NodeName>) -> String {
 }
 
 impl Objection {
-    /// Whether the cluster can continue without a recovery.
+    /// Whether the cluster can continue without a recovery, by the voters that this node knows.
     pub fn is_majority_left(&self) -> bool {
-        matches!(self, Self::Led { .. } | Self::MajorityLeft { newer: None, .. })
+        matches!(self, Self::Led { .. } | Self::MajorityLeft { .. })
     }
 }
 
