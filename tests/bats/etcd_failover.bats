@@ -68,3 +68,11 @@ read_locally() {
     post lock/unlock "{\"key\":\"$(b64 l/a)\"}"
     answers_with "*\"key\":\"$(b64 l/b)\"}" post lock/lock '{"name":"bA==","lease":11}'
 }
+
+@test "the port of a node that has left its cluster for lost files closes" {
+    start_beside_follower
+    eventually read_locally
+    rm -r data-node3
+    eventually is_closed
+    is_only_alive
+}

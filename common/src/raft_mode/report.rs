@@ -106,7 +106,10 @@ impl RaftMode {
         }
         if !self.raft().has_caught_up() {
             let (name, lacking) = (&self.replica.config().name, self.raft().lacking());
-            return Err(format!("{name} is catching up, and lacks {lacking} committed entries"));
+            return Err(match lacking {
+                0 => format!("{name} is catching up"),
+                _ => format!("{name} is catching up, and lacks {lacking} committed entries"),
+            });
         }
         Ok(reason)
     }

@@ -36,6 +36,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Clients that require a leader are turned away after this time without one, as by etcd.
 const ELECTION_MAX: Duration = Duration::from_secs(3);
 
+/// A node that has been cut off counts as leaderless for this much longer, in case it lacks little.
+const RETURN_GRACE: Duration = Duration::from_millis(500);
+
 /// How often to try again to publish the client URLs.
 const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 
@@ -51,13 +54,15 @@ pub(crate) struct Daemon {
     lines: Lines,
     writer: OwnedWriteHalf,
     is_stopping: bool,
+    /// Since when it has been catching up with a leader that it has met again.
+    returned_at: Option<Instant>,
 }
 
 impl Daemon {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
     pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
         let (lines, writer) = Lines::open(config, &mut 0)?;
-        let mut daemon = Self { lines, writer, is_stopping: false };
+        let mut daemon = Self { lines, writer, is_stopping: false, returned_at: None };
         let wait = Call::new(Request::Wait(Condition::Stopping));
         daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
         let mut status = if_ready(daemon.ask(Request::Status).await?)?;
@@ -129,6 +134,11 @@ impl Daemon {
     /// reads; one that was removed from its cluster does not.
     async fn status(&mut self) -> Result<Status, Error> {
         let status: Status = self.ask(Request::Status).await?;
+        let is_returning = is_unfit(&status) && status.progress == Some(MemberProgress::CatchingUp);
+        self.returned_at = is_returning.then(|| self.returned_at.unwrap_or_else(Instant::now));
+        if self.returned_at.is_some_and(|at| at.elapsed() < RETURN_GRACE) {
+            return Ok(Status { leader: None, ..status });
+        }
         if status.ready || is_unfit(&status) {
             return if_ready(status);
         }

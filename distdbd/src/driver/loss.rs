@@ -18,7 +18,7 @@ use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::keys::Read;
 use common::ops::reply::Reply;
 use common::ops::request::{Kind, Request};
-use common::ops::status::{Check, Health, MemberStatus, PeerState};
+use common::ops::status::{Check, Health, MemberProgress, MemberStatus, PeerState};
 use common::protocol::{Effects, Input, Protocol};
 use common::storage::Save;
 use tokio::time::Instant;
@@ -88,6 +88,7 @@ impl Loss {
         match &mut reply {
             Reply::Status(status) => {
                 (status.ready, status.reason) = (false, cause.reason());
+                status.progress = status.progress.and(Some(MemberProgress::Stalled));
                 for peer in &mut status.peers {
                     peer.reason = Some(cause.state().to_owned());
                 }

@@ -190,6 +190,8 @@ impl Gauge {
         let is_known = self.phase > Phase::Started || sample.applied_term == term;
         if is_known && (position >= committed || position >= target && lag <= LAG_REGAINED) {
             self.phase = Phase::Level;
+        } else if self.phase == Phase::Returning && sample.applied >= committed {
+            self.phase = Phase::Lagging; // Its clients need not wait for its disk.
         } else if lag >= LAG_MAX {
             self.phase = self.phase.min(Phase::Lagging);
         }
