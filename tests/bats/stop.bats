@@ -65,8 +65,12 @@ count_up() {
     kill -TERM "${pids[node1]}"
     read -r line <&"${COPROC[0]}"
     [[ $line == '{"id":1,"ok":true'*'"became":"stopping"'* ]]
-    ask '{"op":"ready"}'
-    [[ $line == *'"ok":false,"reason":"the node is shutting down"'* ]]
+    for probe in ready health; do
+        ask "{\"op\":\"$probe\"}"
+        [[ $line == *'"ok":false,"reason":"the node is shutting down"'* ]]
+    done
+    ask '{"op":"wait","for":"synced"}'
+    [[ $line == *'"code":"shutting_down"'* ]]
     ask '{"op":"put","key":"k","value":"v"}'
     is_ok <<<"$line"
     # This one stays for too long.
@@ -96,6 +100,17 @@ count_up() {
     done
     refute grep -m 3 '"ok":false' node2.out node3.out
     refute grep -m 3 unknown node1.out node1.err
+}
+
+@test "a batch whose writes a stopping leader can't commit ends with an unknown outcome" {
+    start_cluster 3 --election-timeout 20s
+    background count_up node1
+    eventually test -s node1.out
+    kill -STOP "${pids[node2]}" "${pids[node3]}"
+    stop_node node1
+    code=0
+    wait "$helper" || code=$?
+    [ $code = 74 ]
 }
 
 @test "a deleted socket is created again, and so is its directory, with the same permissions" {

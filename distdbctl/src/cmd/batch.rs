@@ -4,6 +4,7 @@ mod line;
 mod script;
 mod words;
 
+use common::ops::failure::Applied;
 use serde::de::IgnoredAny;
 
 use crate::cmd::batch::script::Script;
@@ -20,9 +21,9 @@ pub(crate) fn batch(
     batch: &Batch,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
-    let (mut first_failure, mut warning) = (None, None);
+    let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
     let script = Script::new(pipeline::open(batch.file.as_deref())?, output.voice());
-    pipeline::run(globals, script, output, |outcome, output| {
+    let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
             Outcome::Answered(told, reply) => {
                 let exit = line::Told::print(told, &reply, output)?;
@@ -43,11 +44,14 @@ pub(crate) fn batch(
                 exit
             }
         };
+        is_in_doubt |= exit == Exit::OUTCOME_UNKNOWN;
         if exit != Exit::DONE {
             first_failure.get_or_insert(exit);
         }
         Ok(())
-    })?;
+    });
+    // That error describes only the lines without a result.
+    ended.map_err(|it| if is_in_doubt { it.applied(Applied::Unknown) } else { it })?;
     if let Some(warning) = warning {
         output.flush()?;
         output.note(&format!("at least one write was not confirmed; {warning}"));

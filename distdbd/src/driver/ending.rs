@@ -13,10 +13,11 @@ use std::io;
 use std::time::Duration;
 
 use common::node::Node;
+use common::ops::condition::Condition::{Leader, Members, Synced};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{Header, Reply};
 use common::ops::request::Request;
-use common::ops::status::Check;
+use common::ops::status::{Check, Health};
 use common::protocol::{Answer, Effects, Input, Protocol};
 use common::raft::{Raft, Standing};
 use distdb_process::server::EndSignals;
@@ -114,6 +115,14 @@ impl Driver {
                 (status.ready, status.reason) = (false, reason);
                 Some(Ok(Reply::Status(Box::new(status))))
             }
+            (Step::Draining(_), Request::Health) => {
+                Some(Ok(Reply::Health(Health { ok: false, reason, backup_age_ms: None })))
+            }
+            // A script that waits for the restarted node must not get this one's answer.
+            (
+                Step::Draining(_),
+                Request::Explain(_) | Request::Wait(Synced | Members(_) | Leader),
+            ) => Some(Err(refusal())),
             (Step::Draining(_), _) => None,
             (Step::HandingOver | Step::PassingBack(_) | Step::Retiring, _) => Some(Err(refusal())),
         }
