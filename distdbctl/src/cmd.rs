@@ -69,6 +69,7 @@ pub(crate) fn is_service(args: &Args) -> bool {
     match &args.command {
         Command::Backup(backup) => backup.follow.is_some(),
         Command::Watch(watch) => !watch.command.is_empty(),
+        Command::Exec(exec) => exec.restart,
         Command::Lock(_)
         | Command::Elect(_)
         | Command::Once(_)

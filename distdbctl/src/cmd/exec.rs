@@ -34,7 +34,7 @@ pub(crate) struct Exec {
     naming: Naming,
     /// Restart the command when its variables change
     #[arg(long)]
-    restart: bool,
+    pub(super) restart: bool,
     /// With --restart: the time between SIGTERM and SIGKILL
     #[arg(long, value_name = "DURATION", default_value = "10s", requires = "restart", value_parser = duration)]
     kill_after: Duration,
