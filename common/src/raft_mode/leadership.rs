@@ -160,7 +160,7 @@ impl Leading<'_> {
                 self.refuse_write(&command, requester, failure.with_hint("use another node"));
             }
             Ask::Propose(command) | Ask::ProposeUnder { command, .. } => {
-                self.on_write(command, requester)
+                self.on_write(command, requester);
             }
             Ask::Read => self.parts.rounds.queue(requester),
             Ask::Lead(request) => self.lead(now, requester, *request, None),

@@ -138,7 +138,7 @@ impl Socket {
             Ok(()) => tracing::warn!("{shown} was deleted; created it again"),
             Err(_) if self.has_failed => {}
             Err(error) => {
-                tracing::error!("{shown} was deleted, so no client can connect: {error:#}")
+                tracing::error!("{shown} was deleted, so no client can connect: {error:#}");
             }
         }
         self.has_failed = outcome.is_err();

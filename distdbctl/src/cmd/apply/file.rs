@@ -92,7 +92,7 @@ fn flatten(fields: &[(Tree, Tree)], above: &str, entries: &mut Entries) -> Resul
             Shape::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
             Shape::List(_) => _ = entries.add(name.line, &key, json(value).into_bytes())?,
             Shape::Text(text) | Shape::Bare(text) => {
-                _ = entries.add(name.line, &key, text.clone().into_bytes())?
+                _ = entries.add(name.line, &key, text.clone().into_bytes())?;
             }
         }
     }

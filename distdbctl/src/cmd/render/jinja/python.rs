@@ -77,7 +77,10 @@ pub(super) fn iterable(value: &Value) -> Result<Value, Error> {
 }
 
 pub(super) fn pairs(value: &Value) -> Result<Vec<(Value, Value)>, Error> {
-    let pairs = value.as_object().filter(|_| is_map(value)).and_then(|it| it.try_iter_pairs());
+    let pairs = value
+        .as_object()
+        .filter(|_| is_map(value))
+        .and_then(minijinja::value::DynObject::try_iter_pairs);
     let why = || format!("expected a map, not a {}; from_json parses a value", value.kind());
     Ok(pairs.ok_or_else(|| invalid(why()))?.collect())
 }
