@@ -110,4 +110,11 @@ SCRIPT
         [[ -z $output && $stderr == *'nothing was applied'* ]]
         expect 1 ctl get app/new
     done
+    # Beyond the conditions of a transaction, a deletion can only be reported.
+    seq -f K%g=1 100 699 | tee -a f.env | ctl import --prefix app/
+    echo 'delete app/K699' >change
+    PATH=$PWD/fake:$PATH expect 3 ctl --host localhost apply f.env --prefix app/
+    [[ $stderr == *'was written, but app/K699 was deleted'* ]]
+    expect 0 ctl apply f.env --prefix app/
+    [ "$output" = $'+\tapp/K699\t1' ]
 }

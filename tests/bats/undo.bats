@@ -62,6 +62,7 @@ lease_of() {
     [ "$(ctl list -o json | jq .mod_revision | xargs)" = '6 6 4 5' ]
     expect 1 ctl revert --prefix misspelt/ 4
     expect 2 ctl revert --prefix app/
+    expect 2 ctl revert --prefix '' 1
     expect 2 ctl revert app/a soon
 }
 
@@ -110,6 +111,17 @@ lease_of() {
     expect 66 ctl backup export file --at '1h ago'
     expect 7 ctl backup export <(head -c -9 file)
     [ -z "$output" ]
+}
+
+@test "backup export without a path writes a backup to the file export" {
+    expect 2 ctl backup export --prefix app/
+    [ ! -e export ]
+    puts 'a 1'
+    expect 0 ctl backup export
+    [[ -z $output && $stderr == *./export* ]]
+    puts 'a 2'
+    ctl backup export --no-history
+    ctl backup export export | cmp - <(ctl export)
 }
 
 @test "import stores nothing behind a conflict" {

@@ -63,7 +63,7 @@ impl Refusal {
 
 /// Reads a command line of ours, or else one of another tool: `words` then become its translation.
 pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<Args, Refusal> {
-    let own = parse(words);
+    let own = parse(words).or_else(|error| backup_to_export(words).ok_or(error));
     let is_understood = match &own {
         Ok(Args { command: Command::Help(_), .. }) => !habits::has_false_help(words),
         Ok(_) => true,
@@ -75,6 +75,20 @@ pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<Args, Refus
     };
     words.splice(1.., translation.map_err(Refusal::Habit)?);
     parse(words).map_err(Refusal::Parser)
+}
+
+/// Without a path, `backup export` writes a backup to the file `export`, as in 0.3.0.
+fn backup_to_export(words: &[OsString]) -> Option<Args> {
+    const FILE: &str = "./export";
+    let backup = words.iter().position(|word| word == "backup")?;
+    (backup..words.len()).filter(|at| words[*at] == "export").find_map(|at| {
+        let mut words = words.to_vec();
+        words[at] = FILE.into();
+        let mut args = parse(&words).ok()?;
+        args.doubts.push(format!("this writes a backup to {FILE}; to read one, add its path"));
+        let Command::Backup(backup) = &args.command else { return None };
+        (backup.look.is_none() && backup.file == Some(FILE.into())).then_some(args)
+    })
 }
 
 /// Reads a command line; `Err` is what clap has to say: a mistake, or the version.

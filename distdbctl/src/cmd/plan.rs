@@ -101,7 +101,22 @@ impl Keys {
         let printed = output.answer(&history::differences(changes)?).and_then(|_| output.flush());
         printed.map_err(|problem| problem.applied(Applied::Yes))?;
         output.note(&format!("written as revision {}", done.revision));
+        self.check_unguarded(done.revision, client).map_err(|it| it.applied(Applied::Yes))?;
         Ok(Exit::DONE)
+    }
+
+    /// Fails if a key that got no condition was deleted before the write at `revision`.
+    fn check_unguarded(&self, revision: u64, client: &mut Client) -> Result<(), Problem> {
+        if self.settings.len() < STEPS_MAX {
+            return Ok(());
+        }
+        let before = Self::read(client, &self.prefix, Some(Moment::Revision(revision - 1)))?;
+        let Some(key) = self.settings.keys().find(|it| !before.settings.contains_key(*it)) else {
+            return Ok(());
+        };
+        let message = format!("the change was written, but {key} was deleted meanwhile");
+        let failure = Failure::new(ErrorCode::ConditionFailed, message);
+        Err(failure.with_hint("check the history, and run the command again").into())
     }
 
     fn request(
@@ -122,7 +137,7 @@ impl Keys {
         let mut transaction =
             Transaction::of(changed.iter().map(|key| self.step(key, wanted.get(*key))));
         // One condition finds any put, but a deletion takes one for its key. If there are too many
-        // keys, those that stay go without: it is as if they were deleted right afterwards.
+        // keys, those that stay go without, and are checked afterwards.
         let no_put = Comparison::new(
             Span::prefix(&self.prefix),
             Relation::Less,

@@ -67,6 +67,11 @@ fn all(
     is_dry_run: bool,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
+    // It is what a script passes if its variable is not set.
+    if prefix.is_empty() {
+        let problem = Problem::usage("an empty --prefix would revert every key");
+        return Err(problem.with_hint("name a prefix, such as app/"));
+    }
     let (then, now) = (Keys::read(client, prefix, Some(at))?, Keys::read(client, prefix, None)?);
     if then.settings.is_empty() && now.settings.is_empty() {
         let message = format!("no key has the prefix {prefix:?}, and none had it then");
