@@ -73,5 +73,20 @@ SCRIPT
     expect 7 ctl render --jinja unit.service.j2 out/app.json --once --check 'echo "$DISTDB_FILE"; false'
     [[ $stderr == "$PWD"/out/.*.app.json$'\n'* && -z $(ls -A out) ]]
     expect 0 ctl render --jinja unit.service.j2 - --once --check 'echo "$DISTDB_FILE"'
-    [[ $stderr == *.unit.service ]]
+    [[ $stderr == */unit.service ]]
+}
+
+@test "a systemd unit is checked under its own name, with its neighbours" {
+    command -v systemd-analyze || skip 'systemd-analyze is not installed'
+    install_unit() {
+        printf '%s\n' "${@:2}" >unit
+        ctl render unit "out/$1" --once --check 'systemd-analyze verify "$DISTDB_FILE"'
+    }
+    mkdir out
+    install_unit srv-data.mount '[Mount]' What=tmpfs Where=/srv/data
+    install_unit app.service '[Service]' Nice=1 ExecStart=/bin/true
+    install_unit app.socket '[Socket]' ListenStream=8080
+    expect 7 install_unit app.service '[Service]' Type=simple
+    grep Nice out/app.service
+    [ "$(ls -A out)" = $'app.service\napp.socket\nsrv-data.mount' ]
 }

@@ -8,8 +8,10 @@ use std::fmt::Display;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
 
 use crate::term::problem::{OwnCode, Problem};
 use crate::term::replacement::destination::{Destination, directory_of};
@@ -22,6 +24,9 @@ pub(crate) const UNFINISHED: &str = ".unfinished";
 /// same disk.
 pub(crate) const SYNC_BYTES: usize = 4 * 1024 * 1024;
 
+/// The endings of systemd's units.
+const UNITS: &str = "automount device mount path service slice socket swap target timer";
+
 /// A file that is being written. It is removed if this is dropped before [`Self::finish`].
 #[derive(Debug)]
 pub(crate) struct Replacement {
@@ -30,6 +35,8 @@ pub(crate) struct Replacement {
     pub(crate) unfinished: Option<PathBuf>,
     file: File,
     unsynced: usize,
+    /// Holds the unfinished file, if that needs its final name.
+    folder: Option<TempDir>,
 }
 
 impl Replacement {
@@ -57,7 +64,7 @@ impl Replacement {
             Destination::Special => OpenOptions::new().write(true).open(&path),
         });
         let file = file.map_err(|error| unwritable(&path, &error))?;
-        Ok(Self { path, unfinished, file, unsynced: 0 })
+        Ok(Self { path, unfinished, file, unsynced: 0, folder: None })
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Problem> {
@@ -94,12 +101,20 @@ impl Replacement {
 
     /// Gives the unfinished file a hidden name that ends in `name`, for programs that tell its
     /// format by that. It stays in its directory, where they look for the files that it includes.
+    /// The whole name of a systemd unit has a meaning, so that gets a hidden folder instead.
     pub(crate) fn end_name_in(&mut self, name: &OsStr) -> Result<&Path, Problem> {
         let old = self.unfinished.as_mut();
         let old = old.ok_or_else(|| unwritable(&self.path, &"it is not a regular file"))?;
-        let mut new = OsString::from(format!(".{:016x}.", rand::random::<u64>()));
-        new.push(name);
-        let new = old.with_file_name(new);
+        let ending = Path::new(name).extension().unwrap_or_default();
+        let new = if UNITS.split(' ').any(|it| ending == it) {
+            let folder = folder_for_unit(directory_of(old), name);
+            let folder = folder.map_err(|error| unwritable(&self.path, &error))?;
+            self.folder.insert(folder).path().join(name)
+        } else {
+            let mut new = OsString::from(format!(".{:016x}.", rand::random::<u64>()));
+            new.push(name);
+            old.with_file_name(new)
+        };
         fs::rename(&old, &new).map_err(|error| unwritable(&self.path, &error))?;
         *old = new;
         Ok(old)
@@ -135,6 +150,20 @@ impl Drop for Replacement {
         // It is not there any more if it was finished.
         let _ = self.unfinished.as_ref().map(fs::remove_file);
     }
+}
+
+/// A hidden folder with links to the other units of the directory.
+fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
+    let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
+    // If we may not list the directory, neither may the checker.
+    for entry in fs::read_dir(directory).into_iter().flatten() {
+        let other = entry?.file_name();
+        let is_type = |part: &str| UNITS.split(' ').any(|it| it == part);
+        if other != name && other.to_string_lossy().rsplit('.').take(2).any(is_type) {
+            symlink(Path::new("..").join(&other), folder.path().join(&other))?;
+        }
+    }
+    Ok(folder)
 }
 
 /// The file is cut only at the end, so that a reader never finds it empty.

@@ -7,6 +7,7 @@
 
 mod arguments;
 mod filters;
+mod formats;
 mod functions;
 mod header;
 mod json;
@@ -21,6 +22,7 @@ mod patterns;
 mod predicates;
 mod program;
 mod python;
+mod range;
 mod strings;
 mod yaml;
 
@@ -178,6 +180,7 @@ fn environment<'a>() -> Environment<'a> {
     environment.set_unknown_method_callback(methods::call);
     environment.add_function("dict", maps::dict);
     environment.add_function("joiner", minijinja_contrib::globals::joiner);
+    environment.add_function("range", range::range);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     environment.set_fuel(Some(STEPS_MAX));

@@ -16,7 +16,10 @@ pub(in crate::cmd) fn read(text: &str) -> Result<Tree, Malformed> {
         return Err(Malformed::new(before.split('\n').count() as u64, "it has a NUL byte"));
     }
     let parser = Parser::new_from_str(text);
-    let mut reader = Reader { parser, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let last = text.rsplit(['\n', '\r']).next().filter(|line| !line.trim().is_empty());
+    let breaks = text.matches(['\n', '\r']).count() - text.matches("\r\n").count();
+    let open_end = last.map(|line| (breaks + 1, line.chars().count()));
+    let mut reader = Reader { parser, open_end, anchors: BTreeMap::new(), copied_bytes: 0 };
     let mut found = None;
     while let Some(tree) = reader.next(0)? {
         let line = tree.line;
@@ -30,6 +33,8 @@ pub(in crate::cmd) fn read(text: &str) -> Result<Tree, Malformed> {
 
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
+    /// The line and column at which the text ends, if it lacks a final newline.
+    open_end: Option<(usize, usize)>,
     anchors: BTreeMap<usize, Tree>,
     copied_bytes: usize,
 }
@@ -57,6 +62,14 @@ impl Reader<'_> {
                 }
                 Event::Scalar(text, ScalarStyle::Plain, anchor, None) => {
                     (Shape::Bare(text.into_owned()), anchor, None)
+                }
+                // The parser adds the newline that the text lacks; PyYAML does not.
+                Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, anchor, tag)
+                    if self
+                        .open_end
+                        .is_some_and(|end| end <= (span.end.line(), span.end.col())) =>
+                {
+                    (Shape::Text(text.strip_suffix('\n').unwrap_or(&text).to_owned()), anchor, tag)
                 }
                 Event::Scalar(text, _, anchor, tag) => {
                     (Shape::Text(text.into_owned()), anchor, tag)

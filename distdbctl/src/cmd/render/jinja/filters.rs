@@ -6,7 +6,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Value, filters
 use crate::cmd::render::jinja::arguments::{self, bind, invalid};
 use crate::cmd::render::jinja::program::COLLECTION;
 use crate::cmd::render::jinja::python::{self, all_defined, defined};
-use crate::cmd::render::jinja::{json, lists, maps, numbers, patterns, strings, yaml};
+use crate::cmd::render::jinja::{formats, json, lists, maps, numbers, patterns, strings, yaml};
 
 /// Its names, with blanks between them, and what it does. Its arguments are all defined.
 pub(super) type Filter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
@@ -25,11 +25,12 @@ const TABLES: [&[Filter]; 7] = [
 ];
 
 const SPECIAL: &[Special] = &[
+    ("attr", attr),
     ("bool", |_, it| numbers::boolean(it)),
     ("d", default),
     ("default", default),
     ("extract", extract),
-    ("format", format),
+    ("format", formats::percent),
     ("groupby", groupby),
     ("mandatory", mandatory),
     ("map", map),
@@ -155,26 +156,11 @@ fn groupby(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
     Ok(groups)
 }
 
-/// The library's would ignore surplus values, so `key("n") % 2` would be the value of the key.
-fn format(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
-    let mut arguments = all_defined(state, arguments)?;
-    let (pattern, values) = arguments.split_first_mut().ok_or(ErrorKind::MissingArgument)?;
-    let pattern = python::text(pattern)?.replace("%%", "");
-    if !pattern.contains("%(") {
-        if pattern.matches('%').count() != values.len() {
-            return Err(invalid(
-                "the format does not have a % for each value; to calculate, use the filter int",
-            ));
-        }
-        for (field, value) in pattern.split('%').skip(1).zip(values) {
-            match field.chars().find(char::is_ascii_alphabetic) {
-                Some('s') => *value = printable(state, value)?,
-                Some('d' | 'i') if value.is_number() => {
-                    *value = state.apply_filter("int", std::slice::from_ref(value))?;
-                }
-                _ => {}
-            }
-        }
+/// To Jinja2, the fields of a map are not attributes.
+fn attr(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let [value, name] = bind(arguments, "value name")?;
+    if python::is_dict(value.value()?) || value.string().is_ok() {
+        return Err(invalid("attr does not read fields; write VALUE[NAME]"));
     }
-    Value::from_function(library::format).call(state, &arguments)
+    value.value()?.get_attr(name.string()?)
 }

@@ -4,7 +4,7 @@ use minijinja::{Error, State, Value};
 use minijinja_contrib::pycompat::unknown_method_callback as library;
 
 use crate::cmd::render::jinja::arguments::{Argument, bind, invalid, only};
-use crate::cmd::render::jinja::{lists, python};
+use crate::cmd::render::jinja::{formats, lists, python};
 
 /// Those of strings, maps, lists and `loop`.
 const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
@@ -14,6 +14,30 @@ const NAMES: &str = "capitalize center changed copy count cycle endswith find fo
 
 pub(super) fn exists(name: &str) -> bool {
     NAMES.split(' ').any(|it| it == name)
+}
+
+/// Whether Python's maps have this method, which then hides a field.
+pub(super) fn is_of_maps(name: &str) -> bool {
+    "clear copy fromkeys get items keys pop popitem setdefault update values"
+        .split(' ')
+        .any(|it| it == name)
+}
+
+/// Returns the value, unless `VALUE.NAME` would be a method in Python.
+pub(super) fn check_field(value: &Value, name: &str) -> Result<Value, Error> {
+    let is_method = if value.as_str().is_some() {
+        !is_of_maps(name) && !["changed", "cycle"].contains(&name)
+    } else if python::is_list(value) {
+        ["clear", "copy", "count", "pop"].contains(&name)
+    } else {
+        python::is_dict(value) && is_of_maps(name)
+    };
+    if is_method {
+        return Err(invalid(format!(
+            ".{name} is a method; call it, or write [{name:?}] for a field"
+        )));
+    }
+    Ok(value.clone())
 }
 
 pub(super) fn call(
@@ -57,12 +81,14 @@ fn of_string(
     let (own, arguments) = (&all[0], &all[1..]);
     Ok(match name {
         "center" | "ljust" | "rjust" => pad(name, all)?,
-        "format" if text.contains(":0") => {
-            // With `{:03}`, Python turns the string "4" into 400, and the library adds blanks.
-            let padded = regex_lite::Regex::new(r"(\{[^{}]*:0\d+)\}").expect("it is well-formed");
-            let for_numbers = Value::from(&*padded.replace_all(text, "${1}f}"));
-            library(state, &for_numbers, name, arguments)?;
-            library(state, own, name, arguments)?
+        "endswith" | "startswith"
+            if arguments.iter().any(|it| python::is_list(it) && !it.is_tuple()) =>
+        {
+            return Err(invalid(format!("{name} takes a string or a tuple, not a list")));
+        }
+        "format" => formats::braces(state, text, arguments)?,
+        "isdigit" if !text.is_ascii() && text.chars().all(char::is_numeric) => {
+            return Err(invalid("isdigit supports only ASCII digits"));
         }
         "index" => {
             let at = text.find(only(arguments)?.string()?);

@@ -5,14 +5,18 @@ use std::cmp::Ordering;
 use minijinja::{Environment, Error, State, Value};
 
 use crate::cmd::render::jinja::arguments::{check_length, invalid};
+use crate::cmd::render::jinja::methods;
 use crate::cmd::render::jinja::python::{self, defined, text};
 
 // No template can write these as the name of a filter.
 pub(super) const CHAIN: &str = "<<";
 pub(super) const CONCAT: &str = "~";
+pub(super) const FIELD: &str = "(field)";
 pub(super) const IN: &str = "(in)";
 pub(super) const ITERABLE: &str = "(for)";
 pub(super) const REMAINDER: &str = "%";
+pub(super) const SLICE: &str = "[:]";
+pub(super) const SUM: &str = "+";
 
 pub(super) fn add(to: &mut Environment<'_>) {
     let relations = [
@@ -40,8 +44,41 @@ pub(super) fn add(to: &mut Environment<'_>) {
         is_in(state, item, all)
     });
     to.add_filter(CONCAT, concat);
-    to.add_filter(ITERABLE, python::iterable);
+    to.add_filter(FIELD, methods::check_field);
+    // In a loop over a string, the library would not know `loop.last`.
+    to.add_filter(ITERABLE, |all: &Value| {
+        if all.as_str().is_some() {
+            python::items(all).map(Value::from)
+        } else {
+            python::iterable(all)
+        }
+    });
     to.add_filter(REMAINDER, remainder);
+    to.add_filter(SLICE, check_slice);
+    to.add_filter(SUM, check_sum);
+}
+
+/// Returns the operands, last first.
+fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
+    if all.is_none() || all.is_undefined() {
+        return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
+    }
+    if [&start, &end, &step].into_iter().any(|it| python::as_float(it).is_some()) {
+        return Err(invalid("a slice takes integers; divide with //"));
+    }
+    Ok(vec![step, end, start, all])
+}
+
+/// Returns the operands, last first.
+fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
+    let plain = if left.is_safe() { &right } else { &left };
+    if *state.auto_escape() == minijinja::AutoEscape::None
+        && left.is_safe() != right.is_safe()
+        && plain.as_str().is_some_and(|it| it.contains(['<', '>', '&', '"', '\'']))
+    {
+        return Err(invalid("beside tojson, escape or safe, + would escape text for HTML; use ~"));
+    }
+    Ok(vec![right, left])
 }
 
 fn order(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<Ordering, Error> {
@@ -50,7 +87,8 @@ fn order(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<Ordering,
 
 fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error> {
     let is_text = item.as_str().is_some() && all.as_str().is_some();
-    if !(is_text || python::is_list(all) || python::is_map(all) || all.is_undefined()) {
+    let is_name = python::is_map(all) && (item.as_object().is_none() || item.is_tuple());
+    if !(is_text || is_name || python::is_list(all) || all.is_undefined()) {
         return Err(invalid(format!("a {} can't be looked for in a {}", item.kind(), all.kind())));
     }
     minijinja::tests::is_in(state, item, all)

@@ -7,7 +7,10 @@ use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Value};
 
 use crate::cmd::render::jinja::literals::Literals;
-use crate::cmd::render::jinja::operators::{CHAIN, CONCAT, IN, ITERABLE, REMAINDER};
+use crate::cmd::render::jinja::methods;
+use crate::cmd::render::jinja::operators::{
+    CHAIN, CONCAT, FIELD, IN, ITERABLE, REMAINDER, SLICE, SUM,
+};
 
 /// In place of the slot in which the library caches a filter or a test.
 const UNCACHED: u8 = !0;
@@ -51,6 +54,15 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
     // The program ends here. Detours are added behind it.
     let end = code.add(Instruction::Jump(u32::MAX));
+    // Checks cost steps, so sums have them only if needed, and `loop.index` has none.
+    let has_markup = (0..end).any(|at| {
+        matches!(
+            code.get(at),
+            Some(Instruction::ApplyFilter("e" | "escape" | "forceescape" | "safe" | "tojson", ..))
+        )
+    });
+    let is_method =
+        |name: &str| name != "index" && (methods::exists(name) || methods::is_of_maps(name));
     for at in 0..end {
         let old = code.get(at).expect("it is before the end").clone();
         let new = match old {
@@ -67,6 +79,16 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
             // The first comparison of `a < b < c`. The type of its operator is not public.
             Instruction::CompareAndPreserve(it) if format!("{it:?}").starts_with(['L', 'G']) => {
                 detour(code, at, [filter(CHAIN), Instruction::UnpackList(2), old])
+            }
+            Instruction::Add if has_markup => {
+                detour(code, at, [filter(SUM), Instruction::UnpackList(2), old])
+            }
+            Instruction::GetAttr(name) if is_method(name) => {
+                detour(code, at, [Instruction::LoadConst(name.into()), filter(FIELD), old])
+            }
+            Instruction::Slice => {
+                let check = Instruction::ApplyFilter(SLICE, Some(4), UNCACHED);
+                detour(code, at, [check, Instruction::UnpackList(4), old])
             }
             Instruction::PushLoop(_) => {
                 detour(code, at, [Instruction::ApplyFilter(ITERABLE, Some(1), UNCACHED), old])

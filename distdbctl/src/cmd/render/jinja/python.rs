@@ -6,6 +6,7 @@ use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind, State, Value};
 
 use crate::cmd::render::jinja::arguments::invalid;
+use crate::cmd::render::jinja::range::Range;
 use crate::cmd::tree::DEPTH_MAX;
 
 /// The value, unless a part of it is undefined. That of an `if` without `else` is an empty string.
@@ -50,6 +51,12 @@ pub(super) fn is_list(value: &Value) -> bool {
 
 pub(super) fn is_map(value: &Value) -> bool {
     value.kind() == ValueKind::Map
+}
+
+/// To the library, some of its private types are maps, too.
+pub(super) fn is_dict(value: &Value) -> bool {
+    let name = value.as_object().and_then(|it| it.type_name().rsplit("::").next());
+    is_map(value) && !matches!(name, Some("Loop" | "Macro" | "Namespace"))
 }
 
 /// Truth values are numbers, too.
@@ -97,7 +104,11 @@ pub(super) fn text(value: &Value) -> Result<String, Error> {
 
 pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
     let part = |it: &Value| repr(it, is_sorted);
-    if is_map(value) {
+    if value.downcast_object_ref::<Range>().is_some() {
+        Err(invalid("a range can't be printed; add the filter list"))
+    } else if is_map(value) && !is_dict(value) {
+        Err(invalid("a macro or a namespace can't be printed; call it, or name a field"))
+    } else if is_map(value) {
         let pairs = if is_sorted { sorted_pairs(value) } else { pairs(value) }?;
         let fields = pairs.iter().map(|it| Ok(format!("{}: {}", part(&it.0)?, part(&it.1)?)));
         Ok(format!("{{{}}}", fields.collect::<Result<Vec<_>, Error>>()?.join(", ")))
