@@ -95,7 +95,7 @@ impl Stream {
                 }
                 Some(Event::Silent) => self.on_silence(output)?,
                 Some(Event::Responding) => {
-                    output.note("the node is responding again; its events are current");
+                    output.note("the node is responding again");
                 }
             }
         }
