@@ -136,6 +136,7 @@ start_with_user() {
     cp "$bin/distdbctl" .
     DISTDB_SOCKET_MODE=0666 start_cluster 3 "${CALM[@]}"
     ctl --node node3 access allow --yes nobody read,write app/
+    ctl --node node3 access allow nobody admin
     ctl --node node3 access allow daemon read app/
     as_nobody put app/a 1
 }
@@ -160,8 +161,11 @@ refuses_nobody() {
     put_megabytes 6
     eventually says node3 'node3 is catching up' health
     as_nobody put app/a 1
+    own=$(as_nobody call lease_grant '{"ttl_ms":600000}' | scalar lease)
     ctl --node node1 access remove nobody
     refuses_nobody
+    as_nobody call lease_keep_alive "{\"lease\":\"$own\"}" | is_ok
+    expect 69 as_nobody call member_seats '{"seats":5}'
     ctl --node node1 lease revoke "$lease"
     eventually test -e ran
     expect 0 ctl --node node3 ready

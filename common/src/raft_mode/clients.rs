@@ -119,8 +119,7 @@ impl Clients {
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let (name, feature) = (call.id.clone(), call.request.newest_feature());
-        let rules =
-            call.user.as_ref().filter(|it| !it.is_privileged).map(|_| replica.rules_digest());
+        let rules = depends_on_rules(&call).then(|| replica.rules_digest());
         let (work, freshness) = Work::of(call, &replica.state().rules);
         work.check_size()?;
         let session = match freshness {
@@ -183,9 +182,18 @@ impl Clients {
             return Some(duty);
         }
         // A node that lags may have missed the revocation of a permission.
-        let is_checked =
-            |_: &u64| replica.raft().may_lag(replica.now()) && replica.raft().sends_reports(leader);
-        let rules = pending.rules.filter(is_checked);
+        let raft = replica.raft();
+        let rules =
+            pending.rules.filter(|it| *it != replica.rules_digest() || raft.may_lag(replica.now()));
+        if matches!(duty, Duty::Lead(_)) && rules.is_some() && raft.lacking() > 0 {
+            let failure = Failure::new(
+                ErrorCode::NotReady,
+                "the node lags, and may have outdated access rules",
+            );
+            self.fail_try(id, failure.retry_after_ms(RETRY_AFTER_MS), out);
+            return None;
+        }
+        let rules = rules.filter(|_| raft.sends_reports(leader));
         self.requests.give(id, term);
         match duty {
             Duty::Write(command) => {
@@ -369,6 +377,11 @@ impl Clients {
                 if let Some((name, _)) = self.requests.get(id).and_then(|it| it.lock.clone()) {
                     out.send(leader, Message::AskClaim { name, token });
                 }
+            }
+        } else if raft.leader().is_some() && raft.applying() == Applying::Stuck {
+            // An older leader tells of the grant when the client repeats its claim.
+            for (_, id) in self.grants.take_due(now) {
+                self.fail_try(id, out.replica().cannot_apply(), out);
             }
         }
         if raft.applying() == Applying::Stuck {
@@ -630,6 +643,15 @@ impl Clients {
         }
         Some(pending)
     }
+}
+
+/// Whether a change of the access rules must stop a call. An unrelated one must not end the leases
+/// and locks that a user has already.
+fn depends_on_rules(call: &Call) -> bool {
+    use Request::{LeaseKeepAlive, LeaseRevoke, Resign, Unlock};
+    let is_of_holder =
+        matches!(call.request, LeaseKeepAlive(_) | LeaseRevoke(_) | Unlock(_) | Resign(_));
+    !is_of_holder && call.user.as_ref().is_some_and(|user| !user.is_privileged)
 }
 
 /// The leader may tell the outcome of a write before this node has applied it; the header's revision

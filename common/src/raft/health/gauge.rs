@@ -114,7 +114,7 @@ impl Gauge {
 
     /// Whether the node may have missed more than the last moment, even if it can't know yet.
     pub(super) fn may_lag(&self, now: Time) -> bool {
-        let waits = [self.round.map(|(_, since)| since), self.syncing_since];
+        let waits = [self.round.map(|(_, since)| since), self.syncing_since, self.leaderless_since];
         self.progress() != MemberProgress::CaughtUp
             || waits.into_iter().any(|since| elapsed(now, since) >= MOMENT)
     }
