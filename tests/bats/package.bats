@@ -145,6 +145,15 @@ deb-systemd-invoke restart distdb-etcd@a.service
 END
 }
 
+@test "an upgrade from 0.3.0 stops a gateway before its node" {
+    maintain postinst configure 0.3.0
+    diff - <(grep -E '(distdbd|etcd)@a' calls) <<'END'
+deb-systemd-invoke stop distdb-etcd@a.service
+deb-systemd-invoke restart distdbd@a.service
+systemctl start distdb-etcd@a.service
+END
+}
+
 @test "a node that doesn't come back ends the restarts, but not the upgrade" {
     for step in 'restart distdbd@a' 'wait synced'; do
         failing=$step expect 0 maintain postinst configure 0.1
