@@ -158,9 +158,10 @@ impl Driver {
         page.gauge("distdb_disk_full", help, u8::from(status.disk_full));
         let help = "Whether the node's files were deleted. If 1, run distdbctl explain at once.";
         page.gauge("distdb_files_lost", help, u8::from(self.loss.is_of_files()));
-        let help = "Whether this node or another member has a twin. If 1, run distdbctl health.";
-        let has_twin = self.loss.is_of_identity() || self.twins().next().is_some();
-        page.gauge("distdb_twin", help, u8::from(has_twin));
+        let help = "1 if this node or another member has a twin. If present, run distdbctl health.";
+        if self.loss.is_of_identity() || self.twins().next().is_some() {
+            page.gauge("distdb_twin", help, 1);
+        }
         let clock = Duration::from_millis(self.node.unix_ms(self.now()));
         let help = "The node's wall clock. If it is wrong, check the machine's time service.";
         page.gauge("distdb_clock_seconds", help, clock.as_secs_f64());
