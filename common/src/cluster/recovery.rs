@@ -244,7 +244,9 @@ impl Plan {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, EntryId { term: Term(term), index: Index(index) }) = (&self.survivor, self.last);
-        if self.objection.as_ref().is_some_and(Objection::is_majority_left) {
+        if let Some(Objection::Led { .. } | Objection::MajorityLeft { newer: None, .. }) =
+            self.objection
+        {
             writeln!(f, "waiting is better: a majority is left, so the plan below needs --force")?;
         }
         writeln!(f, "survivor: {name}, with the log up to entry {index} of term {term}")?;
