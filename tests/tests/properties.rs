@@ -110,8 +110,8 @@ fn cite(folder: &Path, cited: &mut BTreeSet<String>) -> Result<(), Box<dyn Error
         }
         let text = String::from_utf8(fs::read(path)?).unwrap_or_default();
         let (text, _) = text.split_once(PITFALLS).unwrap_or((&text, ""));
-        // A part of a Rust path, such as `SocketAddr::V6`, is no citation.
-        let text = text.replace("::", "_");
+        // A part of a Rust path, such as `SocketAddr::V6`, is no citation, nor is a byte in a URL.
+        let text = text.replace("::", "_").replace('%', "_");
         // A full stop ends a citation, but not the month in the rule of a time zone.
         let words = text.split(|c: char| !c.is_alphanumeric() && !"_.".contains(c));
         let words = words.map(|word| word.trim_matches('.'));
