@@ -11,7 +11,11 @@ use nix::libc::O_NOFOLLOW;
 use nix::unistd::{AccessFlags, eaccess};
 
 use crate::args::Args;
-use crate::control::users::is_privileged;
+
+/// Whether it is root, or the daemon's own user.
+pub(crate) fn is_privileged(uid: u32) -> bool {
+    uid == 0 || uid == nix::unistd::geteuid().as_raw()
+}
 
 /// `RUNTIME`: the directory with the sockets of this machine's nodes.
 pub(crate) fn runtime_dir(args: &Args) -> anyhow::Result<PathBuf> {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cluster::hello::PROTOCOL;
+use crate::cluster::recovery::prospect::Roster;
 use crate::identity::NodeId;
 use crate::raft::configuration::Configuration;
 use crate::raft::log::Log;
@@ -23,11 +24,15 @@ impl Raft {
     }
 
     /// The configuration at the start of the log, and the later ones with their entries.
-    pub(crate) fn configuration_history(&self) -> Vec<(EntryId, Configuration)> {
+    pub(crate) fn configuration_history(&self) -> Vec<(EntryId, Roster)> {
         let base = self.log.base();
         let later = self.configurations.between(base.index, self.log.last().index).into_iter();
-        let later = later.filter_map(|(index, it)| Some((self.log.id_at(index)?, it)));
-        [(base, self.configurations.at(base.index).clone())].into_iter().chain(later).collect()
+        let later =
+            later.filter_map(|(index, it)| Some((self.log.id_at(index)?, Roster::from(&it))));
+        [(base, Roster::from(self.configurations.at(base.index)))]
+            .into_iter()
+            .chain(later)
+            .collect()
     }
 
     /// The entry of that configuration; its term is 0 once it was dropped from the log.
@@ -202,5 +207,12 @@ impl Raft {
     pub fn is_fresh(&self, now: Time) -> bool {
         let patience = self.patience() + self.relay_patience();
         self.leads() || self.leader_silence(now).is_some_and(|silence| silence < patience)
+    }
+}
+
+impl From<&Configuration> for Roster {
+    fn from(configuration: &Configuration) -> Self {
+        let members = configuration.members().map(|(id, it)| (it.name.clone(), id)).collect();
+        Self { members, voters: configuration.voters().collect() }
     }
 }

@@ -8,14 +8,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Moment};
-use common::ops::reply::{self, Compacted, Difference, Version};
+use common::ops::reply::{self, Compacted, Version};
 use common::ops::request::Request;
 use common::time::millis;
 
 use crate::cmd::ask::Ask;
 use crate::cmd::flags::Point;
-use crate::cmd::kv;
 use crate::cmd::plan::{self, Keys};
+use crate::cmd::{differences, kv};
 use crate::term::answer::{self, Said, Text, or_dash};
 use crate::term::arguments::{self, duration};
 use crate::term::client::Client;
@@ -101,7 +101,7 @@ pub(super) fn diff(diff: &Diff) -> Result<Ask, Problem> {
     let request = Request::Diff(keys::Diff { prefix, to, ..keys::Diff::new(from) });
     Ok(Ask::trying(request, |reply: reply::Diff| {
         let is_same = reply.items.is_empty();
-        Ok(differences(reply.items)?.or(is_same, Exit::NO))
+        Ok(differences::listed(reply.items)?.or(is_same, Exit::NO))
     }))
 }
 
@@ -116,24 +116,7 @@ pub(super) fn diff_times(
     let after = Keys::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;
     let items = plan::differences(&before.settings, &after.settings);
     let is_same = items.is_empty();
-    output.answer(&differences(items)?.or(is_same, Exit::NO))
-}
-
-pub(super) fn differences(items: Vec<Difference>) -> Result<Said<Difference>, Problem> {
-    let lines = items.iter().map(difference).collect::<Result<_, _>>()?;
-    Ok(Said::each(Text::Cells(lines), items))
-}
-
-fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, Problem> {
-    let before = answer::value(&item.before, &item.before_b64)?;
-    let after = answer::value(&item.after, &item.after_b64)?;
-    let mark = match (&before, &after) {
-        (None, _) => "+",
-        (_, None) => "-",
-        (Some(_), Some(_)) => "~",
-    };
-    let name = [mark, item.key.as_str()].map(|cell| cell.as_bytes().to_vec());
-    Ok(name.into_iter().chain(before).chain(after).collect())
+    output.answer(&differences::listed(items)?.or(is_same, Exit::NO))
 }
 
 pub(super) fn compact(compact: &Compact) -> Result<Ask, Problem> {

@@ -17,7 +17,7 @@ use common::ops::transaction::{Assign, Comparison, STEPS_MAX, Step, Transacted, 
 use common::sizes::LINE_BYTES_MAX;
 use common::value::Value;
 
-use crate::cmd::{export, history, kv};
+use crate::cmd::{differences, export, kv};
 use crate::term::answer;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
@@ -87,7 +87,7 @@ impl Keys {
         }
         let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
         if is_dry_run {
-            return output.answer(&history::differences(changes)?);
+            return output.answer(&differences::listed(changes)?);
         }
         let done: Transacted = client.ask(&request)?;
         if !done.succeeded {
@@ -98,7 +98,7 @@ impl Keys {
             let problem = Problem::from(Failure::new(ErrorCode::ConditionFailed, message));
             return Err(problem.with_hint("check its history, and try again").applied(Applied::No));
         }
-        let printed = output.answer(&history::differences(changes)?).and_then(|_| output.flush());
+        let printed = output.answer(&differences::listed(changes)?).and_then(|_| output.flush());
         printed.map_err(|problem| problem.applied(Applied::Yes))?;
         output.note(&format!("written as revision {}", done.revision));
         self.check_unguarded(done.revision, client).map_err(|it| it.applied(Applied::Yes))?;

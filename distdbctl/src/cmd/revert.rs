@@ -12,8 +12,9 @@ use common::ops::locks::LeaseShow;
 use common::ops::reply::{self, Item};
 use common::ops::request::Request;
 
+use crate::cmd::differences;
 use crate::cmd::flags::{Once, Point};
-use crate::cmd::history::{self, log};
+use crate::cmd::history::log;
 use crate::cmd::items;
 use crate::cmd::plan::{self, Keys, Setting};
 use crate::term::arguments;
@@ -120,7 +121,7 @@ fn one(
     };
     if asked.dry_run {
         let change = plan::difference(key, now.as_ref(), wanted.as_ref());
-        return output.answer(&history::differences(Vec::from_iter(change))?.with_warning(warning));
+        return output.answer(&differences::listed(Vec::from_iter(change))?.with_warning(warning));
     }
     let once = asked.once.once.as_ref();
     // Done once it is the same whenever it is tried: it must not name what is seen this time.

@@ -8,7 +8,7 @@ use common::client::pipeline::id_of;
 use common::client::{Error, ErrorKind, decode};
 use common::ops::Id;
 use common::ops::condition::Condition;
-use common::ops::failure::{ErrorCode, Failure};
+use common::ops::failure::ErrorCode;
 use common::ops::keys::Read;
 use common::ops::request::{Call, Request};
 use common::ops::scan::{Page, Scan};
@@ -22,7 +22,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::node::{Context, Leadership, Node, TIMEOUT};
+use crate::node::{Context, Leadership, Node, TIMEOUT, stopping};
 
 /// How often a daemon with a leader is asked for its status. Its end shows at once, without that.
 const POLL: Duration = Duration::from_millis(500);
@@ -208,10 +208,6 @@ pub(crate) fn check_version(status: &Status) -> Result<(), &'static str> {
     } else {
         Err(advice)
     }
-}
-
-pub(crate) fn stopping() -> Error {
-    Failure::new(ErrorCode::ShuttingDown, "the daemon is shutting down").into()
 }
 
 fn closed() -> Error {

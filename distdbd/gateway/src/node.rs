@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use common::client::Error;
-use common::ops::failure::ErrorCode;
+use common::ops::failure::{ErrorCode, Failure};
 use common::ops::put_many::PlainPut;
 use common::ops::request::{Call, Request};
 use common::ops::scan::Scan;
@@ -20,7 +20,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::daemon;
 use crate::metrics::{self, Held};
 use crate::node::batching::Batches;
 use crate::proto::ResponseHeader;
@@ -167,7 +166,7 @@ impl Context {
     ) -> Result<(R, u64), Error> {
         let is_late = self.node.writes_until.get().is_some_and(|until| *until <= Instant::now());
         if is_late && request.may_change() {
-            return Err(daemon::stopping());
+            return Err(stopping());
         }
         let client = self.node.lanes[lane_of(&request)].with_timeout(self.timeout);
         let stores = request.stores();
@@ -194,4 +193,8 @@ fn lane_of(request: &Request) -> usize {
         _ if request.may_change() => 3,
         _ => 4,
     }
+}
+
+pub(crate) fn stopping() -> Error {
+    Failure::new(ErrorCode::ShuttingDown, "the daemon is shutting down").into()
 }

@@ -24,7 +24,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::control::share::{Crowd, Permit, Pool, Share, TIME_SLICE};
-use crate::control::users::{Names, is_privileged};
+use crate::control::users::Names;
+use crate::directories::is_privileged;
 
 /// How long a client may take to send a long line while others wait for its permit. Normal clients
 /// need milliseconds.

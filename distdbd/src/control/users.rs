@@ -15,13 +15,10 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
+use crate::directories::is_privileged;
+
 /// How long names are used before they are looked up again.
 const KEPT: Duration = Duration::from_secs(10);
-
-/// Whether it is root, or the daemon's own user.
-pub(crate) fn is_privileged(uid: u32) -> bool {
-    uid == 0 || uid == unistd::geteuid().as_raw()
-}
 
 /// The ids of a client at the time of connecting: `SO_PEERCRED` and `SO_PEERGROUPS`.
 #[derive(Debug)]

@@ -7,22 +7,34 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::survey::Knowledge;
-use crate::identity::NodeId;
-use crate::raft::configuration::Configuration;
+use crate::identity::{NodeId, NodeName};
 use crate::term::EntryId;
 
 /// The configurations in a node's log. They show what a member with an older log knows.
 #[derive(Debug, Clone, Default)]
 pub struct History {
     /// Each with the first entry at which it is known to apply, in the order of the log.
-    pub(crate) configurations: Vec<(EntryId, Configuration)>,
+    pub(crate) configurations: Vec<(EntryId, Roster)>,
     pub(crate) last: EntryId,
+}
+
+/// The members of one configuration.
+#[derive(Debug, Clone)]
+pub(crate) struct Roster {
+    pub(crate) members: BTreeMap<NodeName, NodeId>,
+    pub(crate) voters: BTreeSet<NodeId>,
+}
+
+impl Roster {
+    pub(super) fn named(&self, name: &NodeName) -> Option<NodeId> {
+        self.members.get(name).copied()
+    }
 }
 
 impl History {
     /// That of a log which ends with `last`; `None` if it is newer, or ends within the snapshot.
     /// Uncommitted entries that only the other log has are taken to change no member.
-    pub(super) fn at(&self, last: EntryId) -> Option<&Configuration> {
+    pub(super) fn at(&self, last: EntryId) -> Option<&Roster> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
     }
@@ -45,9 +57,12 @@ impl Elector {
         }
     }
 
-    pub(super) fn with_log(last: EntryId, configuration: &Configuration) -> Self {
-        let members = configuration.members().map(|(id, _)| id).collect();
-        Self { last, voters: configuration.voters().collect(), members }
+    pub(super) fn with_log(last: EntryId, roster: &Roster) -> Self {
+        Self {
+            last,
+            voters: roster.voters.clone(),
+            members: roster.members.values().copied().collect(),
+        }
     }
 }
 

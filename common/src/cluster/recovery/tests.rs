@@ -179,7 +179,7 @@ fn objection_after(changes: &[Change], node: u64, summaries: &[&str]) -> Option<
     for (index, change) in (7..).zip(first.iter().chain(changes)) {
         latest = latest.after(change).expect("it is a change");
         history.last = EntryId { term: Term(1), index: Index(index) };
-        history.configurations.extend((index >= 10).then(|| (history.last, latest.clone())));
+        history.configurations.extend((index >= 10).then(|| (history.last, (&latest).into())));
     }
     let members = latest.members().map(|(id, member)| (id, member.name.clone()));
     let (voters, non_voters) = members.partition(|(id, _)| latest.is_voter(*id));

@@ -1,0 +1,23 @@
+//! Prints changed keys, for `diff`, `apply` and `revert`.
+
+use common::ops::reply::Difference;
+
+use crate::term::answer::{self, Said, Text};
+use crate::term::problem::Problem;
+
+pub(super) fn listed(items: Vec<Difference>) -> Result<Said<Difference>, Problem> {
+    let lines = items.iter().map(difference).collect::<Result<_, _>>()?;
+    Ok(Said::each(Text::Cells(lines), items))
+}
+
+fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, Problem> {
+    let before = answer::value(&item.before, &item.before_b64)?;
+    let after = answer::value(&item.after, &item.after_b64)?;
+    let mark = match (&before, &after) {
+        (None, _) => "+",
+        (_, None) => "-",
+        (Some(_), Some(_)) => "~",
+    };
+    let name = [mark, item.key.as_str()].map(|cell| cell.as_bytes().to_vec());
+    Ok(name.into_iter().chain(before).chain(after).collect())
+}
