@@ -204,6 +204,7 @@ fn a_member_whose_disk_stops_all_writes_can_be_removed() {
     cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));
     cluster.beat(1);
     let id = cluster.call(1, Call::new(Request::MemberRemove(OfMember::new("n2".into()))));
+    cluster.live(1); // That ends the trial.
     cluster.settle();
     assert!(
         matches!(cluster.answer(id), Some(Answer::Reply(_, Ok(_)))),
