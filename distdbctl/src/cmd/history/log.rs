@@ -76,7 +76,8 @@ fn of_key(client: &mut Client, key: &Key, limit: usize) -> Result<(u64, Vec<Row>
     if floor > 1 && versions.len() < limit {
         let oldest;
         (floor, oldest) = at_oldest(floor, |at| item_at(client, key, at))?;
-        let first = versions.front().map_or(u64::MAX, |first| first.revision);
+        // A key without any kept change has no row: scripts test for that.
+        let first = versions.front().map_or(0, |first| first.revision);
         if let Some(item) = oldest.filter(|item| item.mod_revision < first) {
             versions.push_front(last_put(item));
         }
