@@ -5,7 +5,7 @@
 //! A copy has different ones, whether it is in another directory or was restored from a backup to
 //! the same one. A btrfs snapshot keeps both, so the lock file also names its subvolume. Device
 //! numbers are not compared, because they may change with each boot. A copy of a whole disk or
-//! machine is not recognised here, but [by the members](crate::peers::twin).
+//! machine is not recognised here, but by the members (`peers::twin`).
 //!
 //! The mark is one line: `INODE [CREATED_NS] [subvol=HEX | fsid=HEX]`. Version 0.2.0 ignores the
 //! last word.

@@ -1,4 +1,4 @@
-//! Records that a data directory has a [twin](crate::peers::twin).
+//! Records that a data directory has a twin (`peers::twin`).
 //!
 //! The mark has two parts, and either counts, because a full disk may refuse one of them:
 //!
