@@ -47,7 +47,7 @@ BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --p
 # checked; if it differs, they are only checked again.
 AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
     CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
-SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh spec/*.sh tests/bats/*.bash) \
+SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
     tests/jinja/judge.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
@@ -223,25 +223,25 @@ bench: build ## measure a cluster of three on this machine, compared with etcd i
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
 	cargo build --release --locked $(PROGRAMS) -p distdb-client --example throughput
-	@DISTDB_BIN=$(RELEASE) tests/bench.sh
+	@DISTDB_BIN=$(RELEASE) tests/bench/rates.sh
 
 bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin and lossy links, compared with etcd if it is installed; 4 minutes; ONLY=link
 	@.ci/tools jq socat strace
 	@mkdir -p $(RELEASE) && rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
 	@rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/far_link.rs
-	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-slow.sh $(if $(ONLY),"$(ONLY)")
+	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/slow.sh $(if $(ONLY),"$(ONLY)")
 
 bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute
 	@.ci/tools jq
-	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-queue.sh
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/queue.sh
 
 bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40 members, compared with the binaries in BASE=DIR, and run 100; 4 minutes; ONLY=cost|crowd
 	@.ci/tools jq
-	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench-members.sh $(ONLY)
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/members.sh $(ONLY)
 
 measure: $(if $(DISTDB_BIN),,build) ## measure failover, a million keys, restarts, backups and requests in raft mode; 5 minutes; ONLY=failover|throughput|keys
 	@.ci/tools jq
-	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/measure.sh $(ONLY)
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/measure.sh $(ONLY)
 
 # With sudo, cargo is often out of reach: then what `make build` has built before is installed.
 install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures what the number of members costs, with daemons on this machine and default settings.
-#   tests/bench-members.sh [cost] [crowd]   default: both
+#   tests/bench/members.sh [cost] [crowd]   default: both
 # cost   prints a table of CPU times, from /proc/PID/task/*/schedstat: of idle nodes, and of the
 #        leader for a put, in clusters of each of SIZES (5 40). BASE=DIR adds rows for the binaries
 #        in DIR, such as those of a release. Puts are measured with CLIENTS (64) writers, and
@@ -12,7 +12,7 @@
 set -euo pipefail
 shopt -s inherit_errexit
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 today=${DISTDB_BIN:-$root/target/release}
 BASE=${BASE:-}
 SIZES=${SIZES:-5 40}
@@ -47,7 +47,7 @@ clean() {
 }
 
 fail() {
-    echo "bench-members.sh: $*" >&2
+    echo "bench/members.sh: $*" >&2
     exit 1
 }
 
@@ -144,7 +144,7 @@ put_run() {
     at "$leader" bench --op put --clients "$CLIENTS" --duration "${BENCH_SECONDS}s" --keep >/dev/null 2>&1
     after=$(cpu_times "$leader")
     if [ "$(status_of "$leader" term)" != "$term" ]; then
-        echo "bench-members.sh: a run among ${#pids[@]} members does not count: there was an election" >&2
+        echo "bench/members.sh: a run among ${#pids[@]} members does not count: there was an election" >&2
         return
     fi
     revision=$(($(status_of "$leader" revision) - revision))

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Measures clusters in raft mode on this machine, and prints a table: failover time, the cost of a
 # million keys, their restarts and backups, and request speed.
-#   tests/measure.sh [failover] [throughput] [keys]   default: all
+#   tests/bench/measure.sh [failover] [throughput] [keys]   default: all
 # DISTDB_BIN is where the binaries are. KEYS, MISSED, TRIALS and BENCH_SECONDS make it shorter.
 # It has a directory of its own below TMPDIR, which takes about 3 GB, and leaves nothing behind.
 set -euo pipefail
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 bin=${DISTDB_BIN:-$root/target/release}
 
 KEYS=${KEYS:-1000000}

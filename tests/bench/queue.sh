@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Measures a queue on three nodes of this machine, and prints a table: the log entries that an item
 # costs, from its push to its removal, and how fast the workers empty a backlog.
-#   tests/bench-queue.sh [WORKERS...]    default: 1 5 50
+#   tests/bench/queue.sh [WORKERS...]    default: 1 5 50
 # DISTDB_BIN is where the binaries are; CTL names another distdbctl. ITEMS is the length of the
 # backlog, SINGLES the number of items that are pushed to idle workers, and WORK the seconds of a job.
 set -euo pipefail
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 bin=${DISTDB_BIN:-$root/target/release}
 
 CTL=${CTL:-$bin/distdbctl}
@@ -29,7 +29,7 @@ clean() {
 eventually() {
     local deadline=$((SECONDS + WAIT_SECONDS_MAX))
     until "$@" >/dev/null 2>&1; do
-        [ $SECONDS -lt $deadline ] || { echo "bench-queue.sh: never became true: $*" >&2 && exit 1; }
+        [ $SECONDS -lt $deadline ] || { echo "bench/queue.sh: never became true: $*" >&2 && exit 1; }
         sleep 0.02
     done
 }

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Measures three nodes on this machine, interleaved with three of etcd if it is installed, and
 # prints a table of medians. Clients are spread over the nodes; a single one asks the leader.
-#   tests/bench.sh [ROW...]   only the rows whose names contain one of these texts
+#   tests/bench/rates.sh [ROW...]   only the rows whose names contain one of these texts
 # DISTDB_BIN is where the binaries are. RUNS (3) and BENCH_SECONDS (3) say how long it takes.
 # With BASE=DIR, the binaries in DIR, such as those of a release, take the place of etcd.
 set -euo pipefail
 shopt -s inherit_errexit
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export DISTDB_BIN=${DISTDB_BIN:-$root/target/release} LC_ALL=C ETCDCTL_API=3
 PATH=$DISTDB_BIN:$PATH
 RUNS=${RUNS:-3}

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The scenes of bench-slow.sh with thin and far links. That script sources this file.
+# The scenes of bench/slow.sh with thin and far links. That script sources this file.
 
 : "${scene:?}" "${namespace:?}" "${PATIENCE:?}"
 declare -A cells

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Measures clusters with slow disks and slow links, beside etcd if that is installed, and prints a
 # table. strace delays the syncs of both. The links are between network namespaces, and need root.
-#   tests/bench-slow.sh [ROW...]   only the rows whose names contain one of these texts
+#   tests/bench/slow.sh [ROW...]   only the rows whose names contain one of these texts
 # DISTDB_BIN is where the binaries are. BENCH_SECONDS (8) is the length of a run with slow disks.
 set -euo pipefail
 shopt -s inherit_errexit
 
-root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 export LC_ALL=C ETCDCTL_API=3
 PATH=${DISTDB_BIN:-$root/target/release}:$PATH:$root/target/release
 BENCH_SECONDS=${BENCH_SECONDS:-8}
@@ -161,8 +161,8 @@ slow_disks() {
         end')
 }
 
-# shellcheck source=tests/bench-slow-links.sh
-source "$root/tests/bench-slow-links.sh"
+# shellcheck source=tests/bench/slow-links.sh
+source "$root/tests/bench/slow-links.sh"
 
 # Takes a scene with its arguments, and then the name and the target of each of its rows.
 rows() {
