@@ -74,16 +74,12 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
 .PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
 
+##@ Everyday
+
 build: ## build the fully optimized binaries in target/release (the default)
 	@.ci/tools cargo cc
 	cargo build --release --locked $(PROGRAMS)
 	@distdbd/licenses.sh "$(RELEASE)"
-
-build-quick: ## build slower binaries in much less time, also in target/release
-	@.ci/tools cargo cc
-	cargo build --profile quick --locked $(if $(GATEWAY),$(PROGRAMS),$(CORE))
-	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
-	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git
@@ -118,12 +114,63 @@ verify: ## check format, lints, docs, licences, shell scripts and tidiness; writ
 	fi
 	tests/tidy.sh
 
+# With sudo, cargo is often out of reach: then what `make build` has built before is installed.
+install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
+	@if command -v cargo >/dev/null; then \
+	    $(MAKE) --no-print-directory build; \
+	    [ -e $(RELEASE)/licenses.txt ] || distdbd/licenses.sh $(RELEASE); \
+	elif [ ! -e $(RELEASE)/distdbd.d ] || [ ! -e $(RELEASE)/licenses.txt ]; then \
+	    echo 'there is no cargo, and no optimized build: run `make` first, as a user that has Rust' >&2; \
+	    exit 69; \
+	fi
+	install -d -m 0700 $(DESTDIR)/etc/distdb
+	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/$(UNITS) \
+	    $(DESTDIR)$(PREFIX)/lib/sysusers.d $(DESTDIR)$(PREFIX)/lib/tmpfiles.d \
+	    $(DESTDIR)$(PREFIX)/share/distdb $(DESTDIR)$(PREFIX)/share/doc/distdb \
+	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
+	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
+	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
+	install -m 0755 $(RELEASE)/{distdbd,distdbctl,distdb-etcd} $(DESTDIR)$(PREFIX)/bin
+	for unit in distdbd/systemd/*@.*; do \
+	    sed 's|/usr/local/|$(PREFIX)/|' $$unit >$(DESTDIR)$(PREFIX)/$(UNITS)/$${unit##*/}; \
+	done
+	install -m 0644 distdbd/systemd/distdb.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/distdb.conf
+	install -m 0644 distdbd/systemd/distdb.tmpfiles $(DESTDIR)$(PREFIX)/lib/tmpfiles.d/distdb.conf
+	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml $(DESTDIR)$(PREFIX)/share/distdb
+	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb
+	install -m 0644 $(RELEASE)/{crates,licenses}.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
+	$(RELEASE)/distdbctl completion bash \
+	    >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/distdbctl
+	$(RELEASE)/distdbctl completion zsh \
+	    >$(DESTDIR)$(PREFIX)/share/zsh/site-functions/_distdbctl
+	$(RELEASE)/distdbctl completion fish \
+	    >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/distdbctl.fish
+	$(RELEASE)/distdbctl man $(DESTDIR)$(PREFIX)/share/man
+
+##@ Development
+
+build-quick: ## build slower binaries in much less time, also in target/release
+	@.ci/tools cargo cc
+	cargo build --profile quick --locked $(if $(GATEWAY),$(PROGRAMS),$(CORE))
+	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
+	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
+
 fix: ## format, and apply what clippy suggests
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
 manual: ## write the generated parts of the manual again: operations, flags of distdbd, exit codes
 	UPDATE_EXPECT=1 cargo test --locked --workspace --bin distdbd --bin distdbctl --test operations generated_
+
+clean: cluster-stop ## stop the cluster, and remove what was built and what it left
+	cargo clean
+	rm -rf run
+
+help: ## list the targets
+	@sed -nE 's/^##@ (.*)/\n\1:/p; s/^([a-z-]+):[^#]*## (.*)/make \1\t\2/p' $(MAKEFILE_LIST) | \
+	    expand -t 20 | tail -n +2
+
+##@ Models, simulation and fuzzing
 
 spec: ## check the TLA+ models; with SAMPLE=8, the short runs and an eighth of the others, chosen by SEED
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
@@ -168,6 +215,12 @@ fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_ste
 
 fuzz-quick: ## fuzz each for a few seconds, from the inputs in tests/fuzz/corpus
 	@$(MAKE) --no-print-directory fuzz TIME=6 QUICK=1
+
+mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, chosen by SEED
+	$(BUILD_DEV) --quiet
+	$(if $(SAMPLE),$(WRAPPED)) $(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
+
+##@ Real clusters and compatibility
 
 soak: ## run real clusters under faults of all kinds for MINUTES=30, chosen by SEED, and check the results; ONLY=storm
 	@.ci/tools cargo cc
@@ -214,9 +267,7 @@ ifeq ($(DISTDB_BIN)$(filter etcd,$(AGAINST)),)
 endif
 	@AGAINST="$(AGAINST)" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/etcd-clients/run.sh "$(ONLY)"
 
-mutants: ## plant bugs one by one, and see that the checks named for each catch it (an hour); or SAMPLE=2, chosen by SEED
-	$(BUILD_DEV) --quiet
-	$(if $(SAMPLE),$(WRAPPED)) $(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
+##@ Benchmarks
 
 bench: build ## measure a cluster of three on this machine, compared with etcd if it is installed, or the binaries in BASE=DIR; 4 minutes
 	@.ci/tools jq
@@ -243,38 +294,7 @@ measure: $(if $(DISTDB_BIN),,build) ## measure failover, a million keys, restart
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/measure.sh $(ONLY)
 
-# With sudo, cargo is often out of reach: then what `make build` has built before is installed.
-install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
-	@if command -v cargo >/dev/null; then \
-	    $(MAKE) --no-print-directory build; \
-	    [ -e $(RELEASE)/licenses.txt ] || distdbd/licenses.sh $(RELEASE); \
-	elif [ ! -e $(RELEASE)/distdbd.d ] || [ ! -e $(RELEASE)/licenses.txt ]; then \
-	    echo 'there is no cargo, and no optimized build: run `make` first, as a user that has Rust' >&2; \
-	    exit 69; \
-	fi
-	install -d -m 0700 $(DESTDIR)/etc/distdb
-	install -d $(DESTDIR)$(PREFIX)/bin $(DESTDIR)$(PREFIX)/$(UNITS) \
-	    $(DESTDIR)$(PREFIX)/lib/sysusers.d $(DESTDIR)$(PREFIX)/lib/tmpfiles.d \
-	    $(DESTDIR)$(PREFIX)/share/distdb $(DESTDIR)$(PREFIX)/share/doc/distdb \
-	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
-	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
-	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
-	install -m 0755 $(RELEASE)/{distdbd,distdbctl,distdb-etcd} $(DESTDIR)$(PREFIX)/bin
-	for unit in distdbd/systemd/*@.*; do \
-	    sed 's|/usr/local/|$(PREFIX)/|' $$unit >$(DESTDIR)$(PREFIX)/$(UNITS)/$${unit##*/}; \
-	done
-	install -m 0644 distdbd/systemd/distdb.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/distdb.conf
-	install -m 0644 distdbd/systemd/distdb.tmpfiles $(DESTDIR)$(PREFIX)/lib/tmpfiles.d/distdb.conf
-	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml $(DESTDIR)$(PREFIX)/share/distdb
-	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb
-	install -m 0644 $(RELEASE)/{crates,licenses}.txt $(DESTDIR)$(PREFIX)/share/doc/distdb
-	$(RELEASE)/distdbctl completion bash \
-	    >$(DESTDIR)$(PREFIX)/share/bash-completion/completions/distdbctl
-	$(RELEASE)/distdbctl completion zsh \
-	    >$(DESTDIR)$(PREFIX)/share/zsh/site-functions/_distdbctl
-	$(RELEASE)/distdbctl completion fish \
-	    >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/distdbctl.fish
-	$(RELEASE)/distdbctl man $(DESTDIR)$(PREFIX)/share/man
+##@ Packages
 
 deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb
 	@.ci/tools dpkg-shlibdeps
@@ -299,10 +319,3 @@ static: ## build the programs in target/static, where they need no library
 	printf '\nThese binaries contain %s.\n' "$$(ldd --version | sed -n '1s/^ldd/glibc/p')" >>$(BUILT)/static/NOTICE
 	[ ! -e $(LGPL) ] || install -m 0644 $(LGPL) $(BUILT)/static/LICENSE-glibc
 	! readelf --dynamic $(BUILT)/static/{distdbd,distdbctl,distdb-etcd} | grep NEEDED
-
-clean: cluster-stop ## stop the cluster, and remove what was built and what it left
-	cargo clean
-	rm -rf run
-
-help: ## list the targets
-	@sed -nE 's/^([a-z-]+):[^#]*## (.*)/make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
