@@ -54,7 +54,7 @@ TOML
 run from-git
 
 cd "$root"
-cargo package --quiet --no-verify --allow-dirty -p common -p distdb-client
+cargo package --quiet --no-verify --allow-dirty -p distdb-protocol -p distdb-client
 for crate in common distdb-client; do
     mkdir "$work/$crate"
     tar -xzf "$CARGO_TARGET_DIR/package/$crate"-*.crate -C "$work/$crate" --strip-components 1

@@ -72,7 +72,7 @@ leftovers() {
 # rustc's missing_docs would also ask for one on each field and variant.
 undocumented() {
     # shellcheck disable=SC2016  # It is awk's $0.
-    find common/src common/input/src common/process/src -name '*.rs' | sort | xargs awk '
+    find common/src common/*/src -name '*.rs' | sort | xargs awk '
         FNR == 1 { documented = attribute = 0 }
         attribute { attribute = !/^ *\)?\]$/; next }
         /^ *\/\/\// || /^ *\$\(#\[/ { documented = 1; next }

@@ -84,7 +84,6 @@ mod recovery;
 mod repeated;
 mod report;
 mod request;
-pub mod resolver;
 mod saving;
 pub mod snapshot;
 mod staging;
@@ -96,6 +95,7 @@ pub mod tree;
 pub mod version;
 pub mod write;
 
+pub use distdb_protocol::resolver;
 pub use recovery::RecoverError;
 pub(crate) use recovery::Replay;
 

@@ -1,4 +1,4 @@
-//! The wire types and the deterministic core of distdb, a distributed key-value store.
+//! The deterministic core of distdb, a distributed key-value store.
 //!
 //! Nothing here does IO. There is no clock, no ambient randomness, no thread, no `async` and no
 //! logging: time is an argument, maps are ordered, and the work to do comes back as
@@ -10,7 +10,6 @@
 //! Each imports only from those below it; a test compares this table with the code.
 //!
 //! ```text
-//! client: the logic of a client: retries, sessions, paging, pipelines, watches, leases, locks
 //! node: one node: routes each key to its mode, serves watches, keeps its files
 //! backup: writes the contents of a node to a file, and restores them
 //! broadcast, causal, raft_mode: the three modes (labs 1 to 3); none of them imports another
@@ -19,13 +18,12 @@
 //! protocol: the common interface of the modes: inputs, effects, and which effects wait for a sync
 //! cluster: the members, their keys and links, the handshake, failure detection, recovery
 //! storage, peer, observe, check: log and snapshots; frames; events; checkers of histories
-//! ops: the control protocol: every request and its answer
 //! config: the settings of a node's core
-//! clock, modes, history: which writes were seen; the mode of each key; what clients did
-//! access, invitation: access control; invitations to join
-//! key, value, term, time: basic types
-//! identity, sizes, text: names and ids; size limits; the encodings of text files
+//! history, key_map, text: what clients did; the ordered map of the stores; text files
 //! ```
+//!
+//! Below them is the crate [`distdb_protocol`], whose modules this one re-exports: the operations,
+//! the logic of a client, and the basic types.
 //!
 //! # Where to begin
 //!
@@ -50,36 +48,28 @@
 //! - JSON is used in [`ops`], in [`cluster::hello`] and in traces; frames and disk use postcard.
 //! - Everything has a limit. The size limits that depend on one another are in [`sizes`].
 
-pub mod access;
 pub mod backup;
 pub mod broadcast;
 pub mod causal;
 pub mod check;
-pub mod client;
-pub mod clock;
 pub mod cluster;
 pub mod config;
 pub mod history;
-pub mod identity;
-pub mod invitation;
-pub mod key;
+mod key_map;
 pub mod kv;
-pub mod modes;
 pub mod node;
 pub mod observe;
-pub mod ops;
 pub mod peer;
 pub mod protocol;
 pub mod raft;
 pub mod raft_mode;
 #[cfg(test)]
 mod sample;
-pub mod sizes;
 pub mod storage;
-pub mod term;
 pub mod text;
-pub mod time;
-pub mod value;
 
+pub use distdb_protocol::{
+    access, client, clock, identity, invitation, key, modes, ops, sizes, term, time, value,
+};
 #[doc(hidden)]
 pub use raft_mode as desk;

@@ -43,7 +43,12 @@ fn imports<'a>(text: &'a str, parent: &'a str) -> impl Iterator<Item = &'a str> 
 
 #[test]
 fn imports_point_down() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    assert_imports_point_down("src", 200);
+    assert_imports_point_down("protocol/src", 100);
+}
+
+fn assert_imports_point_down(folder: &str, imports_min: usize) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let page = fs::read_to_string(root.join("lib.rs")).expect("the first page");
     let rows = rows(&page);
     let ranks: BTreeMap<&str, usize> =
@@ -67,7 +72,7 @@ fn imports_point_down() {
             checked += 1;
         }
     }
-    assert!(checked > 500, "only {checked} imports were found");
+    assert!(checked > imports_min, "only {checked} imports were found");
 }
 
 /// Fails if modules directly below `folder`, whose path in its crate is `parent`, form a circle.

@@ -10,14 +10,14 @@ use common::ops::request::OPERATION_NAMES;
 
 #[test]
 fn generated_operations_are_up_to_date() {
-    let common = Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/src");
+    let common = Path::new(env!("CARGO_MANIFEST_DIR")).join("../common/protocol/src");
     let source = read(&common.join("ops"))
         + &read(&common.join("modes.rs"))
         + &read(&common.join("access.rs"));
     let objects =
         ["Header", "Failure", "WatchEvent", "RangeEvent", "Assign"].map(str::to_owned).to_vec();
     let mut reader = Reader { source: &source, objects };
-    let mut page = "<!-- `make manual` writes this from common/src/ops. -->\n".to_owned();
+    let mut page = "<!-- `make manual` writes this from common/protocol/src/ops. -->\n".to_owned();
     page += "\n## Operations\n";
     let rows = items(reader.body("\noperations! {", "\n}").expect("the table"));
     assert_eq!(rows.len(), OPERATION_NAMES.len());

@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::clock::version::Version;
 use crate::key::Key;
-use crate::key::map::KeyMap;
+use crate::key_map::KeyMap;
 use crate::value::Value;
 
 /// A write of a key: what is stored, broadcast and synced.

@@ -15,7 +15,7 @@ use crate::causal::tree::{Bucket, HashTree};
 use crate::causal::version::Version;
 use crate::causal::write::Write;
 use crate::key::Key;
-use crate::key::map::KeyMap;
+use crate::key_map::KeyMap;
 
 /// The most bytes that a version takes in a snapshot beyond its value: its dot, times, counts and
 /// lengths.

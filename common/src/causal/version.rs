@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::causal::hybrid::Timestamp;
+use crate::causal::resolver::Resolvable;
 use crate::causal::write::{LAMPORT_MAX, Write};
 use crate::clock::{COUNTER_MAX, Dot};
 use crate::key::Key;
@@ -71,5 +72,19 @@ impl Version {
     /// Orders versions, with the same result on all nodes: by hybrid clock, then by dot.
     pub fn rank(&self) -> (Timestamp, Dot) {
         (self.time, self.dot)
+    }
+}
+
+impl Resolvable for Version {
+    fn bytes(&self) -> &Arc<[u8]> {
+        &self.value
+    }
+
+    fn order(&self) -> (u64, Dot) {
+        (self.time.bits(), self.dot)
+    }
+
+    fn counters(&self) -> (u64, u64, u64) {
+        (self.created, self.lamport, self.writes)
     }
 }

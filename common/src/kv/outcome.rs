@@ -188,13 +188,15 @@ impl Outcome {
             }
             Self::Transacted { succeeded, results, revision } => {
                 let results = steps::nest(results);
-                Reply::Transacted(Transacted { succeeded, results, revision, duplicate })
+                Reply::Transacted(Transacted::from_fields(succeeded, results, revision, duplicate))
             }
             Self::RangeDeleted { deleted, previous, revision } => {
                 let previous = previous.map(Rows::into_page);
-                Reply::RangeDeleted(RangeDeleted { deleted, previous, revision, duplicate })
+                Reply::RangeDeleted(RangeDeleted::from_fields(
+                    deleted, previous, revision, duplicate,
+                ))
             }
-            Self::UrlsSet(changed) => Reply::UrlsSet(UrlsSet { changed }),
+            Self::UrlsSet(changed) => Reply::UrlsSet(UrlsSet::from_fields(changed)),
             Self::Compacted { floor } => Reply::Compacted(Compacted { floor }),
             Self::Leased { lease, ttl_ms, keys } => Reply::Lease(Lease {
                 lease,

@@ -11,7 +11,6 @@ mod tests;
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::time::Duration;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -19,11 +18,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::kv::command::Tag;
 use crate::kv::outcome::{Outcome, Refused, Remembered};
+pub use crate::ops::REMEMBERED;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::sizes::{CLIENTS_BYTES_MAX, OUTCOMES_BYTES_MAX};
-
-/// How long a client is remembered, at least. A later retry may be executed again.
-pub const REMEMBERED: Duration = Duration::from_mins(5);
 
 /// The approximate size of a client without its outcomes, in bytes.
 const CLIENT_BYTES: usize = 288;

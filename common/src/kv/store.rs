@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::key::map::KeyMap;
+use crate::key_map::KeyMap;
 use crate::kv::bytes_shared;
 use crate::kv::page::Row;
 use crate::ops::range_watch::KeyMeta;
@@ -146,7 +146,7 @@ impl Item {
     /// Its revisions and its lease, for an event.
     pub(crate) fn meta(&self) -> KeyMeta {
         let Head { create_revision, mod_revision, version, lease } = **self;
-        KeyMeta { create_revision, mod_revision, version, lease }
+        KeyMeta::from_fields(create_revision, mod_revision, version, lease)
     }
 
     /// The value, which shares the bytes.

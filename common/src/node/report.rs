@@ -168,11 +168,11 @@ impl Node {
             let client_urls = urls.and_then(|it| it.get(&member.id)).cloned().unwrap_or_default();
             let was_deaf = self.causal.as_ref().is_some_and(|causal| causal.was_deaf(member.id));
             let one_way = member.state == PeerState::Down && (was_deaf || self.is_deaf(member.id));
-            ListedMember { member, client_urls, one_way }
+            ListedMember::from_fields(member, client_urls, one_way)
         });
         let members: Vec<ListedMember> = listed.collect();
         if members.iter().any(|it| it.one_way || !it.client_urls.is_empty()) {
-            return Reply::MemberList(MemberList { members });
+            return Reply::MemberList(MemberList::from_fields(members));
         }
         Reply::Members(Members { members: members.into_iter().map(|it| it.member).collect() })
     }

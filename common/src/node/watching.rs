@@ -69,7 +69,7 @@ impl Node {
         now: Time,
         request: RequestId,
         id: Option<Id>,
-        WatchRange { span, from, previous, progress, events }: WatchRange,
+        WatchRange { span, from, previous, progress, events, .. }: WatchRange,
     ) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
         let asked = admin::Watch { selection: span.cover(), from, previous, progress };
@@ -84,11 +84,11 @@ impl Node {
         asked: &Progress,
     ) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
-        Ok(Reply::Progressed(Progressed {
-            revision: self.watches.sent_up_to(connection, asked.watches.as_deref()),
-            latest: self.watches.position(),
-            fresh: self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.is_fresh(now)),
-        }))
+        Ok(Reply::Progressed(Progressed::from_fields(
+            self.watches.sent_up_to(connection, asked.watches.as_deref()),
+            self.watches.position(),
+            self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.is_fresh(now)),
+        )))
     }
 
     /// The modes of a watch's keys. If raft is one of them, its revisions count.

@@ -155,17 +155,6 @@ pub struct Appended {
     pub room: FreeSpace,
 }
 
-/// The largest credible difference between two terms. Elections never get this far apart; a faulty
-/// peer could use up all terms (R25).
-const TERM_JUMP_MAX: u64 = 1 << 32;
-
-impl Term {
-    /// Whether a peer may be in this term, if this node is in `known`.
-    pub fn is_believable(self, known: Self) -> bool {
-        self.0 <= known.0 + TERM_JUMP_MAX
-    }
-}
-
 impl Message {
     /// Whether its term is credible for a node in `term`.
     pub fn is_believable(&self, term: Term) -> bool {

@@ -8,12 +8,12 @@ use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use common::client::retry::Awaits;
-use common::client::watch::{CONNECT_MAX, Watches};
-use common::client::{Error, Machine};
-use common::ops::failure::ErrorCode;
-use common::ops::reply::{self, ReplyLine};
-use common::ops::request::{Call, Request};
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::client::watch::{CONNECT_MAX, Watches};
+use distdb_protocol::client::{Error, Machine};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::{self, ReplyLine};
+use distdb_protocol::ops::request::{Call, Request};
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::client::{Error, ErrorKind, Policy};
-use common::identity::NodeName;
+use distdb_protocol::client::{Error, ErrorKind, Policy};
+use distdb_protocol::identity::NodeName;
 
 use crate::raw::discovery::{self, SOCKET, SYSTEM};
 use crate::raw::{self, Connection, Transport};

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use common::client::{Error, ErrorKind};
-use common::identity::LeaseId;
-use common::key::{Key, KeyError, check_prefix};
-use common::ops::bytes::{Base64Bytes, TextBytes};
-use common::ops::failure::ErrorCode;
-use common::ops::keys::{self, Moment, Read};
-use common::ops::reply;
-use common::ops::request::{Call, OnceId, Request};
-use common::time::millis;
-use common::value::Value;
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::key::{Key, KeyError, check_prefix};
+use distdb_protocol::ops::bytes::{Base64Bytes, TextBytes};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{self, Moment, Read};
+use distdb_protocol::ops::reply;
+use distdb_protocol::ops::request::{Call, OnceId, Request};
+use distdb_protocol::time::millis;
+use distdb_protocol::value::Value;
 
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,7 +196,7 @@ impl Pages {
             self.revision = reply.header.term.and(reply.header.revision).unwrap_or(0);
         }
         self.items = reply.result.map(|page| page.items).unwrap_or_default().into_iter();
-        self.next = common::client::pages::go_on(&mut request, &line)?.then_some(request);
+        self.next = distdb_protocol::client::pages::go_on(&mut request, &line)?.then_some(request);
         Ok(())
     }
 

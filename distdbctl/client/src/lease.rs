@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-pub(crate) use common::client::lease::not_renewed;
-use common::client::lease::{KeepAlive, Validity};
-use common::client::lock::Claim;
-use common::client::{Error, Patience, Policy};
-use common::identity::LeaseId;
-use common::ops::locks::{self, LeaseGrant, NamedLease, Sharing};
-use common::ops::request::{Call, Request};
-use common::time::{Time, millis};
+pub(crate) use distdb_protocol::client::lease::not_renewed;
+use distdb_protocol::client::lease::{KeepAlive, Validity};
+use distdb_protocol::client::lock::Claim;
+use distdb_protocol::client::{Error, Patience, Policy};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::locks::{self, LeaseGrant, NamedLease, Sharing};
+use distdb_protocol::ops::request::{Call, Request};
+use distdb_protocol::time::{Time, millis};
 
 use crate::data::{to_key, to_value};
 use crate::raw::Clock;

@@ -57,18 +57,18 @@ mod txn;
 mod watch;
 
 pub use blocking::{Client, Lease, List, LockGuard, Watcher};
-pub use common::client::{Error, ErrorKind};
-pub use common::identity::LeaseId;
-/// The requests and answers of the control protocol, for [`Client::call`].
-pub use common::ops as protocol;
-pub use common::ops::compare::Relation;
-pub use common::ops::failure::{Applied, ErrorCode};
-pub use common::ops::request::op;
-pub use common::ops::watching::EventKind;
 pub use config::Config;
 #[doc(hidden)]
 pub use config::Local;
 pub use data::{Entry, Put, Range, Written};
+pub use distdb_protocol::client::{Error, ErrorKind};
+pub use distdb_protocol::identity::LeaseId;
+/// The requests and answers of the control protocol, for [`Client::call`].
+pub use distdb_protocol::ops as protocol;
+pub use distdb_protocol::ops::compare::Relation;
+pub use distdb_protocol::ops::failure::{Applied, ErrorCode};
+pub use distdb_protocol::ops::request::op;
+pub use distdb_protocol::ops::watching::EventKind;
 pub use lease::Lock;
 pub use txn::{Compare, Op, OpResult, Txn, TxnResult};
 pub use watch::{Changes, Event, Watch};

@@ -1,10 +1,10 @@
 //! The methods that send a single request, defined once for both clients.
 
-use common::client::Error;
-use common::client::session::{self, Seen};
-use common::ops::failure::ErrorCode;
-use common::ops::reply::ReplyLine;
-use common::ops::request::{Call, Request};
+use distdb_protocol::client::Error;
+use distdb_protocol::client::session::{self, Seen};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::ReplyLine;
+use distdb_protocol::ops::request::{Call, Request};
 
 use crate::data::invalid;
 
@@ -37,7 +37,7 @@ macro_rules! methods {
 
         /// Removes a key, unless somebody has got the lock after the holder of `token`.
         pub $($async)? fn delete_fenced(&self, key: &str, token: u64) -> Result<bool, Error> {
-            use common::ops::keys::{Delete, Selection};
+            use distdb_protocol::ops::keys::{Delete, Selection};
             let mut delete = Delete::new(Selection::Key(crate::data::to_key(key)?));
             delete.conditions.fence = Some(token);
             Ok(self.call::<crate::op::Delete>(delete)$($await)*?.deleted > 0)
@@ -52,7 +52,7 @@ macro_rules! methods {
         /// Removes the keys in raft mode from `start` up to, but not including, `end`. Returns their
         /// number.
         pub $($async)? fn delete_range(&self, start: &str, end: &str) -> Result<u64, Error> {
-            let asked = common::ops::scan::DeleteRange::new(crate::txn::between(start, end));
+            let asked = distdb_protocol::ops::scan::DeleteRange::new(crate::txn::between(start, end));
             Ok(self.call::<crate::op::DeleteRange>(asked)$($await)*?.deleted)
         }
 
@@ -73,7 +73,7 @@ macro_rules! methods {
 
         /// The value of the leader of an election, if there is one. For a lock it may be empty.
         pub $($async)? fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
-            let asked = common::ops::locks::Leader::new(crate::data::to_key(name)?);
+            let asked = distdb_protocol::ops::locks::Leader::new(crate::data::to_key(name)?);
             let holder = self.call::<crate::op::Leader>(asked)$($await)*?;
             let value = crate::data::joined(holder.value, holder.value_b64);
             Ok(holder.found.then(|| value.unwrap_or_default()))
@@ -81,7 +81,7 @@ macro_rules! methods {
 
         /// Sends any operation of the protocol except `watch`, with the same retries as the other
         /// methods: `client.call::<op::Status>(())`.
-        pub $($async)? fn call<O: common::ops::request::Operation>(
+        pub $($async)? fn call<O: distdb_protocol::ops::request::Operation>(
             &self,
             arguments: O::Arguments,
         ) -> Result<O::Answer, Error> {

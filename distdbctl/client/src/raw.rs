@@ -23,7 +23,7 @@ pub(crate) use link::{open_any, pauses};
 pub use socket::{OpenError, open};
 pub use writer::Writer;
 
-use common::client::retry::RequestIds;
+use distdb_protocol::client::retry::RequestIds;
 
 /// The request ids of a new client.
 pub fn request_ids() -> RequestIds {

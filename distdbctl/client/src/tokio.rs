@@ -23,12 +23,12 @@ pub use link::{Lines, Link};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::client::retry::Awaits;
-use common::client::watch::{self, CONNECT_MAX, Watches};
-use common::client::{Error, Policy};
-use common::ops::failure::ErrorCode;
-use common::ops::reply::{self, ReplyLine};
-use common::ops::request::{Call, Request};
+use distdb_protocol::client::retry::Awaits;
+use distdb_protocol::client::watch::{self, CONNECT_MAX, Watches};
+use distdb_protocol::client::{Error, Policy};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::reply::{self, ReplyLine};
+use distdb_protocol::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::Config;

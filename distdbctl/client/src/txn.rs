@@ -1,16 +1,18 @@
 //! Transactions.
 
-use common::client::Error;
-use common::identity::LeaseId;
-use common::ops::compare::{self, Relation, Target};
-use common::ops::failure::ErrorCode;
-use common::ops::keys::{self, Selection};
-use common::ops::reply::{OpDone, TxnDone};
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Page, Scan};
-use common::ops::span::Span;
-use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
-use common::ops::txn;
+use distdb_protocol::client::Error;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::compare::{self, Relation, Target};
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{self, Selection};
+use distdb_protocol::ops::reply::{OpDone, TxnDone};
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::transaction::{
+    Assign, Comparison, Step, StepDone, Transacted, Transaction,
+};
+use distdb_protocol::ops::txn;
 
 use crate::data::{Entry, Put, Written, invalid, to_key, to_prefix, to_value};
 

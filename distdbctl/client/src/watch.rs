@@ -1,14 +1,14 @@
 //! What to watch, and what a watch delivers.
 
-use common::client::Error;
-use common::client::watch::{self, PROGRESS, Watches};
-use common::ops::admin;
-use common::ops::failure::ErrorCode;
-use common::ops::keys::Selection;
-use common::ops::range_watch::WatchRange;
-use common::ops::request::Request;
-use common::ops::span::Span;
-use common::ops::watching::{EventKind, WatchEvent};
+use distdb_protocol::client::Error;
+use distdb_protocol::client::watch::{self, PROGRESS, Watches};
+use distdb_protocol::ops::admin;
+use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::Selection;
+use distdb_protocol::ops::range_watch::WatchRange;
+use distdb_protocol::ops::request::Request;
+use distdb_protocol::ops::span::Span;
+use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
 use crate::data::{joined, to_key, to_prefix};
 

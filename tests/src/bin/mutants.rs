@@ -385,6 +385,7 @@ impl Drop for Cluster {
 fn command(tree: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new("cargo");
     command.args(["--config", "profile.dev.package.common.opt-level=0"]);
+    command.args(["--config", "profile.dev.package.distdb-protocol.opt-level=0"]);
     command.args(arguments).current_dir(tree).env("CARGO_TARGET_DIR", "../build");
     // Each bug is in one file, and runs for seconds: it is built in ten, not in two minutes.
     command.env("CARGO_INCREMENTAL", "1");

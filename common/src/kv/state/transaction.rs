@@ -185,7 +185,7 @@ impl State {
                 self.store_at(put.key.clone(), value, lease, revision, run.author);
                 StepOutcome::Put { previous }
             }
-            Chosen::Step(Step::DeleteRange(DeleteRange { span, previous })) => {
+            Chosen::Step(Step::DeleteRange(DeleteRange { span, previous, .. })) => {
                 self.check_span(span)?;
                 let previous = self.previous(*previous, || span.clone(), run)?;
                 let keys: Vec<Key> = self.within(span, None, None).map(|it| it.0.clone()).collect();

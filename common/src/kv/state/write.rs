@@ -43,7 +43,7 @@ impl State {
             may_undo |= lease.is_some_and(|lease| lease.is_own);
         }
         let before = may_undo.then(|| Box::new(self.clone()));
-        for PlainPut { key, value, lease } in &many.puts {
+        for PlainPut { key, value, lease, .. } in &many.puts {
             if lease.is_some_and(|id| self.leases.get(id).is_none()) {
                 *self = *before.expect("only a key's own lease ends with a put");
                 return Err(Refused::NoLease);

@@ -6,11 +6,11 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, thread};
 
-use common::client::lease::KeepAlive;
-use common::client::lock::Claim;
-use common::client::{Error, ErrorKind, Machine};
-use common::identity::LeaseId;
-use common::ops::reply::Revoked;
+use distdb_protocol::client::lease::KeepAlive;
+use distdb_protocol::client::lock::Claim;
+use distdb_protocol::client::{Error, ErrorKind, Machine};
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::reply::Revoked;
 
 use crate::blocking::{Link, wait_for};
 use crate::lease::{self, Lock, Standing, not_renewed};

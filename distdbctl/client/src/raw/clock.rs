@@ -1,8 +1,8 @@
-//! The clock and deadlines that `common::client` needs.
+//! The clock and deadlines that `distdb_protocol::client` needs.
 
 use std::time::{Duration, Instant};
 
-use common::time::Time;
+use distdb_protocol::time::Time;
 use nix::poll::PollTimeout;
 use nix::time::{ClockId, clock_gettime};
 

@@ -7,10 +7,10 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::client::{Error, ErrorKind};
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::request::Call;
-use common::sizes::ANSWER_BYTES_MAX;
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::sizes::ANSWER_BYTES_MAX;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 

@@ -4,7 +4,7 @@ use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 
-use common::client::{Error, decode};
+use distdb_protocol::client::{Error, decode};
 use memchr::{memchr, memchr_iter, memmem};
 use serde::de::IgnoredAny;
 

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::identity::NodeName;
+use distdb_protocol::identity::NodeName;
 
 /// The name of the socket in a node's directory.
 pub const SOCKET: &str = "control.sock";

@@ -1,4 +1,4 @@
-//! The blocking driver of `common::client`: it talks to one node at a time, and moves to the next
+//! The blocking driver of `distdb_protocol::client`: it talks to one node at a time, and moves to the next
 //! when that one fails.
 
 use std::os::fd::{AsFd, BorrowedFd};
@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use common::client::pipeline::Answers;
-use common::client::retry::{Attempts, Awaits, RequestIds, Step};
-use common::client::watch::CONNECT_MAX;
-use common::client::{Error, ErrorKind, Machine, Output, Patience, Policy};
-use common::ops::Id;
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::reply::ReplyLine;
-use common::ops::request::Call;
+use distdb_protocol::client::pipeline::Answers;
+use distdb_protocol::client::retry::{Attempts, Awaits, RequestIds, Step};
+use distdb_protocol::client::watch::CONNECT_MAX;
+use distdb_protocol::client::{Error, ErrorKind, Machine, Output, Patience, Policy};
+use distdb_protocol::ops::Id;
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::reply::ReplyLine;
+use distdb_protocol::ops::request::Call;
 use nix::poll::PollFlags;
 use serde::de::DeserializeOwned;
 

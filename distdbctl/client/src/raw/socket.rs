@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use common::client::{Error, ErrorKind};
-use common::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::client::{Error, ErrorKind};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, UnixAddr, connect, getsockopt, setsockopt, socket, sockopt,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use common::client::Error;
-use common::client::lease::KeepAlive;
-use common::client::lock::Claim;
-use common::identity::LeaseId;
-use common::ops::reply::Revoked;
+use distdb_protocol::client::Error;
+use distdb_protocol::client::lease::KeepAlive;
+use distdb_protocol::client::lock::Claim;
+use distdb_protocol::identity::LeaseId;
+use distdb_protocol::ops::reply::Revoked;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use common::client::{Error, ErrorKind, Machine, Output};
-use common::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::client::{Error, ErrorKind, Machine, Output};
+use distdb_protocol::ops::failure::{ErrorCode, Failure};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use common::client::pipeline::{id_of, refusal_in};
-use common::ops::OUTSTANDING_MAX;
-use common::ops::failure::{Applied, Failure};
+use distdb_protocol::client::pipeline::{id_of, refusal_in};
+use distdb_protocol::ops::OUTSTANDING_MAX;
+use distdb_protocol::ops::failure::{Applied, Failure};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};

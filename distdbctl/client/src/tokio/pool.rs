@@ -3,13 +3,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use common::client::retry::{Attempts, Awaits, RequestIds, Step};
-use common::client::{Error, Patience, Policy};
-use common::ops::failure::{Applied, ErrorCode};
-use common::ops::reply::ReplyLine;
-use common::ops::request::Call;
-use common::ops::{Id, OUTSTANDING_MAX};
-use common::sizes::LINE_BYTES_MAX;
+use distdb_protocol::client::retry::{Attempts, Awaits, RequestIds, Step};
+use distdb_protocol::client::{Error, Patience, Policy};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::reply::ReplyLine;
+use distdb_protocol::ops::request::Call;
+use distdb_protocol::ops::{Id, OUTSTANDING_MAX};
+use distdb_protocol::sizes::LINE_BYTES_MAX;
 use serde::de::DeserializeOwned;
 
 use crate::config::Config;

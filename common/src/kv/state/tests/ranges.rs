@@ -19,7 +19,8 @@ fn pages_in_any_order_have_each_key_once() {
         (Sort::Mod, true, 0, "k4 k3 k2 k1 k0"),
         (Sort::Value, true, 3, "k0 k1 k2"),
     ] {
-        let scan = Scan { sort, descending, limit, ..Scan::new(Span::prefix("k")) };
+        let mut scan = Scan::new(Span::prefix("k"));
+        (scan.sort, scan.descending, scan.limit) = (sort, descending, limit);
         let first = state.scan(&scan).expect("the present");
         assert!(first.cut && first.count == Some(5), "{sort:?}");
         let all = completed(&state, scan, first);
@@ -67,7 +68,8 @@ fn a_transaction_deletes_any_number_of_keys_and_their_past_is_found() {
         {"op":"delete_range","start":"k5","end":"l"},{"op":"delete_range","prefix":"k"}]}"#;
     ask(&mut state, line);
     assert_eq!(state.store.keys(), 1);
-    let past = Scan { revision, count_only: true, ..Scan::new(Span::prefix("")) };
+    let mut past = Scan::new(Span::prefix(""));
+    (past.revision, past.count_only) = (revision, true);
     for state in [restore(&state), state] {
         assert_eq!(state.scan(&past).map(|page| page.count), Ok(Some(20_000)));
     }
@@ -75,7 +77,9 @@ fn a_transaction_deletes_any_number_of_keys_and_their_past_is_found() {
 
 #[test]
 fn a_transaction_that_would_hold_up_all_nodes_is_refused() {
-    let count = Step::Scan(Scan { count_only: true, ..Scan::new(Span::prefix("")) });
+    let mut count = Scan::new(Span::prefix(""));
+    count.count_only = true;
+    let count = Step::Scan(count);
     let refused = filled(2_001, 0).evaluate(&Transaction::of(vec![count; 500]));
     assert_eq!(refused, Err(Refused::TooMuchWork));
 }

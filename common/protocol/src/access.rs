@@ -106,7 +106,8 @@ impl Rules {
     }
 
     /// Equal for equal rules, on all members.
-    pub(crate) fn digest(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn digest(&self) -> u64 {
         let bytes = postcard::to_stdvec(&self.0).expect("maps of texts have no unsized part");
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }

@@ -27,7 +27,9 @@ members! {
 }
 
 impl MemberUrls {
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    /// Checks their number and their form.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Failure> {
         if self.urls.len() > URLS_MAX || self.urls.iter().any(|url| url.len() > URL_BYTES_MAX) {
             let message = format!("a member has at most {URLS_MAX} URLs of {URL_BYTES_MAX} bytes");
             return Err(Failure::new(ErrorCode::TooLarge, message));

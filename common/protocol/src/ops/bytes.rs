@@ -95,7 +95,8 @@ fn is_told_as_text(bytes: &[u8]) -> bool {
 }
 
 /// The most bytes that a value takes in a line.
-pub(crate) fn line_bytes(value: &[u8]) -> usize {
+#[doc(hidden)]
+pub fn line_bytes(value: &[u8]) -> usize {
     if is_told_as_text(value) { escaped_bytes(value) } else { sizes::base64(value.len()) }
 }
 
@@ -120,7 +121,8 @@ pub fn join(
 }
 
 /// The longest escape of a byte in JSON: `\u0001`.
-pub(crate) const ESCAPE_BYTES: usize = 6;
+#[doc(hidden)]
+pub const ESCAPE_BYTES: usize = 6;
 
 /// The length of a text in JSON. It is measured for each long value that is read, and few need
 /// escapes, so eight bytes are checked at a time.

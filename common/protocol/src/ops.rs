@@ -28,6 +28,7 @@ pub mod access;
 pub mod acks;
 pub mod admin;
 pub mod backup;
+mod building;
 pub mod bytes;
 mod changing;
 pub mod cluster;
@@ -50,9 +51,10 @@ mod recorded;
 mod released;
 pub mod reply;
 pub mod request;
-pub(crate) mod rules;
+#[doc(hidden)]
+pub mod rules;
 pub mod scan;
-#[doc(hidden)] // Only for `distdbd`: each new operation changes it.
+#[doc(hidden)] // Only for the server: each new operation changes it.
 pub mod served;
 pub mod span;
 pub mod status;
@@ -61,12 +63,14 @@ pub mod transaction;
 pub mod trust;
 pub mod txn;
 pub mod urls;
-pub(crate) mod version;
+#[doc(hidden)]
+pub mod version;
 pub mod watching;
 mod word;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -79,6 +83,9 @@ pub const PROTOCOL: u32 = 1;
 /// The most unanswered requests of one connection. Further lines are read only after one of these
 /// is answered, which also limits a client that never reads.
 pub const OUTSTANDING_MAX: usize = 1_024;
+
+/// How long a client is remembered, at least. A later retry may be executed again.
+pub const REMEMBERED: Duration = Duration::from_mins(5);
 
 /// A request's id, chosen by the client and echoed in the reply.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]

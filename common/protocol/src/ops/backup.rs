@@ -61,6 +61,8 @@ pub struct BackedUp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastBackup {
     /// The Lamport clock of the node to which it was reported: the highest one counts.
-    pub(crate) clock: u64,
-    pub(crate) age_ms: u64,
+    #[doc(hidden)]
+    pub clock: u64,
+    #[doc(hidden)]
+    pub age_ms: u64,
 }

@@ -12,14 +12,13 @@ use serde::de::DeserializeOwned;
 use crate::client::decode;
 use crate::client::error::{Error, ErrorKind};
 use crate::client::policy::{Patience, Policy};
-use crate::kv::session::REMEMBERED;
 use crate::modes::{Mode, ModeTable};
-use crate::ops::Id;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::Selection;
 use crate::ops::reply::ReplyLine;
 use crate::ops::request::{Call, Kind, Request, RequestTag};
 use crate::ops::status::Status;
+use crate::ops::{Id, REMEMBERED};
 use crate::time::Time;
 
 /// The pause after the first attempt, where the node names none. It doubles after each.

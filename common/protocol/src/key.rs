@@ -1,7 +1,5 @@
 //! Keys. A key is one line of text, so it fits into one cell of a table or one line of a list.
 
-pub(crate) mod map;
-
 use std::borrow::Borrow;
 use std::fmt;
 

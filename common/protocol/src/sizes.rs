@@ -70,7 +70,8 @@ pub const MESSAGE_BYTES_MAX: usize = 2 * 1_024;
 
 /// The overhead of an answer: the id, whose characters JSON may escape with six bytes, and the
 /// header.
-pub(crate) const ANSWER_ENVELOPE_BYTES: usize = 8 * ID_BYTES_MAX;
+#[doc(hidden)]
+pub const ANSWER_ENVELOPE_BYTES: usize = 8 * ID_BYTES_MAX;
 
 /// The events of a line, which is then no longer than a client's line; only a single event may be
 /// longer. Other lists have the same limit.
@@ -134,7 +135,8 @@ const _: () = assert!(
 );
 
 /// The length in base64: a third more.
-pub(crate) const fn base64(bytes: usize) -> usize {
+#[doc(hidden)]
+pub const fn base64(bytes: usize) -> usize {
     bytes.div_ceil(3) * 4
 }
 

@@ -66,7 +66,8 @@ impl Context {
     }
 
     /// Makes nodes wait for the writes of `clock`, which do not count as seen.
-    pub(crate) fn wait_for(&mut self, clock: &VectorClock) {
+    #[doc(hidden)]
+    pub fn wait_for(&mut self, clock: &VectorClock) {
         self.awaited.merge(clock);
         self.tidy();
     }

@@ -6,10 +6,11 @@
 
 pub mod token;
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
-use imbl::OrdMap;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::term::Stamp;
@@ -129,16 +130,7 @@ impl Invitation {
 
 /// A cluster's invitations. Invariant: there are at most [`INVITATIONS_MAX`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invitations(#[serde(deserialize_with = "one_by_one")] OrdMap<InvitationId, Invitation>);
-
-/// An `OrdMap` would first allocate as many entries as the bytes claim to have.
-fn one_by_one<'de, D: Deserializer<'de>>(
-    from: D,
-) -> Result<OrdMap<InvitationId, Invitation>, D::Error> {
-    Ok(std::collections::BTreeMap::<InvitationId, Invitation>::deserialize(from)?
-        .into_iter()
-        .collect())
-}
+pub struct Invitations(Arc<BTreeMap<InvitationId, Invitation>>);
 
 impl Invitations {
     /// The one with this id.
@@ -163,7 +155,7 @@ impl Invitations {
         }
         let closed = self.iter().filter(|it| it.closed(now, None).is_some());
         let oldest = closed.min_by_key(|it| it.number).map(|it| it.verifier.id());
-        oldest.and_then(|id| self.0.remove(&id)).is_some()
+        oldest.and_then(|id| Arc::make_mut(&mut self.0).remove(&id)).is_some()
     }
 
     /// The released name of [`Self::free_slot`].
@@ -183,19 +175,21 @@ impl Invitations {
             if (invitation.number, id) < oldest {
                 return false;
             }
-            self.0.remove(&oldest.1);
+            Arc::make_mut(&mut self.0).remove(&oldest.1);
         }
-        self.0.insert(id, invitation).is_none()
+        Arc::make_mut(&mut self.0).insert(id, invitation).is_none()
     }
 
     /// Closes an invitation. Returns whether there is one with this id.
     pub fn withdraw(&mut self, id: InvitationId) -> bool {
-        self.0.get_mut(&id).map(|it| it.is_withdrawn = true).is_some()
+        Arc::make_mut(&mut self.0).get_mut(&id).map(|it| it.is_withdrawn = true).is_some()
     }
 
     /// Counts a use, once for each node.
     pub fn redeem(&mut self, id: InvitationId, node: (NodeId, PublicKey)) {
-        if let Some(invitation) = self.0.get_mut(&id).filter(|it| !it.used_by.contains(&node)) {
+        if let Some(invitation) =
+            Arc::make_mut(&mut self.0).get_mut(&id).filter(|it| !it.used_by.contains(&node))
+        {
             invitation.used_by.push(node);
         }
     }

@@ -136,7 +136,6 @@ impl Status {
 /// Whether a member works, by what it has recently stored and applied. Worse is greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum MemberProgress {
     /// It has what was committed a few seconds ago.
     CaughtUp,

@@ -6,7 +6,7 @@ use crate::ops::request::Request;
 
 /// Something that a request may use only if all members know a later version than 1.
 #[derive(Debug)]
-pub(crate) struct Feature {
+pub struct Feature {
     version: u32,
     /// What a refusal calls it.
     name: &'static str,
@@ -53,7 +53,7 @@ fn compares(request: &Request) -> &[Compare] {
 
 impl Feature {
     /// Checks that a cluster at `version` has it.
-    pub(crate) fn check(&self, version: u32) -> Result<(), Failure> {
+    pub fn check(&self, version: u32) -> Result<(), Failure> {
         let Self { version: needed, name, .. } = *self;
         if needed <= version {
             return Ok(());
@@ -80,7 +80,8 @@ impl Request {
     }
 
     /// `None` if version 1 has all that it uses.
-    pub(crate) fn newest_feature(&self) -> Option<&'static Feature> {
+    #[doc(hidden)]
+    pub fn newest_feature(&self) -> Option<&'static Feature> {
         FEATURES.iter().find(|feature| (feature.is_used_by)(self))
     }
 }

@@ -12,10 +12,12 @@ use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
 /// A full disk may be just a snapshot being written, if it has been full for less than this.
-pub(crate) const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
+#[doc(hidden)]
+pub const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 
 /// The failure of a write that was refused because the disk has been full for this long.
-pub(crate) fn disk_full(message: String, lacking: Duration) -> Failure {
+#[doc(hidden)]
+pub fn disk_full(message: String, lacking: Duration) -> Failure {
     if lacking < SNAPSHOT_TIME {
         return Failure::new(ErrorCode::Overloaded, message).retry_after_ms(20);
     }
@@ -27,11 +29,13 @@ pub(crate) fn disk_full(message: String, lacking: Duration) -> Failure {
 /// The first and the last time that a write found no free space, since one was accepted. Between
 /// two tries a disk counts as writable if shorter writes fit.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Option<(Time, Time)>);
+#[doc(hidden)]
+pub struct Refusals(Option<(Time, Time)>);
 
 impl Refusals {
     /// Counts one more. Returns how long they have gone on without a pause.
-    pub(crate) fn add(&mut self, now: Time) -> Duration {
+    #[doc(hidden)]
+    pub fn add(&mut self, now: Time) -> Duration {
         let recent = self.0.filter(|(_, last)| now.since(*last) <= SNAPSHOT_TIME);
         let first = recent.map_or(now, |(first, _)| first);
         self.0 = Some((first, now));

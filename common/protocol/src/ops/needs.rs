@@ -114,7 +114,8 @@ impl Limited<'_> {
     }
 
     /// Checks the keys of the user's own lease: an administrator may have attached others.
-    pub(crate) fn knows<'k>(self, mut keys: impl Iterator<Item = &'k Key>) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub fn knows<'k>(self, mut keys: impl Iterator<Item = &'k Key>) -> Result<(), Failure> {
         let give = |key: &Key, right| self.rules.give(self.user, right, key.as_str());
         let knows_all = keys.all(|key| give(key, Right::Read) || give(key, Right::Write));
         if knows_all { Ok(()) } else { Err(self.lacks("read for the lease's keys")) }
@@ -131,7 +132,9 @@ impl Limited<'_> {
         Err(self.lacks(&format!("{right} for {kind}{keys:?}")))
     }
 
-    pub(crate) fn lacks(self, right: &str) -> Failure {
+    /// The failure for a missing permission.
+    #[doc(hidden)]
+    pub fn lacks(self, right: &str) -> Failure {
         let message = format!("user {} lacks the right {right}", self.user.actor.user());
         Failure::new(ErrorCode::Denied, message)
             .with_hint("an administrator can grant it with distdbctl access allow")
@@ -153,7 +156,8 @@ impl Request {
     }
 
     /// Limits a list to these keys. Its pages and counts then tell nothing of others.
-    pub(crate) fn show_only(&mut self, keys: Visible) {
+    #[doc(hidden)]
+    pub fn show_only(&mut self, keys: Visible) {
         if let Self::List(Range { visible, start, .. })
         | Self::Diff(Diff { visible, start, .. })
         | Self::Conflicts(Conflicts { visible, start, .. }) = self

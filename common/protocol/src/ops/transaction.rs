@@ -265,7 +265,8 @@ impl Step {
     }
 
     /// Whether it writes, not counting nested steps.
-    pub(crate) fn writes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn writes(&self) -> bool {
         self.stores() || matches!(self, Self::DeleteRange(_))
     }
 

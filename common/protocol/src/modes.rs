@@ -255,7 +255,8 @@ impl ModeTable {
     }
 
     /// Stores the state of the last change that needs the members' consent.
-    pub(crate) fn put(&mut self, change: ModeChange) {
+    #[doc(hidden)]
+    pub fn put(&mut self, change: ModeChange) {
         *self = Self::digested(std::mem::take(&mut self.rows), Some(change));
     }
 
@@ -278,7 +279,8 @@ impl ModeTable {
 }
 
 /// The first text after all that begin with `prefix`.
-pub(crate) fn end_of(prefix: &str) -> Option<String> {
+#[doc(hidden)]
+pub fn end_of(prefix: &str) -> Option<String> {
     let mut text = prefix.to_owned();
     while let Some(last) = text.pop() {
         if let Some(next) = (last..=char::MAX).nth(1) {

@@ -5,9 +5,10 @@
 //! and idempotent (Shapiro et al. 2011), so all nodes end with the same view, in whatever order
 //! writes arrive. The resolver of a key can be changed at any time.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use crate::causal::version::Version;
 use crate::clock::Dot;
 use crate::modes::Resolver;
 
@@ -29,13 +30,26 @@ pub struct View<'a> {
     pub elements: Vec<&'a [u8]>,
 }
 
+/// What a resolver needs of a version. The server's type for it is in a crate above this one.
+#[doc(hidden)]
+pub trait Resolvable {
+    /// The value.
+    fn bytes(&self) -> &Arc<[u8]>;
+
+    /// The time of its write, and the write.
+    fn order(&self) -> (u64, Dot);
+
+    /// As `created`, `modified` and `writes` of a [`View`].
+    fn counters(&self) -> (u64, u64, u64);
+}
+
 impl Resolver {
     /// What readers see of these versions: at least one, in any order, each dot once.
     ///
     /// # Panics
     ///
     /// If there are no versions: the key does not exist then.
-    pub fn view(self, versions: &[Version]) -> View<'_> {
+    pub fn view(self, versions: &[impl Resolvable]) -> View<'_> {
         let winner = self.winner(versions);
         let elements = if self == Self::Set { elements(versions) } else { Vec::new() };
         let value = match self {
@@ -47,10 +61,10 @@ impl Resolver {
             value,
             // Equal values are no conflict, even from different writers (L9).
             conflict: self == Self::Siblings
-                && versions.iter().any(|version| version.value != winner.value),
-            created: versions.iter().map(|version| version.created).min().unwrap_or(0),
-            modified: versions.iter().map(|version| version.lamport).max().unwrap_or(0),
-            writes: versions.iter().map(|version| version.writes).max().unwrap_or(0),
+                && versions.iter().any(|version| version.bytes() != winner.bytes()),
+            created: versions.iter().map(|version| version.counters().0).min().unwrap_or(0),
+            modified: versions.iter().map(|version| version.counters().1).max().unwrap_or(0),
+            writes: versions.iter().map(|version| version.counters().2).max().unwrap_or(0),
             elements,
         }
     }
@@ -74,42 +88,42 @@ impl Resolver {
     }
 
     /// Whether readers see exactly the value of this version.
-    pub fn shows(self, versions: &[Version], dot: Dot) -> bool {
-        self.shows_values() && !versions.is_empty() && self.winner(versions).dot == dot
+    pub fn shows(self, versions: &[impl Resolvable], dot: Dot) -> bool {
+        self.shows_values() && !versions.is_empty() && self.winner(versions).order().1 == dot
     }
 
     /// The version whose value wins. Versions that are not numbers lose against numbers; equal
     /// numbers, such as `1` and `1.0`, are ordered by rank.
-    fn winner(self, versions: &[Version]) -> &Version {
+    fn winner<V: Resolvable>(self, versions: &[V]) -> &V {
         let versions = versions.iter();
         let winner = match self {
             Self::Siblings | Self::Lww | Self::Counter | Self::Set => {
-                versions.max_by_key(|version| version.rank())
+                versions.max_by_key(|version| version.order())
             }
-            Self::Max => versions.max_by_key(|version| (number(&version.value), version.rank())),
+            Self::Max => versions.max_by_key(|version| (number(version.bytes()), version.order())),
             Self::Min => versions.max_by_key(|version| {
-                (number(&version.value).map(std::cmp::Reverse), version.rank())
+                (number(version.bytes()).map(std::cmp::Reverse), version.order())
             }),
         };
         winner.expect("a key without versions does not exist")
     }
 }
 
-fn shared(version: &Version) -> Bytes {
-    Bytes::from_owner(std::sync::Arc::clone(&version.value))
+fn shared(version: &impl Resolvable) -> Bytes {
+    Bytes::from_owner(Arc::clone(version.bytes()))
 }
 
 /// The sum of all nodes' shares, limited to 64 bits. Versions that are not integers, from before
 /// the key was a counter, count as 0.
-fn sum(versions: &[Version]) -> i64 {
-    let counts = versions.iter().filter_map(|version| integer(&version.value));
+fn sum(versions: &[impl Resolvable]) -> i64 {
+    let counts = versions.iter().filter_map(|version| integer(version.bytes()));
     let sum: i128 = counts.map(i128::from).sum();
     let nearest = sum.clamp(i64::MIN.into(), i64::MAX.into());
     nearest.try_into().expect("it was clamped")
 }
 
-fn elements(versions: &[Version]) -> Vec<&[u8]> {
-    let mut elements: Vec<&[u8]> = versions.iter().map(|version| &*version.value).collect();
+fn elements(versions: &[impl Resolvable]) -> Vec<&[u8]> {
+    let mut elements: Vec<&[u8]> = versions.iter().map(|version| &**version.bytes()).collect();
     elements.sort_unstable();
     elements.dedup();
     elements
@@ -154,8 +168,6 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::causal::hybrid::Timestamp;
-    use crate::clock::Dot;
     use crate::identity::NodeId;
 
     const ALL: [Resolver; 6] = [
@@ -167,15 +179,29 @@ mod tests {
         Resolver::Set,
     ];
 
-    fn version(node: u64, counter: u64, time: u64, value: &str) -> Version {
-        Version {
-            dot: Dot { node: NodeId(node), counter },
-            lamport: time + counter,
-            time: Timestamp::of_ms(time),
-            created: 1 + time % 3,
-            writes: counter,
-            value: value.as_bytes().into(),
+    #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+    struct Version {
+        dot: Dot,
+        time: u64,
+        value: Arc<[u8]>,
+    }
+
+    impl Resolvable for Version {
+        fn bytes(&self) -> &Arc<[u8]> {
+            &self.value
         }
+
+        fn order(&self) -> (u64, Dot) {
+            (self.time, self.dot)
+        }
+
+        fn counters(&self) -> (u64, u64, u64) {
+            (1 + self.time % 3, self.time + self.dot.counter, self.dot.counter)
+        }
+    }
+
+    fn version(node: u64, counter: u64, time: u64, value: &str) -> Version {
+        Version { dot: Dot { node: NodeId(node), counter }, time, value: value.as_bytes().into() }
     }
 
     /// Some versions with different dots. Times and values are often equal.

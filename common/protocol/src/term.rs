@@ -71,3 +71,14 @@ pub enum Match {
         hint: EntryId,
     },
 }
+
+/// The largest credible difference between two terms. Elections never get this far apart; a faulty
+/// peer could use up all terms (R25).
+const TERM_JUMP_MAX: u64 = 1 << 32;
+
+impl Term {
+    /// Whether a peer may be in this term, if this node is in `known`.
+    pub fn is_believable(self, known: Self) -> bool {
+        self.0 <= known.0 + TERM_JUMP_MAX
+    }
+}

@@ -310,7 +310,8 @@ impl Request {
 
     /// Whether it has a value that only raft mode accepts, from cluster version 2 on. General
     /// transactions need both anyway.
-    pub(crate) fn has_long_value(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_long_value(&self) -> bool {
         let is_long = |value: &Value| value.as_bytes().len() > VALUE_BYTES_MAX;
         let has_another = match self {
             Self::Put(Put { conditions, .. }) | Self::Delete(Delete { conditions, .. }) => {
@@ -418,7 +419,8 @@ fn check_acks(acks: Acks) -> Result<(), Failure> {
 }
 
 /// The failure for an operation of a later version, or a misspelt one.
-pub(crate) fn unknown(op: &str) -> Failure {
+#[doc(hidden)]
+pub fn unknown(op: &str) -> Failure {
     let op: String = op.chars().take(40).collect();
     Failure::new(ErrorCode::UnknownOp, format!("unknown operation {op:?}"))
         .with_hint(format!("this node supports: {}", OPERATION_NAMES.join(", ")))

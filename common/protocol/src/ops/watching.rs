@@ -93,7 +93,8 @@ struct Shared {
 }
 
 /// What a key has beside its value, after and before a change.
-pub(crate) type Metas = [Option<KeyMeta>; 2];
+#[doc(hidden)]
+pub type Metas = [Option<KeyMeta>; 2];
 
 impl Events {
     /// `list` in a form that can be shared.
@@ -110,7 +111,8 @@ impl Events {
     }
 
     /// The length of its JSON, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
         self.json().len()
     }
 
@@ -178,7 +180,8 @@ impl Piece {
     }
 
     /// The same for `watch_range`. Either all changes of a piece have `metas`, or none.
-    pub(crate) fn push_with(
+    #[doc(hidden)]
+    pub fn push_with(
         &mut self,
         event: WatchEvent,
         metas: Option<Metas>,

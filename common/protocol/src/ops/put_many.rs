@@ -28,7 +28,9 @@ members! {
 }
 
 impl PutMany {
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    /// Checks the number of puts.
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Failure> {
         match self.puts.len() {
             0 => Err(Failure::bad_request("field `puts`: it is empty")),
             1..=PUTS_MAX => Ok(()),

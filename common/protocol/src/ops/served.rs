@@ -72,7 +72,7 @@ macro_rules! bound {
 
 served! {
     /// Raft mode: the entries of the log, which every member applies to its state.
-    pub(crate) enum LogOp<'a> from &'a Request {
+    pub enum LogOp<'a> from &'a Request {
         Put(&'a Put),
         Delete(&'a Delete),
         Incr(&'a Incr),
@@ -98,7 +98,7 @@ served! {
     }
 
     /// Raft mode: reads of the state. `ModeSet` is a dry run here, and `Transact` only reads.
-    pub(crate) enum QueryOp<'a> from &'a Request {
+    pub enum QueryOp<'a> from &'a Request {
         Get(&'a Get),
         List(&'a Range),
         Scan(&'a Scan),
@@ -116,7 +116,7 @@ served! {
     }
 
     /// Raft mode: what only the leader does.
-    pub(crate) enum LeaderOp<'a> from &'a Request {
+    pub enum LeaderOp<'a> from &'a Request {
         MemberRemove(&'a OfMember),
         MemberPromote(&'a OfMember),
         MemberSeats(&'a Seats),
@@ -125,7 +125,7 @@ served! {
     }
 
     /// Causal mode: writes.
-    pub(crate) enum CausalWrite from Request {
+    pub enum CausalWrite from Request {
         Put(Put),
         Delete(Delete),
         Incr(Incr),
@@ -135,7 +135,7 @@ served! {
     }
 
     /// Causal mode: all others.
-    pub(crate) enum CausalRead from Request {
+    pub enum CausalRead from Request {
         Get(Get),
         List(Range),
         Conflicts(Conflicts),
@@ -143,7 +143,7 @@ served! {
     }
 
     /// Broadcast mode.
-    pub(crate) enum BroadcastOp from Request {
+    pub enum BroadcastOp from Request {
         Put(Put),
         Delete(Delete),
         Get(Get),
@@ -152,7 +152,7 @@ served! {
     }
 
     /// The membership: the keys of all members, and the members of a cluster without a log.
-    pub(crate) enum MembershipOp<'a> from &'a Request {
+    pub enum MembershipOp<'a> from &'a Request {
         MemberRemove(&'a OfMember),
         MemberRotateKey(&'a RotateKey),
         UpgradeFinalize,
@@ -160,7 +160,7 @@ served! {
 
     /// What the node answers without a protocol. Invitations and backups come here only in a
     /// cluster without a log.
-    pub(crate) enum NodeOp from Request {
+    pub enum NodeOp from Request {
         Hello,
         Status,
         Members,

@@ -1,0 +1,33 @@
+//! Lets the server build the answers that may gain fields, which no other crate can do by itself.
+
+use crate::identity::LeaseId;
+use crate::ops::range_watch::{KeyMeta, Progressed};
+use crate::ops::reply::Item;
+use crate::ops::scan::{Page, RangeDeleted};
+use crate::ops::status::MemberStatus;
+use crate::ops::transaction::{StepDone, Transacted};
+use crate::ops::urls::{ListedMember, MemberList, UrlsSet};
+
+/// Defines `from_fields`, whose arguments are all fields of a struct.
+macro_rules! from_fields {
+    ($($name:ident($($field:ident: $type:ty),*);)*) => {$(
+        impl $name {
+            /// Its arguments change with the fields.
+            #[doc(hidden)]
+            pub fn from_fields($($field: $type),*) -> Self {
+                Self { $($field),* }
+            }
+        }
+    )*};
+}
+
+from_fields! {
+    KeyMeta(create_revision: u64, mod_revision: u64, version: u64, lease: Option<LeaseId>);
+    ListedMember(member: MemberStatus, client_urls: Vec<String>, one_way: bool);
+    MemberList(members: Vec<ListedMember>);
+    Page(items: Vec<Item>, count: Option<u64>, more: bool, cut: bool, revision: Option<u64>);
+    Progressed(revision: u64, latest: u64, fresh: bool);
+    RangeDeleted(deleted: u64, previous: Option<Page>, revision: u64, duplicate: bool);
+    Transacted(succeeded: bool, results: Vec<StepDone>, revision: u64, duplicate: bool);
+    UrlsSet(changed: bool);
+}
