@@ -110,3 +110,8 @@ fn no_modules_of_a_program_import_one_another() {
 fn no_parts_of_raft_mode_import_one_another() {
     assert_no_circle("src/raft_mode", "crate::raft_mode::");
 }
+
+#[test]
+fn no_modules_of_the_operations_import_one_another() {
+    assert_no_circle("protocol/src/ops", "crate::ops::");
+}

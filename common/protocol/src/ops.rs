@@ -35,13 +35,16 @@ pub mod cluster;
 pub mod compare;
 pub mod condition;
 pub mod conflict;
+mod event;
 pub mod failure;
 pub mod fault;
+mod item;
 pub mod keys;
 pub mod line;
 pub mod locks;
 mod members;
 pub mod metrics;
+mod need;
 pub mod needs;
 pub mod number;
 pub mod put_many;
@@ -51,8 +54,7 @@ mod recorded;
 mod released;
 pub mod reply;
 pub mod request;
-#[doc(hidden)]
-pub mod rules;
+mod rules;
 pub mod scan;
 #[doc(hidden)] // Only for the server: each new operation changes it.
 pub mod served;

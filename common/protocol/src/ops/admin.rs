@@ -8,11 +8,11 @@ use crate::key::Key;
 use crate::modes::{Mode, Rule};
 use crate::ops::Id;
 use crate::ops::condition::Condition;
+use crate::ops::event::{EventKind, EventKinds};
 use crate::ops::failure::Failure;
 use crate::ops::fault::{Direction, Fault, FaultKind};
 use crate::ops::keys::Selection;
-use crate::ops::members::{Group, Member, Members, Object, members};
-use crate::ops::watching::{EventKind, EventKinds};
+use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it, members};
 
 /// A longer delay is better simulated by a partition, or a failed disk.
 const DELAY_MS_MAX: f64 = 60_000.0;
@@ -144,6 +144,8 @@ pub enum Purpose {
     Read,
     Write,
 }
+
+as_serde_has_it!(Purpose);
 
 /// - `mode` (string): Required. `raft`, `causal` or `broadcast`.
 /// - `resolver` (string): In causal mode: `siblings`, `lww`, `max`, `min`, `counter` or `set`.

@@ -1,8 +1,8 @@
 //! Lets the server build the answers that may gain fields, which no other crate can do by itself.
 
 use crate::identity::LeaseId;
+use crate::ops::item::Item;
 use crate::ops::range_watch::{KeyMeta, Progressed};
-use crate::ops::reply::Item;
 use crate::ops::scan::{Page, RangeDeleted};
 use crate::ops::status::MemberStatus;
 use crate::ops::transaction::{StepDone, Transacted};

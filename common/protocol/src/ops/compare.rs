@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::ops::members::members;
+use crate::ops::failure::Failure;
+use crate::ops::members::{Group, Member as _, Members, Object, as_serde_has_it, members};
 use crate::ops::number::Number;
 use crate::value::Value;
 
@@ -54,6 +55,8 @@ pub enum Relation {
     AtLeast,
 }
 
+as_serde_has_it!(Relation);
+
 impl Relation {
     /// Whether `left` relates to `right` like this.
     pub fn holds<T: Ord + ?Sized>(self, left: &T, right: &T) -> bool {
@@ -96,4 +99,104 @@ impl Conditions {
     pub fn is_fence(&self) -> bool {
         *self == Self { fence: self.fence, ..Self::default() }
     }
+}
+
+/// - `key` (string): The key to look at.
+/// - `target` (string): `value` (byte by byte), `number` (the value as a number; it needs cluster version 2), `version`, `create`, `mod` or `lease`.
+/// - `is` (string): `=`, `!=`, `<` or `>`; from cluster version 2 also `<=` or `>=`.
+/// - `to` (bytes or number): What to compare it with. For `number`, an integer or a string such as `"9.95"`.
+impl Group for Compare {
+    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+        let key: Key = from.require("key")?;
+        let relation: Relation = from.require("is")?;
+        Ok(Self { key, relation, target: read_target(from)? })
+    }
+
+    fn write(&self, to: &mut Object) {
+        self.key.put("key", to);
+        write_target(&self.target, to);
+        self.relation.put("is", to);
+    }
+}
+
+pub(super) fn read_target(from: &mut Members<'_>) -> Result<Target, Failure> {
+    let target: String = from.require("target")?;
+    Ok(match &*target {
+        "value" => Target::Value(from.require("to")?),
+        "version" => Target::Version(from.require("to")?),
+        "create" => Target::Create(from.require("to")?),
+        "mod" => Target::Mod(from.require("to")?),
+        "lease" => Target::Lease(lease(from)?),
+        "number" => Target::Number(number(from)?),
+        other => {
+            let why =
+                format!("{other:?} is not one of: value, number, version, create, mod, lease");
+            return Err(from.wrong("target", &why));
+        }
+    })
+}
+
+pub(super) fn write_target(target: &Target, to: &mut Object) {
+    let name = match target {
+        Target::Value(value) => {
+            value.put("to", to);
+            "value"
+        }
+        Target::Version(version) => {
+            version.put("to", to);
+            "version"
+        }
+        Target::Create(revision) => {
+            revision.put("to", to);
+            "create"
+        }
+        Target::Mod(revision) => {
+            revision.put("to", to);
+            "mod"
+        }
+        Target::Lease(lease) => {
+            lease.map_or(String::new(), |lease| lease.to_string()).put("to", to);
+            "lease"
+        }
+        Target::Number(number) => {
+            number.to_string().put("to", to);
+            "number"
+        }
+    };
+    name.to_owned().put("target", to);
+}
+
+/// The number to compare with. JSON numbers other than integers arrive rounded, so they are refused.
+fn number(from: &mut Members<'_>) -> Result<Number, Failure> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a 64-bit integer, or a string such as \"9.95\"")]
+    enum Operand {
+        Unsigned(u64),
+        Signed(i64),
+        Text(String),
+    }
+    let text = match from.read("to")?.ok_or_else(|| from.missing("to"))? {
+        Operand::Unsigned(number) => number.to_string(),
+        Operand::Signed(number) => number.to_string(),
+        Operand::Text(text) => text,
+    };
+    Number::try_from(text).map_err(|error| from.wrong("to", &error.to_string()))
+}
+
+/// The lease to compare with; the empty text or 0 means no lease.
+fn lease(from: &mut Members<'_>) -> Result<Option<LeaseId>, Failure> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "a string")]
+    enum Operand {
+        Number(u64),
+        Text(String),
+    }
+    let text = match from.read("to")?.ok_or_else(|| from.missing("to"))? {
+        Operand::Number(0) => return Ok(None),
+        Operand::Number(_) => return Err(from.wrong("to", "expected a lease id as a string")),
+        Operand::Text(text) if text.is_empty() => return Ok(None),
+        Operand::Text(text) => text,
+    };
+    let lease: Result<LeaseId, _> = text.parse();
+    lease.map(LeaseId::or_none).map_err(|error| from.wrong("to", &error.to_string()))
 }

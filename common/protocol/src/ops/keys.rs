@@ -9,7 +9,7 @@ use crate::key::Key;
 use crate::ops::acks::Acks;
 use crate::ops::compare::Conditions;
 use crate::ops::failure::Failure;
-use crate::ops::members::{Group, Member, Members, Object, members};
+use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it, members};
 use crate::value::Value;
 
 members! {
@@ -193,6 +193,8 @@ pub enum Read {
     /// once.
     Seen,
 }
+
+as_serde_has_it!(Read);
 
 /// One key, or all keys with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

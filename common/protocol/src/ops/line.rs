@@ -5,11 +5,14 @@ use serde::Deserialize;
 use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::members::{Member as _, Members, Object};
-use crate::ops::request::{Call, Kind, OPERATION_NAMES, OnceId, Request, RequestTag};
-use crate::ops::rules::unknown;
+use crate::ops::request::{Call, Kind, OPERATION_NAMES, OnceId, Request, RequestTag, unknown};
+use crate::ops::transaction::DEPTH_MAX;
 
 /// The deepest nesting of a line's JSON.
 pub const NESTING_MAX: usize = 16;
+
+// Each level of a transaction is an object with a list, and the steps of the last are objects.
+const _: () = assert!(2 * DEPTH_MAX < NESTING_MAX);
 
 /// An invalid line.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -87,6 +87,25 @@ macro_rules! members {
 }
 pub(crate) use members;
 
+/// Types that are read and written by their own `Serialize` and `Deserialize`.
+macro_rules! as_serde_has_it {
+    ($($type:ty),*) => {$(
+        impl $crate::ops::members::Member for $type {
+            fn take(
+                from: &mut $crate::ops::members::Members<'_>,
+                name: &str,
+            ) -> Result<Option<Self>, $crate::ops::failure::Failure> {
+                from.read(name)
+            }
+
+            fn put(&self, name: &str, to: &mut $crate::ops::members::Object) {
+                to.json(name, "", self);
+            }
+        }
+    )*};
+}
+pub(crate) use as_serde_has_it;
+
 /// The name of a field in JSON.
 macro_rules! called {
     ($field:ident) => {

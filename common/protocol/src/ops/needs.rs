@@ -6,39 +6,11 @@ use crate::key::Key;
 use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Conflicts, Delete, Diff, Put, Range, Selection};
+pub use crate::ops::need::Need;
 use crate::ops::request::Request;
 use crate::ops::scan::Scan;
 use crate::ops::transaction::{Step, Transaction};
 use crate::ops::urls::URLS_RIGHT;
-
-/// What a user needs for an operation, once there are access rules.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Need {
-    /// none.
-    Nothing,
-    /// `read`.
-    Read,
-    /// `read`; other keys are omitted.
-    ReadSome,
-    /// `write`, and `read` for conditions or `previous`.
-    Write,
-    /// `read` and `write`.
-    Change,
-    /// `lock`.
-    Lock,
-    /// `lock` or `read`.
-    Observe,
-    /// any `write` or `lock`; own leases only.
-    Lease,
-    /// those of its operations, and `read` for all keys that it compares or lists.
-    Parts,
-    /// `admin`, except to check oneself.
-    Oneself,
-    /// `admin`.
-    Admin,
-    /// `write` for the name `distdb/client-urls`.
-    Urls,
-}
 
 /// A user whom the rules limit.
 #[derive(Debug, Clone, Copy)]

@@ -16,11 +16,12 @@ use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::{AccessRules, Verdict};
 use crate::ops::backup::{BackedUp, BackupPiece};
-use crate::ops::bytes::{self, Base64Bytes, TextBytes};
+use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::cluster::{Explain, MemberChanged, Modes, Report, Settings, Transferred};
 use crate::ops::conflict::{Conflicts, Sibling};
 use crate::ops::failure::Failure;
 use crate::ops::fault::Faults;
+pub use crate::ops::item::Item;
 use crate::ops::metrics::Metrics;
 use crate::ops::range_watch::Progressed;
 use crate::ops::scan::{Page, RangeDeleted};
@@ -31,7 +32,6 @@ use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
 use crate::ops::urls::{MemberList, UrlsSet};
 use crate::ops::watching::WatchBegun;
 use crate::ops::word::if_known;
-use crate::value::Value;
 
 /// One line of a node.
 ///
@@ -288,44 +288,6 @@ impl Get {
     /// The answer in modes where a key has at most one value.
     pub fn of(item: Option<Item>) -> Self {
         Self { found: item.is_some(), item, conflict: false, siblings: Vec::new(), context: None }
-    }
-}
-
-/// A key and its value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Item {
-    /// The key.
-    pub key: Key,
-    /// Its value, if it is UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<TextBytes>,
-    /// Its value, if it is not UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value_b64: Option<Base64Bytes>,
-    /// The revision that created the key.
-    pub create_revision: u64,
-    /// The revision of its last write.
-    pub mod_revision: u64,
-    /// The number of writes since it was created.
-    pub version: u64,
-    /// In raft mode: its lease.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease: Option<LeaseId>,
-}
-
-impl Item {
-    /// An item, without its value if `None`.
-    pub fn new(key: Key, value: Option<Value>, create: u64, modified: u64, version: u64) -> Self {
-        let (text, base64) = value.map_or((None, None), bytes::split);
-        Self {
-            key,
-            value: text,
-            value_b64: base64,
-            create_revision: create,
-            mod_revision: modified,
-            version,
-            lease: None,
-        }
     }
 }
 

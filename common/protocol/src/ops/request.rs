@@ -1,5 +1,7 @@
 //! The table of all operations, and the call that carries one.
 
+pub(super) mod txn;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,23 +17,22 @@ use crate::ops::admin::{
 };
 use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
-use crate::ops::failure::Failure;
+use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Fault;
 use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
-use crate::ops::members::{Group, Member as _, Members, Object};
-use crate::ops::needs::Need;
+use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it};
+use crate::ops::need::Need;
 use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 #[doc(hidden)]
 pub use crate::ops::released::OPERATIONS;
-use crate::ops::rules::unknown;
+use crate::ops::request::txn::Txn;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::transaction::Transaction;
 use crate::ops::trust::{Invite, RotateKey, Withdraw};
-use crate::ops::txn::Txn;
 use crate::ops::urls::MemberUrls;
 
 /// Where and how an operation is done.
@@ -465,4 +466,41 @@ impl OnceId {
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+as_serde_has_it!(RequestTag);
+
+impl Member for OnceId {
+    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+        let Some(text) = from.read::<Arc<str>>(name)? else { return Ok(None) };
+        Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "expected 1 to 256 bytes"))
+    }
+
+    fn put(&self, name: &str, to: &mut Object) {
+        to.json(name, "", self.as_str());
+    }
+}
+
+/// An operation of a transaction.
+impl Group for Request {
+    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+        let op: String = from.require("op")?;
+        if !OPERATION_NAMES.contains(&&*op) {
+            return Err(from.wrong("op", &format!("unknown operation {op:?}")));
+        }
+        Self::read_members(&op, from)
+    }
+
+    fn write(&self, to: &mut Object) {
+        to.json("op", "", self.name());
+        self.write_members(to);
+    }
+}
+
+/// The failure for an operation of a later version, or a misspelt one.
+#[doc(hidden)]
+pub fn unknown(op: &str) -> Failure {
+    let op: String = op.chars().take(40).collect();
+    Failure::new(ErrorCode::UnknownOp, format!("unknown operation {op:?}"))
+        .with_hint(format!("this node supports: {}", OPERATION_NAMES.join(", ")))
 }

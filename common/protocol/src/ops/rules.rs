@@ -11,7 +11,7 @@ use crate::ops::acks::Acks;
 use crate::ops::admin::{FilteredWatch, ModeSet, OfMember, Sync, Watch};
 use crate::ops::backup::Backup;
 use crate::ops::compare::Target;
-use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::failure::Failure;
 use crate::ops::keys::{
     Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Read, Resolve, Selection,
     one_of,
@@ -19,7 +19,7 @@ use crate::ops::keys::{
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, Lock, Sharing, Unlock, check_ttl};
 use crate::ops::members::key_failure;
 use crate::ops::range_watch::WatchRange;
-use crate::ops::request::{Kind, OPERATION_NAMES, Request};
+use crate::ops::request::{Kind, Request};
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::span::Span;
 use crate::ops::transaction::Step;
@@ -416,12 +416,4 @@ fn check_acks(acks: Acks) -> Result<(), Failure> {
             Err(Failure::bad_request("with a condition, `acks` can only be majority"))
         }
     }
-}
-
-/// The failure for an operation of a later version, or a misspelt one.
-#[doc(hidden)]
-pub fn unknown(op: &str) -> Failure {
-    let op: String = op.chars().take(40).collect();
-    Failure::new(ErrorCode::UnknownOp, format!("unknown operation {op:?}"))
-        .with_hint(format!("this node supports: {}", OPERATION_NAMES.join(", ")))
 }

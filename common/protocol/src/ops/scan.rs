@@ -4,9 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Visible;
 use crate::key::Key;
+use crate::ops::item::Item;
 use crate::ops::keys::Read;
-use crate::ops::members::members;
-use crate::ops::reply::Item;
+use crate::ops::members::{as_serde_has_it, members};
 use crate::ops::span::Span;
 
 members! {
@@ -60,6 +60,8 @@ pub enum Sort {
     /// Byte by byte.
     Value,
 }
+
+as_serde_has_it!(Sort);
 
 impl Scan {
     /// The request for the rest, if `page`, the answer to this one, was cut. For the `previous` of

@@ -7,15 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::ops::compare::{Compare, Relation, Target};
+use crate::ops::compare::{Compare, Relation, Target, read_target, write_target};
 use crate::ops::failure::{ErrorCode, Failure};
-use crate::ops::keys::{Delete, Get, Incr, Put, Range, one_of};
-use crate::ops::line::NESTING_MAX;
+use crate::ops::keys::{Incr, one_of};
 use crate::ops::members::{Group, Member as _, Members, Object, members};
-use crate::ops::request::Request;
 use crate::ops::scan::{DeleteRange, Page, Scan};
 use crate::ops::span::Span;
-use crate::ops::txn::{Txn, check_member, read_target, write_target};
 use crate::value::Value;
 
 /// The most steps of a transaction, in all branches together; the same for its conditions.
@@ -23,9 +20,6 @@ pub const STEPS_MAX: usize = 512;
 
 /// The most levels of a transaction, including the outermost.
 pub const DEPTH_MAX: usize = 7;
-
-// Each level is an object with a list, and the steps of the last are objects.
-const _: () = assert!(2 * DEPTH_MAX < NESTING_MAX);
 
 members! {
     /// Steps that are done together, at one revision. All conditions, also the nested ones, see the
@@ -182,42 +176,6 @@ impl Transaction {
     fn depth(&self) -> usize {
         let inner = self.then.iter().chain(&self.otherwise).filter_map(Step::nested);
         1 + inner.map(Self::depth).max().unwrap_or(0)
-    }
-}
-
-/// The same steps; `get` and `list` become scans. It fails for an operation that no `txn` has.
-impl TryFrom<Txn> for Transaction {
-    type Error = Failure;
-
-    fn try_from(Txn { compares, then, otherwise }: Txn) -> Result<Self, Failure> {
-        let steps =
-            |ops: Vec<Request>| ops.into_iter().map(Step::try_from).collect::<Result<_, _>>();
-        let compares = compares.into_iter().map(Comparison::from).collect();
-        Ok(Self { compares, then: steps(then)?, otherwise: steps(otherwise)? })
-    }
-}
-
-/// The step that does what an operation of a [`Txn`] does.
-impl TryFrom<Request> for Step {
-    type Error = Failure;
-
-    #[expect(clippy::wildcard_enum_match_arm, reason = "a txn takes no others")]
-    fn try_from(op: Request) -> Result<Self, Failure> {
-        check_member(&op)?;
-        Ok(match op {
-            Request::Put(Put { key, value, lease, previous, .. }) => {
-                Self::Put(Assign { value: Some(value), lease, previous, ..Assign::new(key) })
-            }
-            Request::Delete(Delete { selection, previous, .. }) => {
-                Self::DeleteRange(DeleteRange { span: selection.into(), previous })
-            }
-            Request::Get(Get { key, .. }) => Self::Scan(Scan::new(key.into())),
-            Request::List(Range { prefix, limit, .. }) => {
-                Self::Scan(Scan { limit: limit.unwrap_or(0), ..Scan::new(Span::prefix(&prefix)) })
-            }
-            Request::Incr(incr) => Self::Incr(incr),
-            other => unreachable!("{} was refused above", other.name()),
-        })
     }
 }
 

@@ -15,35 +15,15 @@ use crate::key::{Key, KeyError};
 use crate::modes::{Mode, Resolver};
 use crate::ops::Id;
 use crate::ops::acks::Acks;
-use crate::ops::admin::Purpose;
 use crate::ops::bytes::{self, Base64Bytes, TextBytes};
-use crate::ops::compare::Relation;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Direction;
-use crate::ops::keys::Read;
-use crate::ops::members::{Group, Member, Members, Object};
-use crate::ops::request::{OPERATION_NAMES, OnceId, Request, RequestTag};
-use crate::ops::scan::Sort;
+use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it};
 use crate::value::Value;
 
-/// Types that are read and written by their own `Serialize` and `Deserialize`.
-macro_rules! as_serde_has_it {
-    ($($type:ty),*) => {$(
-        impl Member for $type {
-            fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-                from.read(name)
-            }
-
-            fn put(&self, name: &str, to: &mut Object) {
-                to.json(name, "", self);
-            }
-        }
-    )*};
-}
-
 as_serde_has_it! {
-    bool, u32, u64, usize, i64, f64, String, Vec<String>, Id, Mode, Resolver, Direction, Read, Purpose,
-    RequestTag, Sort, Vec<Id>, Relation, NodeName, ClusterId, InvitationId, Right, Vec<Right>
+    bool, u32, u64, usize, i64, f64, String, Vec<String>, Id, Mode, Resolver, Direction, Vec<Id>,
+    NodeName, ClusterId, InvitationId, Right, Vec<Right>
 }
 
 /// Types that the node adds to a request. No line has them; their fields are `#[doc(hidden)]`.
@@ -186,32 +166,5 @@ impl Member for LeaseId {
     /// 0 means no lease, as in etcd.
     fn or_none(self) -> Option<Self> {
         Self::or_none(self)
-    }
-}
-
-impl Member for OnceId {
-    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read::<Arc<str>>(name)? else { return Ok(None) };
-        Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "expected 1 to 256 bytes"))
-    }
-
-    fn put(&self, name: &str, to: &mut Object) {
-        to.json(name, "", self.as_str());
-    }
-}
-
-/// An operation of a transaction.
-impl Group for Request {
-    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
-        let op: String = from.require("op")?;
-        if !OPERATION_NAMES.contains(&&*op) {
-            return Err(from.wrong("op", &format!("unknown operation {op:?}")));
-        }
-        Self::read_members(&op, from)
-    }
-
-    fn write(&self, to: &mut Object) {
-        to.json("op", "", self.name());
-        self.write_members(to);
     }
 }

@@ -1,0 +1,46 @@
+//! A key as answers have it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::ops::bytes::{self, Base64Bytes, TextBytes};
+use crate::value::Value;
+
+/// A key and its value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Item {
+    /// The key.
+    pub key: Key,
+    /// Its value, if it is UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<TextBytes>,
+    /// Its value, if it is not UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value_b64: Option<Base64Bytes>,
+    /// The revision that created the key.
+    pub create_revision: u64,
+    /// The revision of its last write.
+    pub mod_revision: u64,
+    /// The number of writes since it was created.
+    pub version: u64,
+    /// In raft mode: its lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseId>,
+}
+
+impl Item {
+    /// An item, without its value if `None`.
+    pub fn new(key: Key, value: Option<Value>, create: u64, modified: u64, version: u64) -> Self {
+        let (text, base64) = value.map_or((None, None), bytes::split);
+        Self {
+            key,
+            value: text,
+            value_b64: base64,
+            create_revision: create,
+            mod_revision: modified,
+            version,
+            lease: None,
+        }
+    }
+}
