@@ -29,8 +29,9 @@
 //!
 //! - **A new operation**: its fields in [`ops::keys`], [`ops::locks`] or [`ops::admin`], its line
 //!   in the table of [`ops::request`], and its effect in [`kv::state`] (raft) or [`causal`].
-//!   Parser, log, retries, permissions and help follow from these. It compiles once `ops/served.rs`
-//!   names the part that serves it, that part handles it, and `node/routing.rs` has its route.
+//!   Parser, log and help follow from these. It compiles once `ops/view.rs` says what it touches,
+//!   from which permissions and admission follow; `ops/served.rs` names the part that serves it;
+//!   that part handles it; and `node/routing.rs` has its route.
 //! - **A new field of a request or an answer**: its struct in [`ops`], and the code that uses it.
 //! - **What a mode does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
 //!   [`raft_mode`] for clients. The documentation of [`raft_mode`] names its three parts.

@@ -26,7 +26,7 @@ fn generated_operations_are_up_to_date() {
     let mut next = 0;
     while let Some(name) = reader.objects.get(next).cloned() {
         // Other objects are parts of answers, which may have the names of requests.
-        let is_request = ["Assign", "PlainPut"].contains(&name.as_str());
+        let is_request = ["Assign", "KeyCount", "PlainPut"].contains(&name.as_str());
         let rows = if is_request { reader.request(&name) } else { reader.by_hand(&name) };
         let rows = rows.unwrap_or_else(|| reader.answer(&name));
         page += &format!("\n### {name}\n{TABLE}{rows}");

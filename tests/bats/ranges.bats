@@ -32,6 +32,37 @@ result() {
     [[ $output == *'"bad_request"'* ]]
 }
 
+@test "a fenced transaction runs no branch after the next holder, and can count keys" {
+    start_single
+    export DISTDB_NODE=node1
+    old=$(ctl lock job -- printenv DISTDB_TOKEN)
+    new=$(ctl lock job -- printenv DISTDB_TOKEN)
+    steps='"counts":[{"prefix":"a/","count":0}],"then":[{"op":"incr","key":"a/1"}],"else":[{"op":"incr","key":"b"}]'
+    run ctl call transact_fenced "{\"fence\":$old,$steps}"
+    [[ $output == *'"applied":"no"'* && $(ctl list) == '' ]]
+    [ "$(result transact_fenced "{\"fence\":$new,$steps}" .succeeded)" = true ]
+    [ "$(result transact_fenced "{$steps}" .succeeded)" = false ]
+    holds node1 a/1 1
+    holds node1 b 1
+    expect 65 ctl call txn '{"fence":1}'
+    [[ $output == *transact_fenced* ]]
+}
+
+@test "on an isolated node, no read of a session is older than the session's own write" {
+    start_cluster 3
+    first=$(leader)
+    behind=$(other_than "$first")
+    ctl --node "$first" put k old
+    holds "$behind" k old
+    ctl --node "$behind" fault isolate
+    export DISTDB_SESSION=$BATS_TEST_TMPDIR/session
+    ctl --node "$first" put k new
+    expect 69 ctl --node "$behind" --timeout 300ms list --reverse --read session
+    expect 69 ctl --node "$behind" --timeout 300ms history k --read session
+    ctl --node "$behind" fault heal
+    [[ $(ctl --node "$behind" list --reverse --read session) == *new ]]
+}
+
 @test "put_many gives each put a revision, and stores all or none" {
     start_single
     export DISTDB_NODE=node1

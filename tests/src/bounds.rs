@@ -75,9 +75,8 @@ impl Bounds<'_> {
             "txn" | "history" | "diff" | "compact" | "lease_grant" | "lease_revoke"
             | "lease_keep_alive" | "lease_show" | "lease_list" | "lock" | "unlock" | "elect"
             | "resign" | "leader" => self.of_raft(op),
-            "scan" | "delete_range" | "transact" | "watch_range" | "progress" | "member_urls" => {
-                self.of_ranges(op)
-            }
+            "scan" | "delete_range" | "transact" | "transact_fenced" | "watch_range"
+            | "progress" | "member_urls" => self.of_ranges(op),
             "put_many" => self.put_many(),
             "watch" => Request::Watch(Watch {
                 selection: self.selection(),

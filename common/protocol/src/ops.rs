@@ -31,6 +31,7 @@ pub mod backup;
 mod building;
 pub mod bytes;
 mod changing;
+mod checks;
 pub mod cluster;
 pub mod compare;
 pub mod condition;
@@ -38,6 +39,7 @@ pub mod conflict;
 mod event;
 pub mod failure;
 pub mod fault;
+pub mod fenced;
 mod item;
 pub mod keys;
 pub mod line;
@@ -47,6 +49,7 @@ pub mod metrics;
 mod need;
 pub mod needs;
 pub mod number;
+mod options;
 pub mod put_many;
 pub mod range_watch;
 #[cfg(test)]
@@ -60,6 +63,7 @@ pub mod scan;
 pub mod served;
 pub mod span;
 pub mod status;
+mod touch;
 pub mod trace;
 pub mod transaction;
 pub mod trust;
@@ -67,6 +71,8 @@ pub mod txn;
 pub mod urls;
 #[doc(hidden)]
 pub mod version;
+#[doc(hidden)] // Only for the server.
+pub mod view;
 pub mod watching;
 mod word;
 

@@ -288,6 +288,7 @@ impl State {
             LogOp::Incr(incr) => self.incr(&incr.key, incr.delta, step),
             LogOp::Txn(txn) => self.txn(txn, step),
             LogOp::Transact(transaction) => self.transact(transaction, step),
+            LogOp::TransactFenced(fenced) => self.transact_fenced(fenced, step),
             LogOp::DeleteRange(delete) => self.delete_range(delete, step),
             LogOp::MemberUrls(it) => self.set_urls(it),
             LogOp::Compact(Compact::To(floor)) => self.compact(*floor),

@@ -92,9 +92,7 @@ impl Node {
                 limited.knows(lease.keys.iter())?;
             }
             // A reader must not fill the tables that make writes happen only once.
-            if matches!(call.request, Request::Txn(_))
-                && rules.giving(user, Right::Write).count() == 0
-            {
+            if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
                 if call.once.is_some() {
                     return Err(limited.lacks("write, which `once` requires"));

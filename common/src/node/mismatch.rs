@@ -8,7 +8,7 @@ use crate::ops::acks::Acks;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Read, Selection};
 use crate::ops::request::Request;
-use crate::ops::span::Span;
+use crate::ops::view::{Action, Keys, Touch};
 
 impl Node {
     /// The mode that a read uses: that of the key, or the common one of all keys with a prefix.
@@ -184,19 +184,16 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
 }
 
 /// The keys that must be in raft mode. Ranges leave out all others, and so do scans of one key.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others have no ranges")]
 fn named_by(request: &Request) -> Vec<Selection> {
-    let key = |span: &Span| span.key().cloned().map(Selection::Key);
-    match request {
-        Request::Scan(_) => Vec::new(),
-        Request::DeleteRange(delete) => key(&delete.span).into_iter().collect(),
-        Request::Transact(it) => {
-            let written = it.steps().filter(|step| step.writes());
-            let written = written.filter_map(|step| key(&step.span()?));
-            it.comparisons().filter_map(|it| key(&it.span)).chain(written).collect()
-        }
-        _ => request.selections(),
-    }
+    let mut named = Vec::new();
+    request.view().each(|Touch { keys, action, .. }| {
+        let is_named = match keys {
+            Keys::One(_) | Keys::Prefix(_) => true,
+            Keys::Span(span) => span.key().is_some() && action != Action::Read,
+        };
+        named.extend(is_named.then(|| keys.cover()));
+    });
+    named
 }
 
 /// Checks the values of a request that is not for raft mode.

@@ -52,7 +52,7 @@ impl Node {
             _ if request.takes_consensus() => by_consensus(self),
             R::Txn(_) | R::Compact(_) | R::History(_) | R::Diff(_) => by_consensus(self),
             R::Transact(_) | R::DeleteRange(_) | R::Scan(_) => by_consensus(self),
-            R::MemberUrls(_) | R::PutMany(_) => by_consensus(self),
+            R::MemberUrls(_) | R::PutMany(_) | R::TransactFenced(_) => by_consensus(self),
             R::LeaseGrant(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) => by_consensus(self),
             R::LeaseShow(_) | R::LeaseList(_) | R::Leader(_) => by_consensus(self),
             R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_) => by_consensus(self),

@@ -19,6 +19,7 @@ use crate::ops::locks::{Leader, LeaseList, LeaseShow};
 use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
 use crate::ops::request::{Request, unknown};
 use crate::ops::served::QueryOp;
+use crate::ops::span::Span;
 use crate::ops::trust::OpenInvitations;
 use crate::protocol::ReplyFacts;
 use crate::raft_mode::outcome::refused;
@@ -32,8 +33,8 @@ pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Fai
         QueryOp::Get(asked) => Reply::Get(Box::new(get(replica, asked)?)),
         QueryOp::List(range) => Reply::List(list(replica, range)?),
         QueryOp::Scan(scan) => Reply::Page(state.scan(scan).map_err(refused)?),
-        QueryOp::Transact(transaction) => {
-            let outcome = state.evaluate(transaction).map_err(refused)?;
+        QueryOp::Transact(_) | QueryOp::TransactFenced(_) => {
+            let outcome = state.evaluate(request).map_err(refused)?;
             outcome.into_reply(false).expect("a transaction has a reply")
         }
         QueryOp::History(History { key, from, limit, .. }) => {
@@ -90,15 +91,12 @@ fn get(replica: &Replica, Get { key, at, .. }: &Get) -> Result<reply::Get, Failu
 
 pub(super) fn list(replica: &Replica, range: &Range) -> Result<reply::List, Failure> {
     let state = replica.state();
-    if let Some(at) = range.at {
-        let rows = rows_at(state, range, revision_at(replica, at)?);
-        return Ok(page(range, rows.map(|(key, item)| item.row(key))));
-    }
-    if state.modes.is_uniform(&range.prefix) {
+    let revision = range.at.map(|at| revision_at(replica, at)).transpose()?;
+    if revision.is_none() && state.modes.is_uniform(&range.prefix) {
         state.check_raft(&range.prefix).map_err(refused)?;
     }
-    let found = state.store.range(&range.prefix, range.start.as_deref());
-    Ok(page(range, found.map(|(key, item)| item.row(key))))
+    let span = Span::bounded(&range.prefix, range.start.as_deref(), range.end.as_deref());
+    Ok(page(range, state.within(&span, None, revision).map(|(key, item)| item.row(key))))
 }
 
 /// The revision at a point in history, if its state is still known.
@@ -156,16 +154,6 @@ fn history_of(
         });
     }
     Ok(reply::History { versions, more: false, next: None, floor })
-}
-
-/// The values of keys at a revision, from the start of a range on.
-fn rows_at<'a>(
-    state: &'a State,
-    range: &'a Range,
-    revision: u64,
-) -> impl Iterator<Item = (&'a Key, &'a store::Item)> {
-    let keys = keys_since(state, &range.prefix, range.start.as_deref());
-    keys.filter_map(move |key| Some((key, state.history.at(&state.store, key, revision)?)))
 }
 
 /// The keys that exist, or have existed since the oldest kept revision.

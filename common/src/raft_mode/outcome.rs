@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use crate::kv::command::{Command, Proposal};
 use crate::kv::outcome::{Distrust, Refused};
 use crate::kv::session::{forgotten, too_many_clients};
-use crate::ops::compare::Target;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::request::Request;
+use crate::ops::keys::Selection;
 use crate::raft_mode::answer::{RETRY_AFTER_MS, has_keys};
 use crate::raft_mode::compacted;
 
@@ -15,14 +14,23 @@ use crate::raft_mode::compacted;
 /// have it.
 pub(super) fn incomparable(command: &[u8]) -> Option<Failure> {
     const NAMED_MAX: usize = 8;
-    let Command::Asked(Request::Txn(txn)) = Proposal::read(command)?.command else { return None };
-    let compared = txn.compares.iter().filter(|it| matches!(it.target, Target::Number(_)));
-    let mut keys: BTreeSet<_> = compared.map(|it| &it.key).collect();
+    let Command::Asked(request) = Proposal::read(command)?.command else { return None };
+    let (mut keys, mut counted) = (BTreeSet::new(), Vec::new());
+    request.view().each(|touch| {
+        let name = || match touch.keys.cover() {
+            Selection::Key(key) => key.to_string(),
+            Selection::Prefix(prefix) => format!("a key with the prefix {prefix:?}"),
+        };
+        match (touch.is_numeric, touch.writes()) {
+            (true, true) => counted.push(name()),
+            (true, false) => keys.extend([name()]),
+            (false, _) => {}
+        }
+    });
     keys.first()?;
-    let counted = || txn.ops().filter(|op| matches!(op, Request::Incr(_)));
-    let integer = counted().next().map_or("", |_| " (for incr, a 64-bit integer)");
-    keys.extend(counted().filter_map(Request::key));
-    let mut names: Vec<_> = keys.iter().take(NAMED_MAX).map(|key| key.as_str()).collect();
+    let integer = if counted.is_empty() { "" } else { " (for incr, a 64-bit integer)" };
+    keys.extend(counted);
+    let mut names: Vec<_> = keys.iter().take(NAMED_MAX).map(String::as_str).collect();
     names.extend((keys.len() > NAMED_MAX).then_some("another key"));
     let message = format!("the value of {} is not a number{integer}", names.join(" or "));
     Some(Failure::bad_request(message).with_hint("the transaction has changed nothing"))

@@ -6,7 +6,7 @@ use crate::access::Rules;
 use crate::key::Key;
 use crate::kv::command::{Command, Origin, Tag};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::keys::{Get, Range, Read};
+use crate::ops::keys::Read;
 use crate::ops::request::{Call, Kind, Request};
 use crate::raft::log::Entry;
 use crate::raft_mode::query::Query;
@@ -43,7 +43,7 @@ impl Work {
             // This node's own knowledge is enough, and it can be asked without a majority.
             Kind::Own => read(request, Freshness::Stale),
             Kind::Write | Kind::Read => {
-                let freshness = freshness(&request);
+                let freshness = Freshness::of(request.read(), request.min_revision());
                 read(request, freshness)
             }
         }
@@ -112,17 +112,4 @@ pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
     );
     let failure = Failure::new(ErrorCode::TooLarge, message);
     Err(Failure { applied: Some(Applied::No), ..failure })
-}
-
-/// How fresh the state must be to answer a request.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others have no sessions")]
-fn freshness(request: &Request) -> Freshness {
-    let min_revision = match request {
-        Request::Get(Get { min_revision, .. }) | Request::List(Range { min_revision, .. }) => {
-            *min_revision
-        }
-        Request::Scan(scan) => scan.min_revision,
-        _ => None,
-    };
-    Freshness::of(request.read(), min_revision)
 }

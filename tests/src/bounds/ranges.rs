@@ -1,6 +1,7 @@
 //! Operations on ranges, and general transactions.
 
 use common::ops::compare::{Relation, Target};
+use common::ops::fenced::{FencedTransaction, KeyCount};
 use common::ops::put_many::{PUTS_MAX, PlainPut, PutMany};
 use common::ops::range_watch::{Progress, WatchRange};
 use common::ops::request::Request;
@@ -17,6 +18,12 @@ impl Bounds<'_> {
             "scan" => Request::Scan(self.scan()),
             "delete_range" => Request::DeleteRange(self.delete_range()),
             "transact" => Request::Transact(self.transaction()),
+            "transact_fenced" => {
+                let mut fenced = FencedTransaction::new(self.transaction());
+                fenced.fence = self.maybe_number();
+                fenced.counts.push(KeyCount::new(self.span(), self.number()));
+                Request::TransactFenced(fenced)
+            }
             "watch_range" => {
                 let mut watch = WatchRange::new(self.span());
                 (watch.from, watch.previous) = (self.maybe_number(), self.dice.chance(0.7));

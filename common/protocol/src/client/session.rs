@@ -11,7 +11,7 @@ use crate::client::decode;
 use crate::client::error::{Error, ErrorKind};
 use crate::clock::context::Context;
 use crate::identity::ClusterId;
-use crate::ops::keys::{Get, Range, Read};
+use crate::ops::keys::Read;
 use crate::ops::reply::ReplyLine;
 use crate::ops::request::Request;
 use crate::ops::status::Hello;
@@ -85,20 +85,21 @@ impl Seen {
 
     /// Adds the session's position to a request, unless the request has its own.
     pub fn tell(&self, request: &mut Request) {
-        // What is asked of raft mode alone is fresh; what was seen by it counts all the same.
-        if request.takes_consensus() {
-            return;
-        }
-        if let Request::Get(Get { read, min_revision, .. })
-        | Request::List(Range { read, min_revision, .. }) = request
-        {
-            if !matches!(read, None | Some(Read::Session)) {
+        // What only raft mode has is linearizable by default; what it sees counts all the same.
+        let is_fresh = request.takes_consensus();
+        let options = request.options_mut();
+        if let Some(read) = options.read {
+            if !read.map_or(!is_fresh, |read| read == Read::Session) {
                 return; // So it is wanted, whatever was seen.
             }
-            *read = Some(if self.is_for_old_node { Read::Session } else { Read::Seen });
-            *min_revision = min_revision.or(Some(self.revision).filter(|seen| *seen > 0));
+            // A read that can't name a revision is only as new as the session if it is linearizable.
+            *read = None;
+            if let Some(min_revision) = options.min_revision {
+                *read = Some(if self.is_for_old_node { Read::Session } else { Read::Seen });
+                *min_revision = min_revision.or(Some(self.revision).filter(|seen| *seen > 0));
+            }
         }
-        let Some(context) = request.context_mut() else { return };
+        let Some(context) = options.context.filter(|_| !is_fresh) else { return };
         if context.is_none() && !self.context.is_empty() {
             *context = Some(self.context.clone());
         }
@@ -114,7 +115,8 @@ pub fn lacks_seen(hello: &Hello) -> bool {
 /// Whether sessions apply to this request.
 pub fn concerns(request: &mut Request) -> bool {
     let is_wait = matches!(request, Request::Wait(_));
-    is_wait || request.takes_consensus() || request.context_mut().is_some()
+    let is_asked_for = request.read() == Some(Read::Session);
+    is_wait || is_asked_for || request.takes_consensus() || request.context_mut().is_some()
 }
 
 fn context(text: Option<&str>) -> Result<Context, Error> {

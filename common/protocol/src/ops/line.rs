@@ -5,6 +5,7 @@ use serde::Deserialize;
 use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::members::{Member as _, Members, Object};
+use crate::ops::need::Need;
 use crate::ops::request::{Call, Kind, OPERATION_NAMES, OnceId, Request, RequestTag, unknown};
 use crate::ops::transaction::DEPTH_MAX;
 
@@ -77,7 +78,10 @@ impl Call {
             left_over => left_over,
         };
         if let Some(member) = left_over {
-            return Err(Failure::bad_request(format!("{op} does not accept the field `{member}`")));
+            let failure =
+                Failure::bad_request(format!("{op} does not accept the field `{member}`"));
+            let is_fenced = member == "fence" && request.need() == Need::Parts;
+            return Err(if is_fenced { failure.with_hint("use transact_fenced") } else { failure });
         }
         tag.as_ref().map_or(Ok(()), RequestTag::check)?;
         request.check()?;

@@ -15,11 +15,12 @@ use crate::ops::reply::ReplyLine;
 use crate::ops::request::{Call, OPERATION_NAMES, reread};
 use crate::ops::watching::WatchLine;
 
-const RECORDINGS: [&str; 4] = [
+const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-0.1.ndjson"),
     include_str!("../../tests/golden/answers-0.2.ndjson"),
     include_str!("../../tests/golden/answers-ranges.ndjson"),
     include_str!("../../tests/golden/answers-put-many.ndjson"),
+    include_str!("../../tests/golden/answers-fenced.ndjson"),
 ];
 
 /// A new field without a default fails here: it makes the answer unreadable or, in a flattened
@@ -86,7 +87,7 @@ fn a_failure_with_unknown_words_keeps_its_message_and_warns_of_its_outcome() {
 }
 
 fn recorded() -> impl Iterator<Item = (Value, Value)> {
-    RECORDINGS.into_iter().flat_map(str::lines).map(|line| {
+    RECORDINGS.iter().copied().flat_map(str::lines).map(|line| {
         let mut pair: Value = serde_json::from_str(line).unwrap();
         (pair["request"].take(), pair["answer"].take())
     })

@@ -19,6 +19,7 @@ use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Fault;
+use crate::ops::fenced::FencedTransaction;
 use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
@@ -283,6 +284,9 @@ operations! {
     /// Stores values in raft mode with one log entry, each at a revision of its own.
     /// `{"op":"put_many","puts":[{"key":"a","value":"1"}]}`
     "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
+    /// Runs a `transact` under a fencing token, or only if ranges have a given number of keys.
+    /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}],"then":[]}`
+    "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`

@@ -12,6 +12,7 @@ use crate::ops::admin::{
 use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
 use crate::ops::fault::Fault;
+use crate::ops::fenced::FencedTransaction;
 use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
@@ -78,6 +79,7 @@ served! {
         Incr(&'a Incr),
         Txn(&'a Txn),
         Transact(&'a Transaction),
+        TransactFenced(&'a FencedTransaction),
         DeleteRange(&'a DeleteRange),
         MemberUrls(&'a MemberUrls),
         PutMany(&'a PutMany),
@@ -103,6 +105,7 @@ served! {
         List(&'a Range),
         Scan(&'a Scan),
         Transact(&'a Transaction),
+        TransactFenced(&'a FencedTransaction),
         History(&'a History),
         Diff(&'a Diff),
         LeaseShow(&'a LeaseShow),

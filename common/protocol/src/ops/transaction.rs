@@ -225,30 +225,10 @@ impl Step {
     /// Whether it writes, not counting nested steps.
     #[doc(hidden)]
     pub fn writes(&self) -> bool {
-        self.stores() || matches!(self, Self::DeleteRange(_))
-    }
-
-    pub(crate) fn stores(&self) -> bool {
-        matches!(self, Self::Put(_) | Self::Incr(_))
-    }
-
-    /// Whether its result has keys, not counting nested steps.
-    pub(crate) fn tells(&self) -> bool {
         match self {
-            Self::Put(Assign { previous, .. })
-            | Self::DeleteRange(DeleteRange { previous, .. }) => *previous,
-            Self::Scan(_) => true,
-            Self::Incr(_) | Self::Transact(_) => false,
+            Self::Put(_) | Self::Incr(_) | Self::DeleteRange(_) => true,
+            Self::Scan(_) | Self::Transact(_) => false,
         }
-    }
-
-    /// Whether it concerns a range rather than one key.
-    pub(crate) fn is_of_range(&self) -> bool {
-        let (Self::DeleteRange(DeleteRange { span, .. }) | Self::Scan(Scan { span, .. })) = self
-        else {
-            return false;
-        };
-        span.key().is_none()
     }
 
     fn nested(&self) -> Option<&Transaction> {

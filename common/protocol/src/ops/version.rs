@@ -16,6 +16,11 @@ pub struct Feature {
 /// All of them, the newest first.
 const FEATURES: &[Feature] = &[
     Feature {
+        version: 3,
+        name: "a fenced transaction",
+        is_used_by: |it| matches!(it, Request::TransactFenced(_)) && it.is_write(),
+    },
+    Feature {
         version: 2,
         name: "a general transaction",
         is_used_by: |it| matches!(it, Request::Transact(it) if it.writes()),
@@ -31,7 +36,11 @@ const FEATURES: &[Feature] = &[
         is_used_by: |it| matches!(it, Request::MemberUrls(_)),
     },
     Feature { version: 2, name: "put_many", is_used_by: |it| matches!(it, Request::PutMany(_)) },
-    Feature { version: 2, name: "a value of more than 1 MiB", is_used_by: Request::has_long_value },
+    Feature {
+        version: 2,
+        name: "a value of more than 1 MiB",
+        is_used_by: |it| it.has_long_value() && it.is_write(),
+    },
     Feature {
         version: 2,
         name: "a numeric comparison",

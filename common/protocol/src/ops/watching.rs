@@ -254,6 +254,7 @@ impl WatchLine {
 mod tests {
     use super::*;
     use crate::key::Key;
+    use crate::ops::bytes::TextBytes;
 
     /// The JSON of a shared list is the same as that of an ordinary list.
     #[test]

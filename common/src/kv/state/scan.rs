@@ -18,16 +18,25 @@ const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + 2 * KEY_BYTES_MAX + RAFT_VALUE_
 
 type Row<'a> = (&'a Key, &'a Item);
 
-/// What the reads of a request may still take. It is the same on all nodes.
+/// What a request may still take. It is the same on all nodes.
 #[derive(Debug)]
 pub(super) struct Budget {
     /// For items in the line of the answer.
     pub(super) bytes: usize,
     /// The number of keys to look at.
     pub(super) looks: u64,
+    /// The number of keys to delete in ranges.
+    pub(super) deletions: usize,
+    /// Whether a scan may count its whole range.
+    pub(super) counts: bool,
 }
 
 impl Budget {
+    /// It limits only the answer.
+    pub(super) fn of(bytes: usize) -> Self {
+        Self { bytes, looks: u64::MAX, deletions: usize::MAX, counts: true }
+    }
+
     pub(super) fn look_at(&mut self, keys: u64) -> Result<(), Refused> {
         self.looks = self.looks.checked_sub(keys).ok_or(Refused::TooMuchWork)?;
         Ok(())
@@ -44,7 +53,7 @@ impl Budget {
 impl State {
     /// The first page of a scan.
     pub(crate) fn scan(&self, scan: &Scan) -> Result<Page, Refused> {
-        let rows = self.rows(scan, &mut Budget { bytes: PAGE_LINE_BYTES, looks: u64::MAX })?;
+        let rows = self.rows(scan, &mut Budget::of(PAGE_LINE_BYTES))?;
         Ok(Rows { revision: scan.revision.or(Some(self.revision)), ..rows }.into_page())
     }
 
@@ -89,7 +98,7 @@ impl State {
             (false, true) => passing.take(wanted + 1).collect(),
             (false, false) => first_of(passing, wanted + 1, scan),
         };
-        let is_counted = scan.after.is_none();
+        let is_counted = budget.counts && scan.after.is_none();
         all.take_while(|_| is_counted).for_each(drop);
         budget.look_at(looked_at)?;
         let fitting =
@@ -118,7 +127,7 @@ impl State {
     }
 
     /// The keys of a span, now or at a revision, in order. A range begins at `from`, if that is later.
-    pub(super) fn within<'a>(
+    pub(crate) fn within<'a>(
         &'a self,
         span: &'a Span,
         from: Option<&'a str>,

@@ -1,3 +1,5 @@
+mod adapter;
+mod oracle;
 mod ranges;
 mod scenarios;
 

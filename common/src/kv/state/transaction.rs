@@ -1,4 +1,4 @@
-//! General transactions.
+//! The executor of all transactions.
 //!
 //! The conditions choose a *path*: the steps to execute, at all levels of nesting. The path is
 //! validated, and then executed. If a step is refused, the old state is restored.
@@ -10,14 +10,18 @@
 //! before the transaction if no earlier step writes to its keys, or else that of the transaction if
 //! no later step does. If there is no such revision, the transaction is refused.
 
+use std::cmp::Ordering;
+
 use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::kv::history::Author;
 use crate::kv::outcome::{OUTCOME_BYTES_MAX, Outcome, Refused, Rows, StepOutcome};
 use crate::kv::state::scan::Budget;
-use crate::kv::state::txn::relates;
 use crate::kv::state::{Execution, State};
 use crate::kv::store::Item;
+use crate::ops::compare::{Relation, Target};
+use crate::ops::fenced::FencedTransaction;
+use crate::ops::request::Request;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::span::Span;
 use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
@@ -42,8 +46,8 @@ enum Chosen<'a> {
 }
 
 /// A transaction that is being done.
-struct Run<'a> {
-    path: &'a [Chosen<'a>],
+pub(super) struct Run<'a> {
+    path: Vec<Chosen<'a>>,
     /// The position of the current step.
     at: usize,
     author: &'a Author,
@@ -51,12 +55,18 @@ struct Run<'a> {
     has_written: bool,
 }
 
+impl<'a> Run<'a> {
+    pub(super) fn new(budget: Budget, author: &'a Author) -> Self {
+        Self { path: Vec::new(), at: 0, author, budget, has_written: false }
+    }
+}
+
 impl State {
     /// The outcome of a transaction that only reads.
-    pub(crate) fn evaluate(&self, transaction: &Transaction) -> Result<Outcome, Refused> {
+    pub(crate) fn evaluate(&self, transaction: &Request) -> Result<Outcome, Refused> {
         let (author, turns) = (Author::default(), &mut Vec::new());
-        let step = Execution { index: 0, author, turns, outcome_max: OUTCOME_BYTES_MAX };
-        self.clone().transact(transaction, &step)
+        let mut step = Execution { index: 0, author, turns, outcome_max: OUTCOME_BYTES_MAX };
+        self.clone().do_asked(transaction, &mut step)
     }
 
     pub(super) fn delete_range(
@@ -64,8 +74,8 @@ impl State {
         delete: &DeleteRange,
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
-        let only = Step::DeleteRange(delete.clone());
-        match self.do_path(&[Chosen::Step(&only)], self.budget(step), &step.author)?.pop() {
+        let only = Transaction::of([Step::DeleteRange(delete.clone())]);
+        match self.do_general(&only, true, self.begin(step))?.1.pop() {
             Some(StepOutcome::Deleted { deleted, previous }) => {
                 Ok(Outcome::RangeDeleted { deleted, previous, revision: self.revision })
             }
@@ -79,30 +89,72 @@ impl State {
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
         transaction.check().map_err(|_| Refused::Unreadable)?;
-        let (mut budget, mut path) = (self.budget(step), Vec::new());
-        let (succeeded, branch) = self.choose(transaction, &mut budget)?;
-        self.follow(branch, &mut budget, &mut path)?;
-        let results = self.do_path(&path, budget, &step.author)?;
+        let (succeeded, results) = self.do_general(transaction, true, self.begin(step))?;
         Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
     }
 
-    fn budget(&self, step: &Execution<'_>) -> Budget {
-        let bytes = usize::try_from(step.outcome_max).expect("an outcome fits into memory");
-        Budget { bytes, looks: LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys()) }
+    pub(super) fn transact_fenced(
+        &mut self,
+        fenced: &FencedTransaction,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        fenced.check().map_err(|_| Refused::Unreadable)?;
+        self.check_fence(fenced.fence)?;
+        let (mut run, mut counts_hold) = (self.begin(step), true);
+        for expected in &fenced.counts {
+            self.check_span(&expected.span)?;
+            let count = self.within(&expected.span, None, None).count() as u64;
+            run.budget.look_at(count)?;
+            counts_hold &= count == expected.count;
+        }
+        let (succeeded, results) = self.do_general(&fenced.transaction, counts_hold, run)?;
+        Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
     }
 
-    /// Whether the conditions hold, and the branch for that. A false one guards those after it.
-    fn choose<'a>(
-        &self,
+    fn begin<'a>(&self, step: &'a Execution<'_>) -> Run<'a> {
+        let bytes = usize::try_from(step.outcome_max).expect("an outcome fits into memory");
+        let looks = LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys());
+        Run::new(Budget { looks, ..Budget::of(bytes) }, &step.author)
+    }
+
+    fn do_general<'a>(
+        &mut self,
         transaction: &'a Transaction,
-        budget: &mut Budget,
-    ) -> Result<(bool, &'a [Step]), Refused> {
-        for comparison in &transaction.compares {
-            if !self.holds_for_all(comparison, budget)? {
-                return Ok((false, &transaction.otherwise));
+        may_succeed: bool,
+        mut run: Run<'a>,
+    ) -> Result<(bool, Vec<StepOutcome>), Refused> {
+        let succeeded = self.plan(transaction, may_succeed, &mut run)?;
+        // As in etcd, the failure of a put comes before that of a read.
+        for step in steps_of(&run.path) {
+            if let Step::Put(put) = step {
+                self.check_put(put)?;
             }
         }
-        Ok((true, &transaction.then))
+        // A step is refused before it writes.
+        let may_undo = steps_of(&run.path).skip_while(|step| !step.writes()).nth(1).is_some();
+        Ok((succeeded, self.do_path(run, may_undo, |_, outcome| Ok(outcome))?))
+    }
+
+    /// Chooses the path. Returns whether the conditions hold.
+    pub(super) fn plan<'a>(
+        &self,
+        transaction: &'a Transaction,
+        may_succeed: bool,
+        run: &mut Run<'a>,
+    ) -> Result<bool, Refused> {
+        let succeeded = may_succeed && self.succeeds(transaction, &mut run.budget)?;
+        self.follow(transaction.branch(succeeded), &mut run.budget, &mut run.path)?;
+        Ok(succeeded)
+    }
+
+    /// Whether the conditions hold. A false one guards those after it.
+    fn succeeds(&self, transaction: &Transaction, budget: &mut Budget) -> Result<bool, Refused> {
+        for comparison in &transaction.compares {
+            if !self.holds_for_all(comparison, budget)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn holds_for_all(&self, it: &Comparison, budget: &mut Budget) -> Result<bool, Refused> {
@@ -119,7 +171,7 @@ impl State {
     }
 
     /// A range has only keys in raft mode; a key that is named must be in it.
-    fn check_span(&self, span: &Span) -> Result<(), Refused> {
+    pub(super) fn check_span(&self, span: &Span) -> Result<(), Refused> {
         span.key().map_or(Ok(()), |key| self.check_raft(key.as_str()))
     }
 
@@ -135,34 +187,28 @@ impl State {
                 path.push(Chosen::Step(step));
                 continue;
             };
-            let (succeeded, branch) = self.choose(inner, budget)?;
+            let succeeded = self.succeeds(inner, budget)?;
+            let branch = inner.branch(succeeded);
             path.push(Chosen::Branch { succeeded, steps: branch.len() });
             self.follow(branch, budget, path)?;
         }
         Ok(())
     }
 
-    fn do_path(
+    /// Does all steps or none. `finish` makes the result of each, and may refuse it.
+    pub(super) fn do_path<T>(
         &mut self,
-        path: &[Chosen<'_>],
-        budget: Budget,
-        author: &Author,
-    ) -> Result<Vec<StepOutcome>, Refused> {
-        // As in etcd, the failure of a put comes before that of a read.
-        for step in steps_of(path) {
-            if let Step::Put(put) = step {
-                self.check_put(put)?;
-            }
-        }
-        // A step is refused before it writes. A clone takes no time, but makes the next write copy
-        // some nodes of the trees; so it is made only if a step may follow a write.
-        let may_undo = steps_of(path).skip_while(|step| !step.writes()).nth(1).is_some();
+        mut run: Run<'_>,
+        may_undo: bool,
+        mut finish: impl FnMut(&Self, StepOutcome) -> Result<T, Refused>,
+    ) -> Result<Vec<T>, Refused> {
+        // A clone takes no time, but makes the next write copy some nodes of the trees.
         let before =
             may_undo.then(|| (self.store.clone(), self.history.clone(), self.leases.clone()));
-        let mut run = Run { path, at: 0, author, budget, has_written: false };
-        let results = (0..path.len()).map(|at| {
+        let results = (0..run.path.len()).map(|at| {
             run.at = at;
-            self.do_step(&mut run)
+            let outcome = self.do_step(&mut run)?;
+            finish(self, outcome)
         });
         let results: Result<Vec<_>, _> = results.collect();
         match (&results, before) {
@@ -188,7 +234,7 @@ impl State {
             Chosen::Step(Step::DeleteRange(DeleteRange { span, previous, .. })) => {
                 self.check_span(span)?;
                 let previous = self.previous(*previous, || span.clone(), run)?;
-                let keys: Vec<Key> = self.within(span, None, None).map(|it| it.0.clone()).collect();
+                let keys = self.keys_to_delete(span, &mut run.budget)?;
                 let deleted = keys.len() as u64;
                 for key in keys {
                     self.remove_at(key, EventKind::Delete, revision, run.author);
@@ -203,6 +249,14 @@ impl State {
         };
         run.has_written |= outcome.has_changed();
         Ok(outcome)
+    }
+
+    fn keys_to_delete(&self, span: &Span, budget: &mut Budget) -> Result<Vec<Key>, Refused> {
+        let keys = self.within(span, None, None).map(|(key, _)| key.clone());
+        let keys: Vec<Key> = keys.take(budget.deletions.saturating_add(1)).collect();
+        let counted = if span.key().is_some() { 0 } else { keys.len() };
+        budget.deletions = budget.deletions.checked_sub(counted).ok_or(Refused::TooManyKeys)?;
+        Ok(keys)
     }
 
     /// The item of which a put keeps something, and the lease that the key gets.
@@ -248,4 +302,23 @@ fn steps_of<'a>(path: &'a [Chosen<'a>]) -> impl Iterator<Item = &'a Step> {
 fn writes_to(path: &[Chosen<'_>], span: &Span) -> bool {
     let mut written = steps_of(path).filter(|step| step.writes()).filter_map(Step::span);
     written.any(|written| written.overlaps(span))
+}
+
+/// Whether a condition holds for a key with this item.
+fn relates(held: Option<&Item>, relation: Relation, target: &Target) -> Result<bool, Refused> {
+    let number = |of: fn(&Item) -> u64| held.map_or(0, of);
+    Ok(match target {
+        Target::Value(value) => {
+            held.is_some_and(|item| relation.holds(item.bytes(), value.as_bytes()))
+        }
+        Target::Version(version) => relation.holds(&number(|item| item.version), version),
+        Target::Create(at) => relation.holds(&number(|item| item.create_revision), at),
+        Target::Mod(at) => relation.holds(&number(|item| item.mod_revision), at),
+        Target::Lease(lease) => relation.holds(&held.and_then(|item| item.lease), lease),
+        Target::Number(number) => {
+            // A missing key counts as 0, as for `incr`.
+            let order = number.order_of(held.map_or(b"0", Item::bytes));
+            relation.holds(&order.ok_or(Refused::NotANumber)?, &Ordering::Equal)
+        }
+    })
 }

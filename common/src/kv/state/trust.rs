@@ -8,11 +8,10 @@ use crate::invitation::INVITATION_BYTES_MAX;
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::state::{Execution, State};
 use crate::ops::access::{Allow, Disallow};
-use crate::ops::locks::{Claimant, Unlock};
 use crate::ops::request::Request;
-use crate::ops::transaction::Step;
 use crate::ops::trust::Invite;
 use crate::ops::urls::MemberUrls;
+use crate::ops::view::LeaseUse;
 use crate::sizes::KEY_BYTES_MAX;
 use crate::term::Stamp;
 
@@ -74,27 +73,13 @@ impl State {
 
     /// Whether a request uses no lease of another user. The node that was asked can't tell: it may
     /// not have applied the lease yet.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the others use no lease")]
     pub(super) fn owns_leases(&self, actor: Option<&Actor>, request: &Request) -> bool {
-        let lease = match request {
-            Request::Txn(txn) => return txn.ops().all(|op| self.owns_leases(actor, op)),
-            Request::Transact(it) => {
-                let mut steps = it.steps();
-                return !steps
-                    .any(|it| matches!(it, Step::Put(put) if !self.owns(actor, put.lease)));
-            }
-            Request::PutMany(it) => return it.puts.iter().all(|put| self.owns(actor, put.lease)),
-            Request::Put(put) => put.lease,
-            Request::LeaseRevoke(it) | Request::LeaseKeepAlive(it) => Some(it.lease),
-            Request::Lock(lock) | Request::Elect(lock) => Some(lock.lease),
-            Request::Unlock(Unlock { name, by }) | Request::Resign(Unlock { name, by }) => match by
-            {
-                Claimant::Lease(lease) => Some(*lease),
-                Claimant::Token(token) => self.locks.lease_of(name, *token),
-            },
-            _ => None,
-        };
-        self.owns(actor, lease)
+        let view = request.view();
+        let lease = view.lease.and_then(|lease| match lease {
+            LeaseUse::Id(lease) => Some(lease),
+            LeaseUse::Claim(name, token) => self.locks.lease_of(name, token),
+        });
+        self.owns(actor, lease) && !view.any(|touch| !self.owns(actor, touch.lease))
     }
 
     fn owns(&self, actor: Option<&Actor>, lease: Option<LeaseId>) -> bool {

@@ -1,150 +1,75 @@
-//! Transactions: several commands that take effect together, at one revision, or not at all.
+//! The adapter for the simple transactions of cluster version 1.
+//!
+//! They run as general ones, with their own limits and their own order of errors: the modes of all
+//! compared keys come first, and then each operation fails in its turn. Results are never cut.
+//! Members of different versions apply the same entries, so none of this may change.
 
-use std::cmp::Ordering;
-
-use crate::key::Key;
-use crate::kv::history::Author;
-use crate::kv::outcome::{OpOutcome, Outcome, Refused};
+use crate::kv::outcome::{OpOutcome, Outcome, Refused, Rows, StepOutcome};
+use crate::kv::state::scan::Budget;
+use crate::kv::state::transaction::Run;
 use crate::kv::state::{Execution, State};
-use crate::kv::store::Item;
-use crate::ops::compare::{Compare, Relation, Target};
-use crate::ops::keys::{Delete, Get, Incr, Put, Range, Selection, at_most};
-use crate::ops::request::Request;
+use crate::ops::keys::at_most;
+use crate::ops::span::Span;
+use crate::ops::transaction::{Step, Transaction};
 use crate::ops::txn::Txn;
-use crate::ops::watching::EventKind;
 
 /// The most keys that a transaction removes by prefix: a refused transaction is undone, and may be
 /// tried often.
-const DELETED_MAX: u64 = 10_000;
+const DELETED_MAX: usize = 10_000;
 
 /// The most keys in a list of a transaction.
 const LIST_MAX: usize = 1_000;
 
 impl State {
     pub(super) fn txn(&mut self, txn: &Txn, step: &Execution<'_>) -> Result<Outcome, Refused> {
-        if txn.check().is_err() {
-            return Err(Refused::Unreadable);
-        }
-        for compare in &txn.compares {
-            self.check_raft(compare.key.as_str())?;
-        }
-        // A false condition guards those after it, as with && elsewhere.
-        let mut verdicts = txn.compares.iter().map(|compare| self.holds(compare));
-        let succeeded = verdicts.find(|verdict| *verdict != Ok(true)).unwrap_or(Ok(true))?;
-        let ops = if succeeded { &txn.then } else { &txn.otherwise };
-        // A clone takes no time. If an operation is refused, the old state is restored.
-        let before = (self.store.clone(), self.history.clone(), self.leases.clone());
-        let revision = self.revision + 1;
-        match self.do_all(ops, revision, step) {
-            Ok((results, has_written)) => {
-                self.revision += u64::from(has_written);
-                Ok(Outcome::Txn { succeeded, results, revision: self.revision })
-            }
-            Err(why) => {
-                (self.store, self.history, self.leases) = before;
-                Err(why)
-            }
-        }
+        let general = widen(txn)?;
+        general.compares.iter().try_for_each(|it| self.check_span(&it.span))?;
+        let budget = Budget { deletions: DELETED_MAX, counts: false, ..Budget::of(usize::MAX) };
+        let mut run = Run::new(budget, &step.author);
+        let succeeded = self.plan(&general, true, &mut run)?;
+        let (mut steps, mut bytes_left) = (general.branch(succeeded).iter(), step.outcome_max);
+        // Even the last step is undone if its result is too long.
+        let results = self.do_path(run, true, |state, outcome| {
+            let result = state.narrow(steps.next().expect("each outcome has its step"), outcome)?;
+            bytes_left = bytes_left.checked_sub(result.line_bytes()).ok_or(Refused::TooLarge)?;
+            Ok(result)
+        })?;
+        Ok(Outcome::Txn { succeeded, results, revision: self.revision })
     }
 
-    fn do_all(
-        &mut self,
-        ops: &[Request],
-        revision: u64,
-        step: &Execution<'_>,
-    ) -> Result<(Vec<OpOutcome>, bool), Refused> {
-        let (mut results, mut has_written, mut bytes) = (Vec::new(), false, 0);
-        let mut deletable = DELETED_MAX;
-        for op in ops {
-            let result = self.do_one(op, revision, &step.author, &mut deletable)?;
-            has_written |= result.has_changed();
-            bytes += result.line_bytes();
-            if bytes > step.outcome_max {
-                return Err(Refused::TooLarge);
+    fn narrow(&self, step: &Step, outcome: StepOutcome) -> Result<OpOutcome, Refused> {
+        let value = |previous: Option<Rows>| Some(previous?.items.first()?.1.value());
+        Ok(match (outcome, step) {
+            (StepOutcome::Put { previous }, _) => OpOutcome::Put { previous: value(previous) },
+            (StepOutcome::Deleted { deleted, previous }, _) => {
+                OpOutcome::Delete { deleted, previous: value(previous) }
             }
-            results.push(result);
-        }
-        Ok((results, has_written))
-    }
-
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the transaction was checked")]
-    fn do_one(
-        &mut self,
-        op: &Request,
-        revision: u64,
-        author: &Author,
-        deletable: &mut u64,
-    ) -> Result<OpOutcome, Refused> {
-        Ok(match op {
-            Request::Put(Put { key, value, lease, previous, .. }) => {
-                self.check_raft(key.as_str())?;
-                let lease = lease.map(|lease| self.running(lease)).transpose()?;
-                let before = self.store_at(key.clone(), value.as_bytes(), lease, revision, author);
-                let before = before.filter(|_| *previous);
-                OpOutcome::Put { previous: before.as_ref().map(Item::value) }
-            }
-            Request::Delete(Delete { selection: Selection::Key(key), previous, .. }) => {
-                self.check_raft(key.as_str())?;
-                let before = self.remove_at(key.clone(), EventKind::Delete, revision, author);
-                let deleted = u64::from(before.is_some());
-                let before = before.filter(|_| *previous);
-                OpOutcome::Delete { deleted, previous: before.as_ref().map(Item::value) }
-            }
-            Request::Delete(Delete { selection: Selection::Prefix(prefix), .. }) => {
-                let most = usize::try_from(*deletable).unwrap_or(usize::MAX);
-                let keys = self.store.range(prefix, None).map(|(key, _)| key.clone());
-                let keys: Vec<Key> = keys.take(most.saturating_add(1)).collect();
-                let deleted = keys.len() as u64;
-                *deletable = deletable.checked_sub(deleted).ok_or(Refused::TooManyKeys)?;
-                for key in keys {
-                    self.remove_at(key, EventKind::Delete, revision, author);
+            (StepOutcome::Counted(value), _) => OpOutcome::Incr { value },
+            (StepOutcome::Scanned(Rows { mut items, .. }), Step::Scan(scan)) => match &scan.span {
+                Span::Key(key) => {
+                    self.check_raft(key.as_str())?;
+                    OpOutcome::Get { key: key.clone(), item: items.pop().map(|(_, item)| item) }
                 }
-                OpOutcome::Delete { deleted, previous: None }
+                Span::Range { .. } => {
+                    let goes_on = items.len() as u64 == scan.limit;
+                    let next = items.pop_if(|_| goes_on).map(|(key, _)| key);
+                    OpOutcome::List { items, next }
+                }
+            },
+            (StepOutcome::Scanned(_) | StepOutcome::Branch { .. }, _) => {
+                unreachable!("only scans have rows, and a txn is not nested")
             }
-            Request::Get(Get { key, .. }) => {
-                self.check_raft(key.as_str())?;
-                OpOutcome::Get { key: key.clone(), item: self.store.get(key).cloned() }
-            }
-            Request::List(Range { prefix, limit, .. }) => self.list(prefix, *limit),
-            Request::Incr(Incr { key, delta, .. }) => {
-                OpOutcome::Incr { value: self.add_at(key, *delta, revision, author)? }
-            }
-            _ => return Err(Refused::Unreadable),
         })
-    }
-
-    fn list(&self, prefix: &str, limit: Option<u64>) -> OpOutcome {
-        let limit = at_most(limit).min(LIST_MAX);
-        let mut rows = self.store.range(prefix, None);
-        let items = rows.by_ref().take(limit).map(|(key, item)| (key.clone(), item.clone()));
-        let items: Vec<(Key, Item)> = items.collect();
-        OpOutcome::List { items, next: rows.next().map(|(key, _)| key.clone()) }
-    }
-
-    fn holds(&self, compare: &Compare) -> Result<bool, Refused> {
-        relates(self.store.get(&compare.key), compare.relation, &compare.target)
     }
 }
 
-/// Whether a condition holds for a key with this item.
-pub(super) fn relates(
-    held: Option<&Item>,
-    relation: Relation,
-    target: &Target,
-) -> Result<bool, Refused> {
-    let number = |of: fn(&Item) -> u64| held.map_or(0, of);
-    Ok(match target {
-        Target::Value(value) => {
-            held.is_some_and(|item| relation.holds(item.bytes(), value.as_bytes()))
+/// Each list reads one more key than it returns: the one at which it goes on.
+fn widen(txn: &Txn) -> Result<Transaction, Refused> {
+    let mut general = txn.to_general().map_err(|_| Refused::Unreadable)?;
+    for step in general.then.iter_mut().chain(&mut general.otherwise) {
+        if let Step::Scan(scan) = step {
+            scan.limit = at_most(Some(scan.limit)).min(LIST_MAX) as u64 + 1;
         }
-        Target::Version(version) => relation.holds(&number(|item| item.version), version),
-        Target::Create(at) => relation.holds(&number(|item| item.create_revision), at),
-        Target::Mod(at) => relation.holds(&number(|item| item.mod_revision), at),
-        Target::Lease(lease) => relation.holds(&held.and_then(|item| item.lease), lease),
-        Target::Number(number) => {
-            // A missing key counts as 0, as for `incr`.
-            let order = number.order_of(held.map_or(b"0", Item::bytes));
-            relation.holds(&order.ok_or(Refused::NotANumber)?, &Ordering::Equal)
-        }
-    })
+    }
+    Ok(general)
 }

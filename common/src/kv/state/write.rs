@@ -9,6 +9,7 @@ use crate::kv::store::{Item, Writing};
 use crate::ops::compare::Conditions;
 use crate::ops::keys::{Delete, Put, Selection};
 use crate::ops::put_many::{PlainPut, PutMany};
+use crate::ops::span::Span;
 use crate::ops::watching::EventKind;
 
 impl State {
@@ -69,7 +70,7 @@ impl State {
                 vec![key.clone()]
             }
             Selection::Prefix(prefix) => {
-                self.check_fence(conditions)?;
+                self.check_fence(conditions.fence)?;
                 self.raft_keys(prefix)
             }
         };
@@ -136,7 +137,8 @@ impl State {
 
     /// The keys with a prefix that are in raft mode.
     pub(super) fn raft_keys(&self, prefix: &str) -> Vec<Key> {
-        let keys = self.store.range(prefix, None).map(|(key, _)| key);
+        let span = Span::prefix(prefix);
+        let keys = self.within(&span, None, None).map(|(key, _)| key);
         keys.filter(|key| self.check_raft(key.as_str()).is_ok()).cloned().collect()
     }
 
@@ -183,7 +185,7 @@ impl State {
     }
 
     fn check(&self, key: &Key, conditions: &Conditions) -> Result<(), Refused> {
-        self.check_fence(conditions)?;
+        self.check_fence(conditions.fence)?;
         if conditions.is_fence() {
             return Ok(());
         }
@@ -199,8 +201,8 @@ impl State {
         if holds { Ok(()) } else { Err(Refused::Condition { mod_revision }) }
     }
 
-    fn check_fence(&self, conditions: &Conditions) -> Result<(), Refused> {
-        match conditions.fence {
+    pub(super) fn check_fence(&self, fence: Option<u64>) -> Result<(), Refused> {
+        match fence {
             Some(token) if !self.locks.is_valid(token) => Err(Refused::Fenced),
             Some(_) | None => Ok(()),
         }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::kv::once;
 use crate::ops::failure::{ErrorCode, Failure, Refusals, disk_full};
-use crate::ops::request::{ONCE_BYTES_MAX, Request};
+use crate::ops::request::ONCE_BYTES_MAX;
 use crate::raft::log::Entry;
 use crate::raft_mode::answer::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;
@@ -172,17 +172,14 @@ fn grows(proposal: &[u8]) -> bool {
 }
 
 /// The most bytes to remember for a write with `once`.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the others return no values")]
 fn once_bytes(proposal: &[u8]) -> Option<u64> {
     let (origin, _): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
     origin.once?;
-    let command = Proposal::read(proposal)?.command;
-    let answered = match &command {
-        Command::Asked(Request::ModeSet(_)) => RESULT_BYTES,
-        Command::Asked(request) if request.tells() => once::OUTCOME_BYTES_MAX,
-        Command::Asked(Request::Txn(txn)) => txn.ops().count() as u64 * RESULT_BYTES,
-        Command::Asked(Request::Transact(it)) => it.steps().count() as u64 * RESULT_BYTES,
-        _ => RESULT_BYTES,
+    let Command::Asked(request) = Proposal::read(proposal)?.command else { return None };
+    let view = request.view();
+    let answered = match view.any(|touch| touch.returns) {
+        true => once::OUTCOME_BYTES_MAX,
+        false => view.results() as u64 * RESULT_BYTES,
     };
     Some(once::BASE_BYTES + ONCE_BYTES_MAX as u64 + answered)
 }

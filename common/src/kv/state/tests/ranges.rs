@@ -80,7 +80,7 @@ fn a_transaction_that_would_hold_up_all_nodes_is_refused() {
     let mut count = Scan::new(Span::prefix(""));
     count.count_only = true;
     let count = Step::Scan(count);
-    let refused = filled(2_001, 0).evaluate(&Transaction::of(vec![count; 500]));
+    let refused = filled(2_001, 0).evaluate(&Request::Transact(Transaction::of(vec![count; 500])));
     assert_eq!(refused, Err(Refused::TooMuchWork));
 }
 

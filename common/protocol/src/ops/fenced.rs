@@ -1,0 +1,49 @@
+//! Transactions with a fencing token, or with conditions on the number of keys. They need cluster
+//! version 3, unless they only read.
+
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::members::{Group, Member, Members, Object, members};
+use crate::ops::span::Span;
+use crate::ops::transaction::{STEPS_MAX, Transaction};
+
+members! {
+    /// A transaction with further conditions.
+    #[non_exhaustive]
+    FencedTransaction(transaction: Transaction) {
+        /// A fencing token: if the lock has had a later holder, it fails, and runs neither branch.
+        fence: Option<u64> = None,
+        /// Further conditions, which are checked before those in `if`.
+        counts: Vec<KeyCount> = Vec::new(),
+    }
+}
+
+members! {
+    /// The condition that a range has exactly so many keys.
+    #[non_exhaustive]
+    KeyCount(span: Span, count: u64) {}
+}
+
+impl FencedTransaction {
+    /// As [`Transaction::check`].
+    ///
+    /// # Errors
+    ///
+    /// `too_large`, or `bad_request`.
+    pub fn check(&self) -> Result<(), Failure> {
+        if self.counts.len() > STEPS_MAX {
+            let message = format!("a transaction is limited to {STEPS_MAX} counts");
+            return Err(Failure::new(ErrorCode::TooLarge, message));
+        }
+        self.transaction.check()
+    }
+}
+
+impl Member for Transaction {
+    fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
+        Self::read(from).map(Some)
+    }
+
+    fn put(&self, _: &str, to: &mut Object) {
+        self.write(to);
+    }
+}

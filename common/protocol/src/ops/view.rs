@@ -1,0 +1,316 @@
+//! The one description of what each request touches, changes and returns.
+//!
+//! Permissions, the ownership of leases, admission, routing and auditing all derive from it, so
+//! none of them lists operations. Its match has no wildcard: a new operation does not compile until
+//! it is described here.
+
+use std::convert::Infallible;
+
+use crate::identity::LeaseId;
+use crate::key::Key;
+use crate::ops::admin::FilteredWatch;
+use crate::ops::condition::Condition;
+use crate::ops::fenced::KeyCount;
+use crate::ops::keys::{Delete, Put};
+use crate::ops::locks::{Claimant, Leader, Lock, Unlock};
+use crate::ops::put_many::PlainPut;
+use crate::ops::request::Request;
+pub use crate::ops::touch::{Action, Keys, Touch};
+use crate::ops::transaction::Transaction;
+use crate::ops::txn::Txn;
+
+/// What a request does. To make it takes constant time, and no memory.
+#[derive(Debug, Clone, Copy)]
+pub struct View<'a> {
+    parts: Parts<'a>,
+    /// Its effect and its answer, beyond those of its parts.
+    effect: Effect,
+    answer: Answer,
+    pub server: Server,
+    /// The lease that it uses, beyond those that keys get.
+    pub lease: Option<LeaseUse<'a>>,
+}
+
+/// Where the touches of a request are.
+#[derive(Debug, Clone, Copy)]
+enum Parts<'a> {
+    None,
+    One(Touch<'a>),
+    Puts(&'a [PlainPut]),
+    Txn(&'a Txn),
+    Transaction(&'a Transaction, &'a [KeyCount]),
+}
+
+/// The most that a request may do to a node or the cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    None,
+    /// A change that needs no space.
+    Change,
+    Growth,
+}
+
+/// The most that a client must expect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Answer {
+    Short,
+    /// Values, or a report.
+    Long,
+    /// As many items as a page has.
+    List,
+    /// It may take any amount of time.
+    Awaited,
+    /// The lines of a watch.
+    Events,
+}
+
+/// What can answer a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Server {
+    /// It depends on the mode of its keys, or of the cluster.
+    Any,
+    /// Only raft mode.
+    Raft,
+    /// It is a report of the node that is asked.
+    Node,
+}
+
+/// How a request names a lease.
+#[derive(Debug, Clone, Copy)]
+pub enum LeaseUse<'a> {
+    Id(LeaseId),
+    /// It is that of the claim with this token to this lock.
+    Claim(&'a Key, u64),
+}
+
+impl Request {
+    /// What it does.
+    #[doc(hidden)]
+    #[inline(always)] // Most callers need one field, and then compute no other.
+    #[rustfmt::skip] // It is a table.
+    pub fn view(&self) -> View<'_> {
+        use Action::{Await, Name, Read, Remove};
+        use Answer::{Awaited, Events, List, Long, Short};
+        use Keys::Prefix;
+        let (asks, changes) = (View::asks, |answer| View::asks(answer).changing(true));
+        match self {
+            Self::Put(it) => View::put(it),
+            Self::Delete(it) => View::delete(it),
+            Self::Incr(it) => View::of(Touch::count(&it.key)),
+            Self::Add(it) => View::of(Touch::store(&it.key, Some(&it.value), None)),
+            Self::Resolve(it) => View::of(Touch::store(&it.key, Some(&it.value), None)),
+            Self::Remove(it) => {
+                View::of(Touch { value: Some(&it.value), ..Touch::new(Remove, &it.key) })
+            }
+            Self::DeleteRange(it) => {
+                View::of(Touch::new(Remove, &it.span).returning(it.previous)).in_raft()
+            }
+            Self::PutMany(it) => View::many(Parts::Puts(&it.puts)).growing(),
+            // It is logged even if it only reads.
+            Self::Txn(it) => View::many(Parts::Txn(it)).changing(true),
+            Self::Transact(it) => View::many(Parts::Transaction(it, &[])),
+            Self::TransactFenced(it) => View::many(Parts::Transaction(&it.transaction, &it.counts)),
+            Self::Get(it) => asks(Long).on(Read, &it.key).in_raft_if(it.at.is_some()),
+            Self::List(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft_if(it.at.is_some()),
+            Self::Scan(it) => asks(Long).on(Read, &it.span).in_raft(),
+            Self::History(it) => asks(List).on(Read, &it.key).in_raft(),
+            Self::Diff(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft(),
+            Self::Conflicts(it) => asks(List).on(Read, Prefix(&it.prefix)),
+            Self::Watch(watch) | Self::FilteredWatch(FilteredWatch { watch, .. }) => {
+                asks(Events).on(Read, &watch.selection)
+            }
+            Self::WatchRange(it) => asks(Events).on(Read, &it.span),
+            Self::Wait(Condition::Key(key)) => asks(Awaited).on(Await, key),
+            Self::Wait(_) => asks(Awaited),
+            Self::LeaseGrant(_) => asks(Short).growing().in_raft(),
+            Self::LeaseRevoke(it) | Self::LeaseKeepAlive(it) => changes(Short).using(it.lease),
+            Self::LeaseShow(it) => asks(List).using(it.lease),
+            Self::LeaseList(_) => asks(List).in_raft(),
+            Self::Lock(it) | Self::Elect(it) => View::lock(it),
+            Self::Unlock(it) | Self::Resign(it) => View::unlock(it),
+            Self::Leader(it) => View::leader(it),
+            Self::Compact(_) | Self::MemberUrls(_) => changes(Short).in_raft(),
+            Self::ModeSet(it) if it.dry_run => asks(List).on(Name, Prefix(&it.prefix)),
+            Self::ModeSet(it) => changes(Long).on(Name, Prefix(&it.prefix)),
+            Self::AccessAllow(it) => changes(Long).on(Name, Prefix(&it.prefix)),
+            Self::Sync(it) => View::sync(it.prefix.as_deref()).changing(!it.dry_run),
+            Self::MemberRemove(it) | Self::MemberPromote(it) => asks(Long).changing(!it.dry_run),
+            Self::MemberSeats(it) => asks(Long).changing(it.seats.is_some()),
+            Self::Fault(it) => asks(Long).changing(it.is_some()),
+            Self::MemberInvite(_) | Self::MemberWithdraw(_) | Self::BackupDone => changes(Short),
+            Self::AccessRemove(_) | Self::TransferLeader(_) | Self::UpgradeFinalize
+            | Self::MemberRotateKey(_) => changes(Long),
+            Self::Backup(_) | Self::BackupMore(_) | Self::AccessList | Self::AccessCheck(_)
+            | Self::Invitations | Self::Trace(_) | Self::Inspect(_) => asks(Long),
+            Self::Status | Self::Metrics | Self::Members | Self::Modes | Self::Explain(_) => {
+                View { server: Server::Node, ..asks(Long) }
+            }
+            Self::Hello | Self::Cancel(_) | Self::Live | Self::Ready | Self::Health
+            | Self::Progress(_) => asks(Short),
+        }
+    }
+}
+
+impl<'a> View<'a> {
+    /// The touch of a request that has no conditions or steps with keys of their own.
+    #[inline]
+    pub fn only(&self) -> Option<Touch<'a>> {
+        if let Parts::One(touch) = self.parts { Some(touch) } else { None }
+    }
+
+    /// Visits all touches, in all branches: first the conditions, then the steps.
+    #[inline]
+    pub fn try_each<E>(&self, mut visit: impl FnMut(Touch<'a>) -> Result<(), E>) -> Result<(), E> {
+        if let Some(touch) = self.only() {
+            return visit(touch);
+        }
+        let mut result = Ok(());
+        self.parts.all(&mut |touch| {
+            result = visit(touch);
+            result.is_ok()
+        });
+        result
+    }
+
+    /// The same, for a visit that can't fail.
+    #[inline]
+    pub fn each(&self, mut visit: impl FnMut(Touch<'a>)) {
+        let Ok(()) = self.try_each::<Infallible>(|touch| {
+            visit(touch);
+            Ok(())
+        });
+    }
+
+    /// Whether any touch is such.
+    #[inline]
+    pub fn any(&self, is_such: impl Fn(Touch<'a>) -> bool) -> bool {
+        self.try_each(|touch| if is_such(touch) { Err(()) } else { Ok(()) }).is_err()
+    }
+
+    /// Whether it may have this effect, or a greater one.
+    #[inline]
+    pub fn may_cause(&self, effect: Effect) -> bool {
+        let of = |touch: Touch<'_>| match touch.action {
+            Action::Store => Effect::Growth,
+            Action::Remove => Effect::Change,
+            Action::Read | Action::Compare | Action::Await | Action::Name => Effect::None,
+        };
+        self.effect >= effect || self.any(|touch| of(touch) >= effect)
+    }
+
+    /// What it is answered with.
+    #[inline]
+    pub fn answer(&self) -> Answer {
+        let mut answer = self.answer;
+        self.each(|touch| {
+            let returned = touch.keys.key().map_or(Answer::List, |_| Answer::Long);
+            answer = answer.max(if touch.returns { returned } else { Answer::Short });
+        });
+        answer
+    }
+
+    /// The most results in its answer.
+    pub fn results(&self) -> usize {
+        match self.parts {
+            Parts::None | Parts::One(_) | Parts::Puts(_) => 1,
+            Parts::Txn(txn) => txn.ops().count(),
+            Parts::Transaction(it, _) => it.steps().count(),
+        }
+    }
+
+    fn asks(answer: Answer) -> Self {
+        Self { parts: Parts::None, effect: Effect::None, answer, server: Server::Any, lease: None }
+    }
+
+    fn of(touch: Touch<'a>) -> Self {
+        Self { parts: Parts::One(touch), ..Self::asks(Answer::Short) }
+    }
+
+    fn many(parts: Parts<'a>) -> Self {
+        Self { parts, ..Self::asks(Answer::Short) }.in_raft()
+    }
+
+    fn on(self, action: Action, keys: impl Into<Keys<'a>>) -> Self {
+        Self { parts: Parts::One(Touch::new(action, keys)), ..self }
+    }
+
+    fn changing(self, changes: bool) -> Self {
+        Self { effect: if changes { Effect::Change } else { Effect::None }, ..self }
+    }
+
+    fn growing(self) -> Self {
+        Self { effect: Effect::Growth, ..self }
+    }
+
+    fn in_raft(self) -> Self {
+        self.in_raft_if(true)
+    }
+
+    fn in_raft_if(self, takes_consensus: bool) -> Self {
+        Self { server: if takes_consensus { Server::Raft } else { Server::Any }, ..self }
+    }
+
+    fn using(self, lease: LeaseId) -> Self {
+        Self { lease: Some(LeaseUse::Id(lease)), ..self }.in_raft()
+    }
+
+    #[inline]
+    fn put(it: &'a Put) -> Self {
+        let touch = Touch::store(&it.key, Some(&it.value), it.lease).only_if(&it.conditions);
+        Self::of(touch.returning(it.previous)).in_raft_if(it.takes_consensus())
+    }
+
+    fn delete(it: &'a Delete) -> Self {
+        let touch = Touch::new(Action::Remove, &it.selection).only_if(&it.conditions);
+        Self::of(touch.returning(it.previous)).in_raft_if(it.takes_consensus())
+    }
+
+    fn lock(it: &'a Lock) -> Self {
+        let touch = Touch { value: Some(&it.value), ..Touch::new(Action::Name, &it.name) };
+        let answer = if it.no_wait { Answer::Short } else { Answer::Awaited };
+        Self { answer, ..Self::of(touch) }.growing().using(it.lease)
+    }
+
+    fn unlock(Unlock { name, by }: &'a Unlock) -> Self {
+        let lease = Some(match *by {
+            Claimant::Lease(lease) => LeaseUse::Id(lease),
+            Claimant::Token(token) => LeaseUse::Claim(name, token),
+        });
+        Self { lease, ..Self::of(Touch::new(Action::Name, name)) }.changing(true).in_raft()
+    }
+
+    fn leader(it: &'a Leader) -> Self {
+        let answer = if it.after.is_some() { Answer::Awaited } else { Answer::Long };
+        Self::asks(answer).on(Action::Name, &it.name).in_raft()
+    }
+
+    fn sync(prefix: Option<&'a str>) -> Self {
+        let all = Self::asks(Answer::Long);
+        prefix.map_or(all, |prefix| all.on(Action::Name, Keys::Prefix(prefix)))
+    }
+}
+
+impl<'a> Parts<'a> {
+    /// Visits the touches until a visit returns `false`. Returns whether none did.
+    fn all(self, visit: &mut dyn FnMut(Touch<'a>) -> bool) -> bool {
+        match self {
+            Self::None => true,
+            Self::One(touch) => visit(touch),
+            Self::Puts(puts) => {
+                puts.iter().all(|it| visit(Touch::store(&it.key, Some(&it.value), it.lease)))
+            }
+            Self::Txn(txn) => {
+                txn.compares.iter().all(|it| visit(Touch::compare(&it.key, &it.target)))
+                    && txn.ops().all(|op| op.view().parts.all(visit))
+            }
+            Self::Transaction(it, counts) => {
+                counts.iter().all(|it| visit(Touch::new(Action::Compare, &it.span)))
+                    && it.comparisons().all(|it| visit(Touch::compare(&it.span, &it.target)))
+                    && it.steps().filter_map(Touch::of_step).all(visit)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
