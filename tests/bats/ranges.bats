@@ -49,8 +49,8 @@ result() {
 }
 
 @test "on an isolated node, no read of a session is older than the session's own write" {
-    start_cluster 3
-    first=$(leader)
+    start_cluster 3 --enable-faults
+    first=$(leader node1)
     behind=$(other_than "$first")
     ctl --node "$first" put k old
     holds "$behind" k old
