@@ -76,17 +76,18 @@ SCRIPT
     [[ $stderr == */unit.service ]]
 }
 
-@test "a systemd unit is checked under its own name, with its neighbours" {
+@test "a systemd unit is checked under its own name, with its drop-ins and neighbours" {
     command -v systemd-analyze || skip 'systemd-analyze is not installed'
     install_unit() {
         printf '%s\n' "${@:2}" >unit
         ctl render unit "out/$1" --once --check 'systemd-analyze verify "$DISTDB_FILE"'
     }
-    mkdir out
+    mkdir -p out/app.service.d
+    printf '%s\n' '[Service]' ExecStart=/bin/true >out/app.service.d/start.conf
     install_unit srv-data.mount '[Mount]' What=tmpfs Where=/srv/data
-    install_unit app.service '[Service]' Nice=1 ExecStart=/bin/true
+    install_unit app.service '[Service]' Nice=1
     install_unit app.socket '[Socket]' ListenStream=8080
-    expect 7 install_unit app.service '[Service]' Type=simple
+    expect 7 install_unit app.service '[Service]' ExecStart=/bin/false
     grep Nice out/app.service
-    [ "$(ls -A out)" = $'app.service\napp.socket\nsrv-data.mount' ]
+    [ "$(ls -A out)" = $'app.service\napp.service.d\napp.socket\nsrv-data.mount' ]
 }

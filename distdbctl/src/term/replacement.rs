@@ -152,15 +152,25 @@ impl Drop for Replacement {
     }
 }
 
-/// A hidden folder with links to the other units of the directory.
+/// A hidden folder with links to the other units of the directory, and to their drop-ins.
 fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
     // If we may not list the directory, neither may the checker.
     for entry in fs::read_dir(directory).into_iter().flatten() {
         let other = entry?.file_name();
         let is_type = |part: &str| UNITS.split(' ').any(|it| it == part);
-        if other != name && other.to_string_lossy().rsplit('.').take(2).any(is_type) {
+        if other == name || !other.to_string_lossy().rsplit('.').take(2).any(is_type) {
+            continue;
+        }
+        let Ok(drop_ins) = fs::read_dir(directory.join(&other)) else {
             symlink(Path::new("..").join(&other), folder.path().join(&other))?;
+            continue;
+        };
+        // systemd would ignore a link to their directory.
+        fs::create_dir(folder.path().join(&other))?;
+        for drop_in in drop_ins {
+            let path = Path::new(&other).join(drop_in?.file_name());
+            symlink(Path::new("../..").join(&path), folder.path().join(&path))?;
         }
     }
     Ok(folder)
