@@ -118,3 +118,9 @@ SCRIPT
     expect 0 ctl apply f.env --prefix app/
     [ "$output" = $'+\tapp/K699\t1' ]
 }
+
+@test "indentation with no-break spaces is refused" {
+    printf 'db:\n\302\240\302\240host: a\n' >f.yaml
+    expect 65 ctl apply f.yaml --prefix app/
+    [[ $stderr == *'line 2: '*'no-break space'* ]]
+}

@@ -88,6 +88,11 @@ fn flatten(fields: &[(Tree, Tree)], above: &str, entries: &mut Entries) -> Resul
     for (name, value) in fields {
         let own = name.as_scalar().filter(|it| !it.is_empty());
         let key = format!("{above}{}", own.ok_or_else(|| wrong(name.line, "a name is empty"))?);
+        // YAML takes it for a part of the name, so the key would move to another level.
+        if matches!(&name.shape, Shape::Bare(text) if text.starts_with(char::is_whitespace)) {
+            let why = "it is indented with a no-break space or the like; use plain spaces";
+            return Err(wrong(name.line, why));
+        }
         match &value.shape {
             Shape::Map(inner) => flatten(inner, &format!("{key}/"), entries)?,
             Shape::List(_) => _ = entries.add(name.line, &key, json(value).into_bytes())?,
