@@ -91,3 +91,17 @@ SCRIPT
     grep Nice out/app.service
     [ "$(ls -A out)" = $'app.service\napp.service.d\napp.socket\nsrv-data.mount' ]
 }
+
+@test "break and continue close the statements that they leave" {
+    printf '%s' '{% for i in range(5) %}{% with a = i %}{% filter upper %}x{{ a }}' \
+        '{% if a == 1 %}{% continue %}{% elif a == 3 %}{% break %}{% endif %}' \
+        '{% endfilter %}{% endwith %}{% endfor %} {{ a | default("end") }}' >jinja
+    expect 0 ctl render --jinja jinja - --once
+    [ "$output" = 'X0X2 end' ]
+}
+
+@test "an error names the map that lacks a field" {
+    echo '{% set ports = {} %}{{ ports[node] }}' >jinja
+    expect 65 ctl render --jinja jinja - --once
+    [[ $stderr == *'line 1: '*'ports['*undefined* ]]
+}

@@ -14,6 +14,7 @@ mod json;
 mod lists;
 mod literals;
 mod maps;
+mod markup;
 mod methods;
 mod names;
 mod numbers;
@@ -23,7 +24,10 @@ mod predicates;
 mod program;
 mod python;
 mod range;
+mod sets;
+mod statements;
 mod strings;
+mod wrapping;
 mod yaml;
 
 use std::error::Error as _;
@@ -88,7 +92,7 @@ impl Jinja {
         let locate = |it: Mistake| format!("{name}, line {}: {}", it.line + lines_skipped, it.why);
         let refuse = |mistake| Failure::bad_request(locate(mistake));
         let literals = Literals::extract(body, &syntax).map_err(refuse)?;
-        let program = Program::compile(&literals, &syntax).map_err(|it| refuse(it.into()))?;
+        let program = Program::compile(&literals, &syntax).map_err(refuse)?;
         let findings = names::check(&program, &literals, &environment()).map_err(refuse)?;
         for warning in findings.warnings {
             output.note(&format!("warning: {}", locate(warning)));
@@ -125,7 +129,14 @@ impl Jinja {
     fn evaluate(&self, snapshot: &Arc<Mutex<Snapshot>>, node: &NodeName) -> Result<Vec<u8>, Error> {
         let mut environment = environment();
         functions::add(&mut environment, snapshot, node);
-        let text = Program::compile(&self.literals, &self.syntax)?.run(&environment)?;
+        let program =
+            Program::compile(&self.literals, &self.syntax).expect("it has compiled before");
+        let text = program.run(&environment).map_err(|error| {
+            if error.kind() != ErrorKind::UndefinedError {
+                return error;
+            }
+            program.without_index_checks().run(&environment).err().unwrap_or(error)
+        })?;
         arguments::check_length(text.len())?;
         Ok(text.into_bytes())
     }

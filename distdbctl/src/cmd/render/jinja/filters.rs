@@ -6,7 +6,9 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Value, filters
 use crate::cmd::render::jinja::arguments::{self, bind, invalid};
 use crate::cmd::render::jinja::program::COLLECTION;
 use crate::cmd::render::jinja::python::{self, all_defined, defined};
-use crate::cmd::render::jinja::{formats, json, lists, maps, numbers, patterns, strings, yaml};
+use crate::cmd::render::jinja::{
+    formats, json, lists, maps, markup, numbers, operators, patterns, range, sets, strings, yaml,
+};
 
 /// Its names, with blanks between them, and what it does. Its arguments are all defined.
 pub(super) type Filter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
@@ -14,12 +16,13 @@ pub(super) type Filter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 /// A filter that takes undefined values, or calls other filters.
 type Special = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
 
-const TABLES: [&[Filter]; 7] = [
+const TABLES: [&[Filter]; 8] = [
     json::FILTERS,
     lists::FILTERS,
     maps::FILTERS,
     numbers::FILTERS,
     patterns::FILTERS,
+    sets::FILTERS,
     strings::FILTERS,
     yaml::FILTERS,
 ];
@@ -32,6 +35,7 @@ const SPECIAL: &[Special] = &[
     ("extract", extract),
     ("format", formats::percent),
     ("groupby", groupby),
+    ("join", join),
     ("mandatory", mandatory),
     ("map", map),
     ("sum", sum),
@@ -42,7 +46,8 @@ pub(super) fn add(to: &mut Environment<'_>) {
     for (names, filter) in TABLES.into_iter().flatten() {
         for name in names.split(' ') {
             to.add_filter(name, move |state: &State<'_, '_>, all: Rest<ValueOrKwargs>| {
-                filter(&all_defined(state, &all.into_values())?)
+                let all = all_defined(state, &all.into_values())?;
+                markup::after_filter(state, name, &all, filter(&all)?)
             });
         }
     }
@@ -65,6 +70,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
         });
     }
     for (name, filter) in [
+        ("last", Value::from_function(library::last)),
         ("list", Value::from_function(library::list)),
         ("slice", Value::from_function(library::slice)),
         ("zip", Value::from_function(library::zip)),
@@ -72,7 +78,10 @@ pub(super) fn add(to: &mut Environment<'_>) {
         to.add_filter(name, move |state: &mut State<'_, '_>, all: Rest<Value>| {
             let lists = if name == "zip" { all.len() } else { 1 };
             all.iter().take(lists).try_for_each(|it| python::iterable(it).map(drop))?;
-            filter.call(state, &all)
+            if name == "slice" && all.get(1).and_then(python::as_float).is_some() {
+                return Err(invalid("slice takes an integer; divide with //"));
+            }
+            filter.call(state, &all.iter().map(range::listed).collect::<Result<Vec<_>, _>>()?)
         });
     }
     to.set_formatter(|output, state, value| {
@@ -119,7 +128,26 @@ fn extract(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
         Some(list) if python::is_list(list) => python::items(&defined(state, list)?)?,
         one => Vec::from_iter(one.cloned()),
     };
-    path.iter().try_fold(container.value()?.get_item(item.value()?)?, |it, key| it.get_item(key))
+    [item.value()?].into_iter().chain(&path).try_fold(container.value()?.clone(), |all, index| {
+        operators::check_index(&all, index)?;
+        all.get_item(index)
+    })
+}
+
+/// Within `autoescape`, markup among the parts stays markup.
+fn join(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+    let arguments = all_defined(state, arguments)?;
+    if *state.auto_escape() == AutoEscape::Html {
+        let [all, separator, attribute] = bind(&arguments, "value d attribute")?;
+        let items = lists::attributes(&all, &attribute)?;
+        let separator = separator.given.unwrap_or_else(|| "".into());
+        if separator.is_safe() || items.iter().any(Value::is_safe) {
+            let items = items.chunks(1).map(strings::escape).collect::<Result<Value, _>>()?;
+            let separator = strings::escape(&[separator])?;
+            return markup::like(&separator, lists::join(&[items, separator.clone()])?);
+        }
+    }
+    lists::join(&arguments)
 }
 
 /// The library's would drop the named arguments of the filter that it applies.
@@ -141,6 +169,9 @@ fn map(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
 /// The library's would skip an item that lacks the attribute.
 fn sum(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [all, attribute, start] = bind(&all_defined(state, arguments)?, "value attribute start")?;
+    if start.string().is_ok() {
+        return Err(invalid("sum takes no strings; use the filter join"));
+    }
     let items = lists::attributes(&all, &attribute)?.into();
     Value::from_function(library::sum)
         .call(state, &[items, ().into(), start.given.unwrap_or(0.into())])

@@ -7,6 +7,7 @@ use minijinja_contrib::pycompat::unknown_method_callback;
 use regex_lite::{Captures, Regex};
 
 use crate::cmd::render::jinja::arguments::{self, check_length, invalid};
+use crate::cmd::render::jinja::markup;
 use crate::cmd::render::jinja::python::{self, all_defined};
 
 /// The groups are the name, the flags with the sizes, and the type.
@@ -24,6 +25,7 @@ static BRACES: LazyLock<Regex> = LazyLock::new(|| {
 pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let arguments = all_defined(state, arguments)?;
     let (pattern, values) = arguments.split_first().ok_or(ErrorKind::MissingArgument)?;
+    markup::check_added(pattern, values)?;
     let mismatch =
         || invalid("the format does not have a % for each value; to calculate, use the filter int");
     let mut unused = values.iter();
@@ -46,7 +48,7 @@ pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<
         let library = Value::from_function(minijinja::filters::format);
         by_characters(&value, |it| library.call(state, &[pattern, it]))
     })?;
-    if unused.next().is_some() { Err(mismatch()) } else { Ok(text) }
+    if unused.next().is_some() { Err(mismatch()) } else { markup::like(pattern, text) }
 }
 
 pub(super) fn braces(

@@ -12,16 +12,11 @@ use crate::cmd::render::jinja::python;
 
 pub(super) const FILTERS: &[Filter] = &[
     ("batch", batch),
-    ("difference", |it| set(it, |left, right| left && !right)),
     ("flatten", flatten),
-    ("intersect", |it| set(it, |left, right| left && right)),
-    ("join", join),
     ("max", |it| extreme(it, Ordering::Greater)),
     ("min", |it| extreme(it, Ordering::Less)),
     ("product", product),
     ("sort", sort),
-    ("symmetric_difference", |it| set(it, |left, right| left != right)),
-    ("union", |it| set(it, |_, _| true)),
     ("unique", unique),
 ];
 
@@ -70,12 +65,15 @@ fn unique(arguments: &[Value]) -> Result<Value, Error> {
 }
 
 /// The library's order of maps depends on the order of their fields, but their equality does not.
-fn identity(value: &Value) -> Value {
+pub(super) fn identity(value: &Value) -> Value {
     if let Ok(mut pairs) = python::pairs(value) {
         pairs.sort();
         return Value::from_pairs(pairs.iter().map(|(name, it)| (name.clone(), identity(it))));
     }
     match value.try_iter() {
+        Ok(items) if value.is_tuple() => {
+            Tuple::from(Vec::from_iter(items.map(|it| identity(&it)))).into()
+        }
         Ok(items) if python::is_list(value) => items.map(|it| identity(&it)).collect(),
         _ => python::number(value).unwrap_or_else(|| value.clone()),
     }
@@ -136,19 +134,6 @@ pub(super) fn flat(
         }
     }
     Ok(all)
-}
-
-/// Ansible promises no order. Here, it is that of the input, so the file does not change in vain.
-fn set(arguments: &[Value], keeps: fn(bool, bool) -> bool) -> Result<Value, Error> {
-    let [left, right] = bind(arguments, "a b")?;
-    let lists = [left.items()?, right.items()?];
-    let [left, right] = lists.each_ref().map(|it| BTreeSet::from_iter(it.iter().map(identity)));
-    let mut seen = BTreeSet::new();
-    let is_kept = |item: &Value| {
-        let it = identity(item);
-        keeps(left.contains(&it), right.contains(&it)) && seen.insert(it)
-    };
-    Ok(lists.into_iter().flatten().filter(is_kept).collect())
 }
 
 fn product(arguments: &[Value]) -> Result<Value, Error> {

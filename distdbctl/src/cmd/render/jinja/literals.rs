@@ -49,6 +49,10 @@ impl Literals {
             let Range { start, end } =
                 first.start_offset as usize..spans[next - 1].end_offset as usize;
             let (written, line) = (&source[start..end], usize::from(first.start_line));
+            if matches!((run, written.as_bytes()), ([Token::Int(1..)], [b'0', b'0'..=b'9', ..])) {
+                let why = format!("a number can't begin with 0; put {written} in quotes");
+                return Err(Mistake { line, why });
+            }
             let why = "this literal is not supported".to_owned();
             let value = value_of(written).ok_or(Mistake { line, why })?;
             if let (Some(text), Some((callee, position)), [Token::Comma | Token::ParenClose, ..]) =

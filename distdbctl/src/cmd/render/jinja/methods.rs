@@ -4,7 +4,7 @@ use minijinja::{Error, State, Value};
 use minijinja_contrib::pycompat::unknown_method_callback as library;
 
 use crate::cmd::render::jinja::arguments::{Argument, bind, invalid, only};
-use crate::cmd::render::jinja::{formats, lists, python};
+use crate::cmd::render::jinja::{formats, lists, markup, python, range};
 
 /// Those of strings, maps, lists and `loop`.
 const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
@@ -23,12 +23,20 @@ pub(super) fn is_of_maps(name: &str) -> bool {
         .any(|it| it == name)
 }
 
+const OF_LISTS: [&str; 10] =
+    ["append", "clear", "copy", "count", "extend", "insert", "pop", "remove", "reverse", "sort"];
+
+/// Whether it needs [`check_field`]. That costs steps, so `loop.index` goes without.
+pub(super) fn may_hide_field(name: &str) -> bool {
+    name != "index" && (exists(name) || is_of_maps(name) || OF_LISTS.contains(&name))
+}
+
 /// Returns the value, unless `VALUE.NAME` would be a method in Python.
 pub(super) fn check_field(value: &Value, name: &str) -> Result<Value, Error> {
     let is_method = if value.as_str().is_some() {
-        !is_of_maps(name) && !["changed", "cycle"].contains(&name)
+        exists(name) && !is_of_maps(name) && !["changed", "cycle"].contains(&name)
     } else if python::is_list(value) {
-        ["clear", "copy", "count", "pop"].contains(&name)
+        OF_LISTS.contains(&name)
     } else {
         python::is_dict(value) && is_of_maps(name)
     };
@@ -48,7 +56,13 @@ pub(super) fn call(
 ) -> Result<Value, Error> {
     if let Some(text) = value.as_str() {
         let all = [vec![value.clone()], python::all_defined(state, arguments)?].concat();
-        return of_string(state, text, name, &all);
+        match (name, &*all) {
+            ("format" | "join", [_, added @ ..]) | ("replace", [_, _, added @ ..]) => {
+                markup::check_added(value, added)?
+            }
+            _ => {}
+        }
+        return markup::like(value, of_string(state, text, name, &all)?);
     }
     match (name, arguments) {
         ("copy", []) if value.as_object().is_some() => Ok(value.clone()),
@@ -66,7 +80,7 @@ pub(super) fn call(
         }
         _ => {
             let arguments = python::all_defined(state, arguments)?;
-            library(state, value, name, &arguments)
+            library(state, &range::listed(value)?, name, &arguments)
         }
     }
 }

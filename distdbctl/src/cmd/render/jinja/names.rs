@@ -25,13 +25,11 @@ pub(super) fn check(
     environment: &Environment<'_>,
 ) -> Result<Findings, Mistake> {
     let names = Names::new(program, environment);
-    let mut loops = 0;
+    let mut blocks = BTreeSet::new();
     for (instruction, line) in program.instructions() {
-        loops += i32::from(matches!(instruction, Instruction::Iterate(_)));
-        loops -= i32::from(matches!(instruction, Instruction::PopLoopFrame));
-        // It would see the variables of the loop, unlike in Jinja2.
-        if loops > 0 && matches!(instruction, Instruction::CallBlock(..)) {
-            return Err(Mistake { line, why: "a block in a loop is not supported".to_owned() });
+        // The block would see the variables around the call, unlike in Jinja2.
+        if matches!(instruction, Instruction::CallBlock(name) if !blocks.insert(*name)) {
+            return Err(Mistake { line, why: "a block can't be called; use a macro".to_owned() });
         }
         names.check_instruction(instruction).map_err(|why| Mistake { line, why })?;
     }

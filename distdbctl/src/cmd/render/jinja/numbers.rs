@@ -1,4 +1,4 @@
-//! Filters that give numbers and truth values.
+//! Filters for numbers and truth values.
 
 use minijinja::value::Kwargs;
 use minijinja::{Error, Value};
@@ -7,8 +7,13 @@ use crate::cmd::render::jinja::arguments::{Argument, bind, invalid, only};
 use crate::cmd::render::jinja::filters::Filter;
 use crate::cmd::render::jinja::python;
 
-pub(super) const FILTERS: &[Filter] =
-    &[("float", float), ("int", int), ("pow", pow), ("round", round)];
+pub(super) const FILTERS: &[Filter] = &[
+    ("filesizeformat", filesizeformat),
+    ("float", float),
+    ("int", int),
+    ("pow", pow),
+    ("round", round),
+];
 
 /// To Ansible, all but four words are false. Those that look true are refused.
 pub(super) fn boolean(arguments: &[Value]) -> Result<Value, Error> {
@@ -58,6 +63,18 @@ fn float(arguments: &[Value]) -> Result<Value, Error> {
         .or_else(|_| fallback(&value, default, 0.0.into()))
 }
 
+/// The library's would print fractions of a byte, and give units to negative sizes.
+fn filesizeformat(arguments: &[Value]) -> Result<Value, Error> {
+    let [value, binary] = bind(arguments, "value binary")?;
+    let bytes = digits(&value)?.parse::<f64>().ok().filter(|it| it.is_finite());
+    let (bytes, is_binary) =
+        (bytes.ok_or_else(|| value.expected("a number"))?, binary.flag_or(false));
+    if bytes.total_cmp(&1.0).is_ne() && bytes < if is_binary { 1024.0 } else { 1000.0 } {
+        return Ok(format!("{} Bytes", int(&[bytes.into()])?).into());
+    }
+    Ok(minijinja_contrib::filters::filesizeformat(bytes, Some(is_binary)).into())
+}
+
 /// Python allows white space around a number, and `_` between its digits.
 fn digits(value: &Argument) -> Result<String, Error> {
     let text =
@@ -93,6 +110,9 @@ fn round(arguments: &[Value]) -> Result<Value, Error> {
     let [value, precision, method] = bind(arguments, "value precision method")?;
     let method = method.string_or("common")?;
     let number = if method == "common" { value.value()?.clone() } else { real(&value)?.into() };
+    if precision.optional().and_then(python::as_float).is_some() {
+        return Err(precision.expected("an integer"));
+    }
     let precision = precision.given.map(i32::try_from).transpose()?;
     let named = Kwargs::from_iter(None::<(&str, Value)>);
     minijinja::filters::round(number, precision, Some(method), named)

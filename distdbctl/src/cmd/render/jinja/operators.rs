@@ -5,17 +5,23 @@ use std::cmp::Ordering;
 use minijinja::{Environment, Error, State, Value};
 
 use crate::cmd::render::jinja::arguments::{check_length, invalid};
-use crate::cmd::render::jinja::methods;
 use crate::cmd::render::jinja::python::{self, defined, text};
+use crate::cmd::render::jinja::{markup, methods, range};
 
 // No template can write these as the name of a filter.
 pub(super) const CHAIN: &str = "<<";
+pub(super) const CHAIN_IN: &str = "(in<)";
 pub(super) const CONCAT: &str = "~";
 pub(super) const FIELD: &str = "(field)";
 pub(super) const IN: &str = "(in)";
+pub(super) const INDEX: &str = "[]";
 pub(super) const ITERABLE: &str = "(for)";
+pub(super) const MAP: &str = "{}";
+pub(super) const POWER: &str = "**";
+pub(super) const PRODUCT: &str = "*";
 pub(super) const REMAINDER: &str = "%";
 pub(super) const SLICE: &str = "[:]";
+pub(super) const SLICED: &str = "(sliced)";
 pub(super) const SUM: &str = "+";
 
 pub(super) fn add(to: &mut Environment<'_>) {
@@ -39,6 +45,10 @@ pub(super) fn add(to: &mut Environment<'_>) {
     to.add_filter(IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
         is_in(state, &defined(state, item)?, all)
     });
+    // It returns the result, and the operand of the next comparison.
+    to.add_filter(CHAIN_IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
+        is_in(state, &defined(state, item)?, all).map(|it| vec![Value::from(it), all.clone()])
+    });
     to.add_test("in", is_in);
     to.add_test("contains", |state: &State<'_, '_>, all: &Value, item: &Value| {
         is_in(state, item, all)
@@ -55,10 +65,19 @@ pub(super) fn add(to: &mut Environment<'_>) {
     });
     to.add_filter(REMAINDER, remainder);
     to.add_filter(SLICE, check_slice);
+    to.add_filter(SLICED, |part_of: &Value, part: Value| {
+        if range::is_range(part_of) { range::of(&part) } else { markup::like(part_of, part) }
+    });
     to.add_filter(SUM, check_sum);
+    to.add_filter(PRODUCT, check_product);
+    to.add_filter(POWER, check_power);
+    to.add_filter(MAP, check_map);
+    to.add_filter(INDEX, |all: Value, index: Value| {
+        check_index(&all, &index).map(|()| vec![index, all])
+    });
 }
 
-/// Returns the operands, last first.
+/// Returns the operands, last first, and then the whole for [`SLICED`].
 fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
     if all.is_none() || all.is_undefined() {
         return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
@@ -66,19 +85,54 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
     if [&start, &end, &step].into_iter().any(|it| python::as_float(it).is_some()) {
         return Err(invalid("a slice takes integers; divide with //"));
     }
-    Ok(vec![step, end, start, all])
+    Ok(vec![step, end, start, range::listed(&all)?, all])
 }
 
 /// Returns the operands, last first.
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
-    let plain = if left.is_safe() { &right } else { &left };
-    if *state.auto_escape() == minijinja::AutoEscape::None
-        && left.is_safe() != right.is_safe()
-        && plain.as_str().is_some_and(|it| it.contains(['<', '>', '&', '"', '\'']))
-    {
-        return Err(invalid("beside tojson, escape or safe, + would escape text for HTML; use ~"));
+    if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
+        markup::check_added(&left, std::slice::from_ref(&right))?;
+        markup::check_added(&right, std::slice::from_ref(&left))?;
     }
     Ok(vec![right, left])
+}
+
+/// Returns the operands, last first.
+fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
+    let both = vec![right, left];
+    if both.iter().any(|it| python::as_float(it).is_some())
+        && both.iter().any(|it| it.len().is_some())
+    {
+        return Err(invalid("a string or a list is repeated only by an integer; divide with //"));
+    }
+    Ok(both)
+}
+
+pub(super) fn check_index(all: &Value, index: &Value) -> Result<(), Error> {
+    if python::as_float(index).is_some() && !python::is_map(all) {
+        return Err(invalid("an index must be an integer; divide with //"));
+    }
+    let is_method = index.as_str().is_some_and(methods::is_of_maps) && python::is_dict(all);
+    if is_method && all.get_item(index)?.is_undefined() {
+        return Err(invalid(format!(
+            "the map has no field {index}, only such a method; use .get()"
+        )));
+    }
+    Ok(())
+}
+
+fn check_power(power: Value) -> Result<Value, Error> {
+    if python::as_float(&power).is_some_and(|it| !it.is_finite()) {
+        return Err(invalid("the power is out of range"));
+    }
+    Ok(power)
+}
+
+fn check_map(map: Value) -> Result<Value, Error> {
+    if map.try_iter()?.any(|name| name.as_object().is_some() && !name.is_tuple()) {
+        return Err(invalid("a list or a map can't be the name of a field"));
+    }
+    Ok(map)
 }
 
 fn order(state: &State<'_, '_>, left: &Value, right: &Value) -> Result<Ordering, Error> {
@@ -91,7 +145,7 @@ fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error
     if !(is_text || is_name || python::is_list(all) || all.is_undefined()) {
         return Err(invalid(format!("a {} can't be looked for in a {}", item.kind(), all.kind())));
     }
-    minijinja::tests::is_in(state, item, all)
+    range::contains(all, item).map_or_else(|| minijinja::tests::is_in(state, item, all), Ok)
 }
 
 fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {

@@ -35,6 +35,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
             test(&python::all_defined(state, &all.into_values())?)
         });
     }
+    to.add_test("mapping", python::is_dict);
     for name in ["iterable", "sequence"] {
         to.add_test(name, |value: &Value| !value.is_none() && value.try_iter().is_ok());
     }

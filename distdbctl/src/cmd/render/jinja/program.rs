@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use minijinja::machinery::{self, CodeGenerator, Instruction, Instructions};
+use minijinja::machinery::{self, Instruction, Instructions};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{AutoEscape, Environment, Error, Value};
 
 use crate::cmd::render::jinja::literals::Literals;
-use crate::cmd::render::jinja::methods;
 use crate::cmd::render::jinja::operators::{
-    CHAIN, CONCAT, FIELD, IN, ITERABLE, REMAINDER, SLICE, SUM,
+    CHAIN, CHAIN_IN, CONCAT, FIELD, IN, INDEX, ITERABLE, MAP, POWER, PRODUCT, REMAINDER, SLICE,
+    SLICED, SUM,
 };
+use crate::cmd::render::jinja::statements::Compiler;
+use crate::cmd::render::jinja::{Mistake, methods};
 
 /// In place of the slot in which the library caches a filter or a test.
 const UNCACHED: u8 = !0;
@@ -24,10 +26,10 @@ pub(super) struct Program<'a> {
 }
 
 impl<'a> Program<'a> {
-    pub(super) fn compile(literals: &'a Literals, syntax: &SyntaxConfig) -> Result<Self, Error> {
-        let mut generator = CodeGenerator::new("", &literals.source);
-        generator.compile_stmt(&machinery::parse(&literals.source, "", syntax.clone())?);
-        let (mut main, mut blocks) = generator.finish();
+    pub(super) fn compile(literals: &'a Literals, syntax: &SyntaxConfig) -> Result<Self, Mistake> {
+        let mut compiler = Compiler::new(&literals.source);
+        compiler.statement(&machinery::parse(&literals.source, "", syntax.clone())?)?;
+        let (mut main, mut blocks) = compiler.finish();
         blocks.values_mut().chain([&mut main]).for_each(|code| adapt(code, literals));
         Ok(Self { main, blocks })
     }
@@ -37,6 +39,22 @@ impl<'a> Program<'a> {
         [&self.main].into_iter().chain(self.blocks.values()).flat_map(|code| {
             (0..).map_while(|at| Some((code.get(at)?, code.get_line(at).unwrap_or(1))))
         })
+    }
+
+    /// The library names what is undefined by the instructions before it, which a detour hides.
+    pub(super) fn without_index_checks(mut self) -> Self {
+        for code in self.blocks.values_mut().chain([&mut self.main]) {
+            let mut at = 0;
+            while let Some(instruction) = code.get(at) {
+                let target =
+                    if let Instruction::Jump(to) = instruction { code.get(*to) } else { None };
+                if matches!(target, Some(Instruction::ApplyFilter(INDEX, ..))) {
+                    *code.get_mut(at).expect("it was just read") = Instruction::GetItem;
+                }
+                at += 1;
+            }
+        }
+        self
     }
 
     pub(super) fn run(&self, environment: &'a Environment<'a>) -> Result<String, Error> {
@@ -54,15 +72,13 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
     // The program ends here. Detours are added behind it.
     let end = code.add(Instruction::Jump(u32::MAX));
-    // Checks cost steps, so sums have them only if needed, and `loop.index` has none.
+    // Checks cost steps, so sums have them only if needed.
     let has_markup = (0..end).any(|at| {
         matches!(
             code.get(at),
             Some(Instruction::ApplyFilter("e" | "escape" | "forceescape" | "safe" | "tojson", ..))
         )
     });
-    let is_method =
-        |name: &str| name != "index" && (methods::exists(name) || methods::is_of_maps(name));
     for at in 0..end {
         let old = code.get(at).expect("it is before the end").clone();
         let new = match old {
@@ -76,43 +92,68 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
             Instruction::In => filter(IN),
             Instruction::StringConcat => filter(CONCAT),
             Instruction::Rem => filter(REMAINDER),
-            // The first comparison of `a < b < c`. The type of its operator is not public.
-            Instruction::CompareAndPreserve(it) if format!("{it:?}").starts_with(['L', 'G']) => {
-                detour(code, at, [filter(CHAIN), Instruction::UnpackList(2), old])
-            }
-            Instruction::Add if has_markup => {
-                detour(code, at, [filter(SUM), Instruction::UnpackList(2), old])
-            }
-            Instruction::GetAttr(name) if is_method(name) => {
-                detour(code, at, [Instruction::LoadConst(name.into()), filter(FIELD), old])
-            }
-            Instruction::Slice => {
-                let check = Instruction::ApplyFilter(SLICE, Some(4), UNCACHED);
-                detour(code, at, [check, Instruction::UnpackList(4), old])
-            }
-            Instruction::PushLoop(_) => {
-                detour(code, at, [Instruction::ApplyFilter(ITERABLE, Some(1), UNCACHED), old])
-            }
             Instruction::ApplyFilter(name, count, slot) => {
                 Instruction::ApplyFilter(name.trim_start_matches(COLLECTION), count, slot)
             }
             Instruction::PerformTest(name, count, slot) => {
                 Instruction::PerformTest(name.trim_start_matches(COLLECTION), count, slot)
             }
-            _ => continue,
+            Instruction::Add if !has_markup => continue,
+            Instruction::GetItem if has_plain_index(code, at) => continue,
+            _ => match with_checks(old) {
+                Some(steps) => detour(code, at, steps),
+                None => continue,
+            },
         };
         *code.get_mut(at).expect("it is before the end") = new;
     }
 }
 
+/// Whether the index of the instruction `at` is a literal that needs no check.
+fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
+    use Instruction::{Jump, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst};
+    let is_one_branch = matches!(code.get(at - 2), Some(Jump(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to)) if *to == at);
+    let Some(LoadConst(index)) = code.get(at - 1).filter(|_| !is_one_branch) else { return false };
+    index.as_str().map_or(index.is_integer(), |name| !methods::is_of_maps(name))
+}
+
+/// The instruction with checks of its operands or its result, if it accepts more than Python.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
+fn with_checks(old: Instruction<'_>) -> Option<Vec<Instruction<'_>>> {
+    let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
+    let after = |check| vec![filter(check, 2), Instruction::UnpackList(2), old.clone()];
+    Some(match old {
+        // The first comparison of `a < b < c`. The type of its operator is not public.
+        Instruction::CompareAndPreserve(it) => match &*format!("{it:?}") {
+            "Eq" | "Ne" => return None,
+            "In" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2)],
+            "NotIn" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2), Instruction::Not],
+            _ => after(CHAIN),
+        },
+        Instruction::Add => after(SUM),
+        Instruction::Mul => after(PRODUCT),
+        Instruction::GetItem => after(INDEX),
+        Instruction::Pow => vec![old, filter(POWER, 1)],
+        Instruction::BuildMap(_) => vec![old, filter(MAP, 1)],
+        Instruction::GetAttr(name) if methods::may_hide_field(name) => {
+            vec![Instruction::LoadConst(name.into()), filter(FIELD, 2), old]
+        }
+        Instruction::Slice => {
+            vec![filter(SLICE, 4), Instruction::UnpackList(5), old, filter(SLICED, 2)]
+        }
+        Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
+        _ => return None,
+    })
+}
+
 /// Adds several instructions in place of the one `at`, and returns the jump to them.
-fn detour<'a, const N: usize>(
+fn detour<'a>(
     code: &mut Instructions<'a>,
     at: u32,
-    steps: [Instruction<'a>; N],
+    steps: Vec<Instruction<'a>>,
 ) -> Instruction<'a> {
     let line = code.get_line(at).and_then(|it| it.try_into().ok()).unwrap_or(1);
-    let positions = steps.map(|step| code.add_with_line(step, line));
+    let positions = Vec::from_iter(steps.into_iter().map(|step| code.add_with_line(step, line)));
     code.add(Instruction::Jump(at + 1));
     Instruction::Jump(positions[0])
 }

@@ -6,7 +6,7 @@ use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind, State, Value};
 
 use crate::cmd::render::jinja::arguments::invalid;
-use crate::cmd::render::jinja::range::Range;
+use crate::cmd::render::jinja::range::is_range;
 use crate::cmd::tree::DEPTH_MAX;
 
 /// The value, unless a part of it is undefined. That of an `if` without `else` is an empty string.
@@ -46,7 +46,7 @@ fn walk(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error>
 }
 
 pub(super) fn is_list(value: &Value) -> bool {
-    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
+    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable) || is_range(value)
 }
 
 pub(super) fn is_map(value: &Value) -> bool {
@@ -104,7 +104,7 @@ pub(super) fn text(value: &Value) -> Result<String, Error> {
 
 pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
     let part = |it: &Value| repr(it, is_sorted);
-    if value.downcast_object_ref::<Range>().is_some() {
+    if is_range(value) {
         Err(invalid("a range can't be printed; add the filter list"))
     } else if is_map(value) && !is_dict(value) {
         Err(invalid("a macro or a namespace can't be printed; call it, or name a field"))
@@ -122,7 +122,7 @@ pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
     } else if value.kind() == ValueKind::Plain {
         Err(invalid("a function can't be printed; call it, as in key(\"NAME\")"))
     } else if let Some(text) = value.as_str() {
-        Ok(quoted(text))
+        Ok(if value.is_safe() { format!("Markup({})", quoted(text)) } else { quoted(text) })
     } else {
         Ok(as_float(value).map_or_else(|| value.to_string(), float_text))
     }
@@ -160,6 +160,9 @@ pub(super) fn order(left: &Value, right: &Value) -> Result<Ordering, Error> {
     if let (Some(left), Some(right)) = (number(left), number(right)) {
         let has_nan = [&left, &right].into_iter().filter_map(as_float).any(f64::is_nan);
         return if has_nan { Err(invalid("nan has no order")) } else { Ok(left.cmp(&right)) };
+    }
+    if is_range(left) || is_range(right) {
+        return Err(invalid("a range has no order; add the filter list"));
     }
     if is_list(left) && is_list(right) && left.is_tuple() == right.is_tuple() {
         let (left, right) = (items(left)?, items(right)?);

@@ -7,7 +7,7 @@ use ring::digest;
 
 use crate::cmd::render::jinja::arguments::{bind, check_length, invalid, only};
 use crate::cmd::render::jinja::filters::Filter;
-use crate::cmd::render::jinja::{methods, python};
+use crate::cmd::render::jinja::{methods, python, wrapping};
 
 pub(super) const FILTERS: &[Filter] = &[
     ("b64decode", b64decode),
@@ -30,6 +30,7 @@ pub(super) const FILTERS: &[Filter] = &[
     ("truncate", truncate),
     ("urlencode", urlencode),
     ("wordcount", wordcount),
+    ("wordwrap", wrapping::wordwrap),
 ];
 
 fn b64decode(arguments: &[Value]) -> Result<Value, Error> {

@@ -4,7 +4,7 @@ use minijinja::{Error, Value};
 
 use crate::cmd::render::jinja::arguments::{bind, check_length, invalid};
 use crate::cmd::render::jinja::python::{self, is_list, is_map};
-use crate::cmd::render::jinja::{json, yaml};
+use crate::cmd::render::jinja::{json, range, yaml};
 
 /// A longer name would need the syntax `? name`.
 const NAME_BYTES_MAX: usize = 122;
@@ -56,6 +56,8 @@ impl Writer {
             let pairs =
                 if self.is_sorted { python::sorted_pairs(value) } else { python::pairs(value) };
             pairs?.into_iter().map(|(name, it)| (Some(name), it)).collect()
+        } else if range::is_range(value) {
+            return Err(invalid("a range can't be written as YAML; add the filter list"));
         } else if is_list(value) {
             python::items(value)?.into_iter().map(|it| (None, it)).collect()
         } else {
