@@ -97,7 +97,7 @@ is_refused() {
     cat >fake/ssh <<SCRIPT
 #!/bin/bash
 while IFS= read -r line; do
-    [[ \$line != *'"transact"'* ]] || "$bin/distdbctl" batch -f change >/dev/null
+    [[ \$line != *'"transact'* ]] || "$bin/distdbctl" batch -f change >/dev/null
     printf '%s\n' "\$line"
 done | "$bin/distdbctl" bridge
 SCRIPT
@@ -110,13 +110,21 @@ SCRIPT
         [[ -z $output && $stderr == *'nothing was applied'* ]]
         expect 1 ctl get app/new
     done
-    # Beyond the conditions of a transaction, a deletion can only be reported.
+    # With more keys than a transaction has conditions.
     seq -f K%g=1 100 699 | tee -a f.env | ctl import --prefix app/
-    echo 'delete app/K699' >change
-    PATH=$PWD/fake:$PATH expect 3 ctl --host localhost apply f.env --prefix app/
-    [[ $stderr == *'was written, but app/K699 was deleted'* ]]
-    expect 0 ctl apply f.env --prefix app/
-    [ "$output" = $'+\tapp/K699\t1' ]
+    good=$(ctl put app/same 1 -v)
+    ctl put app/same 2
+    for command in 'apply f.env --prefix app/' "revert --prefix app/ $good"; do
+        read -ra words <<<"$command"
+        for change in 'delete app/K699' $'delete app/K699\nput app/K700 1'; do
+            ctl put app/K699 1
+            echo "$change" >change
+            PATH=$PWD/fake:$PATH expect 3 ctl --host localhost "${words[@]}"
+            [[ -z $output && $stderr == *'nothing was applied'* && $(ctl get app/same) == 2 ]]
+        done
+    done
+    ctl apply f.env --prefix app/
+    [ "$(ctl get app/K699)" = 1 ]
 }
 
 @test "indentation with no-break spaces is refused" {

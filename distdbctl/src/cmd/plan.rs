@@ -8,6 +8,7 @@ use common::modes::{Mode, ModeTable};
 use common::ops::bytes;
 use common::ops::compare::{Relation, Target};
 use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::fenced::{FencedTransaction, KeyCount};
 use common::ops::keys::{Moment, Range};
 use common::ops::reply::{Difference, Item, List};
 use common::ops::request::{Call, Request};
@@ -22,7 +23,10 @@ use crate::term::answer;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
-use crate::term::problem::Problem;
+use crate::term::problem::{Code, Problem};
+
+/// So many keys can each have a condition, beside the one for their prefix.
+const NAMED_MAX: usize = STEPS_MAX - 1;
 
 /// What a key has, or should have.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,7 +93,7 @@ impl Keys {
         if is_dry_run {
             return output.answer(&differences::listed(changes)?);
         }
-        let done: Transacted = client.ask(&request)?;
+        let done: Transacted = client.ask(&request).map_err(|it| self.explain(it))?;
         if !done.succeeded {
             let message = format!(
                 "another client has changed {:?} meanwhile; nothing was applied",
@@ -101,22 +105,24 @@ impl Keys {
         let printed = output.answer(&differences::listed(changes)?).and_then(|_| output.flush());
         printed.map_err(|problem| problem.applied(Applied::Yes))?;
         output.note(&format!("written as revision {}", done.revision));
-        self.check_unguarded(done.revision, client).map_err(|it| it.applied(Applied::Yes))?;
         Ok(Exit::DONE)
     }
 
-    /// Fails if a key that got no condition was deleted before the write at `revision`.
-    fn check_unguarded(&self, revision: u64, client: &mut Client) -> Result<(), Problem> {
-        if self.settings.len() < STEPS_MAX {
-            return Ok(());
+    /// Says why the command needs a newer cluster.
+    fn explain(&self, problem: Problem) -> Problem {
+        let is_old = matches!(problem.code, Code::Node(ErrorCode::Version | ErrorCode::UnknownOp));
+        if !is_old || self.settings.len() <= NAMED_MAX {
+            return problem;
         }
-        let before = Self::read(client, &self.prefix, Some(Moment::Revision(revision - 1)))?;
-        let Some(key) = self.settings.keys().find(|it| !before.settings.contains_key(*it)) else {
-            return Ok(());
-        };
-        let message = format!("the change was written, but {key} was deleted meanwhile");
-        let failure = Failure::new(ErrorCode::ConditionFailed, message);
-        Err(failure.with_hint("check the history, and run the command again").into())
+        let message = format!(
+            "{:?} has {} keys, and guarding more than {NAMED_MAX} against concurrent changes needs \
+             cluster version 3; nothing was applied",
+            self.prefix,
+            self.settings.len()
+        );
+        Problem { message, ..problem }.with_hint(
+            "upgrade all nodes and run distdbctl upgrade finalize, or use longer prefixes",
+        )
     }
 
     fn request(
@@ -133,29 +139,31 @@ impl Keys {
         if changes.len() > STEPS_MAX {
             return too_large(changes.len(), "keys", STEPS_MAX);
         }
-        let changed = BTreeSet::from_iter(changes.iter().map(|change| &change.key));
-        let mut transaction =
-            Transaction::of(changed.iter().map(|key| self.step(key, wanted.get(*key))));
-        // One condition finds any put, but a deletion takes one for its key. If there are too many
-        // keys, those that stay go without, and are checked afterwards.
-        let no_put = Comparison::new(
-            Span::prefix(&self.prefix),
-            Relation::Less,
-            Target::Mod(self.revision + 1),
-        );
-        let mut existing = Vec::from_iter(self.settings.keys());
-        existing.sort_by_key(|key| !changed.contains(key));
-        let exists =
-            |key: &Key| Comparison::new(key.clone().into(), Relation::Greater, Target::Version(0));
-        transaction.compares =
-            [no_put].into_iter().chain(existing.into_iter().map(exists)).take(STEPS_MAX).collect();
-        let call = Call::new(Request::Transact(transaction));
+        let steps = changes.iter().map(|it| self.step(&it.key, wanted.get(&it.key)));
+        let call = Call::new(self.unless_changed(Transaction::of(steps)));
         let bytes = call.to_line().len();
         if bytes > LINE_BYTES_MAX {
             too_large(bytes, "bytes", LINE_BYTES_MAX)
         } else {
             Ok(call.request)
         }
+    }
+
+    /// One condition finds any put. Without a put, a deletion shows in the number of keys. Counting
+    /// needs cluster version 3, so the keys are named instead if they are few.
+    fn unless_changed(&self, mut transaction: Transaction) -> Request {
+        let all = Span::prefix(&self.prefix);
+        let no_put = Comparison::new(all.clone(), Relation::Less, Target::Mod(self.revision + 1));
+        transaction.compares.push(no_put);
+        if self.settings.len() > NAMED_MAX {
+            let mut counted = FencedTransaction::new(transaction);
+            counted.counts.push(KeyCount::new(all, self.settings.len() as u64));
+            return Request::TransactFenced(counted);
+        }
+        let exists =
+            |key: &Key| Comparison::new(key.clone().into(), Relation::Greater, Target::Version(0));
+        transaction.compares.extend(self.settings.keys().map(exists));
+        Request::Transact(transaction)
     }
 
     fn step(&self, key: &Key, wanted: Option<&Setting>) -> Step {
