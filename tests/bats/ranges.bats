@@ -58,7 +58,7 @@ result() {
     export DISTDB_SESSION=$BATS_TEST_TMPDIR/session
     ctl --node "$first" put k new
     expect 69 ctl --node "$behind" --timeout 300ms list --reverse --read session
-    expect 69 ctl --node "$behind" --timeout 300ms history k --read session
+    expect 69 ctl --node "$behind" --timeout 300ms get k --at now --read session
     ctl --node "$behind" fault heal
     [[ $(ctl --node "$behind" list --reverse --read session) == *new ]]
 }
