@@ -6,6 +6,10 @@
 //!
 //! Nodes are not merged, but removed when they are empty (Johnson and Shasha 1993: free-at-empty).
 
+mod summary;
+
+pub(crate) use summary::{Bounds, Summarized, Summary};
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,20 +29,26 @@ const SEARCH_STEP: usize = 4;
 #[derive(Debug, Clone)]
 pub(crate) struct KeyMap<V> {
     root: Arc<Node<V>>,
-    len: usize,
+}
+
+#[derive(Debug, Clone)]
+struct Node<V> {
+    /// Of all values below it.
+    summary: Summary,
+    rows: Rows<V>,
 }
 
 /// Invariants: only a leaf at the root may be empty. A child has the keys from that of its row up
 /// to that of the next; the first child also has all smaller ones.
 #[derive(Debug, Clone)]
-enum Node<V> {
+enum Rows<V> {
     Leaf(Vec<(Key, V)>),
-    Branch(Vec<(Key, Arc<Self>)>),
+    Branch(Vec<(Key, Arc<Node<V>>)>),
 }
 
-impl<V: Clone> KeyMap<V> {
+impl<V: Summarized> KeyMap<V> {
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.root.summary.len
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&V> {
@@ -53,12 +63,12 @@ impl<V: Clone> KeyMap<V> {
         next: impl FnOnce(Option<&V>) -> Option<V>,
     ) -> Option<V> {
         let root = Arc::make_mut(&mut self.root);
-        let before = root.set(key, |before| next(before).inspect(|_| self.len += 1));
-        self.len -= usize::from(before.is_some());
+        let before = root.set(key, next, &mut Summary::default());
         if let Some(right) = root.split() {
-            self.root = Arc::new(Node::Branch(vec![(key.clone(), Arc::clone(&self.root)), right]));
+            let left = (key.clone(), Arc::clone(&self.root));
+            self.root = Arc::new(Node::of(Rows::Branch(vec![left, right])));
         }
-        while let Node::Branch(rows) = &*self.root
+        while let Rows::Branch(rows) = &self.root.rows
             && let [(_, only)] = rows.as_slice()
         {
             self.root = Arc::clone(only);
@@ -84,9 +94,9 @@ impl<V: Clone> KeyMap<V> {
     fn leaf(&self, key: &str) -> (&[(Key, V)], Option<&Key>) {
         let (mut node, mut next) = (&*self.root, None);
         loop {
-            match node {
-                Node::Leaf(rows) => return (rows, next),
-                Node::Branch(rows) => {
+            match &node.rows {
+                Rows::Leaf(rows) => return (rows, next),
+                Rows::Branch(rows) => {
                     let at = child(rows, key);
                     (node, next) = (&rows[at].1, rows.get(at + 1).map(|(key, _)| key).or(next));
                 }
@@ -100,10 +110,10 @@ impl<V: PartialEq> KeyMap<V> {
     /// skipped, so between clones it takes as long as there are changes.
     pub(crate) fn differing<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a Key> {
         let mut sides = [vec![&*self.root], vec![&*other.root]];
-        while sides.iter().flatten().any(|node| matches!(node, Node::Branch(_))) {
-            let below = |node: &'a Node<V>| match node {
-                Node::Leaf(_) => vec![node],
-                Node::Branch(rows) => rows.iter().map(|(_, child)| &**child).collect(),
+        while sides.iter().flatten().any(|node| matches!(node.rows, Rows::Branch(_))) {
+            let below = |node: &'a Node<V>| match &node.rows {
+                Rows::Leaf(_) => vec![node],
+                Rows::Branch(rows) => rows.iter().map(|(_, child)| &**child).collect(),
             };
             sides = sides.map(|side| side.into_iter().flat_map(below).collect());
             let [ours, theirs]: [BTreeSet<*const Node<V>>; 2] = sides
@@ -112,9 +122,9 @@ impl<V: PartialEq> KeyMap<V> {
             let is_shared = |node| ours.contains(&node) && theirs.contains(&node);
             sides.iter_mut().for_each(|side| side.retain(|it| !is_shared(std::ptr::from_ref(*it))));
         }
-        let rows = |node: &'a Node<V>| match node {
-            Node::Leaf(rows) => rows.as_slice(),
-            Node::Branch(_) => &[],
+        let rows = |node: &'a Node<V>| match &node.rows {
+            Rows::Leaf(rows) => rows.as_slice(),
+            Rows::Branch(_) => &[],
         };
         let [ours, theirs]: [BTreeMap<&Key, &V>; 2] =
             sides.map(|side| side.into_iter().flat_map(rows).map(|(key, it)| (key, it)).collect());
@@ -125,67 +135,82 @@ impl<V: PartialEq> KeyMap<V> {
 
 impl<V> Default for KeyMap<V> {
     fn default() -> Self {
-        Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
+        Self { root: Arc::new(Node { summary: Summary::default(), rows: Rows::Leaf(Vec::new()) }) }
     }
 }
 
-impl<V: Clone + PartialEq> PartialEq for KeyMap<V> {
+impl<V: Summarized + PartialEq> PartialEq for KeyMap<V> {
     fn eq(&self, other: &Self) -> bool {
         self.range("", None).eq(other.range("", None))
     }
 }
 
-impl<V: Clone + Eq> Eq for KeyMap<V> {}
+impl<V: Summarized + Eq> Eq for KeyMap<V> {}
 
-impl<V: Clone> Node<V> {
-    fn set(&mut self, key: &Key, next: impl FnOnce(Option<&V>) -> Option<V>) -> Option<V> {
-        match self {
-            Self::Leaf(rows) => match find(rows, key.as_str()) {
-                Ok(at) => Some(match next(Some(&rows[at].1)) {
-                    Some(after) => std::mem::replace(&mut rows[at].1, after),
-                    None => remove(rows, at),
-                }),
-                Err(at) => {
-                    insert(rows, at, (key.clone(), next(None)?));
-                    None
+impl<V: Summarized> Node<V> {
+    fn of(rows: Rows<V>) -> Self {
+        let summary = match &rows {
+            Rows::Leaf(rows) => rows.iter().map(|(_, value)| value.summary()).sum(),
+            Rows::Branch(rows) => rows.iter().map(|(_, child)| child.summary).sum(),
+        };
+        Self { summary, rows }
+    }
+
+    /// `added` becomes the summary of the new value.
+    fn set(
+        &mut self,
+        key: &Key,
+        next: impl FnOnce(Option<&V>) -> Option<V>,
+        added: &mut Summary,
+    ) -> Option<V> {
+        let before = match &mut self.rows {
+            Rows::Leaf(rows) => {
+                let found = find(rows, key.as_str());
+                let after = next(found.ok().map(|at| &rows[at].1));
+                match (found, after.inspect(|after| *added = after.summary())) {
+                    (Ok(at), Some(after)) => Some(std::mem::replace(&mut rows[at].1, after)),
+                    (Ok(at), None) => Some(remove(rows, at)),
+                    (Err(at), after) => {
+                        insert(rows, at, (key.clone(), after?));
+                        None
+                    }
                 }
-            },
-            Self::Branch(rows) => {
+            }
+            Rows::Branch(rows) => {
                 let at = child(rows, key.as_str());
                 let child = Arc::make_mut(&mut rows[at].1);
-                let before = child.set(key, next);
-                if child.len() == 0 {
+                let before = child.set(key, next, added);
+                if child.summary.len == 0 {
                     remove(rows, at);
                 } else if let Some(right) = child.split() {
                     insert(rows, at + 1, right);
                 }
                 before
             }
-        }
-    }
-
-    fn len(&self) -> usize {
-        match self {
-            Self::Leaf(rows) => rows.len(),
-            Self::Branch(rows) => rows.len(),
-        }
+        };
+        let removed = before.as_ref().map(V::summary).unwrap_or_default();
+        self.summary = self.summary.with(*added).without(removed);
+        before
     }
 
     /// Takes the second half out of a full node, as a row for its parent.
     fn split(&mut self) -> Option<(Key, Arc<Self>)> {
-        fn half<T: Clone, N>(
+        fn half<T: Clone, R>(
             rows: &mut Vec<(Key, T)>,
-            node: fn(Vec<(Key, T)>) -> N,
-        ) -> (Key, Arc<N>) {
-            let right = rows.split_off(ROWS_MAX / 2);
+            kind: fn(Vec<(Key, T)>) -> R,
+        ) -> Option<(Key, R)> {
+            let right = (rows.len() == ROWS_MAX).then(|| rows.split_off(ROWS_MAX / 2))?;
             // An allocator that is asked to shrink a block by half may keep all of it.
             *rows = rows.to_vec();
-            (right[0].0.clone(), Arc::new(node(right)))
+            Some((right[0].0.clone(), kind(right)))
         }
-        (self.len() == ROWS_MAX).then(|| match self {
-            Self::Leaf(rows) => half(rows, Self::Leaf),
-            Self::Branch(rows) => half(rows, Self::Branch),
-        })
+        let (first, right) = match &mut self.rows {
+            Rows::Leaf(rows) => half(rows, Rows::Leaf),
+            Rows::Branch(rows) => half(rows, Rows::Branch),
+        }?;
+        let right = Self::of(right);
+        self.summary = self.summary.without(right.summary);
+        Some((first, Arc::new(right)))
     }
 }
 
@@ -246,6 +271,12 @@ mod tests {
 
     use super::*;
 
+    impl Summarized for u8 {
+        fn summary(&self) -> Summary {
+            Summary { bytes: u64::from(*self), modified: u64::from(*self), ..Summary::ONE }
+        }
+    }
+
     fn key(number: usize) -> Key {
         format!("{number:05}").as_str().try_into().expect("a key")
     }
@@ -284,6 +315,13 @@ mod tests {
                 prop_assert!(map.len() == model.len() && map.range("", None).eq(&model));
                 let expected = model.range(start.clone()..).filter(|(it, _)| it.as_str().starts_with("01"));
                 prop_assert!(map.range("01", Some(start.as_str())).eq(expected));
+                let bounds = Bounds { start: Some(start.as_str()), end: Some("025") };
+                let within = || model.range(start.clone()..).filter(|(it, _)| it.as_str() < "025");
+                prop_assert!(map.walk(bounds, true).eq(within().rev()));
+                let newer = map.walk_where(bounds, false, |it| it.modified > 99);
+                prop_assert!(newer.eq(within().filter(|(_, it)| **it > 99)));
+                let (ours, sum) = (map.summary(bounds), within().map(|it| u64::from(*it.1)).sum());
+                prop_assert_eq!((ours.len, ours.bytes), (within().count(), sum));
             }
         }
     }

@@ -4,6 +4,7 @@
 //! logging: time is an argument, maps are ordered, and the work to do comes back as
 //! [`protocol::Effects`]. The same records and inputs give the same effects, byte for byte. So the
 //! simulator in `tests` can replay any run from its seed, and it runs the same code as `distdbd`.
+//! Long work comes back as jobs, if the driver asks for them.
 //!
 //! # The modules, from the top down
 //!
@@ -55,6 +56,8 @@ pub mod causal;
 pub mod check;
 pub mod cluster;
 pub mod config;
+#[cfg(test)]
+mod effort;
 pub mod history;
 mod key_map;
 pub mod kv;

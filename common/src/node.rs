@@ -224,6 +224,9 @@ impl Protocol for Node {
             self.send_probes(now, effects);
             // The node's identity must precede its log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
+            if let Some(raft_mode) = &mut self.raft_mode {
+                raft_mode.release_history(now, |revisions| self.watches.lags_within(revisions));
+            }
             self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
             self.tell_members();
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));

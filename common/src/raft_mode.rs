@@ -19,20 +19,25 @@
 //! - `clients` has the requests of this node's clients: their order, their forwarding, and the
 //!   reads and claims that wait for the state.
 //! - `replica` has consensus and the state. Only it applies entries.
+//!
+//! Long entries and reads run beside the loop, as `jobs`.
 
 mod answer;
 mod clients;
 mod clock;
 mod contribution;
+mod jobs;
 mod leadership;
 mod look_up;
 pub mod message;
 mod outcome;
 mod query;
+mod reading;
 mod replay;
 mod replica;
 mod report;
 mod responder;
+mod retention;
 pub mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -42,12 +47,15 @@ mod work;
 pub use RaftMode as Desk;
 pub use answer::{awaits, has_keys};
 pub(crate) use contribution::{Content, Contribution};
+#[doc(hidden)]
+pub use jobs::Job;
 pub(crate) use look_up::compacted;
 pub(crate) use outcome::refused;
 pub(crate) use replay::Replay;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::ops::Range;
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -170,6 +178,7 @@ impl Protocol for RaftMode {
         self.leading(effects).begin_reads();
         self.clients.forward_reads(&mut Responder::early(&self.replica, effects));
         self.leading(effects).maintain_if_urgent();
+        self.replica.release_history(now, |_| true);
         if self.replica.sweep() {
             self.timers.set_first(Timer::Sweep, now + SWEEP_PAUSE);
         }
@@ -184,6 +193,7 @@ impl Protocol for RaftMode {
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {
             self.clients.on_lag(now, &mut Responder::early(&self.replica, effects));
         }
+        self.clients.reading.go_on(&mut self.replica, effects);
         self.replica.take_snapshot(effects);
         self.plan_maintenance(now);
         self.trace_state(before, effects);
@@ -238,6 +248,22 @@ impl RaftMode {
         self.replica.state()
     }
 
+    /// The state for a watch that continues at a revision, which may be compacted by now.
+    pub(crate) fn state_with(&self, revision: u64) -> &State {
+        self.replica.state_with(revision)
+    }
+
+    /// Drops the compacted history at whose revisions no watch and no list continues.
+    pub(crate) fn release_history(&mut self, now: Time, is_watched: impl Fn(&Range<u64>) -> bool) {
+        let reading = &self.clients.reading;
+        self.replica.release_history(now, |it| reading.continues_within(it) || is_watched(it));
+    }
+
+    /// See `Node::take_jobs`.
+    pub(crate) fn take_jobs(&mut self, cost_max: u64) -> Vec<Job> {
+        self.replica.jobs().take(cost_max)
+    }
+
     /// Its recent changes, for continuous backups.
     pub(crate) fn journal(&mut self) -> &mut Journal {
         self.replica.journal()
@@ -259,7 +285,7 @@ impl RaftMode {
     }
 
     pub(crate) fn take_contributions(&mut self) -> Vec<Contribution> {
-        self.clients.take_contributions()
+        self.clients.reading.take_contributions()
     }
 
     fn on_request(
@@ -453,12 +479,23 @@ impl RaftMode {
     /// Applies what is committed, and answers those who have waited for it.
     fn apply(&mut self, way: Way, effects: &mut Effects) {
         let before = self.raft().applied_index();
-        while let Some((id, applied)) = self.replica.apply_next() {
+        let (now, held_writes, mut spent) = (self.replica.now(), self.replica.copies_much(), 0);
+        while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
             let result = applied.map(|Applied { outcome, duplicate, turns }| {
                 self.clients.on_decided(turns);
+                outcome
+                    .cut_at()
+                    .for_each(|revision| self.clients.reading.expect_rest(now, revision));
                 (outcome, duplicate)
             });
             self.leading(effects).on_applied(id, result, way);
+        }
+        if self.replica.end_applying() {
+            self.timers.set_by(Timer::Rest, now);
+        }
+        if held_writes && !self.replica.copies_much() {
+            self.clients.wake();
+            self.timers.set_by(Timer::Rest, now);
         }
         let index = self.raft().applied_index();
         if index != before {
@@ -497,7 +534,8 @@ impl RaftMode {
         }
         for id in self.clients.take_waiting() {
             let raft = self.raft();
-            let is_proposed = raft.leads() && !raft.free_space().is_full() && !holds_writes(raft);
+            let is_proposed =
+                raft.leads() && !raft.free_space().is_full() && !holds_writes(&self.replica);
             if is_proposed && !effects.may_add(self.clients.log_bytes(id)) {
                 self.clients.defer(id);
                 self.timers.set_by(Timer::Rest, now);
@@ -509,7 +547,7 @@ impl RaftMode {
 
     fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
         let out = &mut Responder::early(&self.replica, effects);
-        if let Some(duty) = self.clients.route(id, holds_writes(self.replica.raft()), out) {
+        if let Some(duty) = self.clients.route(id, holds_writes(&self.replica), out) {
             self.leading(effects).on_duty(now, id, duty);
         }
     }

@@ -141,9 +141,10 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_HISTORY_EVENTS", value_name = "N", default_value = "250000", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) history_events: u64,
 
-    /// The approximate maximum size of the history; at most a sixteenth of the disk
-    #[arg(long, env = "DISTDB_HISTORY_SIZE", value_name = "SIZE", default_value = "256M", value_parser = size)]
-    pub(crate) history_size: u64,
+    /// The approximate maximum size of the history; at most a sixteenth of the disk. By default,
+    /// an eighth of the memory, from 256M to 1G
+    #[arg(long, env = "DISTDB_HISTORY_SIZE", value_name = "SIZE", value_parser = size)]
+    pub(crate) history_size: Option<u64>,
 
     /// The maximum size of keys, history, leases and locks in raft mode; at most a quarter of the
     /// disk. Above it, puts fail, but deletes work. Use the same value on all members
@@ -317,7 +318,7 @@ impl Args {
         Keeping {
             age: self.history_age.unwrap_or(Keeping::AGE_BY_VERSION),
             events: self.history_events,
-            bytes: self.history_size,
+            bytes: self.history_size.unwrap_or_else(crate::memory::history_bytes),
             quota_bytes: Some(self.quota),
             ..Keeping::default()
         }

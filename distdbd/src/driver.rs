@@ -33,6 +33,7 @@ use common::storage::snapshot::Kind;
 use common::time::{Time, millis};
 use distdb_process::server::EndSignals;
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
@@ -84,6 +85,8 @@ pub(crate) struct Driver {
     pub(crate) loss: loss::Loss,
     pub(crate) snapshotter: Snapshotter,
     pub(crate) written: mpsc::Receiver<Written>,
+    /// The core's long work, each part on a thread.
+    pub(crate) jobs: JoinSet<()>,
     /// The origin of the core's time.
     pub(crate) origin: Instant,
     pub(crate) clients: Clients,
@@ -170,7 +173,8 @@ impl Driver {
                     let mark = file.map(|(mark, _)| mark);
                     self.node.step(self.now(), Input::written(kind, mark), &mut effects);
                 }
-                Wake::Deadline | Wake::Drained | Wake::Writable => {}
+                Wake::Worked(Err(error)) => std::panic::resume_unwind(error.into_panic()),
+                Wake::Worked(Ok(())) | Wake::Deadline | Wake::Drained | Wake::Writable => {}
             }
             self.drain(bytes, &mut effects).await?;
             if let Ok(synced) = self.synced.try_recv() {

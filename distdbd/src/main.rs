@@ -26,6 +26,7 @@ mod disk;
 mod driver;
 mod event_sink;
 mod fault;
+mod memory;
 mod meter;
 mod peers;
 mod preflight;
@@ -341,6 +342,7 @@ async fn serve(
         explaining: Default::default(),
         answers: inputs,
         fed: 0,
+        jobs: Default::default(),
         must_yield: false,
         client_inputs,
         held: Default::default(),

@@ -5,7 +5,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::clock::version::Version;
 use crate::key::Key;
-use crate::key_map::KeyMap;
+use crate::key_map::{KeyMap, Summarized};
 use crate::value::Value;
 
 /// A write of a key: what is stored, broadcast and synced.
@@ -50,6 +50,8 @@ pub struct Store {
     bytes: u64,
     hash: u64,
 }
+
+impl Summarized for Entry {}
 
 impl Store {
     /// The entry of a key, even if that is a deletion.

@@ -15,7 +15,7 @@ use crate::causal::tree::{Bucket, HashTree};
 use crate::causal::version::Version;
 use crate::causal::write::Write;
 use crate::key::Key;
-use crate::key_map::KeyMap;
+use crate::key_map::{KeyMap, Summarized};
 
 /// The most bytes that a version takes in a snapshot beyond its value: its dot, times, counts and
 /// lengths.
@@ -56,6 +56,8 @@ pub struct Changed {
     /// `None` if the key does not exist any more.
     pub after: Option<Versions>,
 }
+
+impl Summarized for Entry {}
 
 impl Store {
     /// The versions of a key; empty if it does not exist.

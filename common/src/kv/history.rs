@@ -9,27 +9,30 @@
 //! ```
 //!
 //! Every change has the values of its key before and after it, and the revision of the key's
-//! previous change. To find a value at a revision, we start from the current one and follow the
-//! changes back. So a write only appends to a list, and reads of old values do the work.
+//! previous change. A sparse index has every eighth change of each key. To find a value at a
+//! revision, we follow the changes back from the next one in the index. So that takes logarithmic
+//! time, and most writes only append to a list.
 //!
 //! The floor is the compaction revision. It is part of the state, and is raised by a log entry;
 //! reads below it are refused at once. Each node then removes the older changes from memory in
 //! small steps. It keeps the last change of each key that existed at the floor, which records since
 //! when the key had that value. Answers do not depend on how much a node has already removed.
 
+mod index;
 mod saved;
 
 pub use saved::Kept;
 
 use std::cmp::Ordering;
-use std::ops::Bound;
 
-use imbl::{OrdMap, Vector};
+use imbl::Vector;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::access::Actor;
 use crate::key::Key;
+use crate::key_map::{KeyMap, Summarized, Summary};
+use crate::kv::history::index::{KeyIndex, Place, SEARCHED_MAX, is_landmark};
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
@@ -39,9 +42,6 @@ const CHANGE_BYTES: u64 = 256;
 /// A restore or a recovery skips more revisions than this, and a cluster never has so many in a row
 /// that change no key. So history shows such gaps by itself, also in backups of earlier versions.
 const GAP_MIN: u64 = 1 << 30;
-
-/// The most changes of a revision that are searched one by one.
-const SEARCHED_MAX: usize = 1_024;
 
 /// The user and the time of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,9 +67,17 @@ pub struct Event {
     pub after: Option<Item>,
     /// The revision of the key's previous change; 0 if unknown.
     previous: u64,
-    /// The changes of a revision are in runs, each in the order of keys; this numbers them. A
-    /// transaction has at most one for each step, other revisions have only one.
-    run: u32,
+    place: Place,
+}
+
+/// The revision at which a key was removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Deletion(u64);
+
+impl Summarized for Deletion {
+    fn summary(&self) -> Summary {
+        Summary { modified: self.0, ..Summary::ONE }
+    }
 }
 
 /// The changes from the floor on.
@@ -80,7 +88,8 @@ pub struct Event {
 #[derive(Debug, Clone)]
 pub struct History {
     events: Vector<Event>,
-    deleted: OrdMap<Key, u64>,
+    deleted: KeyMap<Deletion>,
+    index: KeyIndex,
     /// Times of the leaders' clocks, each with the last revision that is not later. Both increase.
     /// The newest revision may be missing, with those before it that are not earlier.
     times: Vector<(u64, u64)>,
@@ -107,8 +116,8 @@ impl Eq for History {}
 
 impl Default for History {
     fn default() -> Self {
-        let (events, deleted, times, bytes, unsaved_bytes, digest) = Default::default();
-        Self { events, deleted, times, floor: 1, bytes, unsaved_bytes, digest }
+        let (events, deleted, index, times, bytes, unsaved_bytes, digest) = Default::default();
+        Self { events, deleted, index, times, floor: 1, bytes, unsaved_bytes, digest }
     }
 }
 
@@ -124,14 +133,14 @@ impl History {
     ) {
         let previous = match &before {
             Some(item) => item.mod_revision,
-            None => self.deleted.remove(&key).unwrap_or(0),
+            None => self.set_deleted(&key, None).unwrap_or(0),
         };
         self.digest = xxh3_64_with_seed(key.as_str().as_bytes(), self.digest ^ revision);
         if previous == revision {
             return self.amend(&key, kind, revision, after);
         }
         if after.is_none() {
-            self.deleted.insert(key.clone(), revision);
+            self.set_deleted(&key, Some(revision));
         }
         let last = self.events.back();
         // Unless the time has advanced, the note of this change would replace that of the last.
@@ -139,28 +148,39 @@ impl History {
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
         last.filter(is_later).into_iter().for_each(|last| note(&mut self.times, last));
         let last = last.filter(|last| last.revision == revision);
-        let run = last.map_or(0, |last| last.run + u32::from(key < last.key));
-        let event = Event { key, kind, revision, author, log_ms, before, after, previous, run };
+        let place = last.map(|last| last.place.next(key < last.key)).unwrap_or_default();
+        let mut event =
+            Event { key, kind, revision, author, log_ms, before, after, previous, place };
+        event.enter(&mut self.index);
         self.bytes += event.weight();
         self.events.push_back(event);
     }
 
     /// If a transaction changes a key twice, that is one change.
     fn amend(&mut self, key: &Key, kind: EventKind, revision: u64, after: Option<Item>) {
-        let at = self.position_of(key, revision).expect("it was changed at this revision");
+        let at = self.position_among(self.position(revision), key, revision);
+        let at = at.expect("it was changed at this revision");
         let event = self.events.get_mut(at).expect("it was just seen");
         (event.kind, event.after) = (kind, after);
+        // Its version may have jumped or begun again.
+        self.index.add(key, revision, &mut event.place);
         if event.after.is_some() {
             return;
         }
         let previous = if event.before.is_some() { revision } else { event.previous };
         if event.before.is_none() {
             let nothing = self.events.remove(at);
+            self.index.remove(key, revision, nothing.place);
             self.bytes -= nothing.weight();
         }
         if previous != 0 {
-            self.deleted.insert(key.clone(), previous);
+            self.set_deleted(key, Some(previous));
         }
+    }
+
+    /// Returns the revision of the deletion that it replaces.
+    fn set_deleted(&mut self, key: &Key, revision: Option<u64>) -> Option<u64> {
+        self.deleted.set(key, |_| revision.map(Deletion)).map(|it| it.0)
     }
 
     /// The first revision that can be read.
@@ -187,6 +207,11 @@ impl History {
         }
     }
 
+    /// Undoes a compaction, before any sweep.
+    pub(crate) fn lower_floor(&mut self, floor: u64) {
+        self.floor = floor;
+    }
+
     /// Removes at most `count` changes below the floor from memory. Returns whether there are more.
     pub fn sweep(&mut self, count: usize) -> bool {
         for _ in 0..count {
@@ -195,8 +220,9 @@ impl History {
             }
             let event = self.events.pop_front().expect("it was just seen");
             self.bytes -= event.weight();
-            if self.deleted.get(&event.key) == Some(&event.revision) {
-                self.deleted.remove(&event.key);
+            self.index.remove(&event.key, event.revision, event.place);
+            if self.deleted.get(&event.key) == Some(&Deletion(event.revision)) {
+                self.set_deleted(&event.key, None);
             }
             let first = self.events.front().map_or(0, |event| event.revision);
             while self.times.front().is_some_and(|(_, revision)| *revision < first) {
@@ -215,6 +241,11 @@ impl History {
     /// The number of changes that are kept.
     pub(crate) fn len(&self) -> usize {
         self.events.len()
+    }
+
+    /// The number of changes after a revision.
+    pub(crate) fn len_after(&self, revision: u64) -> usize {
+        self.len() - self.position(revision.saturating_add(1))
     }
 
     /// Their size, in bytes.
@@ -281,26 +312,44 @@ impl History {
 
     /// The value of a key at `revision`, which must not be below the floor.
     pub fn at<'a>(&'a self, store: &'a Store, key: &Key, revision: u64) -> Option<&'a Item> {
-        let (mut held, mut last) = match store.get(key) {
-            Some(item) => (Some(item), item.mod_revision),
-            None => (None, *self.deleted.get(key)?),
-        };
-        while last > revision {
-            let event = self.find(key, last)?;
-            (held, last) = (event.before.as_ref(), event.previous);
+        let held = store.get(key);
+        let last = self.last_change(key, held);
+        if last <= revision {
+            return held;
         }
-        held
+        self.stretch(key, revision + 1, last).last()?.before.as_ref()
     }
 
     /// The changes of a key, the newest first.
     pub fn of<'a>(&'a self, store: &Store, key: &'a Key) -> impl Iterator<Item = &'a Event> {
-        let last = store.get(key).map(|item| item.mod_revision);
-        let mut last = last.or_else(|| self.deleted.get(key).copied()).unwrap_or(0);
-        std::iter::from_fn(move || {
-            let event = self.find(key, last)?;
-            last = event.previous;
-            Some(event)
-        })
+        self.chain(key, 0, self.last_change(key, store.get(key))).map(|(_, event)| event)
+    }
+
+    /// The changes of a key from a revision on, the oldest first.
+    pub(crate) fn of_since<'a>(
+        &'a self,
+        store: &Store,
+        key: &'a Key,
+        mut from: u64,
+    ) -> impl Iterator<Item = &'a Event> {
+        let last = self.last_change(key, store.get(key));
+        let stretches = std::iter::from_fn(move || {
+            let events: Vec<_> = self.stretch(key, from, last).collect();
+            from = events.first()?.revision + 1;
+            Some(events.into_iter().rev())
+        });
+        stretches.flatten()
+    }
+
+    /// Where [`Self::since_amid`] finds the changes of a key from a revision on.
+    pub(super) fn positions_of(
+        &self,
+        store: &Store,
+        key: &Key,
+        from: u64,
+    ) -> impl Iterator<Item = (u64, usize)> {
+        let last = self.last_change(key, store.get(key));
+        self.chain(key, from, last).map(|(passed, event)| (event.revision, passed))
     }
 
     /// The keys with a prefix that were changed and do not exist any more, from `start` on.
@@ -309,52 +358,89 @@ impl History {
         prefix: &'a str,
         start: Option<&str>,
     ) -> impl Iterator<Item = &'a Key> {
-        let from = start.map_or(prefix, |start| start.max(prefix));
-        let bounds = (Bound::Included(from), Bound::Unbounded);
-        let keys = self.deleted.range::<_, str>(bounds).map(|(key, _)| key);
-        keys.take_while(move |key| key.as_str().starts_with(prefix))
+        self.deleted.range(prefix, start).map(|(key, _)| key)
     }
 
-    fn find(&self, key: &Key, revision: u64) -> Option<&Event> {
-        let at = (revision >= self.floor).then(|| self.position_of(key, revision))??;
-        self.events.get(at)
+    pub(super) fn deletions(&self) -> &KeyMap<Deletion> {
+        &self.deleted
     }
 
-    /// The position of a key's change at a revision.
-    fn position_of(&self, key: &Key, revision: u64) -> Option<usize> {
-        let first = self.position(revision);
-        let is_at = |at: usize| {
-            self.events.get(at).is_some_and(|e| e.revision == revision && e.key == *key)
-        };
-        if is_at(first) {
-            return Some(first);
+    /// The revision of the last change of a key that holds this; 0 if it is unknown.
+    fn last_change(&self, key: &Key, held: Option<&Item>) -> u64 {
+        held.map_or_else(|| self.deleted.get(key).map_or(0, |it| it.0), |item| item.mod_revision)
+    }
+
+    /// The first few changes of a key from a revision on, the newest of them first.
+    fn stretch<'a>(&'a self, key: &Key, from: u64, last: u64) -> impl Iterator<Item = &'a Event> {
+        let from = from.max(self.floor);
+        self.chain(key, from, self.index.next(key, from).unwrap_or(last)).map(|(_, event)| event)
+    }
+
+    /// The changes of a key from that at `last` back to `from`, each with the number of earlier
+    /// changes in its revision.
+    fn chain<'a>(
+        &'a self,
+        key: &Key,
+        from: u64,
+        mut last: u64,
+    ) -> impl Iterator<Item = (usize, &'a Event)> {
+        std::iter::from_fn(move || {
+            let first = (last >= from.max(self.floor)).then(|| self.position(last))?;
+            let at = self.position_among(first, key, last)?;
+            last = self.events[at].previous;
+            Some((at - first, &self.events[at]))
+        })
+    }
+
+    /// The position of a key's change at a revision, whose changes begin at `first`.
+    fn position_among(&self, first: usize, key: &Key, revision: u64) -> Option<usize> {
+        #[cfg(test)]
+        crate::effort::add(1);
+        let is_it = |event: &Event| event.key == *key && event.revision == revision;
+        let its = self.events.focus().narrow(first..).into_iter();
+        if let Some(passed) = its.take(SEARCHED_MAX.into()).position(is_it) {
+            return Some(first + passed);
         }
-        let end = self.position(revision + 1);
-        let last_run = self.events.get(end.checked_sub(1)?)?.run;
-        if last_run > 0 && (1..=SEARCHED_MAX).contains(&(end - first)) {
-            let mut its = self.events.focus().narrow(first..end).into_iter();
-            return its.position(|event| event.key == *key).map(|behind| first + behind);
-        }
-        let within =
-            |run| partition(&self.events, |e| (e.revision, e.run, &e.key) < (revision, run, key));
-        (0..=last_run).map(within).find(|at| is_at(*at))
+        let wanted = (revision, self.index.run_of(key, revision), key);
+        let at = partition(&self.events, |it| (it.revision, it.place.run, &it.key) < wanted);
+        self.events.get(at).is_some_and(is_it).then_some(at)
     }
 
-    /// The position of the first change at or after `revision`. Most revisions have one change, so
-    /// the first guess is usually right.
+    /// The position of the first change at or after `revision`. Revisions tend to have equally many
+    /// changes, so the search widens around a guess.
     fn position(&self, revision: u64) -> usize {
-        let Some(first) = self.events.front() else { return 0 };
-        let guess = usize::try_from(revision.saturating_sub(first.revision)).unwrap_or(usize::MAX);
-        let is_it = |at: usize| self.events.get(at).is_some_and(|e| e.revision == revision);
-        let is_first = |at: usize| at == 0 || !is_it(at - 1);
-        if is_it(guess) && is_first(guess) {
-            return guess;
+        let Some(first) = self.events.front().filter(|it| it.revision < revision) else { return 0 };
+        let Some(last) = self.events.back().filter(|it| it.revision >= revision) else {
+            return self.len();
+        };
+        let share = u128::from(revision - first.revision) * self.len() as u128;
+        let guess = share / u128::from(last.revision - first.revision + 1);
+        let (mut at, mut stride) = (usize::try_from(guess).expect("it is a position"), 1_usize);
+        // The change at `low` is before the revision, and that at `high` is not.
+        let (mut events, mut low, mut high) = (self.events.focus(), 0, self.len() - 1);
+        while high - low > 1 {
+            at = at.clamp(low + 1, high - 1);
+            if events.index(at).revision < revision {
+                (low, at) = (at, at + stride.min((high - at) / 2));
+            } else {
+                (high, at) = (at, at - stride.min((at - low) / 2));
+            }
+            stride = stride.saturating_mul(16);
         }
-        partition(&self.events, |event| event.revision < revision)
+        high
     }
 }
 
 impl Event {
+    /// Adds it to the index if it belongs there.
+    fn enter(&mut self, index: &mut KeyIndex) {
+        let [before, after] =
+            [&self.before, &self.after].map(|it| it.as_ref().map(|it| it.version));
+        if self.place.is_hard_to_find() || self.previous != 0 && is_landmark(before, after) {
+            index.add(&self.key, self.revision, &mut self.place);
+        }
+    }
+
     fn weight(&self) -> u64 {
         let actor = self.author.actor.as_ref().map_or(0, Actor::bytes) as u64;
         CHANGE_BYTES + actor + self.before.as_ref().map_or(0, |item| item.bytes().len() as u64)

@@ -132,6 +132,12 @@ impl Journal {
         }
     }
 
+    /// Becomes a clone that has recorded an entry meanwhile, but keeps what was asked of this one.
+    pub(crate) fn replace(&mut self, later: Self) {
+        let earlier = std::mem::replace(self, later);
+        self.keep_after(earlier.backlog.map(|backlog| backlog.after));
+    }
+
     /// The changes of keys after a revision, if all are here.
     pub(crate) fn changes_after(&self, revision: u64) -> Option<impl Iterator<Item = &Event>> {
         let backlog = self.backlog.as_ref().filter(|backlog| backlog.after <= revision)?;

@@ -167,6 +167,12 @@ impl Leases {
         self.by_end.get_min().filter(|(ends_ms, _)| *ends_ms <= now_ms).map(|(_, id)| *id)
     }
 
+    /// All leases whose time is over.
+    pub(super) fn due(&self, now_ms: u64) -> impl Iterator<Item = &Lease> {
+        let all = self.first_due(now_ms).into_iter().flat_map(|_| &self.by_end);
+        all.take_while(move |(ends_ms, _)| *ends_ms <= now_ms).filter_map(|(_, id)| self.get(*id))
+    }
+
     /// The next end of a lease, by the log's clock.
     pub fn ends_at(&self) -> Option<u64> {
         self.by_end.get_min().map(|(ends_ms, _)| *ends_ms)

@@ -226,6 +226,14 @@ impl Outcome {
         })
     }
 
+    /// The revisions at which its client reads the rest of the pages that were cut.
+    pub(crate) fn cut_at(&self) -> impl Iterator<Item = u64> {
+        let steps = if let Self::Transacted { results, .. } = self { &results[..] } else { &[] };
+        let own =
+            if let Self::RangeDeleted { previous, .. } = self { previous.as_ref() } else { None };
+        steps.iter().filter_map(StepOutcome::rows).chain(own).filter_map(|rows| rows.revision)
+    }
+
     /// Whether only the fact of its execution is still known.
     pub fn is_untold(&self) -> bool {
         matches!(self, Self::Refused(Refused::Untold | Refused::UntoldUnchanged))

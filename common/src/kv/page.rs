@@ -89,30 +89,6 @@ pub(crate) fn line_bytes(key: &Key, value_bytes: usize) -> usize {
     ITEM_LINE_BYTES + ESCAPE_BYTES * (key.as_str().len() + value_bytes)
 }
 
-/// Merges two sorted lists of keys.
-pub(crate) struct Merged<A: Iterator, B: Iterator> {
-    one: std::iter::Peekable<A>,
-    other: std::iter::Peekable<B>,
-}
-
-impl<A: Iterator, B: Iterator> Merged<A, B> {
-    pub(crate) fn new(one: A, other: B) -> Self {
-        Self { one: one.peekable(), other: other.peekable() }
-    }
-}
-
-impl<T: Ord, A: Iterator<Item = T>, B: Iterator<Item = T>> Iterator for Merged<A, B> {
-    type Item = T;
-
-    fn next(&mut self) -> Option<T> {
-        match (self.one.peek(), self.other.peek()) {
-            (Some(one), Some(other)) if other < one => self.other.next(),
-            (Some(_), _) => self.one.next(),
-            (None, _) => self.other.next(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,15 +9,19 @@
 //! nothing is written, and never goes back. `unix_ms` is the wall clock of the leader, and may go
 //! back. It is used for look-ups by time, and for the expiry of invitations.
 
+mod cost;
 mod leases;
 mod locks;
 mod modes;
 pub mod part;
+mod range;
 mod scan;
 mod transaction;
 mod trust;
 mod txn;
 mod write;
+
+pub(crate) use scan::Sorted;
 
 use std::sync::Arc;
 
@@ -117,6 +121,16 @@ impl State {
     /// Executes the [`Proposal`] at log position `index`, unless it was already executed. First
     /// ends everything that is due by the entry's time.
     pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
+        self.apply_read(index, stamp, Proposal::read(payload))
+    }
+
+    /// The same for a payload that was read.
+    pub(crate) fn apply_read(
+        &mut self,
+        index: u64,
+        stamp: Stamp,
+        proposal: Option<Proposal<'_>>,
+    ) -> Applied {
         self.log_ms = self.log_ms.max(stamp.log_ms);
         self.leases.forget_changes();
         let author = Author { actor: None, unix_ms: stamp.unix_ms };
@@ -124,7 +138,7 @@ impl State {
         self.expire(&author, &mut turns);
         self.once.forget(self.log_ms);
         self.sessions.tell(self.log_ms);
-        let (outcome, duplicate) = match Proposal::read(payload) {
+        let (outcome, duplicate) = match proposal {
             None => (Outcome::Refused(Refused::Unreadable), false),
             Some(proposal) => self.execute_once(index, author, &proposal, &mut turns),
         };

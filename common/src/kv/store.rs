@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::key_map::KeyMap;
+use crate::key_map::{KeyMap, Summarized, Summary};
 use crate::kv::bytes_shared;
 use crate::kv::page::Row;
 use crate::ops::range_watch::KeyMeta;
@@ -104,6 +104,10 @@ impl Store {
         self.items.range(prefix, start)
     }
 
+    pub(super) fn items(&self) -> &KeyMap<Item> {
+        &self.items
+    }
+
     /// All keys.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Item)> {
         self.range("", None)
@@ -158,6 +162,13 @@ impl Item {
     /// The value's bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.0.slice
+    }
+}
+
+impl Summarized for Item {
+    fn summary(&self) -> Summary {
+        let (modified, created) = (self.mod_revision, self.create_revision);
+        Summary { len: 1, bytes: self.bytes().len() as u64, modified, created }
     }
 }
 

@@ -18,6 +18,7 @@
 mod groups;
 mod lagging;
 pub mod newest;
+mod route;
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +28,8 @@ use crate::kv::history::{Event, History};
 use crate::kv::store::Item;
 pub use crate::kv::watch::groups::LIVE_BYTES_MAX;
 use crate::kv::watch::groups::{Groups, Shape, Teller};
-use crate::kv::watch::lagging::Position;
 use crate::kv::watch::newest::{Notes, Unread};
+use crate::kv::watch::route::{Position, Route};
 use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::By;
@@ -60,6 +61,7 @@ struct Follower {
     shape: Shape,
     /// In raft mode, while it is catching up: where it continues.
     next: Option<Position>,
+    route: Option<Box<Route>>,
     /// In the other modes: what was sent since the client last read.
     unread: Unread,
 }
@@ -106,7 +108,8 @@ impl Watches {
             self.names.insert((request.connection, id.clone()), request);
         }
         let shape = Shape { previous: watch.previous, kinds, span };
-        let follower = Follower { watch, shape, next: None, unread: Unread::default() };
+        let follower =
+            Follower { watch, shape, next: None, route: None, unread: Unread::default() };
         for mode in &follower.watch.modes {
             self.live.entry(*mode).or_default().add(request, &follower);
         }
@@ -266,7 +269,7 @@ impl Watches {
         self.position = revision;
         let live = self.live.get(&Mode::Raft).filter(|groups| !groups.is_empty());
         let Some(groups) = live else { return };
-        let behind: Vec<_> = if from < history.floor() {
+        let behind: Vec<_> = if is_jump(history, from - 1) {
             groups.requests().map(|request| (request, from)).collect()
         } else {
             let mut teller = Teller::new(groups, |to, events, revision| {
@@ -306,6 +309,12 @@ impl Watches {
         let id = follower.watch.id.clone();
         Some(Answer::Watch(WatchLine::Progress { id, progress: revision }))
     }
+}
+
+/// Whether the changes after a revision are compacted, or too many to look at in one step.
+pub(crate) fn is_jump(history: &History, revision: u64) -> bool {
+    const CHANGES_MAX: usize = 32_768;
+    revision + 1 < history.floor() || history.len_after(revision) > CHANGES_MAX
 }
 
 /// Progress lines that are due at about the same time are sent together. So thousands of quiet

@@ -8,7 +8,7 @@ use crate::ops::request::Request;
 use crate::protocol::held::Needs;
 use crate::protocol::{Answer, Delegated, Effects, ReplyFacts, RequestId};
 use crate::raft::Way;
-use crate::raft_mode::{Content, Contribution};
+use crate::raft_mode::{Content, Contribution, Job};
 
 impl Node {
     /// Leaves the successful replies to `member_invite` and `backup` to the driver, which must use
@@ -16,6 +16,14 @@ impl Node {
     /// answers them itself, with no token and no data.
     pub fn delegate_replies(&mut self) {
         self.delegates = true;
+    }
+
+    /// The long work that the driver has to run beside its loop. When a job has ended, the driver
+    /// submits again. From this call on, work is long if it costs more than looks at `cost_max`
+    /// keys; a node whose driver never calls it does all work itself.
+    #[doc(hidden)]
+    pub fn take_jobs(&mut self, cost_max: u64) -> Vec<Job> {
+        self.raft_mode.as_mut().map(|it| it.take_jobs(cost_max)).unwrap_or_default()
     }
 
     /// Whether raft mode only contributes to the reply.

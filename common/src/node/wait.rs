@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::causal::Causal;
 use crate::key::Key;
 use crate::kv::state::State;
+use crate::kv::watch::is_jump;
 use crate::modes::Mode;
 use crate::node::Node;
 use crate::ops::Id;
@@ -120,7 +121,7 @@ impl Waits {
         if position == state.revision || !self.has_keys() {
             return;
         }
-        if position + 1 < state.history.floor() {
+        if is_jump(&state.history, position) {
             return self.on_jump();
         }
         state.history.since(position + 1).for_each(|event| self.on_change(&event.key));

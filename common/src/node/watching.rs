@@ -151,10 +151,13 @@ impl Node {
     pub(super) fn on_writable(&mut self, connection: u64, effects: &mut Effects<Self>) {
         self.watches.on_read(connection);
         if let Some(raft_mode) = &self.raft_mode {
-            let history = &raft_mode.state().history;
-            let floor = history.floor();
+            let floor = raft_mode.state().history.floor();
+            let source = |revision| {
+                let state = raft_mode.state_with(revision);
+                (&state.history, Some(state))
+            };
             let told = |to, told| effects.answer(to, told);
-            for request in self.watches.catch_up(connection, history, told) {
+            for request in self.watches.catch_up_from(connection, source, told) {
                 self.end_watch(request, Some(compacted(floor)), effects);
             }
         }

@@ -55,6 +55,8 @@ pub(super) struct Health {
     /// Since when it has been leading without a majority that has caught up.
     short_since: Option<Time>,
     is_over_quota: bool,
+    /// Whether raft mode is busy with committed entries. That is progress, however long it takes.
+    is_applying: bool,
     obstacle: Option<Obstacle>,
 }
 
@@ -152,14 +154,22 @@ impl Raft {
         }
     }
 
+    pub(crate) fn note_applying(&mut self, is_applying: bool) {
+        self.health.is_applying = is_applying;
+    }
+
     /// Measures and reports this node's progress, at the end of each commit.
     pub(super) fn review_health(&mut self, now: Time, effects: &mut Effects) {
         let led_in = self.leader().map(|_| self.term);
-        // Raft mode applies all committed entries within the same step.
-        let applied = self.commit_index;
+        // Unless they take long, raft mode applies all committed entries within the same step.
+        let committed = self.commit_index;
+        let applied = if self.health.is_applying { self.last_applied } else { committed };
+        if self.health.is_applying {
+            self.health.gauge.on_receiving(now, self.free_space.is_full());
+        }
         let sample = Sample {
             led_in,
-            committed: if self.leads() { applied } else { applied.max(self.leader_commit) },
+            committed: if self.leads() { committed } else { committed.max(self.leader_commit) },
             applied,
             applied_term: self.term_of(applied),
             stored: self.durable,

@@ -49,6 +49,7 @@ use crate::raft_mode::contribution::{Content, Contribution, Form};
 use crate::raft_mode::message::{Answered, Ask, Message};
 use crate::raft_mode::outcome::{incomparable, refused};
 use crate::raft_mode::query::{Query, check_reached};
+use crate::raft_mode::reading::Reading;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
 use crate::raft_mode::work::{Freshness, Work};
@@ -69,8 +70,8 @@ pub(super) struct Clients {
     forwarding: Forwarding,
     reads: Reads,
     grants: Grants,
-    /// The node takes them after each step.
-    contributions: Vec<Contribution>,
+    /// It gets the reads for which the state is fresh enough.
+    pub(super) reading: Reading,
 }
 
 /// What this node has to do for a request, as the leader.
@@ -84,8 +85,8 @@ pub(super) enum Duty {
 impl Clients {
     /// `draw` is a random number.
     pub(super) fn new(draw: u64) -> Self {
-        let (requests, reads, grants, contributions) = Default::default();
-        Self { requests, forwarding: Forwarding::new(draw), reads, grants, contributions }
+        let (requests, reads, grants, reading) = Default::default();
+        Self { requests, forwarding: Forwarding::new(draw), reads, grants, reading }
     }
 
     /// Answers a request at once, or keeps it. Returns whether it needs the leader.
@@ -227,10 +228,6 @@ impl Clients {
     /// The requests that no leader has. The caller routes or defers each.
     pub(super) fn take_waiting(&mut self) -> BTreeSet<RequestId> {
         self.requests.take_waiting()
-    }
-
-    pub(super) fn take_contributions(&mut self) -> Vec<Contribution> {
-        std::mem::take(&mut self.contributions)
     }
 
     /// Leaves a request for the next commit.
@@ -433,9 +430,11 @@ impl Clients {
 
     pub(super) fn on_abandoned(&mut self, id: RequestId) {
         self.take(id);
+        self.reading.forget(id);
     }
 
     pub(super) fn on_stop(&mut self, out: &mut Responder<'_>) {
+        self.reading.on_stop(out);
         for (id, pending) in self.requests.take_all() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             let applied = if pending.may_be_applied() { Applied::Unknown } else { Applied::No };
@@ -524,7 +523,7 @@ impl Clients {
         let served = if pending.session.is_some() { Served::Session } else { Served::Linearizable };
         let header = replica.header(Some(served));
         match replica.check_standing().and_then(|()| check_reached(replica, seen)) {
-            Ok(()) => self.read(id, query, pending.form, header, out),
+            Ok(()) => self.reading.read(id, query, pending.form, header, out),
             Err(failure) => out.answer(id, header, Err(failure)),
         }
     }
@@ -541,27 +540,9 @@ impl Clients {
         let (replica, Work::Read(query)) = (out.replica(), work) else { return };
         let header = replica.header(Some(served));
         if replica.knows_modes() {
-            self.read(id, query, form, header, out);
+            self.reading.read(id, query, form, header, out);
         } else {
             out.answer(id, header, Err(replica.no_state()));
-        }
-    }
-
-    fn read(
-        &mut self,
-        request: RequestId,
-        query: &Query,
-        form: Form,
-        header: Header,
-        out: &mut Responder<'_>,
-    ) {
-        let (replica, way) = (out.replica(), out.way());
-        match (form == Form::Contribution).then(|| query.contribute(replica)).flatten() {
-            Some(Ok(content)) => {
-                self.contributions.push(Contribution { request, header, way, content });
-            }
-            Some(Err(failure)) => out.answer(request, header, Err(failure)),
-            None => out.answer(request, header, query.answer(replica)),
         }
     }
 
@@ -572,7 +553,7 @@ impl Clients {
             Form::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
             Form::Contribution => {
                 let content = Content::Facts(facts);
-                self.contributions.push(Contribution { request, header, way, content });
+                self.reading.contribute(Contribution { request, header, way, content });
             }
         }
     }

@@ -103,9 +103,10 @@ impl Leadership {
     }
 }
 
-/// Whether a leader lets new writes wait: for the next leader (R27), or for its disk.
-pub(super) fn holds_writes(raft: &Raft) -> bool {
-    raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
+/// Whether a leader lets new writes wait: for the next leader (R27), its disk, or its memory.
+pub(super) fn holds_writes(replica: &Replica) -> bool {
+    let raft = replica.raft();
+    replica.copies_much() || raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
 
 /// A leader during one step.
@@ -171,7 +172,7 @@ impl Leading<'_> {
     pub(super) fn on_write(&mut self, command: Bytes, requester: Requester) {
         if let Err(failure) = self.admit(&command) {
             self.refuse_write(&command, requester, failure);
-        } else if holds_writes(self.replica.raft()) {
+        } else if holds_writes(self.replica) {
             self.parts.handover.hold(command, requester);
         } else {
             self.propose(command, requester);
@@ -305,7 +306,7 @@ impl Leading<'_> {
             let outcome = Answered::refused(Failure::new(ErrorCode::Timeout, message));
             self.respond(requester, outcome, Way::Early);
         }
-        if holds_writes(self.replica.raft()) {
+        if holds_writes(self.replica) {
             return false;
         }
         for (command, requester) in self.parts.handover.take_held() {
@@ -437,6 +438,9 @@ impl Leading<'_> {
         let stamp = self.replica.stamp();
         let entry = self.replica.raft_mut().propose(stamp, command.clone());
         self.parts.admission.on_proposed(entry.index, &command);
+        if let Some(request) = admission::may_copy(&command) {
+            self.replica.on_proposed(entry.index, &request);
+        }
         self.effects.observe(Event::Propose { entry });
         self.parts.proposals.add(entry, requester, None);
     }

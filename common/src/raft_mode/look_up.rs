@@ -6,7 +6,7 @@ use std::ops::Bound;
 use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::page::{Merged, PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
+use crate::kv::page::{PAGE_BYTES_MAX, PAGE_ITEMS_MAX, page};
 use crate::kv::state::State;
 use crate::kv::{lease, store};
 use crate::ops::access::{AccessRules, By};
@@ -18,31 +18,30 @@ use crate::ops::keys::{Diff, Get, History, Moment, Range, at_most};
 use crate::ops::locks::{Leader, LeaseList, LeaseShow};
 use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
 use crate::ops::request::{Request, unknown};
+use crate::ops::scan::Scan;
 use crate::ops::served::QueryOp;
 use crate::ops::span::Span;
 use crate::ops::trust::OpenInvitations;
 use crate::protocol::ReplyFacts;
 use crate::raft_mode::outcome::refused;
-use crate::raft_mode::replica::Replica;
 use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::term::Stamp;
 
-pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Failure> {
-    let state = replica.state();
+pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<Reply, Failure> {
     Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
-        QueryOp::Get(asked) => Reply::Get(Box::new(get(replica, asked)?)),
-        QueryOp::List(range) => Reply::List(list(replica, range)?),
+        QueryOp::Get(asked) => Reply::Get(Box::new(get(state, asked)?)),
+        QueryOp::List(range) => Reply::List(list(state, range)?),
         QueryOp::Scan(scan) => Reply::Page(state.scan(scan).map_err(refused)?),
         QueryOp::Transact(_) | QueryOp::TransactFenced(_) => {
             let outcome = state.evaluate(request).map_err(refused)?;
             outcome.into_reply(false).expect("a transaction has a reply")
         }
         QueryOp::History(History { key, from, limit, .. }) => {
-            Reply::History(history_of(replica, key, *from, *limit)?)
+            Reply::History(history_of(state, key, *from, *limit)?)
         }
         QueryOp::Diff(asked @ Diff { from, to, .. }) => {
-            let (from, to) = (check_revision(replica, *from)?, to.unwrap_or(state.revision));
-            let to = check_revision(replica, to)?;
+            let (from, to) = (check_revision(state, *from)?, to.unwrap_or(state.revision));
+            let to = check_revision(state, to)?;
             Reply::Diff(diff(state, asked, from, to))
         }
         QueryOp::LeaseShow(LeaseShow { lease: id, start }) => {
@@ -67,7 +66,7 @@ pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Fai
         }
         QueryOp::Modes => Reply::Modes(Modes { modes: state.modes.to_rows(), changed: None }),
         QueryOp::Invitations => {
-            let now = Stamp { log_ms: state.log_ms, ..replica.stamp() };
+            let now = Stamp { log_ms: state.log_ms, ..stamp };
             Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))
         }
         QueryOp::AccessList => {
@@ -77,10 +76,9 @@ pub(super) fn look_up(replica: &Replica, request: &Request) -> Result<Reply, Fai
     })
 }
 
-fn get(replica: &Replica, Get { key, at, .. }: &Get) -> Result<reply::Get, Failure> {
-    let state = replica.state();
+fn get(state: &State, Get { key, at, .. }: &Get) -> Result<reply::Get, Failure> {
     let held = match at {
-        Some(at) => state.history.at(&state.store, key, revision_at(replica, *at)?),
+        Some(at) => state.history.at(&state.store, key, revision_at(state, *at)?),
         None => {
             state.check_raft(key.as_str()).map_err(refused)?;
             state.store.get(key)
@@ -89,52 +87,73 @@ fn get(replica: &Replica, Get { key, at, .. }: &Get) -> Result<reply::Get, Failu
     Ok(reply::Get::of(held.map(|item| Item::from(item.row(key)))))
 }
 
-pub(super) fn list(replica: &Replica, range: &Range) -> Result<reply::List, Failure> {
-    let state = replica.state();
-    let revision = range.at.map(|at| revision_at(replica, at)).transpose()?;
+fn list(state: &State, range: &Range) -> Result<reply::List, Failure> {
+    let revision = range.at.map(|at| revision_at(state, at)).transpose()?;
     if revision.is_none() && state.modes.is_uniform(&range.prefix) {
         state.check_raft(&range.prefix).map_err(refused)?;
     }
     let span = Span::bounded(&range.prefix, range.start.as_deref(), range.end.as_deref());
-    Ok(page(range, state.within(&span, None, revision).map(|(key, item)| item.row(key))))
+    if range.count_only && range.visible.first().is_none() {
+        let count = state.count(&span, revision);
+        return Ok(reply::List { count, ..page(range, std::iter::empty()) });
+    }
+    Ok(page(range, state.within(&span, revision).map(|(key, item)| item.row(key))))
 }
 
-/// The revision at a point in history, if its state is still known.
-fn revision_at(replica: &Replica, at: Moment) -> Result<u64, Failure> {
-    match at {
-        Moment::Revision(revision) => check_revision(replica, revision),
-        Moment::UnixMs(unix_ms) => {
-            let behind = replica.state().history.first_behind(unix_ms);
-            let revision = behind.map_or(replica.state().revision, |behind| behind - 1);
-            check_revision(replica, revision)
-        }
+/// A scan of the same keys at the same revision, if the request reads a range page by page.
+pub(super) fn as_scan(state: &State, request: &Request) -> Option<Scan> {
+    if let Request::List(it) = request {
+        let mut scan = Scan::new(Span::bounded(&it.prefix, it.start.as_deref(), it.end.as_deref()));
+        scan.revision = it.at.map(|at| revision_of(state, at));
+        (scan.limit, scan.visible) = (it.limit.unwrap_or(0), it.visible.clone());
+        Some(scan)
+    } else if let Request::Diff(it) = request {
+        let mut scan = Scan::new(Span::bounded(&it.prefix, it.start.as_deref(), None));
+        (scan.limit, scan.revision) =
+            (it.limit.unwrap_or(0), Some(it.from.min(it.to.unwrap_or(u64::MAX))));
+        Some(scan)
+    } else if let Request::Scan(scan) = request {
+        Some(scan.clone())
+    } else {
+        None
     }
 }
 
-fn check_revision(replica: &Replica, revision: u64) -> Result<u64, Failure> {
+/// The revision at a point in history, if its state is still known.
+fn revision_at(state: &State, at: Moment) -> Result<u64, Failure> {
+    check_revision(state, revision_of(state, at))
+}
+
+fn revision_of(state: &State, at: Moment) -> u64 {
+    match at {
+        Moment::Revision(revision) => revision,
+        Moment::UnixMs(ms) => state.history.first_behind(ms).map_or(state.revision, |it| it - 1),
+    }
+}
+
+fn check_revision(state: &State, revision: u64) -> Result<u64, Failure> {
     // Released clients don't know the code `future`.
-    replica.state().check_revision(revision).map(|()| revision).map_err(|why| match refused(why) {
+    state.check_revision(revision).map(|()| revision).map_err(|why| match refused(why) {
         it if it.code == ErrorCode::Future => Failure { code: ErrorCode::BadRequest, ..it },
         other => other,
     })
 }
 
 fn history_of(
-    replica: &Replica,
+    state: &State,
     key: &Key,
     from: Option<u64>,
     limit: Option<u64>,
 ) -> Result<reply::History, Failure> {
-    let State { store, history, .. } = replica.state();
+    let State { store, history, .. } = state;
     let floor = history.floor();
     if from.is_some_and(|from| from < floor) {
         return Err(compacted(floor));
     }
     let from = from.unwrap_or(floor);
-    let all: Vec<_> = history.of(store, key).take_while(|e| e.revision >= from).collect();
     let limit = at_most(limit);
     let (mut versions, mut bytes) = (Vec::new(), 0);
-    for event in all.iter().rev() {
+    for event in history.of_since(store, key, from) {
         if versions.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
             let next = Some(event.revision);
             return Ok(reply::History { versions, more: true, next, floor });
@@ -156,16 +175,6 @@ fn history_of(
     Ok(reply::History { versions, more: false, next: None, floor })
 }
 
-/// The keys that exist, or have existed since the oldest kept revision.
-fn keys_since<'a>(
-    state: &'a State,
-    prefix: &'a str,
-    start: Option<&str>,
-) -> impl Iterator<Item = &'a Key> {
-    let there = state.store.range(prefix, start).map(|(key, _)| key);
-    Merged::new(there, state.history.deleted(prefix, start))
-}
-
 /// The bytes that a difference takes in a line beyond its keys and values.
 const DIFFERENCE_LINE_BYTES: usize = 48;
 
@@ -185,8 +194,8 @@ fn diff(
     let at = |key: &Key, revision| state.history.at(&state.store, key, revision);
     let limit = at_most(*limit);
     let (mut items, mut bytes) = (Vec::new(), 0);
-    for key in keys_since(state, prefix, start.as_deref()).filter(|key| visible.shows(key.as_str()))
-    {
+    let span = Span::bounded(prefix, start.as_deref(), None);
+    for key in state.changed_after(&span, from.min(to)).filter(|key| visible.shows(key.as_str())) {
         let (before, after) = (at(key, from), at(key, to));
         if before.map(store::Item::bytes) == after.map(store::Item::bytes) {
             continue;

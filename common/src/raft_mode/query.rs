@@ -8,10 +8,8 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::locks::Leader;
 use crate::ops::reply::Reply;
 use crate::ops::request::Request;
-use crate::protocol::ReplyFacts;
 use crate::raft_mode::answer::{awaits, has_keys};
-use crate::raft_mode::contribution::Content;
-use crate::raft_mode::look_up::{list, look_up};
+use crate::raft_mode::look_up::look_up;
 use crate::raft_mode::replica::Replica;
 
 /// A query of the state.
@@ -30,26 +28,13 @@ impl Query {
     /// The answer from this node's state.
     pub(super) fn answer(&self, replica: &Replica) -> Result<Reply, Failure> {
         match self {
-            Self::Asked(request) => look_up(replica, request),
-            Self::RulesSet => look_up(replica, &Request::AccessList),
+            Self::Asked(request) => look_up(replica.state(), replica.stamp(), request),
+            Self::RulesSet => look_up(replica.state(), replica.stamp(), &Request::AccessList),
             Self::ModesSet(change) => {
                 check_changed(replica, *change)?;
                 let modes = replica.state().modes.to_rows();
                 Ok(Reply::Modes(Modes { modes, changed: Some(true) }))
             }
-        }
-    }
-
-    /// The same for a reply that is built elsewhere; `None` if it has no such reply.
-    pub(super) fn contribute(&self, replica: &Replica) -> Option<Result<Content, Failure>> {
-        match self {
-            Self::Asked(Request::List(range)) => {
-                Some(list(replica, range).map(|page| Content::Page(Box::new(range.clone()), page)))
-            }
-            Self::Asked(Request::Backup(asked)) => {
-                Some(Ok(Content::Facts(ReplyFacts::BackupAllowed(asked.clone()))))
-            }
-            Self::Asked(_) | Self::ModesSet(_) | Self::RulesSet => None,
         }
     }
 

@@ -1,6 +1,7 @@
 //! This node's copy of the replicated state, and the consensus that feeds it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,8 +26,11 @@ use crate::raft::log::Payload;
 use crate::raft::{Machine, Raft, Standing};
 use crate::raft_mode::Effects;
 use crate::raft_mode::clock::Clock;
+use crate::raft_mode::jobs::{Jobs, Promise};
 use crate::raft_mode::message::Message;
+use crate::raft_mode::retention::Retention;
 use crate::raft_mode::snapshot::Snapshot;
+use crate::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::term::{EntryId, Index, Stamp};
 use crate::time::Time;
 
@@ -45,18 +49,45 @@ pub(super) struct Replica {
     versions: BTreeMap<NodeId, u32>,
     /// The access rules of `state`, and their digest.
     rules: (Arc<Rules>, u64),
+    jobs: Jobs,
+    /// The job that applies the next entry. Meanwhile, `state` serves local reads.
+    applying: Option<Promise<(State, Journal, Applied, u64)>>,
+    retention: Retention,
+    /// The changes that the loop has made since its last sweep.
+    changes: usize,
+    /// The size of the values that this leader's entries up to an index will copy.
+    copying: (Index, u64),
 }
 
-/// The most changes that are removed from memory in one commit: this takes as long as a few writes.
-const SWEEP_MAX: usize = 2_000;
+/// So many changes are removed from memory in one commit, and two for each that it has added.
+const SWEEP_MIN: usize = 2_000;
+
+/// Further writes wait while so much is to be copied, so that compactions keep pace.
+const COPYING_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// A follower with more to apply does it in its loop, which makes the leader wait for it.
+const UNAPPLIED_BYTES_MAX: u64 = 4 * UNCOMMITTED_BYTES_MAX as u64;
 
 impl Replica {
     /// `state` is the result of the entries that `raft` has applied.
     pub(super) fn new(config: Config, raft: Raft, state: State) -> Self {
         let journal = Journal::new(raft.applied_index(), &state);
         let rules = (Arc::clone(&state.rules), state.rules.digest());
-        let (clock, versions) = Default::default();
-        Self { config, raft, state, journal, clock, versions, rules }
+        let (clock, versions, jobs, applying, retention, changes, copying) = Default::default();
+        Self {
+            config,
+            raft,
+            state,
+            journal,
+            clock,
+            versions,
+            rules,
+            jobs,
+            applying,
+            retention,
+            changes,
+            copying,
+        }
     }
 
     pub(super) fn config(&self) -> &Config {
@@ -73,6 +104,47 @@ impl Replica {
 
     pub(super) fn state(&self) -> &State {
         &self.state
+    }
+
+    /// The state for a reader under way, which continues at a revision that may be compacted.
+    pub(super) fn state_with(&self, revision: u64) -> &State {
+        self.retention.with(revision).unwrap_or(&self.state)
+    }
+
+    pub(super) fn release_history(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
+        let keeping = &self.config.keeping;
+        let bytes = keeping.bytes.min(keeping.quota_bytes.unwrap_or(u64::MAX));
+        self.retention.release(now, bytes / 2, is_needed, &mut self.jobs);
+    }
+
+    pub(super) fn jobs(&mut self) -> &mut Jobs {
+        &mut self.jobs
+    }
+
+    /// The most work that a step should do itself.
+    pub(super) fn cost_max(&self) -> u64 {
+        self.jobs.cost_max()
+    }
+
+    /// This leader has proposed a request that may copy values.
+    pub(super) fn on_proposed(&mut self, index: Index, request: &Request) {
+        // An entry before it may store a longer value.
+        let coming = self.raft.unapplied_bytes().min(RAFT_VALUE_BYTES_MAX as u64);
+        request.view().each(|touch| {
+            if let Some(key) = touch.keys.key().filter(|_| touch.copies()) {
+                let bytes = self.state.store.get(key).map_or(0, |item| item.bytes().len() as u64);
+                self.copying = (index, self.copying_bytes() + bytes.max(coming));
+            }
+        });
+    }
+
+    pub(super) fn copies_much(&self) -> bool {
+        self.copying_bytes() >= COPYING_BYTES_MAX
+    }
+
+    fn copying_bytes(&self) -> u64 {
+        let (last, bytes) = self.copying;
+        if last.0 > self.raft.applied_index() { bytes } else { 0 }
     }
 
     pub(super) fn rules_digest(&self) -> u64 {
@@ -108,6 +180,7 @@ impl Replica {
     }
 
     pub(super) fn on_elected(&mut self, now: Time) {
+        self.copying = Default::default();
         self.clock.begin_office(now, self.last_log_ms());
     }
 
@@ -128,10 +201,16 @@ impl Replica {
         effects.nested(Message::Raft, |record| record, |none| match none {}, act).0
     }
 
-    /// Applies the next committed entry. Returns it, and its result if it has a command.
-    pub(super) fn apply_next(&mut self) -> Option<(EntryId, Option<Applied>)> {
+    /// Applies the next committed entry. Returns it, and its result if it has a command. It
+    /// applies none while a job has the entry, or once the step has `spent` enough.
+    pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Option<Applied>)> {
         let (id, entry) = self.raft.next_committed()?;
-        let applied = self.execute(id.index, &entry.payload);
+        let floor = self.state.history.floor();
+        let applied = match entry.payload.command() {
+            Some((stamp, command)) => Some(self.try_execute(id.index, stamp, command, spent)?),
+            None => None,
+        };
+        self.retention.on_applied(self.clock.now, floor, &self.state);
         // After a restart without the others, a node must know modes and rules. So the commit of
         // this entry is saved now, and not only with the next heartbeat.
         if let Some(Outcome::ModeSet | Outcome::RulesSet | Outcome::ModeAwaited { .. }) =
@@ -143,10 +222,66 @@ impl Replica {
         Some((id, applied))
     }
 
+    fn try_execute(
+        &mut self,
+        index: Index,
+        stamp: Stamp,
+        command: &Bytes,
+        spent: &mut u64,
+    ) -> Option<Applied> {
+        if let Some(job) = &self.applying {
+            let (state, journal, applied, swept) = job.take()?;
+            self.retention.on_swept(swept);
+            self.journal.replace(journal);
+            self.replace_state(state);
+            return Some(applied);
+        }
+        let (proposal, cost_max) = (Proposal::read(command), self.cost_max());
+        let cost =
+            self.state.cost_of_entry(stamp, proposal.as_ref().map(|it| &it.command), cost_max);
+        *spent += cost;
+        if *spent <= cost_max || self.raft.unapplied_bytes() > UNAPPLIED_BYTES_MAX {
+            let before = self.state.history.len();
+            let applied = execute(&mut self.state, &mut self.journal, index, stamp, proposal);
+            self.changes += self.state.history.len() - before;
+            return Some(applied);
+        }
+        if cost > cost_max {
+            let (mut state, mut journal) = (self.state.clone(), self.journal.clone());
+            let command = command.clone();
+            self.applying = Some(self.jobs.begin(move || {
+                let swept = sweep(&mut state, usize::MAX);
+                let applied =
+                    execute(&mut state, &mut journal, index, stamp, Proposal::read(&command));
+                (state, journal, applied, swept)
+            }));
+        }
+        None
+    }
+
+    /// Whether committed entries wait only for another step. Tells consensus if any wait at all.
+    pub(super) fn end_applying(&mut self) -> bool {
+        let has_more = self.raft.next_committed().is_some();
+        self.raft.note_applying(has_more);
+        has_more && self.applying.is_none()
+    }
+
+    fn replace_state(&mut self, state: State) {
+        self.jobs.discard((std::mem::replace(&mut self.state, state), self.applying.take()));
+    }
+
     /// Applies the entries that the disk knows as committed, before there are any clients.
     pub(super) fn apply_silently(&mut self) {
         while let Some((id, entry)) = self.raft.next_committed() {
-            self.execute(id.index, &entry.payload);
+            if let Some((stamp, command)) = entry.payload.command() {
+                execute(
+                    &mut self.state,
+                    &mut self.journal,
+                    id.index,
+                    stamp,
+                    Proposal::read(command),
+                );
+            }
             self.count_as_applied(id.index, &entry.payload);
         }
         self.describe_state();
@@ -156,13 +291,6 @@ impl Replica {
     pub(super) fn apply_replayed(&mut self) {
         self.apply_silently();
         self.state.history.sweep(usize::MAX);
-    }
-
-    fn execute(&mut self, index: Index, payload: &Payload) -> Option<Applied> {
-        let (stamp, command) = payload.command()?;
-        let applied = self.state.apply(index.0, stamp, command);
-        self.journal.record(index.0, stamp.unix_ms, &self.state);
-        Some(applied)
     }
 
     fn count_as_applied(&mut self, index: Index, payload: &Payload) {
@@ -202,12 +330,14 @@ impl Replica {
 
     /// Removes a part of the compacted history from memory. Returns whether more is left.
     pub(super) fn sweep(&mut self) -> bool {
-        if !self.state.history.has_forgotten() {
+        let count = SWEEP_MIN + 2 * std::mem::take(&mut self.changes);
+        // A job sweeps its own clone.
+        if !self.state.history.has_forgotten() || self.applying.is_some() {
             return false;
         }
-        let is_more_left = self.state.history.sweep(SWEEP_MAX);
+        self.retention.on_swept(sweep(&mut self.state, count));
         self.describe_state();
-        is_more_left
+        self.state.history.has_forgotten()
     }
 
     /// Takes a snapshot if one is due. It is a clone that shares its data with the state, and is
@@ -234,7 +364,7 @@ impl Replica {
             return false;
         }
         self.journal.skip_to(last.index.0, &state);
-        self.state = state;
+        self.replace_state(state);
         self.describe_state();
         true
     }
@@ -358,4 +488,23 @@ impl Replica {
         });
         stamps.fold(self.state.log_ms, u64::max)
     }
+}
+
+fn execute(
+    state: &mut State,
+    journal: &mut Journal,
+    index: Index,
+    stamp: Stamp,
+    proposal: Option<Proposal<'_>>,
+) -> Applied {
+    let applied = state.apply_read(index.0, stamp, proposal);
+    journal.record(index.0, stamp.unix_ms, state);
+    applied
+}
+
+/// Removes compacted changes from memory. Returns their size.
+fn sweep(state: &mut State, count: usize) -> u64 {
+    let before = state.history.bytes();
+    state.history.sweep(count);
+    before - state.history.bytes()
 }

@@ -30,6 +30,9 @@ const FANOUT_LINES_MIN: usize = 128;
 /// The most memory that is kept for the answers of the next commit.
 const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
+/// The most work of one step of the core, in looks at keys: about 5 ms.
+const STEP_COST_MAX: u64 = 100_000;
+
 impl Driver {
     /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
     /// busy. Returns whether the node's state has to be reported.
@@ -40,6 +43,9 @@ impl Driver {
             true => self.node.submit(now, effects, &mut self.loss)?,
             false => self.node.submit(now, effects, &mut self.storage)?,
         };
+        for job in self.node.take_jobs(STEP_COST_MAX) {
+            self.jobs.spawn_blocking(|| job.run());
+        }
         let is_news = self.tell_peers(&mut outbox)?;
         // A full disk is watched closely, so that writes resume as soon as it has space.
         if group.is_some() || was_syncing || self.full_since.is_some() {

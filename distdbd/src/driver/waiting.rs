@@ -48,6 +48,8 @@ pub(super) enum Wake {
     Client(ClientInput),
     Written(Written),
     Synced(Synced),
+    /// A job of the core has ended. The next commit finds its result.
+    Worked(Result<(), tokio::task::JoinError>),
     Deadline,
     Drained,
     /// A client's connection may be writable again.
@@ -63,6 +65,7 @@ impl Wake {
             Self::Client(input) => input.bytes(),
             Self::Written(_)
             | Self::Synced(_)
+            | Self::Worked(_)
             | Self::Deadline
             | Self::Drained
             | Self::Writable
@@ -141,6 +144,7 @@ impl Driver {
             // Before the inputs: under load, polling always finds one.
             synced = self.synced.recv() => Wake::Synced(synced.unwrap_or_else(Synced::ended)),
             Some(outcome) = self.written.recv() => Wake::Written(outcome),
+            Some(ended) = self.jobs.join_next() => Wake::Worked(ended),
             Some(input) = self.peer_inputs.recv() => Wake::Peer(input),
             Some(input) = self.client_inputs.recv() => Wake::Client(input),
             () = alarm.rung() => Wake::Deadline,

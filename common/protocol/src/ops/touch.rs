@@ -4,6 +4,7 @@ use crate::identity::LeaseId;
 use crate::key::Key;
 use crate::ops::compare::{Conditions, Target};
 use crate::ops::keys::Selection;
+use crate::ops::scan::Scan;
 use crate::ops::span::Span;
 use crate::ops::transaction::Step;
 use crate::value::Value;
@@ -19,6 +20,8 @@ pub struct Touch<'a> {
     pub reveals: bool,
     /// Whether their values must be numbers.
     pub is_numeric: bool,
+    /// How they are filtered and sorted.
+    pub scan: Option<&'a Scan>,
     /// The lease that the keys get.
     pub lease: Option<LeaseId>,
     /// The value that is stored.
@@ -62,6 +65,7 @@ impl<'a> Touch<'a> {
             returns,
             reveals,
             is_numeric: false,
+            scan: None,
             lease: None,
             value: None,
             expected: None,
@@ -70,6 +74,10 @@ impl<'a> Touch<'a> {
 
     pub(super) fn store(key: &'a Key, value: Option<&'a Value>, lease: Option<LeaseId>) -> Self {
         Self { value, lease, ..Self::new(Action::Store, key) }
+    }
+
+    pub(super) fn scan(scan: &'a Scan) -> Self {
+        Self { scan: Some(scan), ..Self::new(Action::Read, &scan.span) }
     }
 
     /// Adds to a counter, and answers with the sum.
@@ -90,7 +98,7 @@ impl<'a> Touch<'a> {
                 Self::store(&it.key, it.value.as_ref(), it.lease).returning(it.previous)
             }
             Step::DeleteRange(it) => Self::new(Action::Remove, &it.span).returning(it.previous),
-            Step::Scan(it) => Self::new(Action::Read, &it.span),
+            Step::Scan(it) => Self::scan(it),
             Step::Incr(it) => Self::count(&it.key),
             Step::Transact(_) => return None,
         })
@@ -103,6 +111,11 @@ impl<'a> Touch<'a> {
     pub(super) fn only_if(self, conditions: &'a Conditions) -> Self {
         let reveals = self.reveals || !conditions.is_fence();
         Self { reveals, expected: conditions.if_value.as_ref(), ..self }
+    }
+
+    /// Whether it stores a copy of the key's value, which its own size does not show.
+    pub fn copies(&self) -> bool {
+        self.action == Action::Store && self.value.is_none() && !self.is_numeric
     }
 
     /// Whether it may change the keys.

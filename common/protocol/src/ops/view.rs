@@ -112,7 +112,7 @@ impl Request {
             Self::TransactFenced(it) => View::many(Parts::Transaction(&it.transaction, &it.counts)),
             Self::Get(it) => asks(Long).on(Read, &it.key).in_raft_if(it.at.is_some()),
             Self::List(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft_if(it.at.is_some()),
-            Self::Scan(it) => asks(Long).on(Read, &it.span).in_raft(),
+            Self::Scan(it) => View::of(Touch::scan(it)).in_raft(),
             Self::History(it) => asks(List).on(Read, &it.key).in_raft(),
             Self::Diff(it) => asks(List).on(Read, Prefix(&it.prefix)).in_raft(),
             Self::Conflicts(it) => asks(List).on(Read, Prefix(&it.prefix)),

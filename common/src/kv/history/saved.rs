@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Author, Event, History, note};
+use super::{Author, Event, History, Place, note};
 use crate::key::Key;
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
@@ -58,21 +58,23 @@ impl History {
     pub fn restore((floor, digest): (u64, u64), kept: Vec<Kept>, store: &Store) -> Self {
         let mut next: BTreeMap<Key, Option<Item>> = BTreeMap::new();
         let mut history = Self { floor, digest, ..Self::default() };
-        let runs = runs_of(&kept);
-        for (kept, run) in kept.into_iter().zip(runs).rev() {
+        let places = places_of(&kept);
+        for (kept, place) in kept.into_iter().zip(places).rev() {
             let Kept { key, kind, revision, author, log_ms, before, previous } = kept;
             let after = match next.get(&key) {
                 Some(after) => after.clone(),
                 None => {
                     let after = store.get(&key).cloned();
                     if after.is_none() {
-                        history.deleted.insert(key.clone(), revision);
+                        history.set_deleted(&key, Some(revision));
                     }
                     after
                 }
             };
             next.insert(key.clone(), before.clone());
-            let event = Event { key, kind, revision, author, log_ms, before, after, previous, run };
+            let mut event =
+                Event { key, kind, revision, author, log_ms, before, after, previous, place };
+            event.enter(&mut history.index);
             history.bytes += event.weight();
             history.events.push_front(event);
         }
@@ -81,13 +83,13 @@ impl History {
     }
 }
 
-/// The run of each change within its revision.
-fn runs_of(kept: &[Kept]) -> Vec<u32> {
-    let mut runs = vec![0; kept.len()];
+/// The place of each change within its revision.
+fn places_of(kept: &[Kept]) -> Vec<Place> {
+    let mut places = vec![Place::default(); kept.len()];
     for (at, (last, next)) in kept.iter().zip(kept.iter().skip(1)).enumerate() {
         if last.revision == next.revision {
-            runs[at + 1] = runs[at] + u32::from(next.key < last.key);
+            places[at + 1] = places[at].next(next.key < last.key);
         }
     }
-    runs
+    places
 }

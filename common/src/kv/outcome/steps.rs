@@ -41,6 +41,14 @@ pub struct Rows {
 }
 
 impl StepOutcome {
+    pub(super) fn rows(&self) -> Option<&Rows> {
+        match self {
+            Self::Put { previous } | Self::Deleted { previous, .. } => previous.as_ref(),
+            Self::Scanned(rows) => Some(rows),
+            Self::Counted(_) | Self::Branch { .. } => None,
+        }
+    }
+
     /// Whether the step changed the state.
     pub fn has_changed(&self) -> bool {
         match self {

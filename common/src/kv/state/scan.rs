@@ -6,17 +6,44 @@ use crate::key::Key;
 use crate::kv::outcome::{Refused, Rows};
 use crate::kv::page::{ITEM_LINE_BYTES, PAGE_ITEMS_MAX};
 use crate::kv::state::State;
+use crate::kv::state::range::Row;
 use crate::kv::store::Item;
 use crate::ops::bytes::line_bytes;
 use crate::ops::keys::at_most;
 use crate::ops::scan::{Page, Scan, Sort};
-use crate::ops::span::Span;
 use crate::sizes::{KEY_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 
 /// What a page takes in its line: the longest item fits.
 const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + 2 * KEY_BYTES_MAX + RAFT_VALUE_JSON_BYTES_MAX;
 
-type Row<'a> = (&'a Key, &'a Item);
+/// All rows of a sorted scan, so that its later pages need no sorting.
+#[derive(Debug)]
+pub(crate) struct Sorted {
+    /// The scan, without its position and its limit.
+    whole: Scan,
+    rows: Vec<(Key, Item)>,
+}
+
+impl Sorted {
+    /// Whether a scan continues a sorted one.
+    pub(crate) fn is_needed_by(scan: &Scan) -> bool {
+        scan.sort != Sort::Key
+            && scan.after.is_some()
+            && scan.revision.is_some()
+            && !scan.count_only
+    }
+
+    /// Whether it has the rows for a scan.
+    pub(crate) fn serves(&self, scan: &Scan) -> bool {
+        Self::is_needed_by(scan) && self.whole == whole(scan)
+    }
+}
+
+fn whole(scan: &Scan) -> Scan {
+    let mut whole = scan.clone();
+    (whole.after, whole.limit, whole.read, whole.min_revision) = (None, 0, None, None);
+    whole
+}
 
 /// What a request may still take. It is the same on all nodes.
 #[derive(Debug)]
@@ -24,7 +51,7 @@ pub(super) struct Budget {
     /// For items in the line of the answer.
     pub(super) bytes: usize,
     /// The number of keys to look at.
-    pub(super) looks: u64,
+    pub(super) looks: Option<u64>,
     /// The number of keys to delete in ranges.
     pub(super) deletions: usize,
     /// Whether a scan may count its whole range.
@@ -34,11 +61,13 @@ pub(super) struct Budget {
 impl Budget {
     /// It limits only the answer.
     pub(super) fn of(bytes: usize) -> Self {
-        Self { bytes, looks: u64::MAX, deletions: usize::MAX, counts: true }
+        Self { bytes, looks: None, deletions: usize::MAX, counts: true }
     }
 
     pub(super) fn look_at(&mut self, keys: u64) -> Result<(), Refused> {
-        self.looks = self.looks.checked_sub(keys).ok_or(Refused::TooMuchWork)?;
+        if let Some(looks) = &mut self.looks {
+            *looks = looks.checked_sub(keys).ok_or(Refused::TooMuchWork)?;
+        }
         Ok(())
     }
 
@@ -55,6 +84,31 @@ impl State {
     pub(crate) fn scan(&self, scan: &Scan) -> Result<Page, Refused> {
         let rows = self.rows(scan, &mut Budget::of(PAGE_LINE_BYTES))?;
         Ok(Rows { revision: scan.revision.or(Some(self.revision)), ..rows }.into_page())
+    }
+
+    /// Sorts the rows of all pages of a scan.
+    pub(crate) fn sort(&self, scan: &Scan) -> Result<Sorted, Refused> {
+        scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
+        let whole = whole(scan);
+        let mut rows: Vec<_> =
+            self.visible(&whole).filter(|row| passes(&whole, None, *row)).collect();
+        rows.sort_unstable_by(|one, other| order(scan, *one, *other));
+        let rows = rows.into_iter().map(|(key, item)| (key.clone(), item.clone())).collect();
+        Ok(Sorted { whole, rows })
+    }
+
+    /// The same as [`Self::scan`], from rows that serve it.
+    pub(crate) fn scan_sorted(
+        &self,
+        scan: &Scan,
+        Sorted { rows, .. }: &Sorted,
+    ) -> Result<Page, Refused> {
+        scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
+        let last = self.last_told(scan)?;
+        let rest = &rows[rows.partition_point(|(key, item)| !passes(scan, last, (key, item)))..];
+        let rest = rest.iter().map(|(key, item)| (key, item));
+        let rows = fill(scan, rest, &mut Budget::of(PAGE_LINE_BYTES));
+        Ok(Rows { revision: scan.revision, ..rows }.into_page())
     }
 
     /// Checks that the state after a revision is known.
@@ -80,33 +134,47 @@ impl State {
     /// As much of a scan's result as the budget allows.
     pub(super) fn rows(&self, scan: &Scan, budget: &mut Budget) -> Result<Rows, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
-        let is_in_order = scan.sort == Sort::Key && !scan.descending;
-        let from = scan.after.as_ref().filter(|_| is_in_order).map(Key::as_str);
         let last = self.last_told(scan)?;
-        let mut looked_at = 0;
-        let mut all = (self.within(&scan.span, from, scan.revision))
-            .take_while(|(key, _)| scan.visible.reaches(key.as_str()))
-            .filter(|(key, _)| scan.visible.shows(key.as_str()))
-            .inspect(|_| looked_at += 1)
-            .fuse();
-        let passing = all.by_ref().filter(|row| passes(scan, last, *row));
-        let limit = at_most(Some(scan.limit));
-        let wanted = limit.min(PAGE_ITEMS_MAX);
-        // One more tells whether the range goes on.
-        let found = match (scan.count_only, is_in_order) {
-            (true, _) => Vec::new(),
-            (false, true) => passing.take(wanted + 1).collect(),
-            (false, false) => first_of(passing, wanted + 1, scan),
+        let count = (budget.counts && scan.after.is_none()).then(|| match scan.visible.first() {
+            None => self.count(&scan.span, scan.revision),
+            Some(_) => self.visible(scan).count() as u64,
+        });
+        if budget.looks.is_some() {
+            budget.look_at(count.unwrap_or_else(|| self.looks_of_rest(scan)))?;
+        }
+        let passing = self.visible(scan).filter(|row| passes(scan, last, *row));
+        let rows = if scan.sort == Sort::Key || scan.count_only {
+            fill(scan, passing, budget)
+        } else {
+            // One more tells whether the range goes on.
+            fill(scan, first_of(passing, page_len(scan) + 1, scan).into_iter(), budget)
         };
-        let is_counted = budget.counts && scan.after.is_none();
-        all.take_while(|_| is_counted).for_each(drop);
-        budget.look_at(looked_at)?;
-        let fitting =
-            found.iter().take(wanted).take_while(|row| budget.take(**row, scan.keys_only));
-        let items: Vec<_> = fitting.map(|(key, item)| ((*key).clone(), (*item).clone())).collect();
-        let more = items.len() < found.len();
-        let (cut, count) = (more && items.len() < limit, is_counted.then_some(looked_at));
-        Ok(Rows { items, keys_only: scan.keys_only, count, more, cut, revision: None })
+        Ok(Rows { count, ..rows })
+    }
+
+    /// The rows that the user may see. If they are sorted by key, they begin at the scan's position.
+    fn visible<'a>(&'a self, scan: &'a Scan) -> impl Iterator<Item = Row<'a>> {
+        let is_by_key = scan.sort == Sort::Key;
+        let from = scan.after.as_ref().filter(|_| is_by_key).map(Key::as_str);
+        let descending = is_by_key && scan.descending;
+        self.walk(&scan.span, scan.revision, from, descending)
+            .take_while(move |(key, _)| descending || scan.visible.reaches(key.as_str()))
+            .filter(|(key, _)| scan.visible.shows(key.as_str()))
+    }
+
+    /// What a scan with `after` takes of a transaction's budget. It is not the real work, but decides
+    /// outcomes, so it is the same in all versions.
+    fn looks_of_rest(&self, scan: &Scan) -> u64 {
+        if scan.count_only {
+            return 0;
+        } else if scan.sort != Sort::Key || scan.descending {
+            return self.count(&scan.span, scan.revision);
+        }
+        let mut looks = 0;
+        let passing =
+            self.visible(scan).inspect(|_| looks += 1).filter(|it| passes(scan, None, *it));
+        passing.take(page_len(scan) + 1).for_each(drop);
+        looks
     }
 
     /// The key after which a scan continues, if its position in the order depends on what it holds.
@@ -118,40 +186,24 @@ impl State {
         let item = self.held_at(key, scan.revision).filter(|_| is_its);
         item.map(|item| Some((key, item))).ok_or(Refused::NoKey)
     }
+}
 
-    fn held_at(&self, key: &Key, revision: Option<u64>) -> Option<&Item> {
-        match revision {
-            Some(revision) => self.history.at(&self.store, key, revision),
-            None => self.store.get(key),
-        }
-    }
+/// The most items on a page of a scan.
+pub(super) fn page_len(scan: &Scan) -> usize {
+    if scan.count_only { 0 } else { at_most(Some(scan.limit)).min(PAGE_ITEMS_MAX) }
+}
 
-    /// The keys of a span, now or at a revision, in order. A range begins at `from`, if that is later.
-    pub(crate) fn within<'a>(
-        &'a self,
-        span: &'a Span,
-        from: Option<&'a str>,
-        revision: Option<u64>,
-    ) -> Box<dyn Iterator<Item = Row<'a>> + 'a> {
-        let (start, end) = match span {
-            Span::Key(key) => {
-                return Box::new(self.held_at(key, revision).map(|item| (key, item)).into_iter());
-            }
-            Span::Range { start, end } => (from.max(Some(start.as_str())), end.as_deref()),
-        };
-        let is_below = move |key: &Key| end.is_none_or(|end| key.as_str() < end);
-        let there = self.store.range("", start).take_while(move |(key, _)| is_below(key));
-        let Some(revision) = revision else { return Box::new(there) };
-        let then = move |key: &'a Key| Some((key, self.history.at(&self.store, key, revision)?));
-        let is_older = move |row: &Row<'_>| row.1.mod_revision <= revision;
-        let there = there.filter_map(move |row| Some(row).filter(is_older).or_else(|| then(row.0)));
-        let gone = self.history.deleted("", start).take_while(move |key| is_below(key));
-        let (mut there, mut gone) = (there.peekable(), gone.filter_map(then).peekable());
-        Box::new(std::iter::from_fn(move || {
-            let next = there.peek().map(|(key, _)| *key);
-            gone.next_if(|(key, _)| next.is_none_or(|next| *key < next)).or_else(|| there.next())
-        }))
+/// A page with as many of these rows as the limit and the budget allow.
+fn fill<'a>(scan: &Scan, found: impl Iterator<Item = Row<'a>>, budget: &mut Budget) -> Rows {
+    let (mut found, mut items) = (found.peekable(), Vec::new());
+    while items.len() < page_len(scan)
+        && let Some((key, item)) = found.next_if(|row| budget.take(*row, scan.keys_only))
+    {
+        items.push((key.clone(), item.clone()));
     }
+    let more = !scan.count_only && found.peek().is_some();
+    let cut = more && items.len() < at_most(Some(scan.limit));
+    Rows { items, keys_only: scan.keys_only, count: None, more, cut, revision: None }
 }
 
 /// Whether a row passes the filters, and was not on an earlier page.

@@ -1,5 +1,6 @@
 mod adapter;
 mod oracle;
+mod past;
 mod ranges;
 mod scenarios;
 

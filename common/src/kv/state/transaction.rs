@@ -28,7 +28,7 @@ use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
 use crate::ops::watching::EventKind;
 use crate::value::Value;
 
-/// A transaction may look at each key of the store so often. All nodes wait while it does.
+/// A transaction may look at each key of the store so often. Later writes wait while it does.
 const LOOKS_PER_KEY: u64 = 4;
 
 /// It may look at so many keys in any case.
@@ -100,12 +100,10 @@ impl State {
     ) -> Result<Outcome, Refused> {
         fenced.check().map_err(|_| Refused::Unreadable)?;
         self.check_fence(fenced.fence)?;
-        let (mut run, mut counts_hold) = (self.begin(step), true);
+        let (run, mut counts_hold) = (self.begin(step), true);
         for expected in &fenced.counts {
             self.check_span(&expected.span)?;
-            let count = self.within(&expected.span, None, None).count() as u64;
-            run.budget.look_at(count)?;
-            counts_hold &= count == expected.count;
+            counts_hold &= self.count(&expected.span, None) == expected.count;
         }
         let (succeeded, results) = self.do_general(&fenced.transaction, counts_hold, run)?;
         Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
@@ -113,7 +111,7 @@ impl State {
 
     fn begin<'a>(&self, step: &'a Execution<'_>) -> Run<'a> {
         let bytes = usize::try_from(step.outcome_max).expect("an outcome fits into memory");
-        let looks = LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys());
+        let looks = Some(LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys()));
         Run::new(Budget { looks, ..Budget::of(bytes) }, &step.author)
     }
 
@@ -160,7 +158,7 @@ impl State {
     fn holds_for_all(&self, it: &Comparison, budget: &mut Budget) -> Result<bool, Refused> {
         self.check_span(&it.span)?;
         let mut is_empty = true;
-        for (_, item) in self.within(&it.span, None, None) {
+        for (_, item) in self.within(&it.span, None) {
             budget.look_at(1)?;
             is_empty = false;
             if !relates(Some(item), it.relation, &it.target)? {
@@ -252,7 +250,7 @@ impl State {
     }
 
     fn keys_to_delete(&self, span: &Span, budget: &mut Budget) -> Result<Vec<Key>, Refused> {
-        let keys = self.within(span, None, None).map(|(key, _)| key.clone());
+        let keys = self.within(span, None).map(|(key, _)| key.clone());
         let keys: Vec<Key> = keys.take(budget.deletions.saturating_add(1)).collect();
         let counted = if span.key().is_some() { 0 } else { keys.len() };
         budget.deletions = budget.deletions.checked_sub(counted).ok_or(Refused::TooManyKeys)?;

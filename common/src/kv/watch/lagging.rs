@@ -1,10 +1,13 @@
 //! Watches that are catching up: they get changes from history, as fast as their clients read.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use crate::kv::history::History;
+use crate::kv::state::State;
 use crate::kv::watch::newest::Notes;
-use crate::kv::watch::{Watches, metas_of};
+use crate::kv::watch::route::{Position, Route};
+use crate::kv::watch::{Follower, Watches, metas_of};
 use crate::modes::Mode;
 use crate::ops::watching::Piece;
 use crate::protocol::Change;
@@ -27,21 +30,6 @@ struct TimeSlice {
 impl TimeSlice {
     fn is_over(&self) -> bool {
         self.looked_at >= CATCH_UP_EVENTS || self.told >= CATCH_UP_BYTES
-    }
-}
-
-/// A position in history.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Position {
-    /// All revisions before this one were sent.
-    pub(super) revision: u64,
-    /// The changes of this revision that were sent or skipped.
-    passed: usize,
-}
-
-impl Position {
-    pub(super) fn at(revision: u64) -> Self {
-        Self { revision, passed: 0 }
     }
 }
 
@@ -70,72 +58,104 @@ impl Watches {
         all.map(|request| request.connection).collect()
     }
 
+    /// Whether a watch continues at one of these revisions.
+    pub(crate) fn lags_within(&self, revisions: &Range<u64>) -> bool {
+        let mut all = self.catching_up.iter().filter_map(|request| self.all[request].next);
+        all.any(|next| revisions.contains(&next.revision))
+    }
+
     /// Sends the next changes to the watches of a connection that are catching up. Returns those
     /// that can't go on because their next revision is no longer kept.
     pub fn catch_up(
         &mut self,
         connection: u64,
         history: &History,
+        tell: impl FnMut(RequestId, Answer),
+    ) -> Vec<RequestId> {
+        self.catch_up_from(connection, |_| (history, None), tell)
+    }
+
+    /// The same. `source` has the history for a revision, which may end before the latest one, and
+    /// its state, in which changes are found by their keys.
+    pub(crate) fn catch_up_from<'a>(
+        &mut self,
+        connection: u64,
+        source: impl Fn(u64) -> (&'a History, Option<&'a State>),
         mut tell: impl FnMut(RequestId, Answer),
     ) -> Vec<RequestId> {
         let id = |sequence| RequestId { connection, sequence };
         let of_it = self.catching_up.range(id(0)..=id(u64::MAX)).copied();
         let (mut lost, mut turn) = (Vec::new(), TimeSlice::default());
         for request in of_it.collect::<Vec<_>>() {
-            if turn.is_over() {
-                break;
+            let follower = self.all.get_mut(&request).expect("it catches up");
+            while let Some(next) = follower.next.filter(|_| !turn.is_over()) {
+                let (history, state) = source(next.revision);
+                if next.revision < history.floor() {
+                    lost.push(request);
+                    break;
+                }
+                turn.looked_at += state.map_or(0, |state| follower.plan(state, next));
+                follower.next = follower.send(history, next, &mut turn, |line| tell(request, line));
+                if follower.next.is_some() {
+                    break;
+                }
+                let end = state.map(|state| state.revision).filter(|end| *end < self.position);
+                (follower.next, follower.route) = (end.map(|end| Position::at(end + 1)), None);
             }
-            if !self.catch_one_up(request, history, &mut turn, &mut tell) {
-                lost.push(request);
+            if follower.next.is_none() {
+                self.catching_up.remove(&request);
+                self.live.entry(Mode::Raft).or_default().add(request, follower);
             }
         }
         lost
     }
+}
 
-    /// Returns whether its next revision is still kept.
-    fn catch_one_up(
-        &mut self,
-        request: RequestId,
-        history: &History,
-        turn: &mut TimeSlice,
-        tell: &mut impl FnMut(RequestId, Answer),
-    ) -> bool {
-        let follower = self.all.get_mut(&request).expect("it catches up");
-        let mut next = follower.next.expect("it catches up");
-        if next.revision < history.floor() {
-            return false;
+impl Follower {
+    /// Gives it a route, unless it has one. Returns the cost.
+    fn plan(&mut self, state: &State, next: Position) -> usize {
+        if self.route.is_some() {
+            return 0;
         }
-        let mut piece = Piece::default();
+        let span = self.shape.span.clone().unwrap_or_else(|| self.watch.selection.clone().into());
+        let (route, cost) = Route::plan(state, &span, next.revision);
+        self.route = Some(Box::new(route));
+        cost
+    }
+
+    /// Sends changes while the time slice lasts. Returns where it goes on, if history has more.
+    fn send(
+        &self,
+        history: &History,
+        from: Position,
+        turn: &mut TimeSlice,
+        mut tell: impl FnMut(Answer),
+    ) -> Option<Position> {
+        let (mut piece, mut revision, all) = (Piece::default(), from.revision, Route::default());
         let mut line = |piece: &mut Piece, revision, more| {
             let bytes = piece.bytes();
             if bytes > 0 {
-                tell(request, follower.watch.line(Mode::Raft, piece.take(), revision, more));
+                tell(self.watch.line(Mode::Raft, piece.take(), revision, more));
             }
             bytes
         };
-        for event in history.since_amid(next.revision, next.passed) {
-            if event.revision != next.revision {
-                turn.told += line(&mut piece, next.revision, false);
-                next = Position::at(event.revision);
+        for (at, event) in self.route.as_deref().unwrap_or(&all).follow(history, from) {
+            if at.revision != revision {
+                turn.told += line(&mut piece, revision, false);
+                revision = at.revision;
             }
             if piece.is_empty() && turn.is_over() {
-                follower.next = Some(next);
-                return true;
+                return Some(at);
             }
-            let is_asked = follower.shape.wants(event.kind, &event.key)
-                && follower.watch.selection.contains(&event.key);
-            if is_asked && !follower.shape.add_to(&mut piece, &Change::of(event), metas_of(event)) {
-                follower.next = Some(next);
-                turn.told += line(&mut piece, next.revision, true);
-                return true;
+            let is_asked = self.shape.wants(event.kind, &event.key)
+                && self.watch.selection.contains(&event.key);
+            if is_asked && !self.shape.add_to(&mut piece, &Change::of(event), metas_of(event)) {
+                turn.told += line(&mut piece, revision, true);
+                return Some(at);
             }
-            next.passed += 1;
             turn.looked_at += 1;
         }
-        turn.told += line(&mut piece, next.revision, false);
-        follower.next = None;
-        self.catching_up.remove(&request);
-        self.live.entry(Mode::Raft).or_default().add(request, follower);
-        true
+        turn.told += line(&mut piece, revision, false);
+        None
     }
 }

@@ -1,9 +1,12 @@
+mod large;
+
 use std::collections::BTreeMap;
 
 use super::*;
 use crate::kv::watch::newest::UNREAD_LINES_MAX;
 use crate::node::mismatch::tests::{Void, founder};
 use crate::ops::request::Call;
+use crate::ops::scan::Page;
 use crate::ops::watching::{EventKind, WatchLine};
 use crate::protocol::{Input, Protocol};
 
@@ -16,13 +19,22 @@ struct Served {
     begun: Option<WatchBegun>,
     /// The last answer to `progress`, as its `revision` and `latest`.
     progressed: Option<(u64, u64)>,
+    /// The answers to scans, which may also fail as `compacted`.
+    pages: Vec<Option<Page>>,
 }
 
 impl Served {
     fn by(mode: Mode) -> Self {
         let (node, now) = (founder(mode), Time::default());
-        let mut served =
-            Self { node, now, asked: 0, lines: Vec::new(), begun: None, progressed: None };
+        let mut served = Self {
+            node,
+            now,
+            asked: 0,
+            lines: Vec::new(),
+            begun: None,
+            progressed: None,
+            pages: Vec::new(),
+        };
         served.step(Input::Start);
         served
     }
@@ -39,6 +51,10 @@ impl Served {
                 Answer::Reply(_, Ok(Reply::Watch(begun))) => self.begun = Some(begun),
                 Answer::Reply(_, Ok(Reply::Progressed(it))) => {
                     self.progressed = Some((it.revision, it.latest));
+                }
+                Answer::Reply(_, Ok(Reply::Page(page))) => self.pages.push(Some(page)),
+                Answer::Reply(_, Err(it)) if it.code == ErrorCode::Compacted => {
+                    self.pages.push(None)
                 }
                 Answer::Reply(_, outcome) => assert!(outcome.is_ok(), "{outcome:?}"),
             }

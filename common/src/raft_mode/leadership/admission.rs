@@ -12,7 +12,7 @@ use bytes::Bytes;
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::kv::once;
 use crate::ops::failure::{ErrorCode, Failure, Refusals, disk_full};
-use crate::ops::request::ONCE_BYTES_MAX;
+use crate::ops::request::{ONCE_BYTES_MAX, Request};
 use crate::raft::log::Entry;
 use crate::raft_mode::answer::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;
@@ -54,9 +54,7 @@ impl Admission {
     ) -> Result<(), Failure> {
         check_size(command)?;
         replica.check_command(command)?;
-        let log = replica.raft().log();
-        let uncommitted = log.bytes_behind(Index(replica.raft().commit_index()));
-        if uncommitted + held_bytes >= UNCOMMITTED_BYTES_MAX as u64 {
+        if replica.raft().unapplied_bytes() + held_bytes >= UNCOMMITTED_BYTES_MAX as u64 {
             let message = "too many writes are waiting to be committed";
             let failure = Failure::new(ErrorCode::Overloaded, message);
             return Err(failure.retry_after_ms(RETRY_AFTER_MS));
@@ -163,6 +161,15 @@ pub(super) fn check_free_space(
 /// others.
 pub(super) fn answers_max(quota: u64) -> u64 {
     quota / 4
+}
+
+/// The request of a proposal, unless it is a plain put: that copies nothing, and is not decoded.
+pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
+    /// The variants of its command and its request.
+    const PUT: [u8; 2] = [0, 0];
+    let (_, command): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
+    let command = (!command.starts_with(&PUT)).then(|| postcard::from_bytes(command).ok())??;
+    if let Command::Asked(request) = command { Some(request) } else { None }
 }
 
 /// Whether a proposal stores anything.

@@ -74,7 +74,11 @@ impl Maintenance {
 
 /// Whether something has outgrown its limit, and can't wait for the next heartbeat.
 pub(super) fn is_urgent(replica: &Replica) -> bool {
-    is_history_long(replica) || are_answers_large(replica)
+    /// Fewer are not worth more entries.
+    const EXCESS_CHANGES: u64 = 32_768;
+    let excess =
+        (replica.state().history.len() as u64).saturating_sub(replica.config().keeping.events);
+    excess > EXCESS_CHANGES || is_history_long(replica) || are_answers_large(replica)
 }
 
 /// Whether the remembered answers of writes exceed their limit.

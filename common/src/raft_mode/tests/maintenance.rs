@@ -257,3 +257,37 @@ fn answered_values_hold_up_nobody() {
     cluster.pass(Duration::from_secs(1));
     assert_eq!(bytes(&cluster), 0);
 }
+
+/// Sends a request 20 times in each of some commits. Returns the most changes in memory.
+fn peak_of(mut cluster: Cluster, line: &str, commits: u64) -> usize {
+    cluster.ask(1, Request::UpgradeFinalize, None);
+    let call = Call::parse(line.as_bytes()).expect("it is valid");
+    let all: Vec<_> =
+        (0..20 * commits).map(|sequence| RequestId { connection: 2, sequence }).collect();
+    let (mut batches, mut peak) = (all.chunks(20), 0);
+    for _ in &all {
+        let batch = batches.next().unwrap_or_default().iter();
+        cluster
+            .step_all(1, batch.map(|id| Input::Request { id: *id, call: call.clone() }).collect());
+        peak = peak.max(cluster.node(1).state().history.len());
+    }
+    assert!(all.iter().all(|id| has_succeeded(&cluster, *id)));
+    peak
+}
+
+#[test]
+fn touches_of_a_long_value_do_not_outrun_the_compaction() {
+    let mut cluster = cluster(Keeping { bytes: 1 << 20, ..Keeping::default() });
+    cluster.put(1, &"v".repeat(1 << 20), None);
+    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    let peak = peak_of(cluster, touch, 10);
+    assert!(peak < 24, "{peak} versions of 1 MiB");
+}
+
+#[test]
+fn many_puts_do_not_outrun_the_sweep() {
+    let puts = [r#"{"key":"k","value":""}"#; 500].join(",");
+    let cluster = cluster(Keeping { events: 100, ..Keeping::default() });
+    let peak = peak_of(cluster, &format!(r#"{{"op":"put_many","puts":[{puts}]}}"#), 12);
+    assert!(peak < 60_000, "{peak} changes");
+}

@@ -1,0 +1,133 @@
+//! Each node has a summary of the values below it. So a range is counted in logarithmic time, and a
+//! search for recent changes skips the nodes that have none.
+
+use std::iter::Sum;
+use std::sync::Arc;
+
+use super::{KeyMap, Node, Rows, child, find};
+use crate::key::Key;
+
+/// What is known of some values together.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Summary {
+    pub(crate) len: usize,
+    pub(crate) bytes: u64,
+    /// None was changed after this revision. A removal does not lower it.
+    pub(crate) modified: u64,
+    /// The same for their creation.
+    pub(crate) created: u64,
+}
+
+/// A value of a [`KeyMap`].
+pub(crate) trait Summarized: Clone {
+    /// By default, values are only counted.
+    fn summary(&self) -> Summary {
+        Summary::ONE
+    }
+}
+
+/// The keys from `start` up to, and without, `end`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bounds<'a> {
+    pub(crate) start: Option<&'a str>,
+    pub(crate) end: Option<&'a str>,
+}
+
+impl Summary {
+    pub(crate) const ONE: Self = Self { len: 1, bytes: 0, modified: 0, created: 0 };
+
+    pub(super) fn with(self, other: Self) -> Self {
+        Self {
+            len: self.len + other.len,
+            bytes: self.bytes + other.bytes,
+            modified: self.modified.max(other.modified),
+            created: self.created.max(other.created),
+        }
+    }
+
+    pub(super) fn without(self, part: Self) -> Self {
+        Self { len: self.len - part.len, bytes: self.bytes - part.bytes, ..self }
+    }
+}
+
+impl Sum for Summary {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), Self::with)
+    }
+}
+
+impl<V: Summarized> KeyMap<V> {
+    pub(crate) fn summary(&self, bounds: Bounds<'_>) -> Summary {
+        self.root.summary_of(bounds)
+    }
+
+    /// The rows within the bounds, in either direction.
+    pub(crate) fn walk<'a>(
+        &'a self,
+        bounds: Bounds<'a>,
+        descending: bool,
+    ) -> impl Iterator<Item = (&'a Key, &'a V)> {
+        self.walk_where(bounds, descending, |_| true)
+    }
+
+    /// Those whose summary is wanted. If that of a value is, so must be that of any node above it.
+    pub(crate) fn walk_where<'a>(
+        &'a self,
+        bounds: Bounds<'a>,
+        descending: bool,
+        is_wanted: impl Fn(Summary) -> bool + Copy + 'a,
+    ) -> impl Iterator<Item = (&'a Key, &'a V)> {
+        let mut stack = vec![(&*self.root, bounds)];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                let (node, bounds) = stack.pop()?;
+                match &node.rows {
+                    _ if !is_wanted(node.summary) => {}
+                    Rows::Leaf(rows) => return Some(bounds.rows(rows).iter()),
+                    Rows::Branch(rows) if descending => stack.extend(bounds.children(rows)),
+                    Rows::Branch(rows) => stack.extend(bounds.children(rows).rev()),
+                }
+            }
+        });
+        let rows = leaves.flat_map(move |mut rows| {
+            std::iter::from_fn(move || if descending { rows.next_back() } else { rows.next() })
+        });
+        rows.filter(move |(_, value)| is_wanted(value.summary())).map(|(key, value)| (key, value))
+    }
+}
+
+impl<V: Summarized> Node<V> {
+    fn summary_of(&self, bounds: Bounds<'_>) -> Summary {
+        match &self.rows {
+            _ if bounds.start.or(bounds.end).is_none() => self.summary,
+            Rows::Leaf(rows) => bounds.rows(rows).iter().map(|(_, it)| it.summary()).sum(),
+            Rows::Branch(rows) => bounds.children(rows).map(|(it, its)| it.summary_of(its)).sum(),
+        }
+    }
+}
+
+impl Bounds<'_> {
+    fn rows<V>(self, rows: &[(Key, V)]) -> &[(Key, V)] {
+        let position = |key| find(rows, key).unwrap_or_else(|at| at);
+        let (start, end) = (self.start.map_or(0, position), self.end.map_or(rows.len(), position));
+        #[cfg(test)]
+        crate::effort::add(end.saturating_sub(start));
+        rows.get(start..end).unwrap_or_default()
+    }
+
+    /// The children that may have such keys, each with the bounds that cut through it.
+    fn children<V>(
+        self,
+        rows: &[(Key, Arc<Node<V>>)],
+    ) -> impl DoubleEndedIterator<Item = (&Node<V>, Self)> {
+        let first = self.start.map_or(0, |key| child(rows, key));
+        let last = self.end.map_or(rows.len() - 1, |key| child(rows, key));
+        (first..=last).map(move |at| {
+            #[cfg(test)]
+            crate::effort::add(1);
+            let (start, end) =
+                (self.start.filter(|_| at == first), self.end.filter(|_| at == last));
+            (&*rows[at].1, Self { start, end })
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! Estimates, in logarithmic time, how much work a request causes beyond what its size shows.
+//!
+//! The unit is a look at one key: about 50 ns. Estimates decide only where the work is done.
+
+use crate::key_map::Summary;
+use crate::kv::command::Command;
+use crate::kv::lease::Lease;
+use crate::kv::state::State;
+use crate::kv::state::range::bounds_of;
+use crate::kv::state::scan::page_len;
+use crate::ops::keys::Compact;
+use crate::ops::request::Request;
+use crate::ops::scan::{Scan, Sort};
+use crate::ops::span::Span;
+use crate::ops::view::{Action, Keys, Touch};
+use crate::sizes::RAFT_VALUE_BYTES_MAX;
+use crate::term::Stamp;
+
+/// To change or remove a key.
+const WRITE: u64 = 20;
+
+/// To find a former value.
+const PAST: u64 = 60;
+
+/// To sort a key.
+const SORT: u64 = 8;
+
+/// So many bytes are copied, compared or hashed during a look.
+const BYTES_PER_LOOK: u64 = 256;
+
+impl State {
+    /// The cost of an entry, including the leases that end before it. Counting may stop at `enough`.
+    pub(crate) fn cost_of_entry(
+        &self,
+        stamp: Stamp,
+        command: Option<&Command>,
+        enough: u64,
+    ) -> u64 {
+        let mut cost = WRITE;
+        for lease in self.leases.due(self.log_ms.max(stamp.log_ms)) {
+            cost += self.cost_of_end(lease);
+            if cost > enough {
+                break;
+            }
+        }
+        let Some(Command::Asked(request)) = command else { return cost };
+        cost + if let Request::LeaseRevoke(it) = request {
+            self.leases.get(it.lease).map_or(0, |lease| self.cost_of_end(lease))
+        } else if let Request::Compact(compact) = request {
+            self.cost_of_compaction(*compact)
+        } else {
+            self.cost_of_touches(request)
+        }
+    }
+
+    /// The cost of what a request does to keys, in all its branches.
+    pub(crate) fn cost_of_touches(&self, request: &Request) -> u64 {
+        let mut cost = 0;
+        request.view().each(|touch| cost += self.cost_of_touch(touch));
+        cost
+    }
+
+    /// The cost of one page.
+    pub(crate) fn cost_of_scan(&self, scan: &Scan) -> u64 {
+        let Ok(bounds) = bounds_of(&scan.span) else { return scan.revision.map_or(0, |_| PAST) };
+        let Summary { len, bytes, .. } = self.store.items().summary(bounds);
+        let changed = scan.revision.map_or(0, |revision| {
+            self.history.len_after(revision).min(len + self.history.deletions().summary(bounds).len)
+        });
+        let filters = [
+            scan.min_create_revision,
+            scan.max_create_revision,
+            scan.min_mod_revision,
+            scan.max_mod_revision,
+        ];
+        let is_filtered = filters != [0; 4] || scan.visible.first().is_some();
+        let looks = match scan.sort {
+            Sort::Key if is_filtered => 2 * len as u64,
+            Sort::Key => len.min(page_len(scan)) as u64,
+            Sort::Version | Sort::Create | Sort::Mod => SORT * len as u64,
+            Sort::Value => SORT * (len as u64 + bytes / BYTES_PER_LOOK),
+        };
+        looks + PAST * changed as u64
+    }
+
+    fn cost_of_touch(&self, touch: Touch<'_>) -> u64 {
+        if let Some(scan) = touch.scan {
+            return self.cost_of_scan(scan);
+        }
+        let span = match touch.keys {
+            _ if touch.copies() => return RAFT_VALUE_BYTES_MAX as u64 / BYTES_PER_LOOK,
+            _ if touch.keys.key().is_some() && !touch.is_numeric => return 0,
+            Keys::Span(span) => span,
+            Keys::One(_) | Keys::Prefix(_) => &Span::from(touch.keys.cover()),
+        };
+        let (keys, bytes) = match bounds_of(span).map(|it| self.store.items().summary(it)) {
+            Ok(Summary { len, bytes, .. }) => (len as u64, bytes),
+            Err(key) => (1, self.store.get(key).map_or(0, |item| item.bytes().len() as u64)),
+        };
+        match touch.action {
+            Action::Store | Action::Remove => WRITE * keys + bytes / BYTES_PER_LOOK,
+            Action::Read | Action::Compare => keys + bytes / BYTES_PER_LOOK,
+            Action::Await | Action::Name => 0,
+        }
+    }
+
+    fn cost_of_end(&self, lease: &Lease) -> u64 {
+        let mean_bytes = self.store.bytes() / self.store.keys().max(1);
+        2 * WRITE + lease.keys.len() as u64 * (WRITE + mean_bytes / BYTES_PER_LOOK)
+    }
+
+    /// It looks at the changes of the new floor.
+    fn cost_of_compaction(&self, compact: Compact) -> u64 {
+        let floor = match compact {
+            Compact::To(floor) => floor,
+            Compact::Older(ms) => self.first_within(self.log_ms, ms),
+        };
+        (self.history.len_after(floor.saturating_sub(1)) - self.history.len_after(floor)) as u64
+    }
+}

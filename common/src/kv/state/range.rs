@@ -1,0 +1,108 @@
+//! The one iterator over ranges of keys, now or at a past revision, and their counts.
+
+use crate::key::Key;
+use crate::key_map::{Bounds, Summary};
+use crate::kv::state::State;
+use crate::kv::store::Item;
+use crate::ops::span::Span;
+
+pub(super) type Row<'a> = (&'a Key, &'a Item);
+
+impl State {
+    /// The keys of a span, now or at a revision, in order.
+    pub(crate) fn within<'a>(
+        &'a self,
+        span: &'a Span,
+        revision: Option<u64>,
+    ) -> impl Iterator<Item = Row<'a>> {
+        self.walk(span, revision, None, false)
+    }
+
+    /// The same in either direction. A range begins at `from` or, if it descends, below it.
+    pub(super) fn walk<'a>(
+        &'a self,
+        span: &'a Span,
+        revision: Option<u64>,
+        from: Option<&'a str>,
+        descending: bool,
+    ) -> Box<dyn Iterator<Item = Row<'a>> + 'a> {
+        let then = move |key: &'a Key| Some((key, self.held_at(key, revision)?));
+        let bounds = match bounds_of(span) {
+            Err(key) => return Box::new(then(key).into_iter()),
+            Ok(all) if descending => Bounds { end: all.end.into_iter().chain(from).min(), ..all },
+            Ok(all) => Bounds { start: all.start.max(from), ..all },
+        };
+        let there = self.store.items().walk(bounds, descending);
+        let Some(revision) = revision else { return Box::new(there) };
+        let is_later = move |it: Summary| it.modified > revision;
+        let gone = self.history.deletions().walk_where(bounds, descending, is_later);
+        let keys = merge(there, gone.map(|(key, _)| key), descending);
+        Box::new(keys.filter_map(move |(key, held)| {
+            let unchanged = held.filter(|item| item.mod_revision <= revision);
+            unchanged.map(|item| (key, item)).or_else(|| then(key))
+        }))
+    }
+
+    /// The number of keys. In the past, it looks only at those created or deleted since.
+    pub(crate) fn count(&self, span: &Span, revision: Option<u64>) -> u64 {
+        let existed = |key: &Key| self.held_at(key, revision).is_some();
+        let bounds = match bounds_of(span) {
+            Ok(bounds) => bounds,
+            Err(key) => return existed(key).into(),
+        };
+        let now = self.store.items().summary(bounds).len;
+        let Some(revision) = revision else { return now as u64 };
+        let new = self.store.items().walk_where(bounds, false, move |it| it.created > revision);
+        let gone =
+            self.history.deletions().walk_where(bounds, false, move |it| it.modified > revision);
+        let added = new.filter(|(key, _)| !existed(key)).count();
+        (now - added + gone.filter(|(key, _)| existed(key)).count()) as u64
+    }
+
+    /// The keys of a span that may have changed after a revision, in order.
+    pub(crate) fn changed_after<'a>(
+        &'a self,
+        span: &'a Span,
+        revision: u64,
+    ) -> Box<dyn Iterator<Item = &'a Key> + 'a> {
+        let bounds = match bounds_of(span) {
+            Ok(bounds) => bounds,
+            Err(key) => return Box::new(std::iter::once(key)),
+        };
+        let is_later = move |it: Summary| it.modified > revision;
+        let there = self.store.items().walk_where(bounds, false, is_later);
+        let gone = self.history.deletions().walk_where(bounds, false, is_later);
+        Box::new(merge(there, gone.map(|(key, _)| key), false).map(|(key, _)| key))
+    }
+
+    pub(super) fn held_at(&self, key: &Key, revision: Option<u64>) -> Option<&Item> {
+        match revision {
+            Some(revision) => self.history.at(&self.store, key, revision),
+            None => self.store.get(key),
+        }
+    }
+}
+
+/// The bounds of a range, or else the only key.
+pub(super) fn bounds_of(span: &Span) -> Result<Bounds<'_>, &Key> {
+    match span {
+        Span::Key(key) => Err(key),
+        Span::Range { start, end } => Ok(Bounds { start: Some(start), end: end.as_deref() }),
+    }
+}
+
+/// Existing and deleted keys, in their common order.
+fn merge<'a>(
+    there: impl Iterator<Item = Row<'a>>,
+    gone: impl Iterator<Item = &'a Key>,
+    descending: bool,
+) -> impl Iterator<Item = (&'a Key, Option<&'a Item>)> {
+    let (mut there, mut gone) = (there.peekable(), gone.peekable());
+    std::iter::from_fn(move || {
+        let next = there.peek().map(|(key, _)| *key);
+        match gone.next_if(|key| next.is_none_or(|next| (*key < next) != descending)) {
+            Some(key) => Some((key, None)),
+            None => there.next().map(|(key, item)| (key, Some(item))),
+        }
+    })
+}

@@ -1,0 +1,62 @@
+//! Reads of the past through the index, against clones of the store. Revisions are large and out of
+//! order, and may change a key several times.
+
+use super::*;
+use crate::ops::span::Span;
+use crate::ops::watching::EventKind;
+
+/// A step: its first key, how many follow, and whether it stores or deletes them.
+type Run = (usize, usize, bool);
+
+fn any_revision() -> impl Strategy<Value = Vec<Run>> {
+    let count = prop_oneof![4 => 1..12_usize, 1 => 100..200_usize];
+    prop::collection::vec((0..20_usize, count, prop::bool::weighted(0.85)), 1..4)
+}
+
+fn key(number: usize) -> Key {
+    Key::try_from(format!("{number:03}").as_str()).expect("a key")
+}
+
+fn write(state: &mut State, runs: &[Run]) {
+    let (revision, author) = (state.revision + 1, Author::default());
+    for &(first, count, stores) in runs {
+        for key in (first..first + count).map(key) {
+            match stores {
+                true => state.store_at(key, b"v", None, revision, &author),
+                false => state.remove_at(key, EventKind::Delete, revision, &author),
+            };
+        }
+    }
+    state.revision = revision;
+}
+
+fn assert_finds(state: &State, revision: u64, then: &Store) {
+    let (span, at) = (Span::bounded("", Some("005"), Some("170")), Some(revision));
+    let expected: Vec<_> = then.iter().filter(|(key, _)| span.contains(key.as_str())).collect();
+    assert!(state.walk(&span, at, None, true).eq(expected.iter().rev().copied()));
+    assert_eq!(state.count(&span, at), expected.len() as u64);
+    let changed: Vec<_> = state.changed_after(&span, revision).collect();
+    for key in [7, 19, 150].map(key) {
+        let its = || state.history.since(revision + 1).filter(|event| event.key == key);
+        assert!(state.history.of_since(&state.store, &key, revision + 1).eq(its()));
+        assert_eq!(changed.contains(&&key), its().next().is_some());
+    }
+}
+
+proptest! {
+    #![proptest_config(crate::sample::cases(60))]
+
+    #[test]
+    fn every_kept_revision_is_found(revisions in prop::collection::vec(any_revision(), 10..40), floor in 1..10_u64) {
+        let (mut state, mut stores) = (State::new(Mode::Raft), Vec::new());
+        for runs in revisions {
+            stores.push((state.revision, state.store.clone()));
+            write(&mut state, &runs);
+        }
+        state.history.compact(floor);
+        state.history.sweep(100);
+        for state in [restore(&state), state] {
+            stores.iter().filter(|it| it.0 >= floor).for_each(|it| assert_finds(&state, it.0, &it.1));
+        }
+    }
+}

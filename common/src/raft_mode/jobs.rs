@@ -1,0 +1,75 @@
+//! Work that would hold up the loop: long entries, long reads, and freeing their memory.
+//!
+//! A job works on a clone of the state, which takes no time to make, and has no effects. The driver
+//! decides when and where it runs, so the simulator stays deterministic.
+
+use std::fmt;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex};
+
+/// Work for the driver; see `Node::take_jobs`.
+pub struct Job(AssertUnwindSafe<Box<dyn FnOnce() + Send + Sync>>);
+
+/// Where a job leaves its result.
+#[derive(Debug)]
+pub(super) struct Promise<T>(Arc<Mutex<Option<T>>>);
+
+/// The jobs that the driver has yet to take.
+#[derive(Debug, Default)]
+pub(super) struct Jobs {
+    /// `None` if the driver takes none.
+    cost_max: Option<u64>,
+    waiting: Vec<Job>,
+}
+
+impl Job {
+    /// Does the work, on any thread.
+    pub fn run(self) {
+        (self.0.0)();
+    }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Job")
+    }
+}
+
+impl<T> Promise<T> {
+    /// The result, once, when the job has ended.
+    pub(super) fn take(&self) -> Option<T> {
+        self.0.lock().expect("no holder panics").take()
+    }
+}
+
+impl Jobs {
+    /// The most work that a step should do itself.
+    pub(super) fn cost_max(&self) -> u64 {
+        self.cost_max.unwrap_or(u64::MAX)
+    }
+
+    pub(super) fn begin<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> T + Send + Sync + 'static,
+    ) -> Promise<T> {
+        let slot = Arc::new(Mutex::new(None));
+        let promise = Promise(Arc::clone(&slot));
+        self.waiting.push(Job(AssertUnwindSafe(Box::new(move || {
+            let result = work();
+            *slot.lock().expect("no holder panics") = Some(result);
+        }))));
+        promise
+    }
+
+    /// Drops something that may be the last owner of a million allocations.
+    pub(super) fn discard(&mut self, garbage: impl Send + Sync + 'static) {
+        if self.cost_max.is_some() {
+            self.begin(|| drop(garbage));
+        }
+    }
+
+    pub(super) fn take(&mut self, cost_max: u64) -> Vec<Job> {
+        self.cost_max = Some(cost_max);
+        std::mem::take(&mut self.waiting)
+    }
+}

@@ -1,0 +1,84 @@
+//! The history that a compaction has removed, for the readers of this node that are under way.
+//!
+//! It is a clone of the state from before each compaction, so the replicated state, its quota and
+//! its snapshots don't depend on local readers. New reads never see it.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::kv::state::State;
+use crate::raft_mode::jobs::Jobs;
+use crate::time::Time;
+
+/// A reader that is further behind a compaction does not keep up.
+const AGE_MAX: Duration = Duration::from_mins(5);
+
+/// The same in compactions. Each clone keeps some nodes of the trees to itself.
+const COMPACTIONS_MAX: usize = 1_024;
+
+/// Invariant: the revisions of `all` ascend, and do not overlap.
+#[derive(Debug, Default)]
+pub(super) struct Retention {
+    all: VecDeque<Retained>,
+    /// The bytes of history that were ever removed from the replicated state.
+    swept: u64,
+}
+
+#[derive(Debug)]
+struct Retained {
+    /// The revisions that were compacted.
+    revisions: Range<u64>,
+    state: State,
+    since: Time,
+    swept_before: u64,
+}
+
+impl Retention {
+    /// An entry was applied, before which history began at `floor`.
+    pub(super) fn on_applied(&mut self, now: Time, floor: u64, state: &State) {
+        let revisions = floor..state.history.floor();
+        if !revisions.is_empty() {
+            let mut state = state.clone();
+            state.history.lower_floor(floor);
+            self.all.push_back(Retained { revisions, state, since: now, swept_before: self.swept });
+        }
+    }
+
+    pub(super) fn on_swept(&mut self, bytes: u64) {
+        self.swept += bytes;
+    }
+
+    /// A state whose history has a compacted revision.
+    pub(super) fn with(&self, revision: u64) -> Option<&State> {
+        let found = self.all.get(self.all.partition_point(|it| it.revisions.end <= revision))?;
+        found.revisions.contains(&revision).then_some(&found.state)
+    }
+
+    /// Drops what no reader needs, or exceeds a limit. A reader may keep the history that there was
+    /// when a compaction passed it, and `extra_bytes` of later changes.
+    pub(super) fn release(
+        &mut self,
+        now: Time,
+        extra_bytes: u64,
+        is_needed: impl Fn(&Range<u64>) -> bool,
+        jobs: &mut Jobs,
+    ) {
+        let mut garbage = Vec::new();
+        while let Some(first) = self.all.front() {
+            let bytes = self.swept - first.swept_before;
+            if self.all.len() <= COMPACTIONS_MAX
+                && now.since(first.since) < AGE_MAX
+                && bytes <= first.state.history.bytes().saturating_add(extra_bytes)
+                && is_needed(&first.revisions)
+            {
+                break;
+            }
+            // Before any sweep, it shares nearly all its memory.
+            garbage.extend(self.all.pop_front().filter(|_| bytes > 0));
+        }
+        if !garbage.is_empty() {
+            jobs.discard(garbage);
+        }
+    }
+}
