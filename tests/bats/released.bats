@@ -112,6 +112,8 @@ keeps_its_version_until_finalized() {
         [ "$(of $node status raft.cluster_version)" = "$version" ]
     done
     seq -f K%g=1 512 | ctl --node node1 import --prefix many/
+    expect 76 ctl --node node1 apply - --from env --prefix many/ --dry-run <<<K1=2
+    [[ -z $output && $stderr == *'512 keys'*'distdbctl upgrade finalize'* ]]
     expect 76 ctl --node node1 apply - --from env --prefix many/ <<<K1=2
     [[ $stderr == *'distdbctl upgrade finalize'* && $(ctl --node node1 get many/K1) == 1 ]]
     expect 0 ctl --node node1 upgrade finalize

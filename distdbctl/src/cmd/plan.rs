@@ -14,6 +14,7 @@ use common::ops::reply::{Difference, Item, List};
 use common::ops::request::{Call, Request};
 use common::ops::scan::{DeleteRange, Page, Scan};
 use common::ops::span::Span;
+use common::ops::status::Status;
 use common::ops::transaction::{Assign, Comparison, STEPS_MAX, Step, Transacted, Transaction};
 use common::sizes::LINE_BYTES_MAX;
 use common::value::Value;
@@ -91,6 +92,10 @@ impl Keys {
         }
         let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
         if is_dry_run {
+            if let Some(raft) = client.ask::<Status>(&Request::Status)?.raft {
+                let checked = request.check_version(raft.cluster_version);
+                checked.map_err(|it| self.explain(it.into()).applied(Applied::No))?;
+            }
             return output.answer(&differences::listed(changes)?);
         }
         let done: Transacted = client.ask(&request).map_err(|it| self.explain(it))?;
