@@ -29,6 +29,15 @@ SCRIPT
     [ "$(wc -l <verdicts)" = "$(wc -l <"$root/tests/jinja/table.tsv")" ]
 }
 
+@test "do, break and continue work in a recursive loop, but can't leave its else" {
+    loop='{% for j in [1] %}{% for i in [[[], 0, 1, []], []] recursive %}{% do range(1) %}'
+    loop+='{% if i == 0 %}{% continue %}{% elif i == 1 %}{% break %}{% endif %}{{ "a" ~ loop(i) }}'
+    expect 0 ctl render --jinja <(echo "$loop{% else %}e{% endfor %}{% endfor %}") - --once
+    [ "$output" = aaeae ]
+    expect 65 ctl render --jinja <(echo "$loop{% else %}{% break %}{% endfor %}{% endfor %}") - --once
+    [[ $stderr == *'line 1: break or continue'* ]]
+}
+
 @test "a misspelt name is found at the start, also in a loop without keys" {
     for wrong in 'v | uper' 'v is strng' 'v.uper()' 'kye(v)' 'v | map("uper")' 'key("")' \
         'v | selectattr("a", "equal", 1)'; do

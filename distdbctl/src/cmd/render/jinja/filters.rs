@@ -7,7 +7,8 @@ use crate::cmd::render::jinja::arguments::{self, bind, invalid};
 use crate::cmd::render::jinja::program::COLLECTION;
 use crate::cmd::render::jinja::python::{self, all_defined, defined};
 use crate::cmd::render::jinja::{
-    formats, json, lists, maps, markup, numbers, operators, patterns, range, sets, strings, yaml,
+    formats, json, lists, maps, markup, methods, numbers, operators, patterns, range, sets,
+    strings, yaml,
 };
 
 /// Its names, with blanks between them, and what it does. Its arguments are all defined.
@@ -188,10 +189,12 @@ fn groupby(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
 }
 
 /// To Jinja2, the fields of a map are not attributes.
-fn attr(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
+fn attr(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [value, name] = bind(arguments, "value name")?;
-    if python::is_dict(value.value()?) || value.string().is_ok() {
+    let (value, name) = (value.value()?, name.string()?);
+    let found = methods::check_field(state, value, name, None)?.get_attr(name)?;
+    if python::is_dict(value) && !found.is_undefined() {
         return Err(invalid("attr does not read fields; write VALUE[NAME]"));
     }
-    value.value()?.get_attr(name.string()?)
+    Ok(found)
 }

@@ -5,7 +5,7 @@ use minijinja::{Error, Value};
 
 use crate::cmd::render::jinja::arguments::{bind, check_length, invalid, only};
 use crate::cmd::render::jinja::filters::Filter;
-use crate::cmd::render::jinja::python;
+use crate::cmd::render::jinja::{python, range};
 use crate::cmd::tree::{self, Shape, Tree};
 
 pub(super) const FILTERS: &[Filter] = &[
@@ -46,6 +46,9 @@ pub(super) fn value_of(tree: &Tree, scalar: fn(&str) -> Option<Value>) -> Result
 }
 
 fn write_for_html(arguments: &[Value]) -> Result<Value, Error> {
+    if arguments.first().is_some_and(range::is_range) {
+        return Err(invalid("tojson takes no range; add the filter list"));
+    }
     let escape = |text: String, it: char| text.replace(it, &format!("\\u{:04x}", u32::from(it)));
     Ok(Value::from_safe_string("<>&'".chars().fold(write(arguments, None, true)?, escape)))
 }

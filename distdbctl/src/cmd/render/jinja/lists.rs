@@ -103,7 +103,11 @@ pub(super) fn join(arguments: &[Value]) -> Result<Value, Error> {
 }
 
 fn batch(arguments: &[Value]) -> Result<Value, Error> {
-    let [all, count, filler] = bind(arguments, "value linecount fill_with")?;
+    let [all, mut count, filler] = bind(arguments, "value linecount fill_with")?;
+    // Unless it fills, Jinja2 only compares the count, so 2.0 will do.
+    if let (Some(whole), None) = (count.value()?.as_i64(), filler.optional()) {
+        count.given = Some(whole.into());
+    }
     let size =
         Some(count.size()?).filter(|it| *it > 0).ok_or_else(|| count.expected("positive"))?;
     let mut items = all.items()?;

@@ -43,7 +43,16 @@ impl Literals {
             let (before, first) = (&tokens[..next], spans[next]);
             next += run.len();
             let is_number = matches!(run, [Token::Int(_) | Token::Float(_)]);
-            if !(is_number || is_string(&run[0])) || matches!(before, [.., Token::Dot]) {
+            let is_ordered_none = matches!(
+                (before, run),
+                (
+                    [.., Token::Lt | Token::Lte | Token::Gt | Token::Gte],
+                    [Token::Ident("none" | "None")]
+                )
+            );
+            if !(is_number || is_ordered_none || is_string(&run[0]))
+                || matches!(before, [.., Token::Dot])
+            {
                 continue;
             }
             let Range { start, end } =

@@ -1,5 +1,6 @@
 //! Python's methods. Most are those of `minijinja-contrib`.
 
+use minijinja::value::Rest;
 use minijinja::{Error, State, Value};
 use minijinja_contrib::pycompat::unknown_method_callback as library;
 
@@ -31,8 +32,38 @@ pub(super) fn may_hide_field(name: &str) -> bool {
     name != "index" && (exists(name) || is_of_maps(name) || OF_LISTS.contains(&name))
 }
 
+/// The purpose of a value that is assigned to a variable.
+pub(super) const STORED: &str = "=";
+
+/// A map with a method `name`, to be read in place of `value`. The author probably means a field,
+/// so there is one only if the test `purpose` can't tell them apart, or if a missing field is stored.
+pub(super) fn stand_in(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    name: &str,
+    purpose: Option<&str>,
+) -> Option<Value> {
+    let field = value.get_attr(name).ok()?;
+    let method = Value::from_function(|_: Rest<Value>| -> Result<Value, Error> {
+        Err(invalid("a method can't be called through a variable"))
+    });
+    let is_harmless = match purpose? {
+        STORED => field.is_undefined(),
+        test => {
+            state.perform_test(test, &[field]).ok()?
+                == state.perform_test(test, std::slice::from_ref(&method)).ok()?
+        }
+    };
+    is_harmless.then(|| Value::from_pairs([(Value::from(name), method)]))
+}
+
 /// Returns the value, unless `VALUE.NAME` would be a method in Python.
-pub(super) fn check_field(value: &Value, name: &str) -> Result<Value, Error> {
+pub(super) fn check_field(
+    state: &mut State<'_, '_>,
+    value: &Value,
+    name: &str,
+    purpose: Option<&str>,
+) -> Result<Value, Error> {
     let is_method = if value.as_str().is_some() {
         exists(name) && !is_of_maps(name) && !["changed", "cycle"].contains(&name)
     } else if python::is_list(value) {
@@ -41,9 +72,9 @@ pub(super) fn check_field(value: &Value, name: &str) -> Result<Value, Error> {
         python::is_dict(value) && is_of_maps(name)
     };
     if is_method {
-        return Err(invalid(format!(
-            ".{name} is a method; call it, or write [{name:?}] for a field"
-        )));
+        return stand_in(state, value, name, purpose).ok_or_else(|| {
+            invalid(format!(".{name} is a method; call it, or write [{name:?}] for a field"))
+        });
     }
     Ok(value.clone())
 }
@@ -108,6 +139,12 @@ fn of_string(
             let at = text.find(only(arguments)?.string()?);
             text[..at.ok_or_else(|| invalid("the substring was not found"))?].chars().count().into()
         }
+        "isspace" if arguments.is_empty() => {
+            (!text.is_empty() && text.chars().all(python::is_space)).into()
+        }
+        "strip" if arguments.is_empty() => text.trim_matches(python::is_space).into(),
+        "lstrip" if arguments.is_empty() => text.trim_start_matches(python::is_space).into(),
+        "rstrip" if arguments.is_empty() => text.trim_end_matches(python::is_space).into(),
         "join" => {
             let items = only(arguments)?.items()?;
             if items.iter().any(|it| it.as_str().is_none()) {
@@ -165,10 +202,13 @@ pub(super) fn pad(method: &str, arguments: &[Value]) -> Result<Value, Error> {
 pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, Error> {
     let [value, mark, most] = bind(arguments, "value sep maxsplit")?;
     let turned = |it: &str| if is_from_right { it.chars().rev().collect() } else { it.to_owned() };
-    let mark = mark.optional().map(|_| separator(&mark).map(|it| turned(it).into())).transpose()?;
-    let most = i64::try_from(limit(&most)?).ok();
-    let parts = minijinja::filters::split(&turned(value.string()?).into(), mark, most)?;
-    let mut parts = Vec::from_iter(parts.try_iter()?.map(|part| turned(&part.to_string())));
+    let (text, most): (String, _) = (turned(value.string()?), limit(&most)?);
+    let mut parts: Vec<_> = match mark.optional() {
+        Some(_) => {
+            text.splitn(most.saturating_add(1), &turned(separator(&mark)?)).map(turned).collect()
+        }
+        None => python::words(&text, most).into_iter().map(turned).collect(),
+    };
     if is_from_right {
         parts.reverse();
     }

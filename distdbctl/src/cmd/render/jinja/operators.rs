@@ -8,6 +8,9 @@ use crate::cmd::render::jinja::arguments::{check_length, invalid};
 use crate::cmd::render::jinja::python::{self, defined, text};
 use crate::cmd::render::jinja::{markup, methods, range};
 
+/// In place of the slot in which the library caches a filter or a test.
+pub(super) const UNCACHED: u8 = !0;
+
 // No template can write these as the name of a filter.
 pub(super) const CHAIN: &str = "<<";
 pub(super) const CHAIN_IN: &str = "(in<)";
@@ -16,12 +19,13 @@ pub(super) const FIELD: &str = "(field)";
 pub(super) const IN: &str = "(in)";
 pub(super) const INDEX: &str = "[]";
 pub(super) const ITERABLE: &str = "(for)";
+pub(super) const LIKE: &str = "(like)";
 pub(super) const MAP: &str = "{}";
 pub(super) const POWER: &str = "**";
 pub(super) const PRODUCT: &str = "*";
 pub(super) const REMAINDER: &str = "%";
+pub(super) const SKIPPED: &str = "(skipped)";
 pub(super) const SLICE: &str = "[:]";
-pub(super) const SLICED: &str = "(sliced)";
 pub(super) const SUM: &str = "+";
 
 pub(super) fn add(to: &mut Environment<'_>) {
@@ -65,19 +69,35 @@ pub(super) fn add(to: &mut Environment<'_>) {
     });
     to.add_filter(REMAINDER, remainder);
     to.add_filter(SLICE, check_slice);
-    to.add_filter(SLICED, |part_of: &Value, part: Value| {
-        if range::is_range(part_of) { range::of(&part) } else { markup::like(part_of, part) }
+    to.add_filter(LIKE, |origin: &Value, result: Value| {
+        if range::is_range(origin) { range::of(&result) } else { markup::like(origin, result) }
+    });
+    to.add_filter(SKIPPED, |_: &Value| -> Result<Value, Error> {
+        Err(invalid("`loop` would count an item that this if skips; filter the list first"))
     });
     to.add_filter(SUM, check_sum);
     to.add_filter(PRODUCT, check_product);
     to.add_filter(POWER, check_power);
     to.add_filter(MAP, check_map);
-    to.add_filter(INDEX, |all: Value, index: Value| {
-        check_index(&all, &index).map(|()| vec![index, all])
-    });
+    to.add_filter(INDEX, check_item);
 }
 
-/// Returns the operands, last first, and then the whole for [`SLICED`].
+/// Returns the operands, last first.
+fn check_item(
+    state: &mut State<'_, '_>,
+    all: Value,
+    index: Value,
+    purpose: Option<&str>,
+) -> Result<Vec<Value>, Error> {
+    let all = match (check_index(&all, &index), index.as_str()) {
+        (Ok(()), _) => all,
+        (Err(error), Some(name)) => methods::stand_in(state, &all, name, purpose).ok_or(error)?,
+        (Err(error), None) => return Err(error),
+    };
+    Ok(vec![index, all])
+}
+
+/// Returns the operands, last first, and then the whole for [`LIKE`].
 fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
     if all.is_none() || all.is_undefined() {
         return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
@@ -88,13 +108,14 @@ fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<
     Ok(vec![step, end, start, range::listed(&all)?, all])
 }
 
-/// Returns the operands, last first.
+/// Returns the operands, last first, and then any markup among them for [`LIKE`].
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;
         markup::check_added(&right, std::slice::from_ref(&left))?;
     }
-    Ok(vec![right, left])
+    let markup = [&left, &right].into_iter().find(|it| it.is_safe()).cloned();
+    Ok(vec![right, left, markup.into()])
 }
 
 /// Returns the operands, last first.
@@ -109,7 +130,10 @@ fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
 }
 
 pub(super) fn check_index(all: &Value, index: &Value) -> Result<(), Error> {
-    if python::as_float(index).is_some() && !python::is_map(all) {
+    if python::as_float(index).is_some()
+        && !python::is_map(all)
+        && !all.get_item(index)?.is_undefined()
+    {
         return Err(invalid("an index must be an integer; divide with //"));
     }
     let is_method = index.as_str().is_some_and(methods::is_of_maps) && python::is_dict(all);

@@ -8,14 +8,11 @@ use minijinja::{AutoEscape, Environment, Error, Value};
 
 use crate::cmd::render::jinja::literals::Literals;
 use crate::cmd::render::jinja::operators::{
-    CHAIN, CHAIN_IN, CONCAT, FIELD, IN, INDEX, ITERABLE, MAP, POWER, PRODUCT, REMAINDER, SLICE,
-    SLICED, SUM,
+    CHAIN, CHAIN_IN, CONCAT, FIELD, IN, INDEX, ITERABLE, LIKE, MAP, POWER, PRODUCT, REMAINDER,
+    SLICE, SUM, UNCACHED,
 };
 use crate::cmd::render::jinja::statements::Compiler;
 use crate::cmd::render::jinja::{Mistake, methods};
-
-/// In place of the slot in which the library caches a filter or a test.
-const UNCACHED: u8 = !0;
 
 /// Ansible's own filters and tests may be written with it.
 pub(super) const COLLECTION: &str = "ansible.builtin.";
@@ -73,12 +70,11 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
     // The program ends here. Detours are added behind it.
     let end = code.add(Instruction::Jump(u32::MAX));
     // Checks cost steps, so sums have them only if needed.
-    let has_markup = (0..end).any(|at| {
-        matches!(
-            code.get(at),
-            Some(Instruction::ApplyFilter("e" | "escape" | "forceescape" | "safe" | "tojson", ..))
-        )
-    });
+    let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
+    let has_markup = literals.arguments.iter().any(|it| it.callee == "map" && marks(&it.text))
+        || (0..end).any(
+            |at| matches!(code.get(at), Some(Instruction::ApplyFilter(name, ..)) if marks(name)),
+        );
     for at in 0..end {
         let old = code.get(at).expect("it is before the end").clone();
         let new = match old {
@@ -100,7 +96,7 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &Literals) {
             }
             Instruction::Add if !has_markup => continue,
             Instruction::GetItem if has_plain_index(code, at) => continue,
-            _ => match with_checks(old) {
+            _ => match with_checks(old, purpose(code, at)) {
                 Some(steps) => detour(code, at, steps),
                 None => continue,
             },
@@ -117,9 +113,21 @@ fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
     index.as_str().map_or(index.is_integer(), |name| !methods::is_of_maps(name))
 }
 
+/// The test that the result of the instruction `at` is for, or [`methods::STORED`].
+fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
+    use Instruction::{JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop, Not};
+    match code.get(at + 1) {
+        Some(Instruction::PerformTest(name, Some(1), _)) => Some(name),
+        Some(JumpIfFalse(_) | JumpIfFalseOrPop(_) | JumpIfTrueOrPop(_) | Not) => Some("truthy"),
+        Some(Instruction::StoreLocal(_)) => Some(methods::STORED),
+        _ => None,
+    }
+}
+
 /// The instruction with checks of its operands or its result, if it accepts more than Python.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
-fn with_checks(old: Instruction<'_>) -> Option<Vec<Instruction<'_>>> {
+fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<Instruction<'a>>> {
+    let load_purpose = || Instruction::LoadConst(purpose.into());
     let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
     let after = |check| vec![filter(check, 2), Instruction::UnpackList(2), old.clone()];
     Some(match old {
@@ -130,16 +138,19 @@ fn with_checks(old: Instruction<'_>) -> Option<Vec<Instruction<'_>>> {
             "NotIn" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2), Instruction::Not],
             _ => after(CHAIN),
         },
-        Instruction::Add => after(SUM),
+        Instruction::Add => vec![filter(SUM, 2), Instruction::UnpackList(3), old, filter(LIKE, 2)],
         Instruction::Mul => after(PRODUCT),
+        Instruction::GetItem if purpose.is_some() => {
+            vec![load_purpose(), filter(INDEX, 3), Instruction::UnpackList(2), old]
+        }
         Instruction::GetItem => after(INDEX),
         Instruction::Pow => vec![old, filter(POWER, 1)],
         Instruction::BuildMap(_) => vec![old, filter(MAP, 1)],
         Instruction::GetAttr(name) if methods::may_hide_field(name) => {
-            vec![Instruction::LoadConst(name.into()), filter(FIELD, 2), old]
+            vec![Instruction::LoadConst(name.into()), load_purpose(), filter(FIELD, 3), old]
         }
         Instruction::Slice => {
-            vec![filter(SLICE, 4), Instruction::UnpackList(5), old, filter(SLICED, 2)]
+            vec![filter(SLICE, 4), Instruction::UnpackList(5), old, filter(LIKE, 2)]
         }
         Instruction::PushLoop(_) => vec![filter(ITERABLE, 1), old],
         _ => return None,

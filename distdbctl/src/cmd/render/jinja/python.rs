@@ -189,6 +189,22 @@ pub(super) fn sort(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<()
     Ok(())
 }
 
+pub(super) fn is_space(it: char) -> bool {
+    it.is_whitespace() || matches!(it, '\x1c'..='\x1f')
+}
+
+/// Python's `split` without a separator.
+pub(super) fn words(text: &str, most_cuts: usize) -> Vec<&str> {
+    let (mut words, mut rest) = (Vec::new(), text.trim_start_matches(is_space));
+    while !rest.is_empty() {
+        let cut = rest.split_once(is_space).filter(|_| words.len() < most_cuts);
+        let (word, after) = cut.unwrap_or((rest, ""));
+        words.push(word);
+        rest = after.trim_start_matches(is_space);
+    }
+    words
+}
+
 /// Python's `splitlines`.
 pub(super) fn lines(text: &str, keeps_ends: bool) -> Vec<&str> {
     let is_break =

@@ -5,38 +5,62 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use minijinja::Value;
-use minijinja::machinery::ast::{Block, CallArg, CallBlock, Expr, ForLoop, Macro, Stmt, WithBlock};
+use minijinja::machinery::ast::{
+    BinOpKind, Block, CallArg, CallBlock, Expr, ForLoop, Macro, Stmt, WithBlock,
+};
 use minijinja::machinery::{CodeGenerator, Instruction, Instructions, Span, parse};
 use minijinja::syntax::SyntaxConfig;
+use minijinja::value::Tuple;
 
 use crate::cmd::render::jinja::Mistake;
+use crate::cmd::render::jinja::operators::{SKIPPED, UNCACHED};
 
 /// The library's flag for a macro that takes a `caller`.
 const TAKES_CALLER: u8 = 2;
+
+/// Its flags for a loop that defines the variable `loop`, and for one that can be called.
+const HAS_VARIABLE: u8 = 1;
+const RECURSIVE: u8 = 2;
 
 pub(super) struct Compiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
     /// What `break` must run, last first, to close what is open within the innermost loop.
+    /// `Return` stands for a recursive call, which it can't close.
     exits: Vec<Instruction<'a>>,
     /// The number of scopes around the current statement.
     depth: usize,
+    /// The variables that those scopes may set.
+    locals: Vec<&'a str>,
+    /// The positions of instructions to remove. The generator can't take them back.
+    unwanted: Vec<u32>,
 }
 
 impl<'a> Compiler<'a> {
     pub(super) fn new(source: &'a str) -> Self {
         let code = CodeGenerator::new("", source);
-        Self { source, code, blocks: BTreeMap::new(), exits: Vec::new(), depth: 0 }
+        Self {
+            source,
+            code,
+            blocks: BTreeMap::new(),
+            exits: Vec::new(),
+            depth: 0,
+            locals: Vec::new(),
+            unwanted: Vec::new(),
+        }
     }
 
     /// The main program, and its blocks.
     pub(super) fn finish(self) -> (Instructions<'a>, BTreeMap<&'a str, Instructions<'a>>) {
-        (self.code.finish().0, self.blocks)
+        (without(self.code, &self.unwanted), self.blocks)
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no body")]
     pub(super) fn statement(&mut self, statement: &Stmt<'a>) -> Result<(), Mistake> {
+        if self.depth == 0 && !matches!(statement, Stmt::Template(_) | Stmt::IfCond(_)) {
+            self.locals = assigned(&compiled(|code| code.compile_stmt(statement)));
+        }
         match statement {
             Stmt::Template(it) => self.all(&it.children)?,
             Stmt::IfCond(it) => {
@@ -72,12 +96,23 @@ impl<'a> Compiler<'a> {
                 self.add([Instruction::StoreLocal(it.name)]);
             }
             Stmt::CallBlock(it) => self.call(it, it.span())?,
-            Stmt::Break(_) | Stmt::Continue(_) => {
-                self.add(self.exits.clone().into_iter().rev());
+            Stmt::Break(it) => self.leave(statement, it.span())?,
+            Stmt::Continue(it) => self.leave(statement, it.span())?,
+            Stmt::Do(_) => {
                 self.code.compile_stmt(statement);
+                self.add([Instruction::DiscardTop]);
             }
             _ => self.code.compile_stmt(statement),
         }
+        Ok(())
+    }
+
+    fn leave(&mut self, statement: &Stmt<'a>, span: Span) -> Result<(), Mistake> {
+        if self.exits.iter().any(|it| matches!(it, Instruction::Return)) {
+            return Err(unsupported(span, "break or continue in the else of a recursive loop"));
+        }
+        self.add(self.exits.clone().into_iter().rev());
+        self.code.compile_stmt(statement);
         Ok(())
     }
 
@@ -137,35 +172,98 @@ impl<'a> Compiler<'a> {
 
     fn for_loop(&mut self, it: &ForLoop<'a>, span: Span) -> Result<(), Mistake> {
         let has_else = !it.else_body.is_empty();
-        // They would apply only to the outermost level.
-        if it.recursive && (has_else || it.filter_expr.is_some()) {
-            return Err(unsupported(span, "a recursive loop with if or else"));
-        }
+        let body = compiled(|code| it.body.iter().for_each(|it| code.compile_stmt(it)));
         self.code.compile_expr(&it.iter);
+        if it.recursive || it.filter_expr.as_ref().is_some_and(|it| reads_what_is_set(it, &body)) {
+            return self.stepwise_loop(it, &body, span);
+        }
         if let Some(condition) = &it.filter_expr {
-            // Jinja2 tests each item just before its round.
-            if reads_what_is_set(condition, &it.body) {
-                return Err(unsupported(span, "a loop whose if reads a field that its body sets"));
-            }
             self.select(&it.target, condition);
         }
-        self.code.start_for_loop(true, it.recursive);
-        self.code.compile_assignment(&it.target);
-        let outer = mem::take(&mut self.exits);
-        // Macros would keep the variables of earlier rounds, unless each round has a frame.
-        let body = compiled(|code| it.body.iter().for_each(|it| code.compile_stmt(it)));
-        if body.iter().any(|it| matches!(it, Instruction::BuildMacro(..))) {
-            self.framed(&it.body)?;
-        } else {
-            self.scope(&it.body, &[])?;
-        }
-        self.exits = outer;
+        self.code.start_for_loop(true, false);
+        self.round(it, &body)?;
         self.code.end_for_loop(has_else);
         if has_else {
             self.code.start_if();
             self.framed(&it.else_body)?;
             self.code.end_if();
         }
+        Ok(())
+    }
+
+    /// Runs the body for the item on the stack.
+    fn round(&mut self, it: &ForLoop<'a>, body: &[Instruction<'a>]) -> Result<(), Mistake> {
+        self.code.compile_assignment(&it.target);
+        let outer = mem::take(&mut self.exits);
+        // Macros would keep the variables of earlier rounds, unless each round has a frame.
+        if body.iter().any(|it| matches!(it, Instruction::BuildMacro(..))) {
+            self.framed(&it.body)?;
+        } else {
+            self.scope(&it.body, &[])?;
+        }
+        self.exits = outer;
+        Ok(())
+    }
+
+    /// Tests each item just before its round. A recursive call runs from `PushLoop` to
+    /// `PopLoopFrame`, so `if` and `else` lie between them. Meanwhile, the stack holds whether
+    /// `else` is due.
+    fn stepwise_loop(
+        &mut self,
+        it: &ForLoop<'a>,
+        body: &[Instruction<'a>],
+        span: Span,
+    ) -> Result<(), Mistake> {
+        use Instruction::{DiscardTop, LoadConst, Lookup, PopFrame, PushWith, StoreLocal};
+        let is_counted = reads_position(body);
+        let early = it.filter_expr.as_ref().and_then(|it| unchanging_part(it, body));
+        if let Some(condition) = early.filter(|_| is_counted) {
+            self.select(&it.target, condition);
+        }
+        // Each level starts with the variables from before the loop. They are saved under the
+        // loop's text, which is no other variable's name.
+        let saved = &self.source[span.start_offset as usize..span.end_offset as usize];
+        let mut names = assigned(body);
+        names.extend(assigned(&compiled(|code| code.compile_assignment(&it.target))));
+        self.add(names.iter().copied().chain(["loop"]).map(Lookup));
+        self.add([Instruction::BuildList(Some(names.len() + 1)), PushWith, StoreLocal(saved)]);
+        let restore = |outer_loop| {
+            let values = [Lookup(saved), Instruction::UnpackList(names.len() + 1)];
+            values.into_iter().chain(names.iter().copied().map(StoreLocal)).chain([outer_loop])
+        };
+        let flags = HAS_VARIABLE | if it.recursive { RECURSIVE } else { 0 };
+        self.add([Instruction::PushLoop(flags), LoadConst(true.into())]);
+        self.unwanted.push(self.code.next_instruction());
+        self.code.start_for_loop(true, false);
+        if let Some(condition) = &it.filter_expr {
+            self.add([Instruction::DupTop, PushWith]);
+            self.add(restore(StoreLocal("loop")));
+            self.code.compile_assignment(&it.target);
+            self.code.compile_expr(condition);
+            self.add([PopFrame]);
+            self.code.start_if();
+        }
+        self.add([Instruction::Swap, DiscardTop, LoadConst(false.into()), Instruction::Swap]);
+        self.add(restore(DiscardTop));
+        self.round(it, body)?;
+        if it.filter_expr.is_some() {
+            self.code.start_else();
+            if is_counted {
+                self.code.add_with_span(Instruction::ApplyFilter(SKIPPED, Some(1), UNCACHED), span);
+            }
+            self.add([DiscardTop]);
+            self.code.end_if();
+        }
+        self.code.end_for_loop(false);
+        self.unwanted.push(self.code.next_instruction() - 1);
+        self.code.start_if();
+        self.add([PushWith]);
+        self.add(restore(StoreLocal("loop")));
+        let exit = if it.recursive { Instruction::Return } else { PopFrame };
+        self.scope(&it.else_body, &[PopFrame, exit, PopFrame])?;
+        self.add([PopFrame]);
+        self.code.end_if();
+        self.add([Instruction::PopLoopFrame, PopFrame]);
         Ok(())
     }
 
@@ -187,17 +285,30 @@ impl<'a> Compiler<'a> {
     }
 
     fn block(&mut self, block: &Block<'a>, span: Span) -> Result<(), Mistake> {
+        let body = compiled(|code| block.body.iter().for_each(|it| code.compile_stmt(it)));
         // It would see the variables around it, unlike in Jinja2.
-        if self.depth > 0 {
-            return Err(unsupported(span, "a block within a statement other than if"));
+        let local = variables(&body).into_iter().find(|it| self.locals.contains(it));
+        if self.depth > 0
+            && let Some(name) = local.or(uses_of_loop(&body).next().map(|_| "loop"))
+        {
+            return Err(unsupported(
+                span,
+                &format!("a block that reads the local variable {name}"),
+            ));
         }
         if block.required {
             return Err(unsupported(span, "a required block"));
         }
         let outer = mem::replace(&mut self.code, CodeGenerator::new("", self.source));
+        let unwanted = mem::take(&mut self.unwanted);
+        self.locals.extend(assigned(&body));
         self.scope(&block.body, &[])?;
-        self.blocks.insert(block.name, mem::replace(&mut self.code, outer).finish().0);
+        let (code, unwanted) =
+            (mem::replace(&mut self.code, outer), mem::replace(&mut self.unwanted, unwanted));
+        self.blocks.insert(block.name, without(code, &unwanted));
+        self.add([Instruction::LoadConst(false.into()), Instruction::PushAutoEscape]);
         self.code.add_with_span(Instruction::CallBlock(block.name), span);
+        self.add([Instruction::PopAutoEscape]);
         Ok(())
     }
 
@@ -211,19 +322,18 @@ impl<'a> Compiler<'a> {
         });
         let mut used = BTreeSet::from_iter(variables(&inner));
         used.retain(|name| !parameters.contains(name));
-        let is_set = |name: &str| {
-            inner.iter().any(|it| matches!(it, Instruction::StoreLocal(it) if *it == name))
-        };
-        if let Some(name) =
-            ["varargs", "kwargs"].into_iter().find(|it| used.contains(it) && !is_set(it))
-        {
-            return Err(unsupported(span, name));
-        }
         // The definition skips the body. A call enters it with the arguments on the stack.
         self.code.add_with_span(Instruction::LoadConst(false.into()), span);
         self.code.start_if();
         let entry = self.code.next_instruction();
         self.add(parameters.iter().rev().copied().map(Instruction::StoreLocal));
+        // The library refuses a call with surplus arguments.
+        let no_items = Instruction::LoadConst(Tuple::from(Vec::<Value>::new()).into());
+        for (name, empty) in [("varargs", no_items), ("kwargs", Instruction::BuildMap(0))] {
+            if used.remove(name) {
+                self.add([empty, Instruction::StoreLocal(name)]);
+            }
+        }
         for (name, default) in
             parameters[it.args.len() - it.defaults.len()..].iter().zip(&it.defaults)
         {
@@ -277,14 +387,52 @@ impl<'a> Compiler<'a> {
     }
 }
 
-fn reads_what_is_set<'a>(condition: &Expr<'a>, body: &[Stmt<'a>]) -> bool {
+fn without<'a>(code: CodeGenerator<'a>, unwanted: &[u32]) -> Instructions<'a> {
+    let (mut code, _) = code.finish();
+    for at in unwanted {
+        *code.get_mut(*at).expect("it was added") = Instruction::Jump(at + 1);
+    }
+    code
+}
+
+/// The instruction after each `loop` that means a loop around the body.
+fn uses_of_loop<'a, 'b>(body: &'b [Instruction<'a>]) -> impl Iterator<Item = &'b Instruction<'a>> {
+    let mut inner = Vec::new();
+    body.windows(2).filter_map(move |pair| {
+        match pair {
+            [Instruction::PushLoop(flags), _] => inner.push(flags & HAS_VARIABLE != 0),
+            [Instruction::PopLoopFrame, _] => _ = inner.pop(),
+            [Instruction::Lookup("loop"), next] if !inner.contains(&true) => return Some(next),
+            _ => {}
+        }
+        None
+    })
+}
+
+/// Whether it may read `loop.index`, `loop.last` or the like.
+fn reads_position(body: &[Instruction<'_>]) -> bool {
+    uses_of_loop(body).any(|it| !matches!(it, Instruction::GetAttr("depth" | "depth0")))
+}
+
+/// The longest start of `a and b and ...` that the body does not affect.
+fn unchanging_part<'a, 'b>(
+    mut condition: &'b Expr<'a>,
+    body: &[Instruction<'a>],
+) -> Option<&'b Expr<'a>> {
+    while reads_what_is_set(condition, body) {
+        let Expr::BinOp(both) = condition else { return None };
+        condition = matches!(both.op, BinOpKind::ScAnd).then_some(&both.left)?;
+    }
+    Some(condition)
+}
+
+fn reads_what_is_set<'a>(condition: &Expr<'a>, body: &[Instruction<'a>]) -> bool {
     use Instruction::{GetAttr, Lookup, SetAttr};
     let read = compiled(|code| code.compile_expr(condition));
     let is_read = |set: (&str, &str)| {
         read.windows(2)
             .any(|it| matches!(*it, [Lookup(name), GetAttr(field)] if (name, field) == set))
     };
-    let body = compiled(|code| body.iter().for_each(|it| code.compile_stmt(it)));
     body.windows(2)
         .any(|it| matches!(*it, [Lookup(name), SetAttr(field)] if is_read((name, field))))
 }
@@ -305,6 +453,14 @@ fn variables<'a>(code: &[Instruction<'a>]) -> Vec<&'a str> {
         } else {
             None
         }
+    };
+    code.iter().filter_map(variable).collect()
+}
+
+/// The variables that are set.
+fn assigned<'a>(code: &[Instruction<'a>]) -> Vec<&'a str> {
+    let variable = |it: &Instruction<'a>| {
+        if let Instruction::StoreLocal(name) = *it { Some(name) } else { None }
     };
     code.iter().filter_map(variable).collect()
 }

@@ -164,7 +164,7 @@ fn replace(arguments: &[Value]) -> Result<Value, Error> {
 fn trim(arguments: &[Value]) -> Result<Value, Error> {
     let [value, chars] = bind(arguments, "value chars")?;
     let chars = chars.optional().map(|_| chars.string()).transpose()?;
-    let is_cut = |it: char| chars.map_or(it.is_whitespace(), |chars| chars.contains(it));
+    let is_cut = |it: char| chars.map_or(python::is_space(it), |chars| chars.contains(it));
     Ok(value.text()?.trim_matches(is_cut).into())
 }
 
