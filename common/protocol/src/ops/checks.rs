@@ -18,6 +18,7 @@ use crate::ops::touch::Keys;
 const PROGRESS_MIN: Duration = Duration::from_millis(10);
 
 impl Request {
+    #[expect(clippy::use_self, reason = "the short name keeps the table narrow")]
     #[rustfmt::skip] // The last arm would take a line for each operation.
     pub(super) fn check(&self) -> Result<(), Failure> {
         use Request as R;

@@ -54,7 +54,7 @@ impl Served {
                 }
                 Answer::Reply(_, Ok(Reply::Page(page))) => self.pages.push(Some(page)),
                 Answer::Reply(_, Err(it)) if it.code == ErrorCode::Compacted => {
-                    self.pages.push(None)
+                    self.pages.push(None);
                 }
                 Answer::Reply(_, outcome) => assert!(outcome.is_ok(), "{outcome:?}"),
             }

@@ -41,7 +41,7 @@ impl Pages {
         for result in results {
             match result {
                 StepDone::Scan(page) => {
-                    page.revision.into_iter().for_each(|it| self.expect(now, it))
+                    page.revision.into_iter().for_each(|it| self.expect(now, it));
                 }
                 StepDone::Transact { results, .. } => self.expect_rests(now, results),
                 StepDone::Put { .. } | StepDone::DeleteRange { .. } | StepDone::Incr { .. } => {}
