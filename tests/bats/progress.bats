@@ -100,6 +100,7 @@ stall() {
     eventually has_voters node1 2
     head -c 100000 /dev/zero >value
     while ctl --node node2 put "key$((++count))" <value; do :; done
+    ctl --node node2 put small 1
     eventually says node2 "don't work.*quota of node1, the leader" explain
     for node in node1 node2; do
         expect 7 ctl --node $node health

@@ -241,7 +241,9 @@ impl Node {
         }
         while let Some(request) = waits.all.next_late(now) {
             let condition = waits.forget(request).expect("who has a deadline waits");
-            let message = format!("timed out waiting for {condition}");
+            let stall = self.raft_mode.as_ref().and_then(|it| it.check_applying().err());
+            let cause = stall.map_or(String::new(), |it| format!(": {}", it.message));
+            let message = format!("timed out waiting for {condition}{cause}");
             let failure = Failure::new(ErrorCode::Timeout, message);
             effects.answer(request, Answer::Reply(self.header(), Err(failure)));
         }

@@ -176,6 +176,11 @@ impl Raft {
             is_disk_full: self.free_space.is_full(),
             is_disk_busy: self.syncing.is_some() || effects.saving == Saving::Postponed,
         };
+        let pause = now.since(self.health.reviewed);
+        let decides_alone = || self.configuration().is_majority(|voter| voter == self.config.node);
+        if pause > self.config.heartbeat_interval * 3 && !decides_alone() {
+            self.health.gauge.on_paused(now, pause);
+        }
         self.health.gauge.update(now, &sample);
         if self.health.gauge.has_hung() && !sample.is_disk_busy && !sample.is_disk_full {
             self.save_commit();

@@ -113,7 +113,7 @@ impl Daemon {
                 }
                 Err(error) => return error,
             };
-            node.note_term(status.term);
+            node.note_term(status.term, status.ready);
             node.note_revision(status.revision);
             let (leadership, pause) = match status.leader {
                 Some(_) => {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use common::client::Error;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::put_many::PlainPut;
+use common::ops::reply::Served;
 use common::ops::request::{Call, Request};
 use common::ops::scan::Scan;
 use common::ops::status::{RaftStatus, Status as NodeStatus};
@@ -96,8 +97,11 @@ impl Node {
         self.revision.fetch_max(revision, Ordering::Relaxed);
     }
 
-    pub(crate) fn note_term(&self, term: u64) {
-        self.term.fetch_max(term, Ordering::Relaxed);
+    /// Patroni takes data with the latest term for current, so a node that may lag keeps its old one.
+    pub(crate) fn note_term(&self, term: u64, is_current: bool) {
+        if is_current {
+            self.term.fetch_max(term, Ordering::Relaxed);
+        }
     }
 
     /// The header of an answer at this revision.
@@ -178,7 +182,7 @@ impl Context {
         let (reply, _) = outcome?;
         // Only raft mode has terms.
         let (term, revision) = reply.header.term.zip(reply.header.revision).unwrap_or_default();
-        self.node.note_term(term);
+        self.node.note_term(term, reply.header.served != Some(Served::Stale));
         self.node.note_revision(revision);
         Ok((reply.result.expect("a success has a result"), revision))
     }

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | stalled | has waited [`HANG_TIME`] for its running or its last sync; or lacks committed entries, and has a full disk or has received nothing for that time |
 //! | caught up | has stored and applied what was committed [`LAG_MAX`] ago |
-//! | catching up | all others, including one that has had no leader for that time |
+//! | catching up | all others, including one that has had no leader, or was paused, for that time |
 //!
 //! The lag is measured in rounds (thesis §4.2.1): the time until the node has what was committed
 //! when the round began. So neither idleness nor the size of the load matters, and slow syncs
@@ -30,6 +30,9 @@ const BLOCKED_MIN: Duration = Duration::from_millis(500);
 
 /// A sound node stores and applies an entry within this time.
 const MOMENT: Duration = Duration::from_millis(100);
+
+/// After a pause, the messages that have waited in its sockets are read within this time.
+const OLD_MESSAGES: Duration = Duration::from_millis(400);
 
 /// A node's position at the end of a commit.
 #[derive(Debug, Clone, Copy, Default)]
@@ -61,7 +64,7 @@ pub(crate) enum Applying {
 enum Phase {
     #[default]
     Started,
-    /// It was stuck, or without a leader.
+    /// It was stuck, paused, or without a leader.
     Returning,
     Lagging,
     Level,
@@ -80,6 +83,8 @@ pub(super) struct Gauge {
     /// Since when the node has lacked committed entries without receiving any.
     starved_since: Option<Time>,
     leaderless_since: Option<Time>,
+    /// When a long pause of the process has ended, if that was recently.
+    resumed: Option<Time>,
     syncing_since: Option<Time>,
     last_sync: Duration,
 }
@@ -123,8 +128,15 @@ impl Gauge {
     pub(super) fn is_running(&self) -> bool {
         self.round.is_some()
             || self.is_stalled
-            || self.starved_since.or(self.syncing_since).is_some()
+            || self.starved_since.or(self.syncing_since).or(self.resumed).is_some()
             || self.leaderless_since.is_some() && self.has_caught_up()
+    }
+
+    /// The node has not run for some time, while others may have gone on.
+    pub(super) fn on_paused(&mut self, now: Time, pause: Duration) {
+        if pause >= LAG_MAX && self.phase > Phase::Started {
+            self.resumed = Some(now);
+        }
     }
 
     pub(super) fn on_synced(&mut self, now: Time) {
@@ -149,11 +161,16 @@ impl Gauge {
             || self.applying == Applying::Blocked && sample.is_disk_full
             || elapsed(now, self.syncing_since) >= HANG_TIME
             || self.has_hung() && !sample.is_disk_full;
-        let is_cut_off = elapsed(now, self.leaderless_since) >= LAG_MAX;
+        self.resumed.take_if(|at| now.since(*at) >= LAG_MAX);
+        // Old heartbeats prove nothing, and a link that ends after them has ended in the pause.
+        let was_away =
+            self.resumed.is_some_and(|at| now.since(at) < OLD_MESSAGES || sample.led_in.is_none());
+        let is_cut_off = was_away || elapsed(now, self.leaderless_since) >= LAG_MAX;
         if is_cut_off || self.applying == Applying::Stuck {
             (self.phase, self.round) = (self.phase.min(Phase::Returning), None);
         }
         match sample.led_in {
+            Some(_) if was_away => {}
             Some(term) => self.time_round(now, term, sample),
             None => self.leaderless_since = self.leaderless_since.or(Some(now)),
         }

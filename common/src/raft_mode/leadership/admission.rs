@@ -22,7 +22,7 @@ use crate::storage::MAINTENANCE_BYTES;
 use crate::term::Index;
 use crate::time::Time;
 
-/// How long a refused write shows that the quota is used up, unless another one is accepted.
+/// How long a refused write shows that the quota is used up, unless space is freed for it.
 const REFUSAL_REPORTED: Duration = Duration::from_secs(60);
 
 const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
@@ -39,7 +39,7 @@ pub(super) struct Admission {
     /// The answers that the proposed writes with `once` will add when they are applied.
     once: VecDeque<(Index, u64)>,
     once_bytes: u64,
-    /// The size of the last write that stores anything, if the quota had no space for it.
+    /// The size of the last write that the quota had no space for.
     refused_bytes: u64,
     refused_at: Time,
 }
@@ -106,14 +106,10 @@ impl Admission {
         self.check_once(replica, quota, proposal)?;
         let needed = proposal.len() as u64;
         let taken = replica.stored_of(quota) + replica.raft().unapplied_bytes();
-        let fits = taken + needed <= quota;
-        if fits && self.refused_bytes == 0 || !grows(proposal) {
+        if taken + needed <= quota || !grows(proposal) {
             return Ok(());
         }
-        (self.refused_bytes, self.refused_at) = (if fits { 0 } else { needed }, replica.now());
-        if fits {
-            return Ok(());
-        }
+        (self.refused_bytes, self.refused_at) = (needed, replica.now());
         let message = format!(
             "quota exceeded: {needed} more bytes are needed, and {taken} of {quota} are in use"
         );

@@ -119,7 +119,7 @@ pub(crate) async fn move_leader(
 
 pub(crate) async fn node_status(context: &Context) -> Result<NodeStatus, Status> {
     let status: NodeStatus = context.ask(Request::Status).await?;
-    context.node.note_term(status.term);
+    context.node.note_term(status.term, status.ready);
     context.node.note_revision(status.revision);
     Ok(status)
 }

@@ -111,6 +111,20 @@ fn a_disk_that_has_hung_must_end_a_sync_in_time() {
 }
 
 #[test]
+fn a_paused_node_has_to_catch_up_whatever_its_old_heartbeats_say() {
+    let mut gauge = level();
+    gauge.on_paused(at(10_000), Duration::from_secs(10));
+    let leaderless = Sample { led_in: None, ..holding(10, 10) };
+    for (ms, sample) in [(10_000, holding(10, 10)), (10_100, leaderless), (11_000, holding(11, 50))]
+    {
+        gauge.update(at(ms), &sample);
+        assert_eq!((gauge.progress(), gauge.has_caught_up()), (CatchingUp, false), "{ms}");
+    }
+    gauge.update(at(12_000), &holding(50, 50));
+    assert_eq!(gauge.progress(), CaughtUp);
+}
+
+#[test]
 fn an_election_changes_nothing() {
     let mut gauge = level();
     gauge.update(at(0), &Sample { led_in: None, ..holding(10, 10) });
