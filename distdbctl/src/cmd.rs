@@ -14,6 +14,7 @@ mod cluster;
 mod command;
 mod complete;
 mod conflicts;
+mod cut;
 mod differences;
 mod dollar_quote;
 mod edit;

@@ -65,3 +65,38 @@ prepare() {
     expect 0 ctl txn <file
     holds node1 a 1
 }
+
+@test "a fenced transaction runs no branch once the lock has had a later holder" {
+    old=$(ctl lock l -- printenv DISTDB_TOKEN)
+    new=$(ctl lock l -- printenv DISTDB_TOKEN)
+    for text in 'incr n' 'if exists n then else incr n' 'get n' '{"then":[{"op":"incr","key":"n"}]}'; do
+        expect 3 ctl txn --fence "$old" "$text"
+        [ -z "$output" ]
+        [[ $stderr == *token* ]]
+    done
+    expect 0 ctl txn --fence "$new" 'incr n; get n'
+    [ "$output" = $'incr\t1\nget\t1' ]
+    # As for put, the variable alone fences nothing.
+    DISTDB_TOKEN=$old expect 0 ctl txn 'incr n'
+    holds node1 n 2
+}
+
+@test "a cut list is reported in every command and format, and a limit is not" {
+    seq -f 'put p/%g v' 1001 | ctl batch >/dev/null
+    for n in 1 2 3 4 5 6; do head -c 900000 /dev/zero | tr '\0' v | ctl put "big/$n" -; done
+    warns() { { ctl "$@" 2>&1 >/dev/null || true; } | grep -E 'is cut|omits some keys'; }
+    for format in text json raw; do
+        ctl -o $format txn 'list p/' >/dev/null
+        warns -o $format txn 'list p/'
+        warns -o $format txn 'list --start big/'
+        for line in 'txn "list p/"' 'list big/' 'list big/ --reverse' '{"op":"list","prefix":"big/"}'; do
+            warns -o $format batch <<<"$line"
+        done
+    done
+    warns call txn '{"then":[{"op":"list","prefix":"p/"}]}'
+    warns -o json batch <<<'delete --prefix big/ --previous'
+    for line in 'list p/ --limit 5' '{"op":"txn","then":[{"op":"list","prefix":"p/","limit":5}]}'; do
+        expect 0 ctl batch <<<"$line"
+        [ -z "$stderr" ]
+    done
+}

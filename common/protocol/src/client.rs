@@ -4,6 +4,7 @@
 //! - [`retry`] repeats a request where that is safe, and knows whether a failed write was applied.
 //! - [`session`] remembers what a client has seen, so that no node shows it an older state.
 //! - [`pages`] continues a list at the revision of its first page.
+//! - [`txn`] chooses the operation for a transaction, and reads any answer in one form.
 //! - [`pipeline`] keeps many requests in flight on one connection.
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
@@ -27,6 +28,7 @@ pub mod retry;
 pub mod session;
 #[cfg(test)]
 mod tests;
+pub mod txn;
 pub mod watch;
 
 pub use error::{Error, ErrorKind};

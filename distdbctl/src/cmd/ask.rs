@@ -44,7 +44,11 @@ impl Ask {
         request: Request,
         see: impl Fn(R) -> Result<A, Problem> + Send + 'static,
     ) -> Self {
-        let view: View = Box::new(move |line| Ok(Box::new(see(decode::result(line)?)?)));
+        Self::viewing(request, Box::new(move |line| Ok(Box::new(see(decode::result(line)?)?))))
+    }
+
+    /// Like `trying`, but `view` gets the reply as it came.
+    pub(crate) fn viewing(request: Request, view: View) -> Self {
         Self {
             request,
             once: None,

@@ -8,6 +8,7 @@ use common::text;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
+use crate::cmd::cut;
 use crate::process::waiting;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
@@ -36,8 +37,12 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
     line.push(b'\n');
     let deadline = client.deadline();
     client.connect(Awaits::Known, deadline)?;
-    client.send_line(&line, may_change(&line), deadline)?;
+    let (request, may_change) = understand(&line);
+    client.send_line(&line, may_change, deadline)?;
     let mut reply = client.receive(deadline)?;
+    if let Some(warning) = request.and_then(|request| cut::in_reply(request, &reply)) {
+        output.note(&warning);
+    }
     loop {
         output.line(&reply)?;
         output.flush()?;
@@ -66,9 +71,11 @@ pub(crate) fn call(client: &mut Client, call: &Call, output: &mut Output) -> Res
     }
 }
 
-/// Whether a request may have an effect. One that we can't parse is assumed to.
-pub(super) fn may_change(line: &[u8]) -> bool {
-    requests::Call::parse(line).map_or(true, |call| call.request.may_change())
+/// The request of a line, and whether it may have an effect. One that we can't parse is assumed to.
+pub(super) fn understand(line: &[u8]) -> (Option<requests::Request>, bool) {
+    let request = requests::Call::parse(line).ok().map(|call| call.request);
+    let may_change = request.as_ref().is_none_or(requests::Request::may_change);
+    (request, may_change)
 }
 
 fn members(call: &Call) -> Result<Map<String, Value>, Problem> {
@@ -91,6 +98,7 @@ mod tests {
 
     #[test]
     fn only_what_writes_may_have_had_an_effect() {
+        let may_change = |line: &[u8]| understand(line).1;
         for line in [
             r#"{"op":"trace"}"#,
             r#"{"op":"get","key":"k"}"#,

@@ -75,9 +75,7 @@ pub(super) fn history(key: &OsStr) -> Result<Ask, Problem> {
     let request = Request::History(keys::History::new(arguments::key(key)?));
     Ok(Ask::trying(request, |reply: reply::History| {
         let lines = reply.versions.iter().map(cells).collect::<Result<_, _>>()?;
-        let more = reply.more.then(|| "a batch prints only the first page of a history".to_owned());
-        Ok(Said::each(Text::Cells(lines), reply.versions)
-            .with_warning(more.or(log::cut_at(reply.floor))))
+        Ok(Said::each(Text::Cells(lines), reply.versions).with_warning(log::cut_at(reply.floor)))
     }))
 }
 

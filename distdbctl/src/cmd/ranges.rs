@@ -11,11 +11,11 @@ use common::ops::request::Request;
 use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
-use serde::Serialize;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::cut;
 use crate::cmd::items::{self, cells};
-use crate::term::answer::{self, Answer, Said, Text};
+use crate::term::answer::{self, Said, Text};
 use crate::term::arguments;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
@@ -113,7 +113,7 @@ fn kept(done: Transacted) -> Result<Said<Written>, Problem> {
 pub(super) fn delete(span: Span, previous: bool) -> Ask {
     let mut delete = DeleteRange::new(span);
     delete.previous = previous;
-    Ask::new(Request::DeleteRange(delete), Deleted)
+    Ask::trying(Request::DeleteRange(delete), deleted)
 }
 
 /// Outside a batch, all previous keys are fetched, page by page.
@@ -133,40 +133,21 @@ pub(super) fn delete_and_list(
         // The keys are gone, so what has come is printed.
         fetched.err().iter().for_each(|problem| output.note(&problem.to_string()));
     }
-    output.answer(&Deleted(done))
+    output.answer(&deleted(done)?)
 }
 
 /// The number of keys, or the keys as they were.
-#[derive(Serialize)]
-struct Deleted(RangeDeleted);
-
-impl Answer for Deleted {
-    fn text(&self) -> Result<Text, Problem> {
-        let Some(page) = &self.0.previous else { return Ok(Text::plain(self.0.deleted)) };
-        rows(&page.items).map(Text::Cells)
-    }
-
-    fn note(&self, _is_verbose: bool) -> Option<String> {
-        self.0.previous.as_ref().and_then(note_of_cut)
-    }
-
-    fn exit(&self) -> Exit {
-        if self.0.previous.as_ref().is_some_and(|page| page.cut) {
-            return Exit::BAD_DATA;
-        }
-        if self.0.deleted > 0 { Exit::DONE } else { Exit::NO }
-    }
+fn deleted(done: RangeDeleted) -> Result<Said<RangeDeleted>, Problem> {
+    let (text, warning) = match &done.previous {
+        Some(page) => (Text::Cells(rows(&page.items)?), cut::in_page(page)),
+        None => (Text::plain(done.deleted), None),
+    };
+    let has_deleted = done.deleted > 0;
+    let said = Said::new(text, done).or(has_deleted, Exit::NO);
+    Ok(said.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning))
 }
 
 /// The key and the value of each item.
 pub(super) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, Problem> {
     items.iter().map(cells).collect()
-}
-
-pub(super) fn note_of_cut(page: &Page) -> Option<String> {
-    let revision = page.revision.filter(|_| page.cut)?;
-    Some(format!(
-        "the change was applied, but the answer omits some keys of revision {revision}; read them \
-         with list --rev"
-    ))
 }

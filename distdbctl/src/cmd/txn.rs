@@ -14,18 +14,16 @@ use std::io::{IsTerminal, stdin};
 use std::path::{Path, PathBuf};
 
 use clap::Args as ClapArgs;
+use common::client;
 use common::ops::compare::{Compare, Target};
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::reply::{OpDone, TxnDone};
 use common::ops::request::{Call, Request};
 use common::text;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::dollar_quote;
 use crate::cmd::flags::Once;
-use crate::cmd::{dollar_quote, items};
-use crate::term::answer::{self, Said, Text};
 use crate::term::arguments;
-use crate::term::exit::Exit;
 use crate::term::problem::{Code, OwnCode, Problem};
 
 #[derive(Debug, ClapArgs)]
@@ -35,6 +33,9 @@ pub(crate) struct Txn {
     /// Read it from this file
     #[arg(short, long, conflicts_with = "text")]
     pub(crate) file: Option<PathBuf>,
+    /// Only if this fencing token is that of the lock's latest holder; else run neither branch, and exit 3
+    #[arg(long, value_name = "TOKEN")]
+    pub(crate) fence: Option<u64>,
     #[command(flatten)]
     pub(crate) once: Once,
 }
@@ -53,24 +54,32 @@ const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
 pub(super) fn txn(txn: Txn) -> Result<Ask, Problem> {
     let (request, warnings) = parse(&read(&txn)?)?;
-    if let Request::Transact(asked) = request.clone() {
-        let ask = Ask::trying(request, move |done| results::Results::of(&asked, &done));
-        return Ok(Ask { warnings, ..ask.once(txn.once) });
-    }
-    let ask = Ask::trying(request, |done: TxnDone| {
-        let (lines, succeeded) = (done.results.iter().map(cells), done.succeeded);
-        let text = Text::Cells(lines.collect::<Result<_, _>>()?);
-        // C2: what was done else was done because the condition was false.
-        Ok(Said::new(text, done).or(succeeded, Exit::CONDITION_FAILED))
-    });
-    let asked = ask.request.clone();
-    let ask = ask.explaining(move |problem| blame_version(&asked, problem));
+    let request = match txn.fence {
+        Some(token) => fenced(&request, token)?,
+        None => request,
+    };
+    let (asked, blamed) = (request.clone(), request.clone());
+    let ask = Ask::viewing(request, Box::new(move |line| results::answer(&asked, line)));
+    let ask = ask.explaining(move |problem| blame_version(&blamed, problem));
     Ok(Ask { warnings, ..ask.once(txn.once) })
+}
+
+fn fenced(request: &Request, token: u64) -> Result<Request, Problem> {
+    if matches!(request, Request::TransactFenced(_)) {
+        return Err(Problem::usage("--fence doesn't work with the operation transact_fenced")
+            .with_hint("put the token in its field `fence`"));
+    }
+    if let Request::Txn(txn) = request {
+        txn.check()?;
+    }
+    let transaction = client::txn::general(request).expect("it is a valid transaction");
+    Ok(client::txn::request(&transaction, false, Some(token))?)
 }
 
 /// A daemon that knows only version 1 takes a later condition for a malformed one.
 fn blame_version(request: &Request, problem: Problem) -> Problem {
-    let is_unread = problem.code == Code::Node(ErrorCode::BadRequest)
+    let is_unread = matches!(request, Request::Txn(_))
+        && problem.code == Code::Node(ErrorCode::BadRequest)
         && problem.message.starts_with("field `if[");
     match request.check_version(1) {
         Err(failure) if is_unread => Problem { applied: problem.applied, ..failure.into() },
@@ -89,7 +98,7 @@ fn parse(text: &str) -> Result<(Request, Vec<String>), Problem> {
     }
     let mut members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)
         .map_err(|error| Failure::bad_request(format!("the txn is not a JSON object: {error}")))?;
-    if members.get("op").is_none_or(|op| op != "transact") {
+    if members.get("op").is_none_or(|op| op != "transact" && op != "transact_fenced") {
         members.insert("op".to_owned(), "txn".into());
     }
     let line = serde_json::to_vec(&members).expect("it was just parsed");
@@ -126,29 +135,4 @@ fn read(txn: &Txn) -> Result<String, Problem> {
         (_, _) => ("stdin".to_owned(), text::read_to_string(stdin().lock(), TEXT_BYTES_MAX)),
     };
     read.map_err(|error| Problem::new(OwnCode::Input, format!("can't read {name}: {error}")))
-}
-
-/// An operation's name, and what the command of that name would print.
-fn cells(result: &OpDone) -> Result<Vec<Vec<u8>>, Problem> {
-    let number = |number: String| vec![number.into_bytes()];
-    let (name, mut cells, value) = match result {
-        OpDone::Put(put) => ("put", vec![], answer::value(&put.previous, &put.previous_b64)?),
-        OpDone::Delete(delete) => {
-            let previous = answer::value(&delete.written.previous, &delete.written.previous_b64)?;
-            ("delete", number(delete.deleted.to_string()), previous)
-        }
-        OpDone::Get(get) => {
-            let item = get.item.as_ref();
-            let value = item.map(|item| answer::value(&item.value, &item.value_b64));
-            ("get", vec![], value.transpose()?.flatten())
-        }
-        OpDone::List(list) => {
-            let items = list.items.iter().map(items::cells).collect::<Result<Vec<_>, _>>()?;
-            ("list", items.concat(), None)
-        }
-        OpDone::Incr(count) => ("incr", number(count.value.to_string()), None),
-    };
-    cells.insert(0, name.into());
-    cells.extend(value);
-    Ok(cells)
 }

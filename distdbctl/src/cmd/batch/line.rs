@@ -7,13 +7,13 @@ use common::client::pipeline::Asked;
 use common::ops::Id;
 use common::ops::failure::Failure;
 use common::ops::reply::ReplyLine;
-use common::ops::request::Call;
+use common::ops::request::{Call, Request};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::cmd::args::CommandReader;
 use crate::cmd::ask::{Ask, View};
-use crate::cmd::call;
+use crate::cmd::{call, cut};
 use crate::term::answer::Answer;
 use crate::term::client::decode;
 use crate::term::exit::Exit;
@@ -21,12 +21,12 @@ use crate::term::flags::Format;
 use crate::term::output::Output;
 use crate::term::problem::Problem;
 
-/// How the answer is printed.
+/// How the answer is printed. A request for a list is kept, to find out whether that was cut.
 pub(super) enum Told {
     /// In the command's format, after these warnings.
-    Command(View, Vec<String>),
+    Command(View, Vec<String>, Option<Box<Request>>),
     /// As it came, with the id that the line had.
-    Line(Option<Id>),
+    Line(Option<Id>, Option<Box<Request>>),
 }
 
 /// A request of the protocol, with our id in place of its own.
@@ -41,9 +41,10 @@ pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, Told), Problem> {
         return Err(wrong(format!("{op} is not allowed in a batch; use call or watch")));
     }
     let mut line = serde_json::to_vec(&members).expect("it came from JSON");
-    let may_change = call::may_change(&line);
+    let (request, may_change) = call::understand(&line);
+    let list = request.filter(Request::lists).map(Box::new);
     line.push(b'\n');
-    Ok((Asked::Line { line, may_change }, Told::Line(own_id)))
+    Ok((Asked::Line { line, may_change }, Told::Line(own_id, list)))
 }
 
 pub(super) fn command(
@@ -52,8 +53,9 @@ pub(super) fn command(
 ) -> Result<(Asked, Told), Problem> {
     let words = words.into_iter().map(OsString::from_vec).collect();
     let Ask { request, once, view, warnings, .. } = reader.read(words)?.into_ask()?;
+    let list = request.lists().then(|| Box::new(request.clone()));
     let call = Call { once, ..Call::new(request) };
-    Ok((Asked::Command(Box::new(call)), Told::Command(view, warnings)))
+    Ok((Asked::Command(Box::new(call)), Told::Command(view, warnings, list)))
 }
 
 fn wrong(message: String) -> Problem {
@@ -69,21 +71,25 @@ struct Verdict {
 impl Told {
     /// Prints the result of the line that `reply` answers.
     pub(super) fn print(self, reply: &[u8], output: &mut Output) -> Result<Exit, Problem> {
-        if let Self::Command(_, warnings) = &self {
-            warnings.iter().for_each(|warning| output.note(warning));
-        }
         let (exit, id) = match self {
-            Self::Command(view, _) => match view(reply) {
-                Ok(answer) if output.format() != Format::Json => {
-                    answer.warning().into_iter().for_each(|warning| output.note(warning));
-                    return print_text(&*answer, output);
+            Self::Command(view, mut warnings, list) => {
+                let outcome = view(reply);
+                warnings.extend(list.and_then(|list| cut::in_batch(*list, reply)));
+                warnings.extend(outcome.iter().filter_map(|it| it.warning().map(str::to_owned)));
+                warnings.iter().for_each(|warning| output.note(warning));
+                match (outcome, output.format() == Format::Json) {
+                    (Ok(answer), false) => return print_text(&*answer, output),
+                    (Err(problem), false) => return print_refusal(problem, false, output),
+                    (Ok(answer), true) => (answer.exit(), None),
+                    (Err(problem), true) => (problem.exit(), None),
                 }
-                Err(problem) if output.format() != Format::Json => {
-                    return print_refusal(problem, false, output);
+            }
+            Self::Line(id, list) => {
+                if let Some(warning) = list.and_then(|list| cut::in_reply(*list, reply)) {
+                    output.note(&warning);
                 }
-                outcome => (outcome.map_or_else(|problem| problem.exit(), |it| it.exit()), None),
-            },
-            Self::Line(id) => (verdict(reply), id),
+                (verdict(reply), id)
+            }
         };
         let reply: Result<ReplyLine<Value>, _> = serde_json::from_slice(reply);
         let reply = reply.map_err(|error| decode::unreadable(&error))?;

@@ -11,34 +11,12 @@
 //!
 //! `put KEY --keep-value` stores that word, as it always has; so keeping a value has its own verb.
 
-use common::ops::keys::Selection;
-use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Scan};
 use common::ops::span::Span;
-use common::ops::transaction::{Assign, DEPTH_MAX, Step, Transaction};
+use common::ops::transaction::{Assign, DEPTH_MAX, Step};
 
-use super::{Dialect, Op, Parser, Remark, Word};
-
-impl Op {
-    pub(super) fn scan(span: Span) -> Self {
-        Self::General(Step::Scan(Scan::new(span)))
-    }
-
-    pub(super) fn into_step(self) -> Step {
-        match self {
-            Self::Simple(op) => op.try_into().expect("the grammar has only operations of a txn"),
-            Self::General(step) => step,
-        }
-    }
-}
+use super::{Dialect, Parser, Remark, Word};
 
 impl Parser<'_> {
-    /// The current transaction, which is a general one from now on.
-    pub(super) fn general(&mut self) -> &mut Transaction {
-        let lift = || std::mem::take(&mut self.txn).try_into().expect("it was checked");
-        self.general.get_or_insert_with(lift)
-    }
-
     /// Begins an operation, and reads it if it is `touch` or a nested transaction.
     pub(super) fn general_op(&mut self) -> Result<Option<Step>, Remark> {
         let (verb, _) = self.words.look_ahead();
@@ -56,11 +34,11 @@ impl Parser<'_> {
             let what = format!("a transaction is limited to {DEPTH_MAX} levels");
             return Err(self.words.remark(self.words.next(), what));
         }
-        let outer = std::mem::take(self.general());
+        let outer = std::mem::take(&mut self.transaction);
         self.branches()?;
         self.require("end")?;
         self.depth -= 1;
-        Ok(Some(Step::Transact(std::mem::replace(self.general(), outer))))
+        Ok(Some(Step::Transact(std::mem::replace(&mut self.transaction, outer))))
     }
 
     pub(super) fn range_operand(&mut self) -> Result<Option<Span>, Remark> {
@@ -73,6 +51,7 @@ impl Parser<'_> {
     pub(super) fn bounds(&mut self) -> Result<Option<Span>, Remark> {
         let (start, end) = (self.flag("--start")?, self.flag("--end")?);
         let is_range = start.is_some() || end.is_some();
+        self.has_bounds |= is_range;
         Ok(is_range.then(|| Span::Range { start: start.unwrap_or_default(), end }))
     }
 
@@ -105,24 +84,12 @@ impl Parser<'_> {
             let word = self.argument("a key")?;
             Some(self.bound_of(&word)?)
         };
+        self.has_bounds = true;
         Ok(Some(Span::Range { start: self.bound_of(first)?, end }))
     }
 
     /// An empty variable must not mean all keys.
     fn bound_of(&self, word: &Word<'_>) -> Result<String, Remark> {
         self.key_of(word).map(|key| key.to_string())
-    }
-
-    pub(super) fn delete_prefix(&mut self, prefix: String) -> Op {
-        if self.words.is_at(&["--previous", "--prev-kv"]) {
-            return self.delete_range(Span::prefix(&prefix));
-        }
-        Op::Simple(Request::delete(Selection::Prefix(prefix)))
-    }
-
-    pub(super) fn delete_range(&mut self, span: Span) -> Op {
-        let mut delete = DeleteRange::new(span);
-        delete.previous = self.previous();
-        Op::General(Step::DeleteRange(delete))
     }
 }

@@ -20,15 +20,17 @@ mod general;
 
 use std::str::FromStr;
 
+use common::client::txn;
 use common::identity::LeaseId;
 use common::key::{Key, check_prefix};
-use common::ops::compare::{Compare, Relation, Target};
-use common::ops::keys::{Delete, Incr, Put, Range, Selection};
+use common::ops::compare::{Relation, Target};
+use common::ops::failure::Failure;
+use common::ops::keys::Incr;
 use common::ops::number::Number;
 use common::ops::request::Request;
+use common::ops::scan::{DeleteRange, Scan};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, Transaction};
-use common::ops::txn::Txn;
 use common::value::Value;
 
 use super::words::{Dialect, Remark, Word, Words};
@@ -51,10 +53,10 @@ const RELATIONS: [(&str, Relation); 7] = [
 #[derive(Debug)]
 pub(super) struct Parser<'a> {
     pub(super) words: Words<'a>,
-    txn: Txn,
-    /// Takes the place of `txn` once the text has something that cluster version 1 lacks. Within a
-    /// nested transaction, it is that one.
-    general: Option<Transaction>,
+    /// Within a nested transaction, it is that one.
+    transaction: Transaction,
+    /// Whether the text names a range by its bounds.
+    has_bounds: bool,
     /// The number of transactions around the current one.
     depth: usize,
     separators: Separators,
@@ -70,12 +72,6 @@ pub(super) struct Separators {
     pub(super) has_semicolon: bool,
 }
 
-/// An operation that every cluster version has, or another.
-enum Op {
-    Simple(Request),
-    General(Step),
-}
-
 /// Where an operation belongs.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Branch {
@@ -85,21 +81,18 @@ pub(super) enum Branch {
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        let (txn, general, depth, separators, is_shouted) = Default::default();
-        Self { words: Words::new(text), txn, general, depth, separators, is_shouted }
+        let (transaction, has_bounds, depth, separators, is_shouted) = Default::default();
+        Self { words: Words::new(text), transaction, has_bounds, depth, separators, is_shouted }
     }
 
     /// The transaction, and the warnings.
     pub(super) fn finish(self) -> (Request, Vec<Remark>) {
-        (self.general.map_or(Request::Txn(self.txn), Request::Transact), self.words.into_warnings())
+        (self.request().expect("it was checked after each part"), self.words.into_warnings())
     }
 
     /// Whether it has neither conditions nor an else branch.
     pub(super) fn is_plain(&self) -> bool {
-        let is_plain = |it: &Transaction| it.compares.is_empty() && it.otherwise.is_empty();
-        self.txn.compares.is_empty()
-            && self.txn.otherwise.is_empty()
-            && self.general.as_ref().is_none_or(is_plain)
+        self.transaction.compares.is_empty() && self.transaction.otherwise.is_empty()
     }
 
     pub(super) fn separators(&self) -> Separators {
@@ -135,34 +128,29 @@ impl<'a> Parser<'a> {
     pub(super) fn add_condition(&mut self) -> Result<(), Remark> {
         self.words.skip_gap();
         let start = self.words.next();
-        match (self.condition()?, &self.general) {
-            (Comparison { span: Span::Key(key), relation, target, .. }, None) => {
-                self.txn.compares.push(Compare { key, relation, target });
-            }
-            (comparison, _) => self.general().compares.push(comparison),
-        }
+        let comparison = self.condition()?;
+        self.transaction.compares.push(comparison);
         self.check(start)
     }
 
     pub(super) fn add_op(&mut self, branch: Branch) -> Result<(), Remark> {
         let start = self.words.next();
-        let op = match self.general_op()? {
-            Some(step) => Op::General(step),
-            None => self.op()?,
-        };
-        match (op, &self.general, branch) {
-            (Op::Simple(op), None, Branch::Then) => self.txn.then.push(op),
-            (Op::Simple(op), None, Branch::Else) => self.txn.otherwise.push(op),
-            (op, _, Branch::Then) => self.general().then.push(op.into_step()),
-            (op, _, Branch::Else) => self.general().otherwise.push(op.into_step()),
+        let step = self.general_op()?.map_or_else(|| self.op(), Ok)?;
+        match branch {
+            Branch::Then => self.transaction.then.push(step),
+            Branch::Else => self.transaction.otherwise.push(step),
         }
         self.check(start)
     }
 
     /// Blames the part at `start`, which was just added, if the transaction has become invalid.
     fn check(&self, start: usize) -> Result<(), Remark> {
-        let checked = self.general.as_ref().map_or_else(|| self.txn.check(), Transaction::check);
-        checked.map_err(|failure| self.words.remark(start, failure.message))
+        self.request().map(drop).map_err(|failure| self.words.remark(start, failure.message))
+    }
+
+    fn request(&self) -> Result<Request, Failure> {
+        // A nested transaction has the limits of the general one around it.
+        txn::request(&self.transaction, self.has_bounds || self.depth > 0, None)
     }
 
     fn condition(&mut self) -> Result<Comparison, Remark> {
@@ -278,7 +266,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn op(&mut self) -> Result<Op, Remark> {
+    fn op(&mut self) -> Result<Step, Remark> {
         if self.words.take("put") {
             return self.put();
         }
@@ -293,13 +281,13 @@ impl<'a> Parser<'a> {
                 return self.prefix_of(&word).map(list);
             }
             return match self.etcd_range(&word)? {
-                Some(span) => Ok(Op::scan(span)),
-                None => Ok(Op::Simple(Request::get(self.key_of(&word)?, None))),
+                Some(span) => Ok(scan(span)),
+                None => Ok(scan(self.key_of(&word)?.into())),
             };
         }
         if self.words.take("list") || self.words.take("ls") {
             if let Some(span) = self.bounds()? {
-                return Ok(Op::scan(span));
+                return Ok(scan(span));
             }
             if !self.has_argument() {
                 return Ok(list(String::new()));
@@ -310,22 +298,17 @@ impl<'a> Parser<'a> {
         if self.words.take("incr") {
             let key = self.key()?;
             let delta = if self.has_argument() { self.number("a number")? } else { 1 };
-            return Ok(Op::Simple(Request::Incr(Incr { delta, ..Incr::new(key) })));
+            return Ok(Step::Incr(Incr { delta, ..Incr::new(key) }));
         }
         Err(self.words.expected("put, get, delete, list, incr, touch or if"))
     }
 
-    fn put(&mut self) -> Result<Op, Remark> {
+    fn put(&mut self) -> Result<Step, Remark> {
         let mut put = Assign::new(self.key()?);
         let is_etcd = self.words.dialect() == Dialect::EtcdOperation;
         put.keep_value = is_etcd && self.words.take("--ignore-value");
         put.value = (!put.keep_value).then(|| self.value()).transpose()?;
-        Ok(match self.put_flags(put)? {
-            Assign { key, value: Some(value), lease, previous, keep_lease: false, .. } => {
-                Op::Simple(Request::Put(Put { lease, previous, ..Put::new(key, value) }))
-            }
-            keeping => Op::General(Step::Put(keeping)),
-        })
+        self.put_flags(put).map(Step::Put)
     }
 
     fn put_flags(&mut self, mut put: Assign) -> Result<Assign, Remark> {
@@ -340,9 +323,9 @@ impl<'a> Parser<'a> {
         Ok(put)
     }
 
-    fn delete(&mut self) -> Result<Op, Remark> {
+    fn delete(&mut self) -> Result<Step, Remark> {
         if self.words.take("--all") {
-            return Ok(self.delete_prefix(String::new()));
+            return Ok(self.delete_range(Span::prefix("")));
         }
         if let Some(span) = self.bounds()? {
             return Ok(self.delete_range(span));
@@ -353,15 +336,21 @@ impl<'a> Parser<'a> {
             if let Some(span) = self.etcd_range(&word)? {
                 return Ok(self.delete_range(span));
             }
-            let delete = Delete::new(Selection::Key(self.key_of(&word)?));
-            return Ok(Op::Simple(Request::Delete(Delete { previous: self.previous(), ..delete })));
+            let key = self.key_of(&word)?;
+            return Ok(self.delete_range(key.into()));
         }
         // As the command has it: a variable that is empty must not mean all.
         if word.bytes.is_empty() {
             let what = "the prefix is empty; to delete all keys, write delete --all";
             return Err(self.words.remark(word.start, what));
         }
-        self.prefix_of(&word).map(|prefix| self.delete_prefix(prefix))
+        self.prefix_of(&word).map(|prefix| self.delete_range(Span::prefix(&prefix)))
+    }
+
+    fn delete_range(&mut self, span: Span) -> Step {
+        let mut delete = DeleteRange::new(span);
+        delete.previous = self.previous();
+        Step::DeleteRange(delete)
     }
 
     fn previous(&mut self) -> bool {
@@ -451,8 +440,12 @@ impl<'a> Parser<'a> {
 
 const LEASE: &str = "a lease: up to 16 hexadecimal digits";
 
-fn list(prefix: String) -> Op {
-    Op::Simple(Request::List(Range { prefix, ..Range::new() }))
+fn list(prefix: String) -> Step {
+    scan(Span::prefix(&prefix))
+}
+
+fn scan(span: Span) -> Step {
+    Step::Scan(Scan::new(span))
 }
 
 /// Whether comparing bytes with this value is probably meant to compare numbers, and would differ.

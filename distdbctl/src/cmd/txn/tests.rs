@@ -263,6 +263,14 @@ fn ranges_nesting_and_kept_values_make_a_general_transaction() {
     assert_eq!(quiet("put k --keep-value; delete --end").then[0], put("k", "--keep-value"));
 }
 
+/// It has other limits, and other JSON output.
+#[test]
+fn a_range_that_equals_a_prefix_stays_general() {
+    for text in ["list --start a --end b", "c(k) = 0\n\ndel a b", "delete --prefix a --previous"] {
+        assert_eq!(super::parse(text).expect(text).0.name(), "transact", "{text}");
+    }
+}
+
 /// A text that needs nothing of cluster version 2 is a simple transaction.
 fn parse(text: &str) -> Result<(Txn, Vec<Remark>), Remark> {
     let (Request::Txn(txn), warnings) = layout::parse(text)? else { panic!("{text} is general") };

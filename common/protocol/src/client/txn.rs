@@ -1,0 +1,119 @@
+//! Clients build each transaction in the general form, and read its answer in that form. In between
+//! it is a `txn` where possible: all daemons know that, and scripts rely on its JSON and its limits.
+
+use crate::client::{Error, decode};
+use crate::ops::compare::Compare;
+use crate::ops::failure::Failure;
+use crate::ops::fenced::FencedTransaction;
+use crate::ops::keys::{Delete, Put, Range, Selection};
+use crate::ops::reply::{Item, OpDone, TxnDone, Written};
+use crate::ops::request::Request;
+use crate::ops::scan::{DeleteRange, Page, Scan};
+use crate::ops::span::Span;
+use crate::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
+use crate::ops::txn::Txn;
+
+/// The oldest operation that does `transaction`. `has_bounds` says that the user has named a range
+/// by its bounds, which is free of the limits of `txn` even if it equals a prefix.
+///
+/// # Errors
+///
+/// If the transaction is invalid, or exceeds the limits of that operation.
+pub fn request(
+    transaction: &Transaction,
+    has_bounds: bool,
+    fence: Option<u64>,
+) -> Result<Request, Failure> {
+    if !has_bounds
+        && fence.is_none()
+        && let Some(txn) = narrowed(transaction)
+    {
+        return txn.check().map(|()| Request::Txn(txn));
+    }
+    transaction.check()?;
+    Ok(match fence {
+        None => Request::Transact(transaction.clone()),
+        Some(_) => Request::TransactFenced(FencedTransaction {
+            fence,
+            ..FencedTransaction::new(transaction.clone())
+        }),
+    })
+}
+
+/// The general form of a request, if it is a valid transaction.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are no transactions")]
+pub fn general(request: &Request) -> Option<Transaction> {
+    match request {
+        Request::Txn(txn) => txn.clone().try_into().ok(),
+        Request::Transact(transaction) => Some(transaction.clone()),
+        Request::TransactFenced(fenced) => Some(fenced.transaction.clone()),
+        _ => None,
+    }
+}
+
+/// The result in `line`, which answers a transaction of any form.
+///
+/// # Errors
+///
+/// If the line is a failure, or unreadable.
+pub fn result(request: &Request, line: &[u8]) -> Result<Transacted, Error> {
+    let Request::Txn(txn) = request else { return decode::result(line) };
+    let TxnDone { succeeded, results, revision, duplicate } = decode::result(line)?;
+    let ops = if succeeded { &txn.then } else { &txn.otherwise };
+    let results = ops.iter().zip(results).map(|(op, done)| widened(op, done)).collect();
+    Ok(Transacted { succeeded, results, revision, duplicate })
+}
+
+fn narrowed(Transaction { compares, then, otherwise }: &Transaction) -> Option<Txn> {
+    let compare = |Comparison { span, relation, target }: &Comparison| {
+        Some(Compare { key: span.key()?.clone(), relation: *relation, target: target.clone() })
+    };
+    let ops = |steps: &[Step]| steps.iter().map(op_of).collect::<Option<_>>();
+    let compares = compares.iter().map(compare).collect::<Option<_>>()?;
+    Some(Txn { compares, then: ops(then)?, otherwise: ops(otherwise)? })
+}
+
+fn op_of(step: &Step) -> Option<Request> {
+    let selection = |span| match span {
+        Span::Key(key) => Selection::Key(key),
+        Span::Range { start, .. } => Selection::Prefix(start),
+    };
+    let op = match step.clone() {
+        Step::Put(Assign { key, value, lease, previous, .. }) => {
+            Request::Put(Put { lease, previous, ..Put::new(key, value?) })
+        }
+        Step::DeleteRange(DeleteRange { span, previous }) => {
+            Request::Delete(Delete { previous, ..Delete::new(selection(span)) })
+        }
+        Step::Scan(Scan { span, .. }) => match selection(span) {
+            Selection::Key(key) => Request::get(key, None),
+            Selection::Prefix(prefix) => Request::List(Range { prefix, ..Range::new() }),
+        },
+        Step::Incr(incr) => Request::Incr(incr),
+        Step::Transact(_) => return None,
+    };
+    // The way back shows whether anything was lost.
+    (Step::try_from(op.clone()).as_ref() == Ok(step)).then_some(op)
+}
+
+/// A previous value comes without its revisions, and a cut list without a `revision` to go on at.
+fn widened(op: &Request, done: OpDone) -> StepDone {
+    let page = |item: Option<Item>| Page { items: item.into_iter().collect(), ..Page::default() };
+    let previous = |Written { previous: value, previous_b64: value_b64, .. }| {
+        let key = op.key().filter(|_| value.is_some() || value_b64.is_some())?;
+        Some(page(Some(Item { value, value_b64, ..Item::new(key.clone(), None, 0, 0, 0) })))
+    };
+    match done {
+        OpDone::Put(written) => StepDone::Put { previous: previous(written) },
+        OpDone::Delete(it) => {
+            StepDone::DeleteRange { deleted: it.deleted, previous: previous(it.written) }
+        }
+        OpDone::Get(get) => StepDone::Scan(page(get.item)),
+        OpDone::List(list) => {
+            let count = Some(list.items.len() as u64);
+            let cut = list.more && !matches!(op, Request::List(range) if range.limit == count);
+            StepDone::Scan(Page { items: list.items, more: list.more, cut, ..Page::default() })
+        }
+        OpDone::Incr(count) => StepDone::Incr { value: count.value },
+    }
+}
