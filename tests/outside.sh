@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Uses distdb-client as a program outside this checkout does: as a git dependency on the last
 # commit, and from the archives of `cargo package`. Each build of outside/main.rs must have neither
-# clap nor TLS among its dependencies, and must survive `kill -9` of the leader.
+# the server, clap nor TLS among its dependencies, and must survive `kill -9` of the leader.
 # DISTDB_BIN is where the binaries are.
 set -euo pipefail
 
@@ -29,7 +29,7 @@ build() {
     cat >>Cargo.toml
     cargo build --quiet
     dependencies=$(cargo tree --quiet --prefix none --edges normal,build | cut -d' ' -f1 | sort -u)
-    if grep -E '^(clap|tokio|ring$)|tls|ssl' <<<"$dependencies"; then
+    if grep -E '^(common$|clap|tokio|ring$)|tls|ssl' <<<"$dependencies"; then
         die "$1: the blocking client must not depend on these crates"
     fi
 }
@@ -55,14 +55,18 @@ run from-git
 
 cd "$root"
 cargo package --quiet --no-verify --allow-dirty -p distdb-protocol -p distdb-client
-for crate in common distdb-client; do
+for crate in distdb-protocol distdb-client; do
     mkdir "$work/$crate"
     tar -xzf "$CARGO_TARGET_DIR/package/$crate"-*.crate -C "$work/$crate" --strip-components 1
+    for file in README.md LICENSE-MIT LICENSE-APACHE; do
+        [ -s "$work/$crate/$file" ] || die "the package $crate lacks $file"
+    done
 done
 build from-package <<TOML
 [dependencies]
 distdb-client = { path = "../distdb-client" }
 [patch.crates-io]
-common = { path = "../common" }
+distdb-protocol = { path = "../distdb-protocol" }
 TOML
+cargo check --quiet --features distdb-client/tokio
 run from-package

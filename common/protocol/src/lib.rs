@@ -32,3 +32,7 @@ pub mod sizes;
 pub mod term;
 pub mod time;
 pub mod value;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
