@@ -1,6 +1,8 @@
 //! The crate `distdb-client` against real daemons, with both of its drivers.
 
+use std::future::poll_fn;
 use std::io::{BufRead, BufReader};
+use std::pin::Pin;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use common::modes::Mode;
 use distdb_client::tokio::Client as Async;
 use distdb_client::{Applied, Client, Compare, Config, Error, ErrorCode, ErrorKind, EventKind};
 use distdb_client::{Lock, Op, OpResult, Put, Range, Relation, Txn, Watch, op};
+use futures_core::Stream;
 use tests::cluster::{LocalCluster, eventually};
 
 const QUICK: &[&str] = &["--heartbeat-interval", "50ms", "--election-timeout", "500ms"];
@@ -169,6 +172,109 @@ async fn a_dropped_claim_is_withdrawn_and_a_revoked_lock_is_reported() -> Result
 }
 
 #[test]
+fn a_fence_anywhere_in_a_transaction_guards_all_of_it() -> Result<(), Error> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0))?;
+    let old = client.lock("l")?.token();
+    let lock = client.lock(Lock::new("l").ttl(LONG))?;
+    let put = |token| Put::new("k", "v").fence(token);
+    let count = || Txn::new().then(Op::incr("n", 1));
+    let forms = |token| {
+        let nested = Txn::new().then(put(token)).fence(token);
+        let reading = Txn::new().then(Op::get("n")).fence(token);
+        [count().fence(token), count().then(put(token)), count().then(nested), reading]
+    };
+    let refusal = client.write(put(old)).expect_err("it is fenced").code();
+    for (late, current) in forms(old).into_iter().zip(forms(lock.token())) {
+        let error = client.txn(late).expect_err("it is fenced");
+        assert_eq!((error.code(), error.applied()), (refusal, Applied::No));
+        assert!(client.txn(current)?.succeeded);
+    }
+    let mixed = client.txn(count().then(put(old)).fence(lock.token())).expect_err("two tokens");
+    assert_eq!((mixed.code(), client.incr("n", 0)?), (Some(ErrorCode::BadRequest), 3));
+    Ok(())
+}
+
+#[test]
+fn both_forms_of_a_transaction_have_the_same_results() -> Result<(), Error> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Client::connect(config(&cluster, 0))?;
+    for (last, previous) in [(Op::list("k"), [0xff]), (Op::list_range("k", "l"), *b"v")] {
+        client.put("k", previous)?;
+        let txn = Txn::new().then(Put::new("k", "w").previous()).then(Op::get("k"));
+        let done = client.txn(txn.then(Op::get("none")).then(last))?;
+        let [OpResult::Put(put), rest @ ..] = &*done.results else { panic!("{done:?}") };
+        assert_eq!((put.revision, &put.previous), (done.revision, &Some(previous.to_vec())));
+        let entry = client.get("k")?;
+        let list = OpResult::List { entries: entry.iter().cloned().collect(), more: false };
+        assert_eq!(rest, [OpResult::Get(entry), OpResult::Get(None), list]);
+    }
+    Ok(())
+}
+
+#[test]
+fn get_shows_concurrent_values() -> Result<(), Error> {
+    let mut cluster = LocalCluster::start(2, Mode::Causal);
+    let clients = [0, 1].map(|node| Client::new(Config::from(cluster.socket(node)).timeout(LONG)));
+    cluster.kill(1);
+    clients[0].put("k", "one")?;
+    cluster.kill(0);
+    cluster.launch(1);
+    clients[1].put("k", [0xff])?;
+    cluster.restart(0);
+    cluster.wait_converged();
+    let mut entry = clients[0].get("k")?.expect("it was put");
+    assert!(entry.conflict && entry.siblings[0] == entry.value);
+    entry.siblings.sort();
+    assert_eq!(entry.siblings, [&b"one"[..], &[0xff]]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn streams_and_observers_follow_changes_through_a_restart() -> Result<(), Error> {
+    let mut cluster = LocalCluster::start(1, Mode::Raft);
+    let client = Async::connect(config(&cluster, 0)).await?;
+    let mut watcher = client.watch(Watch::key("k")).await?;
+    let mut observer = client.observe("e").await?;
+    let mut blocking = Client::connect(config(&cluster, 0))?.observe("e")?;
+    for name in ["first", "second"] {
+        assert_eq!((item(&mut observer).await?, blocking.next()), (None, Some(Ok(None))));
+        assert_eq!(blocking.next_within(Duration::ZERO), None);
+        assert!(tokio::time::timeout(Duration::ZERO, item(&mut watcher)).await.is_err());
+        cluster.kill(0);
+        cluster.restart(0);
+        let guard = client.lock(Lock::election("e", name).ttl(LONG)).await?;
+        let leader = item(&mut observer).await?.expect("it leads");
+        assert_eq!((leader.text(), leader.token), (Some(name), guard.token()));
+        assert_eq!(blocking.next(), Some(Ok(Some(leader))));
+        client.put("k", name).await?;
+        assert_eq!(item(&mut watcher).await?.events[0].text(), Some(name));
+        guard.unlock().await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_lock_is_released_however_its_runtime_ends() -> Result<(), Box<dyn std::error::Error>> {
+    let cluster = LocalCluster::start(1, Mode::Raft);
+    let other = Client::connect(config(&cluster, 0))?;
+    for dropped in ["in main", "with a task", "afterwards"] {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let client = Async::new(config(&cluster, 0));
+        let guard = runtime.block_on(client.lock(Lock::new("l").ttl(LONG * 10)))?;
+        let mut kept = Vec::new();
+        match dropped {
+            "in main" => runtime.block_on(async { drop(guard) }),
+            "with a task" => drop(runtime.spawn(async move { guard.lost().await })),
+            _ => kept.push(guard),
+        }
+        drop((runtime, kept));
+        assert_eq!(other.leader("l")?, None, "{dropped}");
+    }
+    Ok(())
+}
+
+#[test]
 fn the_examples_work() -> Result<(), Box<dyn std::error::Error>> {
     let cluster = LocalCluster::start(1, Mode::Raft);
     let client = Client::connect(config(&cluster, 0))?;
@@ -191,6 +297,10 @@ fn the_examples_work() -> Result<(), Box<dyn std::error::Error>> {
         assert!(line.starts_with(first_line), "{name}: {line}");
     }
     Ok(())
+}
+
+async fn item<S: Stream + Unpin + Send + Sync>(stream: &mut S) -> S::Item {
+    poll_fn(|context| Pin::new(&mut *stream).poll_next(context)).await.expect("it goes on")
 }
 
 /// All nodes, beginning with `first`.

@@ -12,13 +12,16 @@ use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::client::watch::{CONNECT_MAX, Watches};
 use distdb_protocol::client::{Error, Machine};
 use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{Delete, Incr, Selection};
+use distdb_protocol::ops::locks;
 use distdb_protocol::ops::reply::{self, ReplyLine};
 use distdb_protocol::ops::request::{Call, Request};
 use nix::poll::{PollFd, PollFlags, poll};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::{Config, Local};
-use crate::data::{Entry, Pages, Range, invalid};
+use crate::data::{Entry, Pages, Range, invalid, to_key};
+use crate::election::{Leader, Observation};
 use crate::lease::Lock;
 use crate::methods::{Session, lock, methods, result};
 use crate::raw::{self, Clock, Deadline};
@@ -86,6 +89,14 @@ impl Client {
     /// Waits for a lock, and holds it until the guard is dropped.
     pub fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
         lease::acquire(&self.another(), &lock.into())
+    }
+
+    /// Follows an election or a lock: first the current leader, then each change, with `None` while
+    /// nobody leads. A leader that is replaced before the observer has asked again is skipped.
+    pub fn observe(&self, name: &str) -> Result<Observer, Error> {
+        let request = locks::Leader::new(to_key(name)?);
+        let (current, link) = (self.ask(Request::Leader(request.clone()))?, self.another());
+        Ok(Observer { observation: Some(Observation::new(request, current, link.policy())), link })
     }
 
     fn another(&self) -> Link {
@@ -183,17 +194,12 @@ impl Watcher {
                     other.patient_attempts(Call::new(check), Deadline::after(CONNECT_MAX));
                 subscription.on_checked(other.run::<IgnoredAny>(attempts))?;
             }
-            if let Some(event) = link.turn(&mut subscription.watches, Clock::Monotonic)? {
-                match subscription.on_event(event) {
-                    Some(changes) => return Ok(Some(changes)),
-                    None => continue,
-                }
-            }
-            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            let Some(event) = next_event(link, &mut subscription.watches, deadline)? else {
                 return Ok(None);
+            };
+            if let Some(changes) = subscription.on_event(event) {
+                return Ok(Some(changes));
             }
-            let wake_at = subscription.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
-            wait_for([link.as_fd()], wake_at.into_iter().chain(deadline).min());
         }
     }
 }
@@ -203,6 +209,50 @@ impl Iterator for Watcher {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.next_by(None)
+    }
+}
+
+/// The leaders of [`Client::observe`]. As an iterator it waits for each, and ends only after an error.
+#[derive(Debug)]
+pub struct Observer {
+    link: Link,
+    /// `None` after an error.
+    observation: Option<Observation>,
+}
+
+impl Observer {
+    /// The next change; `None` if there is none within `timeout`, or an error came before.
+    pub fn next_within(&mut self, timeout: Duration) -> Option<Result<Option<Leader>, Error>> {
+        self.next_by(Some(Deadline::after(timeout).node))
+    }
+
+    fn next_by(&mut self, deadline: Option<Instant>) -> Option<Result<Option<Leader>, Error>> {
+        let outcome = next_event(&mut self.link, self.observation.as_mut()?, deadline);
+        outcome.inspect_err(|_| self.observation = None).transpose()
+    }
+}
+
+impl Iterator for Observer {
+    type Item = Result<Option<Leader>, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_by(None)
+    }
+}
+
+/// Runs a machine until its next event, at most until `deadline`.
+fn next_event<M: Machine>(
+    link: &mut Link,
+    machine: &mut M,
+    deadline: Option<Instant>,
+) -> Result<Option<M::Event>, Error> {
+    loop {
+        let event = link.turn(machine, Clock::Monotonic)?;
+        if event.is_some() || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Ok(event);
+        }
+        let wake_at = machine.wake_at().map(|at| Clock::Monotonic.instant(at));
+        wait_for([link.as_fd()], wake_at.into_iter().chain(deadline).min());
     }
 }
 

@@ -28,6 +28,11 @@ pub struct Entry {
     pub version: u64,
     /// The lease at whose end it is removed.
     pub lease: Option<LeaseId>,
+    /// In causal mode: whether the key has concurrent values that a client has to resolve. `value`
+    /// is then only one of the `siblings`. Only `get` reports this; lists don't.
+    pub conflict: bool,
+    /// In causal mode, from `get`: all values of a conflict, or the elements of a set.
+    pub siblings: Vec<Vec<u8>>,
 }
 
 impl Entry {
@@ -40,7 +45,13 @@ impl Entry {
         let reply::Item { key, value, value_b64, create_revision, mod_revision, version, lease } =
             item;
         let value = joined(value, value_b64).unwrap_or_default();
-        Self { key: key.to_string(), value, create_revision, mod_revision, version, lease }
+        let (key, conflict, siblings) = (key.to_string(), false, Vec::new());
+        Self { key, value, create_revision, mod_revision, version, lease, conflict, siblings }
+    }
+
+    pub(crate) fn of_get(got: reply::Get) -> Option<Self> {
+        let siblings = got.siblings.into_iter().filter_map(|it| joined(it.value, it.value_b64));
+        Some(Self { conflict: got.conflict, siblings: siblings.collect(), ..Self::of(got.item?) })
     }
 }
 
@@ -48,7 +59,7 @@ impl Entry {
 /// [`ErrorCode::ConditionFailed`].
 #[derive(Debug, Clone)]
 #[must_use]
-pub struct Put(Result<(keys::Put, Option<OnceId>), Error>);
+pub struct Put(pub(crate) Result<(keys::Put, Option<OnceId>), Error>);
 
 impl Put {
     /// Stores `value` under `key`.

@@ -35,6 +35,7 @@
 //! - If a write fails, [`Error::applied`] says whether it took effect: `No`, `Yes` or `Unknown`.
 //! - A watch resumes by itself. In raft mode it has no gap and no duplicate, and fails if the
 //!   changes that it has missed were compacted. [`Watch`] describes the other modes.
+//! - An [`Observer`] of an election waits out any outage, and then reports the current leader.
 //! - A [`Lease`] and a [`LockGuard`] renew themselves. They report their loss before the cluster
 //!   can give the lock to another client.
 //!
@@ -47,6 +48,7 @@
 mod blocking;
 mod config;
 mod data;
+mod election;
 mod lease;
 mod methods;
 #[doc(hidden)]
@@ -56,7 +58,7 @@ pub mod tokio;
 mod txn;
 mod watch;
 
-pub use blocking::{Client, Lease, List, LockGuard, Watcher};
+pub use blocking::{Client, Lease, List, LockGuard, Observer, Watcher};
 pub use config::Config;
 #[doc(hidden)]
 pub use config::Local;
@@ -69,6 +71,11 @@ pub use distdb_protocol::ops::compare::Relation;
 pub use distdb_protocol::ops::failure::{Applied, ErrorCode};
 pub use distdb_protocol::ops::request::op;
 pub use distdb_protocol::ops::watching::EventKind;
+pub use election::Leader;
 pub use lease::Lock;
 pub use txn::{Compare, Op, OpResult, Txn, TxnResult};
 pub use watch::{Changes, Event, Watch};
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

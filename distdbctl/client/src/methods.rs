@@ -12,10 +12,10 @@ use crate::data::invalid;
 macro_rules! methods {
     ($($async:ident)?; $($await:tt)*) => {
         /// Reads a key. In raft mode it sees every write that was confirmed before it began,
-        /// unless the client has a session.
+        /// unless the client has a session. In causal mode, check [`crate::Entry::conflict`].
         pub $($async)? fn get(&self, key: &str) -> Result<Option<crate::Entry>, Error> {
-            let got: reply::Get = self.ask(crate::Op::get(key).into_request()?)$($await)*?;
-            Ok(got.item.map(crate::Entry::of))
+            let request = Request::get(crate::data::to_key(key)?, None);
+            Ok(crate::Entry::of_get(self.ask(request)$($await)*?))
         }
 
         /// Stores a value. Returns the revision of the write.
@@ -31,21 +31,22 @@ macro_rules! methods {
 
         /// Removes a key. Returns whether it existed.
         pub $($async)? fn delete(&self, key: &str) -> Result<bool, Error> {
-            let done: reply::Delete = self.ask(crate::Op::delete(key).into_request()?)$($await)*?;
-            Ok(done.deleted > 0)
+            let request = Request::delete(Selection::Key(crate::data::to_key(key)?));
+            Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted > 0)
         }
 
         /// Removes a key, unless somebody has got the lock after the holder of `token`.
         pub $($async)? fn delete_fenced(&self, key: &str, token: u64) -> Result<bool, Error> {
-            use distdb_protocol::ops::keys::{Delete, Selection};
             let mut delete = Delete::new(Selection::Key(crate::data::to_key(key)?));
             delete.conditions.fence = Some(token);
             Ok(self.call::<crate::op::Delete>(delete)$($await)*?.deleted > 0)
         }
 
         /// Removes all keys with a prefix. Returns their number.
+        ///
+        /// **An empty prefix removes all keys,** so check a prefix that comes from a variable.
         pub $($async)? fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
-            let request = crate::Op::delete_prefix(prefix).into_request()?;
+            let request = Request::delete(Selection::Prefix(crate::data::to_prefix(prefix)?));
             Ok(self.ask::<reply::Delete>(request)$($await)*?.deleted)
         }
 
@@ -58,17 +59,15 @@ macro_rules! methods {
 
         /// Adds to a number, which starts at 0. Returns the sum.
         pub $($async)? fn incr(&self, key: &str, delta: i64) -> Result<i64, Error> {
-            let request = crate::Op::incr(key, delta).into_request()?;
+            let request = Request::Incr(Incr { delta, ..Incr::new(crate::data::to_key(key)?) });
             Ok(self.ask::<reply::Count>(request)$($await)*?.value)
         }
 
         /// Applies a transaction.
         pub $($async)? fn txn(&self, txn: crate::Txn) -> Result<crate::TxnResult, Error> {
-            let request = txn.into_request()?;
-            let Request::Transact(asked) = &request else {
-                return Ok(crate::TxnResult::of(self.ask(request)$($await)*?));
-            };
-            Ok(crate::TxnResult::of_general(asked, self.ask(request.clone())$($await)*?))
+            let (asked, request) = txn.into_request()?;
+            let (_, line) = self.request::<IgnoredAny>(Call::new(request.clone()))$($await)*?;
+            crate::TxnResult::of(&asked, &request, &line)
         }
 
         /// The value of the leader of an election, if there is one. For a lock it may be empty.

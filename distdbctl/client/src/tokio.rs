@@ -15,29 +15,34 @@ mod lease;
 mod link;
 mod multiplexer;
 mod pool;
+mod streams;
 
 pub use lease::{Lease, LockGuard};
 #[doc(hidden)]
 pub use link::{Lines, Link};
+pub use streams::{Observer, Watcher};
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use distdb_protocol::client::retry::Awaits;
-use distdb_protocol::client::watch::{self, CONNECT_MAX, Watches};
+use distdb_protocol::client::watch::{self, Watches};
 use distdb_protocol::client::{Error, Policy};
 use distdb_protocol::ops::failure::ErrorCode;
+use distdb_protocol::ops::keys::{Delete, Incr, Selection};
+use distdb_protocol::ops::locks;
 use distdb_protocol::ops::reply::{self, ReplyLine};
 use distdb_protocol::ops::request::{Call, Request};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::config::Config;
-use crate::data::{Entry, Pages, Range, invalid};
+use crate::data::{Entry, Pages, Range, invalid, to_key};
+use crate::election::Observation;
 use crate::lease::Lock;
 use crate::methods::{Session, methods};
 use crate::raw::{Clock, Deadline};
 use crate::tokio::pool::Pool;
-use crate::watch::{Changes, Subscription, Watch};
+use crate::watch::{Subscription, Watch};
 
 /// A client whose clones share one connection, with up to 1,000 requests in flight. Each watch,
 /// lease and lock has a connection of its own.
@@ -101,8 +106,7 @@ impl Client {
                 Err(_) => return Err(last),
             }
         }
-        let (client, subscription) = (self.clone(), Subscription::new(watches, selection));
-        Ok(Watcher { client, link, subscription })
+        Ok(Watcher::new(self, link, Subscription::new(watches, selection)))
     }
 
     /// Grants a lease, which a task renews until it is dropped.
@@ -114,6 +118,14 @@ impl Client {
     /// claim.
     pub async fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
         lease::acquire(self, &lock.into()).await
+    }
+
+    /// Follows an election or a lock: first the current leader, then each change, with `None` while
+    /// nobody leads. A leader that is replaced before the observer has asked again is skipped.
+    pub async fn observe(&self, name: &str) -> Result<Observer, Error> {
+        let request = locks::Leader::new(to_key(name)?);
+        let current = self.ask(Request::Leader(request.clone())).await?;
+        Ok(Observer::new(self.link(), Observation::new(request, current, self.policy)))
     }
 
     /// A connection of its own, to the current node at first.
@@ -174,43 +186,5 @@ impl List {
             self.pages.on_page(request, page?)?;
         }
         Ok(())
-    }
-}
-
-/// A running watch.
-#[derive(Debug)]
-pub struct Watcher {
-    client: Client,
-    link: Link,
-    subscription: Subscription,
-}
-
-impl Watcher {
-    /// Waits for the next changes; `None` only after an error. It is cancel safe.
-    pub async fn next(&mut self) -> Option<Result<Changes, Error>> {
-        if self.subscription.has_failed {
-            return None;
-        }
-        let outcome = self.wait().await;
-        Some(self.subscription.conclude(outcome))
-    }
-
-    /// False if the last wait found the node down or cut off, so that changes may be delayed.
-    pub fn is_current(&self) -> bool {
-        self.subscription.is_current
-    }
-
-    async fn wait(&mut self) -> Result<Changes, Error> {
-        let Self { client, link, subscription } = self;
-        loop {
-            if let Some(check) = subscription.check.clone() {
-                let client = client.with_timeout(CONNECT_MAX);
-                subscription.on_checked(client.request::<IgnoredAny>(Call::new(check)).await)?;
-            }
-            let event = link.next(&mut subscription.watches, Clock::Monotonic).await?;
-            if let Some(changes) = subscription.on_event(event) {
-                return Ok(changes);
-            }
-        }
     }
 }

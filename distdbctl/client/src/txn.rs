@@ -1,18 +1,14 @@
 //! Transactions.
 
-use distdb_protocol::client::Error;
+use distdb_protocol::client::{Error, txn};
 use distdb_protocol::identity::LeaseId;
-use distdb_protocol::ops::compare::{self, Relation, Target};
-use distdb_protocol::ops::failure::ErrorCode;
-use distdb_protocol::ops::keys::{self, Selection};
-use distdb_protocol::ops::reply::{OpDone, TxnDone};
+use distdb_protocol::ops::compare::{Relation, Target};
+use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::keys::Incr;
 use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::scan::{DeleteRange, Page, Scan};
 use distdb_protocol::ops::span::Span;
-use distdb_protocol::ops::transaction::{
-    Assign, Comparison, Step, StepDone, Transacted, Transaction,
-};
-use distdb_protocol::ops::txn;
+use distdb_protocol::ops::transaction::{Assign, Comparison, Step, StepDone, Transaction};
 
 use crate::data::{Entry, Put, Written, invalid, to_key, to_prefix, to_value};
 
@@ -43,6 +39,7 @@ pub struct Txn {
     compares: Vec<Compare>,
     then: Vec<Op>,
     otherwise: Vec<Op>,
+    needs: Needs,
 }
 
 impl Txn {
@@ -69,34 +66,49 @@ impl Txn {
         self
     }
 
-    pub(crate) fn into_request(self) -> Result<Request, Error> {
-        if let Some(txn) = self.simple() {
-            txn.check()?;
-            return Ok(Request::Txn(txn));
+    /// Applies neither branch, and fails as a fenced [`Put`] does, if somebody has got the lock after
+    /// the holder of this token. It needs cluster version 3.
+    ///
+    /// The fence of a `Put` or a nested `Txn`, in either branch, does the same to the whole
+    /// transaction. Different tokens in one transaction are refused.
+    pub fn fence(mut self, token: u64) -> Self {
+        self.needs.fences.push(token);
+        self
+    }
+
+    /// Its general form, and the request for that.
+    pub(crate) fn into_request(self) -> Result<(Transaction, Request), Error> {
+        let (transaction, Needs { has_bounds, mut fences }) = self.build()?;
+        fences.dedup();
+        if let [one, other, ..] = *fences {
+            let why = format!("a transaction takes one fencing token, but has {one} and {other}");
+            return Err(invalid(ErrorCode::BadRequest, why));
         }
-        self.into_general().map(Request::Transact)
+        let request = txn::request(&transaction, has_bounds, fences.pop())?;
+        Ok((transaction, request))
     }
 
-    /// Its form for cluster version 1, if it has one.
-    fn simple(&self) -> Option<txn::Txn> {
-        let op = |op: &Op| if let Ok(Form::Simple(it)) = &op.0 { Some(it.clone()) } else { None };
-        let branch = |ops: &[Op]| ops.iter().map(op).collect::<Option<_>>();
-        let compares = self.compares.iter().map(|it| {
-            let Comparison { span, relation, target, .. } = it.0.clone().ok()?;
-            Some(compare::Compare { key: span.key()?.clone(), relation, target })
-        });
-        let compares = compares.collect::<Option<_>>()?;
-        Some(txn::Txn { compares, then: branch(&self.then)?, otherwise: branch(&self.otherwise)? })
-    }
-
-    fn into_general(self) -> Result<Transaction, Error> {
-        let branch = |ops: Vec<Op>| ops.into_iter().map(Op::into_step).collect::<Result<_, _>>();
-        let mut it = Transaction::new();
+    fn build(self) -> Result<(Transaction, Needs), Error> {
+        let (mut it, mut all) = (Transaction::new(), self.needs);
         it.compares = self.compares.into_iter().map(|it| it.0).collect::<Result<_, _>>()?;
-        (it.then, it.otherwise) = (branch(self.then)?, branch(self.otherwise)?);
-        it.check()?;
-        Ok(it)
+        for (ops, steps) in [(self.then, &mut it.then), (self.otherwise, &mut it.otherwise)] {
+            for op in ops {
+                let (step, Needs { has_bounds, fences }) = op.0?;
+                all.has_bounds |= has_bounds;
+                all.fences.extend(fences);
+                steps.push(step);
+            }
+        }
+        Ok((it, all))
     }
+}
+
+/// What a part of a transaction asks of the whole request.
+#[derive(Debug, Clone, Default)]
+struct Needs {
+    /// Whether it names a range by its bounds.
+    has_bounds: bool,
+    fences: Vec<u64>,
 }
 
 /// A condition of a [`Txn`]. For a key that does not exist the numbers are 0, and no comparison of
@@ -162,16 +174,10 @@ impl Compare {
     }
 }
 
-/// An operation of a [`Txn`]. A [`Put`] with `lease` or `previous` converts into one.
+/// An operation of a [`Txn`]. A [`Put`] with `lease`, `previous` or `fence` converts into one; with
+/// any other option, the transaction is refused. Use [`Txn::when`] for conditions.
 #[derive(Debug, Clone)]
-pub struct Op(Result<Form, Error>);
-
-/// An operation that every cluster version has, or another.
-#[derive(Debug, Clone)]
-enum Form {
-    Simple(Request),
-    General(Step),
-}
+pub struct Op(Result<(Step, Needs), Error>);
 
 pub(crate) fn between(start: &str, end: &str) -> Span {
     Span::bounded("", Some(start), Some(end))
@@ -185,90 +191,82 @@ impl Op {
 
     /// Reads a key.
     pub fn get(key: &str) -> Self {
-        Self::simple(to_key(key).map(|key| Request::get(key, None)))
+        Self::new(to_key(key).map(|key| Step::Scan(Scan::new(key.into()))))
     }
 
-    /// Reads the keys with a prefix.
+    /// Reads the keys with a prefix. [`OpResult::List`] says whether the list was cut.
     pub fn list(prefix: &str) -> Self {
-        Self::simple(
-            to_prefix(prefix)
-                .map(|prefix| Request::List(keys::Range { prefix, ..keys::Range::new() })),
-        )
+        Self::new(to_prefix(prefix).map(|it| Step::Scan(Scan::new(Span::prefix(&it)))))
     }
 
     /// Removes a key.
     pub fn delete(key: &str) -> Self {
-        Self::simple(to_key(key).map(|key| Request::delete(Selection::Key(key))))
+        Self::new(to_key(key).map(|key| Step::DeleteRange(DeleteRange::new(key.into()))))
     }
 
-    /// Removes all keys with a prefix.
+    /// Removes all keys with a prefix. **An empty prefix removes all keys** in raft mode.
     pub fn delete_prefix(prefix: &str) -> Self {
-        Self::simple(to_prefix(prefix).map(|prefix| Request::delete(Selection::Prefix(prefix))))
+        let span = to_prefix(prefix).map(|prefix| Span::prefix(&prefix));
+        Self::new(span.map(DeleteRange::new).map(Step::DeleteRange))
     }
 
     /// Adds to a number.
     pub fn incr(key: &str, delta: i64) -> Self {
-        Self::simple(
-            to_key(key).map(|key| Request::Incr(keys::Incr { delta, ..keys::Incr::new(key) })),
-        )
+        Self::new(to_key(key).map(|key| Step::Incr(Incr { delta, ..Incr::new(key) })))
     }
 
     /// Reads the keys from `start` up to, but not including, `end`.
     pub fn list_range(start: &str, end: &str) -> Self {
-        Self(Ok(Form::General(Step::Scan(Scan::new(between(start, end))))))
+        Self::bounded(Step::Scan(Scan::new(between(start, end))))
     }
 
     /// Removes the keys from `start` up to, but not including, `end`.
     pub fn delete_range(start: &str, end: &str) -> Self {
-        Self(Ok(Form::General(Step::DeleteRange(DeleteRange::new(between(start, end))))))
+        Self::bounded(Step::DeleteRange(DeleteRange::new(between(start, end))))
     }
 
     /// Stores a value under a key that exists, and keeps its lease.
     pub fn put_keeping_lease(key: &str, value: impl AsRef<[u8]>) -> Self {
-        Self(to_key(key).map(Assign::new).and_then(|mut put| {
+        Self::new(to_key(key).map(Assign::new).and_then(|mut put| {
             (put.value, put.keep_lease) = (Some(to_value(value.as_ref())?), true);
-            Ok(Form::General(Step::Put(put)))
+            Ok(Step::Put(put))
         }))
     }
 
     /// Gives a key that exists another lease, or none, and keeps its value.
     pub fn set_lease(key: &str, lease: Option<LeaseId>) -> Self {
-        Self(to_key(key).map(Assign::new).map(|mut put| {
+        Self::new(to_key(key).map(Assign::new).map(|mut put| {
             (put.keep_value, put.lease) = (true, lease);
-            Form::General(Step::Put(put))
+            Step::Put(put)
         }))
     }
 
-    fn simple(request: Result<Request, Error>) -> Self {
-        Self(request.map(Form::Simple))
+    fn new(step: Result<Step, Error>) -> Self {
+        Self(step.map(|step| (step, Needs::default())))
     }
 
-    fn into_step(self) -> Result<Step, Error> {
-        match self.0? {
-            Form::Simple(request) => Ok(request.try_into()?),
-            Form::General(step) => Ok(step),
-        }
-    }
-
-    pub(crate) fn into_request(self) -> Result<Request, Error> {
-        Ok(match self.0? {
-            Form::Simple(request) => request,
-            Form::General(step) => Request::Transact(Transaction::of([step])),
-        })
+    fn bounded(step: Step) -> Self {
+        Self(Ok((step, Needs { has_bounds: true, ..Needs::default() })))
     }
 }
 
 impl From<Txn> for Op {
     fn from(txn: Txn) -> Self {
-        Self(txn.into_general().map(Step::Transact).map(Form::General))
+        Self(txn.build().and_then(|(inner, needs)| {
+            inner.check()?;
+            Ok((Step::Transact(inner), needs))
+        }))
     }
 }
 
 impl From<Put> for Op {
     fn from(put: Put) -> Self {
-        Self::simple(put.into_call().and_then(|call| match call.once {
-            Some(_) => Err(invalid(ErrorCode::BadRequest, "in a txn, put does not accept `once`")),
-            None => Ok(call.request),
+        Self(put.0.and_then(|(mut put, once)| {
+            if once.is_some() {
+                return Err(invalid(ErrorCode::BadRequest, "in a txn, put does not accept `once`"));
+            }
+            let fences = put.conditions.fence.take().into_iter().collect();
+            Ok((Request::Put(put).try_into()?, Needs { fences, ..Needs::default() }))
         }))
     }
 }
@@ -310,8 +308,12 @@ pub enum OpResult {
 }
 
 impl TxnResult {
-    pub(crate) fn of_general(asked: &Transaction, done: Transacted) -> Self {
-        Self::of_steps(asked, (done.succeeded, done.results), done.revision)
+    /// Reads the answer to a request of [`Txn::into_request`].
+    pub(crate) fn of(asked: &Transaction, request: &Request, line: &[u8]) -> Result<Self, Error> {
+        let done = txn::result(request, line).map_err(|error| {
+            error.with_applied(if request.may_change() { Applied::Unknown } else { Applied::No })
+        })?;
+        Ok(Self::of_steps(asked, (done.succeeded, done.results), done.revision))
     }
 
     fn of_steps(
@@ -342,20 +344,5 @@ impl TxnResult {
         };
         let results = asked.branch(succeeded).iter().zip(done).map(result).collect();
         Self { succeeded, revision, results }
-    }
-
-    pub(crate) fn of(done: TxnDone) -> Self {
-        let result = |op| match op {
-            OpDone::Put(written) => OpResult::Put(Written::of(written)),
-            OpDone::Get(get) => OpResult::Get(get.item.map(Entry::of)),
-            OpDone::List(list) => {
-                let entries = list.items.into_iter().map(Entry::of).collect();
-                OpResult::List { entries, more: list.more }
-            }
-            OpDone::Delete(delete) => OpResult::Delete(delete.deleted),
-            OpDone::Incr(count) => OpResult::Incr(count.value),
-        };
-        let results = done.results.into_iter().map(result).collect();
-        Self { succeeded: done.succeeded, revision: done.revision, results }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use distdb_protocol::client::Error;
 use distdb_protocol::client::lease::KeepAlive;
 use distdb_protocol::client::lock::Claim;
+use distdb_protocol::client::retry::Awaits;
 use distdb_protocol::identity::LeaseId;
 use distdb_protocol::ops::reply::Revoked;
 use tokio::runtime::Handle;
@@ -12,12 +13,15 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::lease::{self, Lock, Standing, not_renewed};
-use crate::methods::result;
-use crate::raw::Clock;
+use crate::methods::{lock, result};
+use crate::raw::{Clock, Deadline};
 use crate::tokio::{Client, Link};
 
 /// A lease that renews itself. Dropping it revokes it in the background, which removes its keys.
-/// Before the runtime ends, call [`Lease::revoke`], or the keys stay until the lease expires.
+///
+/// If the runtime ends first, as at the end of `main`, its shutdown waits for the revocation, up to
+/// the client's timeout, unless no daemon runs. So does a drop outside a runtime.
+/// `std::process::exit` does not wait, so call [`Lease::revoke`] before it.
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {
@@ -60,7 +64,7 @@ impl Lease {
     }
 }
 
-/// A lock that is held. Dropping it releases the lock.
+/// A lock that is held. Dropping it releases the lock, as dropping a [`Lease`] revokes that.
 ///
 /// A process can be paused at any time, also right after [`LockGuard::check`]. So pass the
 /// [`LockGuard::token`] to whatever the lock protects, and let that refuse an older one.
@@ -106,14 +110,50 @@ impl LockGuard {
 struct Owner {
     id: LeaseId,
     client: Client,
-    runtime: Handle,
     is_revoked: bool,
 }
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        if !self.is_revoked {
-            self.runtime.spawn(revoke(self.client.clone(), self.id));
+        if self.is_revoked {
+            return;
+        }
+        let revocation = Revocation { id: self.id, client: self.client.clone(), is_done: false };
+        match Handle::try_current() {
+            Ok(runtime) => drop(runtime.spawn(revocation.run())),
+            Err(_) => drop(revocation),
+        }
+    }
+}
+
+/// The revocation of a dropped lease. A runtime that ends drops its tasks, so this blocks instead
+/// if it is dropped before it is done.
+struct Revocation {
+    id: LeaseId,
+    client: Client,
+    is_done: bool,
+}
+
+impl Revocation {
+    async fn run(mut self) {
+        let _ = revoke(self.client.clone(), self.id).await; // Else it expires.
+        self.is_done = true;
+    }
+}
+
+impl Drop for Revocation {
+    fn drop(&mut self) {
+        let Client { pool, policy, .. } = &self.client;
+        if self.is_done || lock(&pool.given_up).is_some_and(|it| !it.remaining().is_zero()) {
+            return;
+        }
+        let (mut link, deadline) = (pool.config.link(), Deadline::after(policy.timeout));
+        if link.connect(Awaits::Nobody, deadline).is_err() {
+            return;
+        }
+        let outcome = link.run::<Revoked>(link.patient_attempts(lease::revoke(self.id), deadline));
+        if outcome.is_err_and(|error| !error.is_lease_over()) {
+            *lock(&pool.given_up) = Some(Deadline::after(policy.timeout));
         }
     }
 }
@@ -162,8 +202,7 @@ impl Keeper {
         let sent = Clock::Boot.now();
         let (granted, _) = client.request(lease::grant(ttl)).await?;
         let keep_alive = KeepAlive::new(sent, &result(granted), client.policy);
-        let (id, runtime) = (keep_alive.lease(), Handle::current());
-        let owner = Owner { id, client: client.clone(), runtime, is_revoked: false };
+        let owner = Owner { id: keep_alive.lease(), client: client.clone(), is_revoked: false };
         Ok((Self { link: client.link(), keep_alive }, owner))
     }
 

@@ -21,7 +21,10 @@ use crate::tokio::multiplexer::Multiplexer;
 
 #[derive(Debug)]
 pub(super) struct Pool {
-    config: Config,
+    pub(super) config: Config,
+    /// After a blocking revocation has failed, no other is tried until then: a program with many
+    /// leases and no quorum must not wait for each.
+    pub(super) given_up: Mutex<Option<Deadline>>,
     current: Mutex<Current>,
     /// A node remembers only the latest writes of a client id, and a retry may be overtaken by
     /// thousands. So each request in flight has an id of its own. These are the unused ones.
@@ -49,7 +52,12 @@ impl Drop for Borrowed<'_> {
 
 impl Pool {
     pub(super) fn new(config: Config) -> Self {
-        Self { config, current: Mutex::default(), idle_ids: Mutex::default() }
+        Self {
+            config,
+            given_up: Mutex::default(),
+            current: Mutex::default(),
+            idle_ids: Mutex::default(),
+        }
     }
 
     pub(super) fn link(&self) -> Link {

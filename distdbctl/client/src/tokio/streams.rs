@@ -1,0 +1,139 @@
+//! Watches and observed elections, as streams.
+
+use std::fmt;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use distdb_protocol::client::Error;
+use distdb_protocol::client::watch::CONNECT_MAX;
+use distdb_protocol::ops::request::Call;
+use futures_core::Stream;
+use serde::de::IgnoredAny;
+
+use crate::election::{Leader, Observation};
+use crate::raw::Clock;
+use crate::tokio::{Client, Link};
+use crate::watch::{Changes, Subscription};
+
+/// A running watch. It is a [`Stream`] that ends only after an error.
+#[derive(Debug)]
+pub struct Watcher {
+    items: Items<Watching, Changes>,
+    is_current: Arc<AtomicBool>,
+}
+
+impl Watcher {
+    pub(super) fn new(client: &Client, link: Link, subscription: Subscription) -> Self {
+        let (client, is_current) = (client.with_timeout(CONNECT_MAX), Arc::new(true.into()));
+        let watching = Watching { client, link, subscription, is_current: Arc::clone(&is_current) };
+        Self { items: Items::new(watching, |it| Box::pin(it.next())), is_current }
+    }
+
+    /// Waits for the next changes; `None` only after an error. It is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Changes, Error>> {
+        poll_fn(|context| self.items.poll(context)).await
+    }
+
+    /// False if the last wait found the node down or cut off, so that changes may be delayed.
+    pub fn is_current(&self) -> bool {
+        self.is_current.load(Ordering::Relaxed)
+    }
+}
+
+impl Stream for Watcher {
+    type Item = Result<Changes, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.items.poll(context)
+    }
+}
+
+struct Watching {
+    client: Client,
+    link: Link,
+    subscription: Subscription,
+    is_current: Arc<AtomicBool>,
+}
+
+impl Watching {
+    async fn next(mut self) -> Result<(Changes, Self), Error> {
+        let Self { client, link, subscription, is_current } = &mut self;
+        loop {
+            if let Some(check) = subscription.check.clone() {
+                subscription.on_checked(client.request::<IgnoredAny>(Call::new(check)).await)?;
+            }
+            let event = link.next(&mut subscription.watches, Clock::Monotonic).await?;
+            let changes = subscription.on_event(event);
+            is_current.store(subscription.is_current, Ordering::Relaxed);
+            if let Some(changes) = changes {
+                return Ok((changes, self));
+            }
+        }
+    }
+}
+
+/// The leaders of [`Client::observe`]. It is a [`Stream`] that ends only after an error.
+#[derive(Debug)]
+pub struct Observer {
+    items: Items<(Link, Observation), Option<Leader>>,
+}
+
+impl Observer {
+    pub(super) fn new(link: Link, observation: Observation) -> Self {
+        let items = Items::new((link, observation), |(mut link, mut observation)| {
+            Box::pin(async move {
+                Ok((link.next(&mut observation, Clock::Monotonic).await?, (link, observation)))
+            })
+        });
+        Self { items }
+    }
+
+    /// Waits for the next change; `None` only after an error. It is cancel safe.
+    pub async fn next(&mut self) -> Option<Result<Option<Leader>, Error>> {
+        poll_fn(|context| self.items.poll(context)).await
+    }
+}
+
+impl Stream for Observer {
+    type Item = Result<Option<Leader>, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.items.poll(context)
+    }
+}
+
+/// Waits for an item, and hands back the state for the next one.
+type Step<S, T> = Pin<Box<dyn Future<Output = Result<(T, S), Error>> + Send>>;
+
+/// The items of one step after another, until one fails.
+struct Items<S, T> {
+    /// The mutex is never locked. It makes the streams `Sync` and `UnwindSafe`.
+    current: Option<Mutex<Step<S, T>>>,
+    step: fn(S) -> Step<S, T>,
+}
+
+impl<S, T> Items<S, T> {
+    fn new(state: S, step: fn(S) -> Step<S, T>) -> Self {
+        Self { current: Some(Mutex::new(step(state))), step }
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<T, Error>>> {
+        let Some(current) = &mut self.current else { return Poll::Ready(None) };
+        let current = current.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let outcome = ready!(current.as_mut().poll(context));
+        self.current = None;
+        Poll::Ready(Some(outcome.map(|(item, state)| {
+            *self = Self::new(state, self.step);
+            item
+        })))
+    }
+}
+
+impl<S, T> fmt::Debug for Items<S, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.current.is_some() { "running" } else { "failed" })
+    }
+}
