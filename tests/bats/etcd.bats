@@ -222,6 +222,60 @@ long_put() {
     [ "$(grep -oP '"mod_revision":"\K[0-9]+' events | xargs)" = "$(seq -s ' ' 2 13)" ]
 }
 
+@test "streams share a connection to the daemon, and each has its own events and progress" {
+    start_single
+    start_gateway
+    sockets() { find "/proc/${pids[gateway]}/fd" -lname 'socket:*' | wc -l; }
+    before=$(sockets)
+    for n in {1..20}; do
+        follow "out$n" watch "{\"create_request\":{\"key\":\"$(b64 "k$n")\"}}{\"progress_request\":{}}"
+    done
+    for n in {1..20}; do
+        eventually grep -q '"watch_id":"-1"' "out$n"
+    done
+    # One for each client, the feed, and perhaps one that has published the gateway's URL.
+    [ "$(sockets)" -le $((before + 22)) ]
+    seq -f 'put k%g v' 20 | ctl batch
+    for n in {1..20}; do
+        eventually grep -q "\"key\":\"$(b64 "k$n")\"" "out$n"
+        [ "$(wc -l <"out$n")" = 3 ]
+    done
+}
+
+@test "a stream on several connections to the daemon gets one answer to a progress request" {
+    start_single
+    start_gateway
+    printf '{"create_request":{"key":"aw=="}}%.0s' {1..1100} >requests
+    echo '{"progress_request":{}}' >>requests
+    follow many watch @requests
+    eventually grep -q '"watch_id":"-1"' many
+    [ "$(grep -vc created many)" = 1 ]
+}
+
+@test "lists and revisions of many pages are complete and in order" {
+    start_single
+    start_gateway
+    head -c 900000 /dev/zero | tr '\0' x >value
+    for key in c f a e b d; do
+        ctl put $key <value
+    done
+    keys() { jq -j '.. | objects | select(.value | length == 1200000) | .key | @base64d'; }
+    range='"key":"YQ==","range_end":"eg=="'
+    for row in KEY:ASCEND:0:abcdef KEY:DESCEND:0:fedcba MOD:ASCEND:0:cfaebd MOD:DESCEND:5:dbeaf \
+        VERSION:DESCEND:0:abcdef; do
+        IFS=: read -r by order limit expected <<<"$row"
+        asked="{$range,\"sort_target\":\"$by\",\"sort_order\":\"$order\",\"limit\":$limit}"
+        [ "$(post kv/range "$asked" | keys)" = "$expected" ]
+    done
+    step="{\"request_range\":{$range,\"sort_target\":\"CREATE\",\"sort_order\":\"DESCEND\"}}"
+    [ "$(post kv/txn "{\"success\":[$step,$step]}" | keys)" = dbeafcdbeafc ]
+    follow events watch "{\"create_request\":{$range,\"prev_kv\":true}}"
+    eventually grep -q created events
+    [ "$(post kv/deleterange "{$range,\"prev_kv\":true}" | keys)" = abcdef ]
+    eventually answers_with '2 events' wc -l events
+    [ "$(keys <events)" = abcdef ]
+}
+
 @test "the port is closed while the daemon is dead, and SIGTERM ends streams with 14" {
     start_single
     start_gateway --metrics 0

@@ -8,6 +8,7 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 mod queue;
 mod range;
+mod reader;
 pub(crate) mod txn;
 mod validation;
 pub(crate) mod watch;

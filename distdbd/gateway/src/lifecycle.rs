@@ -117,7 +117,7 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Failur
         let urls = settings.client_urls.join(",");
         tracing::info!(node = %status.node, listen = %port.address, %urls, "serving etcd clients");
         notify(&[NotifyState::Ready, NotifyState::Status(&format!("serving {urls}"))]);
-        let node = Arc::new(Node::new(settings, &status));
+        let node = Arc::new(Node::new(settings, &status, server.read_budget()));
         current.send_replace(Some(Arc::clone(&node)));
         serve_node(&server, listener, daemon, &node, stop).await;
         current.send_replace(None);

@@ -63,6 +63,7 @@ numbers! {
     WATCHES gauge "watches" "Watches, including those of waiting locks and observed elections.",
     REQUEST_BYTES gauge "request_bytes" "Memory for long requests in progress.",
     STREAM_BYTES gauge "unsent_stream_bytes" "Messages of streams that clients have not read.",
+    QUEUED_BYTES gauge "queued_event_bytes" "Events that wait behind those messages.",
     ANSWER_BYTES gauge "unsent_answer_bytes" "Long answers that clients have not read.",
     EVENTS counter "watch_events_total" "Events sent to watchers.",
     PAUSES counter "watch_pauses_total" "Watches that were paused because they were not read.",

@@ -1,6 +1,8 @@
 //! The node behind the gateway, for as long as its daemon is serving.
 
 pub(crate) mod batching;
+pub(crate) mod feed;
+pub(crate) mod inbox;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,8 +25,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::{self, Held};
 use crate::node::batching::Batches;
+use crate::node::feed::Hub;
 use crate::proto::ResponseHeader;
 use crate::status::Status;
+use crate::wire::budget::ReadBudget;
 
 /// How long a request is retried if its client names no deadline. It is etcd's default.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
@@ -53,6 +57,8 @@ pub(crate) struct Node {
     lanes: [Client; 5],
     puts: Batches<PlainPut>,
     reads: Batches<Scan>,
+    pub(crate) hub: Hub,
+    pub(crate) budget: ReadBudget,
     pub(crate) leadership: watch::Sender<Leadership>,
     /// Cancelled when the port closes.
     pub(crate) stopping: CancellationToken,
@@ -70,7 +76,7 @@ pub(crate) enum Leadership {
 }
 
 impl Node {
-    pub(crate) fn new(settings: Settings, status: &NodeStatus) -> Self {
+    pub(crate) fn new(settings: Settings, status: &NodeStatus, budget: ReadBudget) -> Self {
         Self {
             id: status.id.0,
             cluster: status.cluster.map_or(0, |cluster| cluster.0),
@@ -80,6 +86,8 @@ impl Node {
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
             puts: Batches::default(),
             reads: Batches::default(),
+            hub: Hub::new(settings.config.clone(), settings.progress_interval),
+            budget,
             leadership: watch::Sender::new(Leadership::Known),
             stopping: CancellationToken::new(),
             writes_until: OnceLock::new(),
@@ -139,7 +147,7 @@ impl Node {
         metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
-    /// A client for watches, which open connections of their own.
+    /// A client for the watches of locks and elections, which open connections of their own.
     pub(crate) fn client(&self) -> &Client {
         &self.lanes[0]
     }

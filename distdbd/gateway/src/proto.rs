@@ -19,7 +19,7 @@ macro_rules! messages {
             use prost::bytes::{Buf, BufMut};
             use prost::encoding::{DecodeContext, WireType, skip_field};
 
-            use crate::proto::{field, json};
+            use crate::proto::{field, json, pieces};
 
             impl prost::Message for $name {
                 fn encode_raw(&self, to: &mut impl BufMut) {
@@ -67,6 +67,20 @@ macro_rules! messages {
                 }
             }
 
+            impl pieces::Split for $name {
+                #[inline]
+                fn long_length(&self) -> Option<usize> {
+                    Some(prost::Message::encoded_len(self)).filter(|it| *it > pieces::PIECE_BYTES)
+                }
+
+                #[inline] // So it is compiled only for answers.
+                fn split(self, to: &mut pieces::Pieces) -> pieces::Writing<'_> {
+                    Box::pin(async move {
+                        $(to.field(self.$field, $tag, json_name!($field $($json)?)).await;)*
+                    })
+                }
+            }
+
             element!(message: $name);
         };
     )*};
@@ -102,6 +116,8 @@ macro_rules! enumerations {
                 crate::proto::json::read_enumeration(value, Self::NAMES).map(Self)
             }
         }
+
+        impl crate::proto::pieces::Split for $name {}
 
         element!(int32: $name, .0);
     )*};
@@ -140,6 +156,7 @@ mod field;
 mod json;
 mod kv;
 mod lease;
+pub(crate) mod pieces;
 mod watch;
 
 pub use auth::*;

@@ -33,6 +33,7 @@ use crate::node::Node;
 use crate::server::transport::Transport;
 use crate::tls::Tls;
 use crate::wire::backlog::Backlog;
+use crate::wire::budget::ReadBudget;
 use crate::wire::response::Response;
 
 /// The most connections, if there are enough file descriptors.
@@ -102,7 +103,7 @@ impl Server {
             // A stream that is not read must leave most of the connection's window to the others.
             .initial_stream_window_size(512 * 1024)
             .initial_connection_window_size(4 * 1024 * 1024);
-        // A client that watches takes a connection to the daemon, too.
+        // A client that waits for a lock takes a connection to the daemon, too.
         let pairs = usize::try_from(files_max.saturating_sub(FILES_KEPT) / 2);
         Self {
             http,
@@ -111,6 +112,11 @@ impl Server {
             streams: Backlog::spawn(&metrics::STREAM_BYTES, STREAM_BYTES_MAX, STREAM_PATIENCE),
             answers: Backlog::spawn(&metrics::ANSWER_BYTES, ANSWER_BYTES_MAX, ANSWER_PATIENCE),
         }
+    }
+
+    /// A budget for long reads that makes them wait for this server's unsent answers.
+    pub(crate) fn read_budget(&self) -> ReadBudget {
+        ReadBudget::new(Arc::clone(&self.answers))
     }
 
     /// Serves each client in a task of `connections`.

@@ -4,5 +4,6 @@
 //! unread.
 
 pub(crate) mod backlog;
+pub(crate) mod budget;
 pub(crate) mod requests;
 pub(crate) mod response;

@@ -12,7 +12,8 @@ use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan};
 use common::ops::transaction::{Assign, Step, StepDone, Transacted, Transaction};
 use common::value::Value;
 
-use crate::api::range::{self, Reader};
+use crate::api::range;
+use crate::api::reader::Reader;
 use crate::api::validation::{Op, check_size};
 use crate::api::{keys, lease};
 use crate::node::{Context, batching};
@@ -36,9 +37,18 @@ pub(crate) async fn range(
 ) -> Result<RangeResponse, Status> {
     Op::Range(&request).check()?;
     let mut restarts = if request.revision > 0 { 0 } else { RESTARTS_MAX };
+    let mut reader = Reader::new(&context);
     loop {
         let (page, revision) = first_page(&context, &request).await?;
-        match Reader::new(&context).complete(page, || scan_of(&request)).await {
+        if page.cut
+            && let Some(expected) = reader.must_queue(&scan_of(&request)?, &page)
+        {
+            // A read that waits holds no page, and no revision that may be compacted meanwhile.
+            drop(page);
+            Box::pin(reader.queue(expected)).await;
+            continue;
+        }
+        match reader.complete(page, || scan_of(&request)).await {
             Err(status) if status == Status::COMPACTED && restarts > 0 => restarts -= 1,
             found => {
                 let header = context.node.header(revision);

@@ -1,15 +1,10 @@
-//! Converts an etcd range to a scan, and joins the scan's pages into one answer.
+//! Converts an etcd range to a scan, and the pairs that this finds to an answer.
 
-use common::ops::request::Request;
-use common::ops::scan::{Page, Scan, Sort};
+use common::ops::scan::{Scan, Sort};
 
 use crate::api::keys;
-use crate::node::Context;
-use crate::proto::{KeyValue, Message, RangeRequest, RangeResponse, SortOrder, SortTarget};
-use crate::status::{Code, Status};
-
-/// The most pairs that one call reads, in bytes. They are in memory, twice, until they are sent.
-pub(super) const ANSWER_BYTES_MAX: usize = 1024 * 1024 * 1024;
+use crate::proto::{RangeRequest, RangeResponse, SortOrder, SortTarget};
+use crate::status::Status;
 
 /// The scan for a request that was checked.
 pub(super) fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
@@ -68,44 +63,4 @@ pub(super) fn response_of(request: &RangeRequest, mut found: RangeResponse) -> R
         }
     }
     found
-}
-
-/// Reads the pages of one call.
-#[derive(Debug)]
-pub(super) struct Reader<'a> {
-    context: &'a Context,
-    bytes: usize,
-}
-
-impl<'a> Reader<'a> {
-    pub(super) fn new(context: &'a Context) -> Self {
-        Self { context, bytes: 0 }
-    }
-
-    /// All that a scan finds, from its first page on. `scan` is called only if that was cut.
-    pub(super) async fn complete(
-        &mut self,
-        mut page: Page,
-        scan: impl FnOnce() -> Result<Scan, Status>,
-    ) -> Result<RangeResponse, Status> {
-        let count = page.count.unwrap_or(0).cast_signed();
-        let mut found = RangeResponse { count, ..RangeResponse::default() };
-        let mut rest = if page.cut { scan()?.rest(&page) } else { None };
-        loop {
-            found.more = page.more;
-            let before = found.kvs.len();
-            found.kvs.extend(page.items.into_iter().map(keys::pair));
-            let Some(scan) = rest else { return Ok(found) };
-            self.count(&found.kvs[before..])?;
-            page = Box::pin(self.context.ask(Request::Scan(scan.clone()))).await?;
-            rest = scan.rest(&page);
-        }
-    }
-
-    fn count(&mut self, pairs: &[KeyValue]) -> Result<(), Status> {
-        self.bytes += pairs.iter().map(Message::encoded_len).sum::<usize>();
-        let message = "the answer would exceed 1 GiB; read the range in pages, with a limit";
-        let fits = self.bytes <= ANSWER_BYTES_MAX;
-        fits.then_some(()).ok_or_else(|| Status::own(Code::ResourceExhausted, message))
-    }
 }

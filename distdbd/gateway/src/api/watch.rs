@@ -1,12 +1,12 @@
 //! etcd's Watch service: many watches on one stream.
 //!
 //! Each watch of the client is a [`watcher`]. It is served by a *subscription*: a `watch_range` on
-//! one of the stream's own connections to the daemon, the [`feeds`].
+//! one of the [`feeds`], which are connections to the daemon that many streams share.
 //!
 //! # Slow clients
 //!
-//! While the client has not read the last messages, the feeds are not read either. If it stalls, or
-//! the daemon finds it too slow, each watcher that gets an event is *paused*: its subscription
+//! While the client has not read the last messages, events wait in the stream's inbox. If that
+//! overflows, or the client stalls, each watcher that gets an event is *paused*: its subscription
 //! ends, and it keeps only its position. When there is buffer space again, it catches up from the
 //! history.
 //!
@@ -27,11 +27,12 @@ use std::time::Duration;
 use common::client::{Error, ErrorKind};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::range_watch::{Progressed, RangeEvent};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
-use crate::api::watch::feeds::{Batch, FeedId, Feeds, News};
+use crate::api::watch::feeds::Feeds;
 use crate::api::watch::watcher::Watcher;
 use crate::metrics;
+use crate::node::inbox::{FeedId, News, Ticket};
 use crate::node::{Context, Node};
 use crate::proto::{WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::status::{Code, Status};
@@ -55,10 +56,8 @@ pub(crate) async fn watch(
     mut requests: Requests,
     sink: Sink,
 ) -> Result<(), Status> {
-    let (account, period) = (Arc::clone(&sink.account), context.node.settings.progress_interval);
-    let mut ticks = interval_at(Instant::now() + period, period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut stream = Stream::new(context.node, sink);
+    let (account, inbox) = (Arc::clone(&stream.sink.account), Arc::clone(&stream.feeds.inbox));
     // A stream goes on after the client's last request.
     let mut is_open = true;
     loop {
@@ -72,16 +71,23 @@ pub(crate) async fn watch(
             account.capacity().await;
             Some(())
         };
+        let has_capacity = async {
+            match inbox.ready().await {
+                true => account.capacity_unless_stalled().await,
+                false => !account.is_stalled(),
+            }
+        };
         tokio::select! {
-            batch = stream.feeds.next() => stream.on_batch(batch)?,
+            has_capacity = has_capacity => stream.on_news(has_capacity).await?,
             request = request, if is_open && stream.creating.is_none() => match request? {
                 Some(request) => stream.on_request(request)?,
                 None => is_open = false,
             },
             Some(()) = retry => stream.on_retry()?,
-            _ = ticks.tick() => stream.on_tick(),
         }
-        stream.sink.flush();
+        if inbox.is_empty() {
+            stream.sink.flush();
+        }
     }
 }
 
@@ -89,7 +95,7 @@ struct Stream {
     node: Arc<Node>,
     sink: Sink,
     feeds: Feeds,
-    watchers: BTreeMap<i64, Watcher>,
+    watchers: BTreeMap<i64, Box<Watcher>>,
     paused: BTreeSet<i64>,
     /// The watch whose create was not answered yet.
     creating: Option<Creating>,
@@ -115,14 +121,14 @@ struct OwedProgress {
     /// The answer must not be older than this.
     revision: u64,
     until: Instant,
-    /// Those whose watchers have not had the answer.
-    feeds: BTreeSet<FeedId>,
+    /// The feeds that have reached it, each with the revision that it has reported.
+    reached: BTreeMap<FeedId, u64>,
 }
 
 impl Stream {
     fn new(node: Arc<Node>, sink: Sink) -> Self {
         Self {
-            feeds: Feeds::new(node.settings.config.clone(), Arc::clone(&sink.account)),
+            feeds: Feeds::default(),
             node,
             sink,
             watchers: BTreeMap::new(),
@@ -151,8 +157,9 @@ impl Stream {
                 count: PROGRESS_REQUESTS_MAX.min(earlier + 1),
                 revision: self.node.revision(),
                 until: Instant::now() + PROGRESS_WAIT_MAX,
-                feeds: self.feeds.ids().collect(),
+                reached: BTreeMap::new(),
             });
+            self.retry_soon();
             self.feeds.ask_for_progress();
         }
         Ok(())
@@ -160,6 +167,9 @@ impl Stream {
 
     /// Adds a watcher. An error is the reason for the client.
     fn admit(&mut self, request: WatchCreateRequest) -> Result<i64, String> {
+        if request.progress_notify {
+            self.feeds.inbox.want_ticks();
+        }
         let is_free = |id: &i64| !self.watchers.contains_key(id);
         let chosen = (request.watch_id == 0).then(|| (self.next_id..).find(is_free)).flatten();
         let id = chosen.unwrap_or(request.watch_id);
@@ -167,7 +177,7 @@ impl Stream {
         if !is_free(&id) {
             return Err("mvcc: duplicate watch ID provided on the WatchStream".to_owned());
         }
-        self.watchers.insert(id, watcher);
+        self.watchers.insert(id, Box::new(watcher));
         let next_id = chosen.map_or(self.next_id, |id| id + 1);
         self.creating = Some(Creating { id, next_id, known: self.node.revision() });
         Ok(id)
@@ -175,7 +185,7 @@ impl Stream {
 
     fn subscribe(&mut self, id: i64) -> Result<(), Status> {
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        watcher.subscription = Some(self.feeds.subscribe(id, watcher.request())?);
+        watcher.subscription = Some(self.feeds.subscribe(&self.node.hub, id, watcher.request())?);
         Ok(())
     }
 
@@ -203,35 +213,29 @@ impl Stream {
         std::mem::take(&mut self.paused).into_iter().try_for_each(|id| self.subscribe(id))?;
         self.owed.take_if(|owed| owed.until < Instant::now());
         if self.owed.is_some() {
+            self.retry_soon();
             self.feeds.ask_for_progress();
         }
         Ok(())
     }
 
-    /// Progress also moves the positions of quiet watchers, so that they can resume.
-    fn on_tick(&mut self) {
-        self.watchers.values_mut().for_each(Watcher::on_tick);
-        self.feeds.ask_for_progress();
-    }
-
-    fn on_batch(
-        &mut self,
-        Batch { feed, lines, has_capacity, is_last }: Batch,
-    ) -> Result<(), Status> {
-        for line in lines {
-            match self.feeds.read(feed, &line)? {
-                Some(News::Begun(id, revision)) => self.on_begun(id, revision),
-                Some(News::Events { id, events, revision, more }) => {
-                    self.on_events(id, events, (revision, more), has_capacity)?;
-                }
-                Some(News::Ended(id, failure)) => self.on_ended(id, failure)?,
-                Some(News::Progress(progress)) => self.on_progress(feed, &progress, has_capacity),
-                None => {}
+    /// Handles the next item of the inbox. Without capacity, the client has stalled.
+    async fn on_news(&mut self, has_capacity: bool) -> Result<(), Status> {
+        let Some((ticket, news)) = self.feeds.inbox.pop() else { return Ok(()) };
+        match (news, self.feeds.watch_of(ticket)) {
+            (News::Begun(revision), Some(id)) => self.on_begun(id, revision),
+            (News::Events { events, revision, more }, Some(id)) if has_capacity => {
+                self.on_events(id, events, (revision, more)).await?;
             }
-        }
-        if is_last {
-            // The daemon disconnects clients that read too slowly. If it is gone, resuming fails.
-            self.feeds.close(feed)?.into_iter().for_each(|id| self.pause(id));
+            (News::Events { revision, .. } | News::Missed(revision), Some(id)) => {
+                self.watchers.entry(id).and_modify(|watcher| watcher.on_missed(revision));
+                self.pause(id);
+            }
+            (News::Ended(failure), Some(id)) => self.on_ended(id, failure)?,
+            (News::Ended(_), None) => self.feeds.on_answered(ticket),
+            (News::Progress(progress), _) => self.on_progress(ticket, &progress, has_capacity),
+            (News::Tick(progress), _) => self.on_tick(ticket, &progress, has_capacity),
+            (News::Begun(_) | News::Events { .. } | News::Missed(_), None) => {}
         }
         Ok(())
     }
@@ -257,21 +261,15 @@ impl Stream {
         self.sink.push(&WatchResponse { created: true, canceled: true, cancel_reason, ..response });
     }
 
-    fn on_events(
+    async fn on_events(
         &mut self,
         id: i64,
         events: Vec<RangeEvent>,
         (revision, more): (u64, bool),
-        has_capacity: bool,
     ) -> Result<(), Status> {
         self.node.note_revision(revision);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        if has_capacity {
-            return watcher.on_events(events, (revision, more), &self.node, &mut self.sink);
-        }
-        watcher.on_missed(revision);
-        self.pause(id);
-        Ok(())
+        watcher.on_events(events, (revision, more), &self.node, &mut self.sink).await
     }
 
     /// The daemon has refused a subscription, or ended it.
@@ -303,32 +301,58 @@ impl Stream {
         Ok(())
     }
 
-    fn on_progress(&mut self, feed: FeedId, progress: &Progressed, has_capacity: bool) {
+    fn on_tick(&mut self, ticket: Ticket, progress: &Progressed, has_capacity: bool) {
+        for id in self.feeds.watches_before(ticket) {
+            self.watchers.entry(*id).and_modify(|watcher| watcher.on_tick());
+        }
+        self.on_progress(ticket, progress, has_capacity);
+        // The watch that is catching up may belong to another stream.
+        if progress.revision < progress.latest {
+            self.feeds.ask_for_progress();
+        }
+    }
+
+    /// Progress also moves the positions of quiet watchers, so that they can resume.
+    fn on_progress(&mut self, ticket: Ticket, progress: &Progressed, has_capacity: bool) {
         let (revision, latest) = (progress.revision, progress.latest);
         self.node.note_revision(latest);
+        self.feeds.on_answered(ticket);
         // While one watcher catches up, the others are ahead of `revision`.
         let may_tell = has_capacity && revision == latest;
-        let is_answer = may_tell && self.watchers.values().all(Watcher::is_running);
-        let owed = self.owed.as_mut().filter(|owed| is_answer && latest >= owed.revision);
-        let count = owed.map_or(0, |owed| owed.count * usize::from(owed.feeds.remove(&feed)));
-        // Other feeds are at other revisions, so then each watcher gets an answer of its own.
-        let is_only = self.feeds.ids().count() == 1;
-        let mut is_level = !self.watchers.is_empty();
-        for watcher in self.watchers.values_mut().filter(|it| it.is_running_on(feed)) {
+        for id in self.feeds.watches_before(ticket) {
+            let Some(watcher) = self.watchers.get_mut(id).filter(|it| it.is_running()) else {
+                continue;
+            };
             watcher.advance(revision);
-            is_level &= watcher.is_at(latest);
-            if may_tell && watcher.is_at(latest) && (watcher.is_due() || count > 0 && !is_only) {
+            if may_tell && watcher.is_at(latest) && watcher.is_due() {
                 watcher.report_progress(&self.node, &mut self.sink);
             }
         }
-        if is_only && is_level {
-            let response = self.response(NO_ID, latest);
-            (0..count).for_each(|_| self.sink.push(&response));
+        if let Some(owed) = self.owed.as_mut().filter(|it| may_tell && latest >= it.revision) {
+            owed.reached.insert(ticket.feed, latest);
+            self.answer_progress();
         }
-        self.owed.take_if(|owed| owed.feeds.is_empty());
-        if self.owed.is_some() {
-            self.retry_soon();
+    }
+
+    /// Answers the progress requests, if all feeds have reported and no watcher is behind.
+    fn answer_progress(&mut self) {
+        let Some(OwedProgress { count, reached, .. }) = &self.owed else { return };
+        let lowest = self.feeds.ids().map(|feed| reached.get(&feed).copied()).min().flatten();
+        let Some(revision) = lowest else { return };
+        if !self.watchers.values().all(|it| it.is_running() && it.is_past(revision)) {
+            return;
         }
+        if self.watchers.values().all(|it| it.may_hear_of(revision)) {
+            let response = self.response(NO_ID, revision);
+            (0..*count).for_each(|_| self.sink.push(&response));
+        } else if self.feeds.ids().count() > 1 {
+            // One feed has overtaken another, so each watcher gets an answer of its own.
+            let future = self.node.revision() + 1;
+            for watcher in self.watchers.values_mut().filter(|it| !it.is_past(future)) {
+                watcher.report_progress(&self.node, &mut self.sink);
+            }
+        }
+        self.owed = None;
     }
 
     fn response(&self, watch_id: i64, revision: u64) -> WatchResponse {

@@ -4,11 +4,12 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, merge_loop};
 
+use crate::proto::pieces::Split;
 use crate::proto::{DeleteRangeRequest, Json, PutRequest, RangeRequest, TxnRequest};
 use crate::proto::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 
 /// One value of a field.
-pub(super) trait Element: Default + PartialEq + Json {
+pub(super) trait Element: Default + PartialEq + Json + Split {
     /// Whether a list of them may arrive as one field.
     const IS_PACKED: bool;
 
@@ -46,6 +47,9 @@ pub(super) trait Field {
     /// The values that are written.
     fn elements(&self) -> &[Self::Element];
 
+    /// The same, if there are any.
+    fn into_elements(self) -> Vec<Self::Element>;
+
     /// Where the next value that is read goes.
     fn slot(&mut self) -> &mut Self::Element;
 }
@@ -55,6 +59,10 @@ impl<E: Element> Field for E {
 
     fn elements(&self) -> &[E] {
         if *self == E::default() { &[] } else { std::slice::from_ref(self) }
+    }
+
+    fn into_elements(self) -> Vec<E> {
+        vec![self]
     }
 
     fn slot(&mut self) -> &mut E {
@@ -69,6 +77,10 @@ impl<E: Element> Field for Option<E> {
         self.as_slice()
     }
 
+    fn into_elements(self) -> Vec<E> {
+        self.into_iter().collect()
+    }
+
     fn slot(&mut self) -> &mut E {
         self.get_or_insert_default()
     }
@@ -79,6 +91,10 @@ impl<E: Element> Field for Vec<E> {
     const IS_LIST: bool = true;
 
     fn elements(&self) -> &[E] {
+        self
+    }
+
+    fn into_elements(self) -> Self {
         self
     }
 

@@ -21,17 +21,22 @@ pub trait Json: Sized {
 /// Appends a field to an object that was begun.
 pub(super) fn write<F: Field>(field: &F, name: &str, to: &mut Vec<u8>) {
     let Some((first, others)) = field.elements().split_first() else { return };
-    if to.last() != Some(&b'{') {
-        to.push(b',');
-    }
-    append(name, to);
-    to.extend_from_slice(if F::IS_LIST { b":[" } else { b":" });
+    begin::<F>(name, to);
     first.write_json(to);
     for element in others {
         to.push(b',');
         element.write_json(to);
     }
     to.extend(F::IS_LIST.then_some(b']'));
+}
+
+/// Appends what comes before the first value of a field.
+pub(super) fn begin<F: Field>(name: &str, to: &mut Vec<u8>) {
+    if to.last() != Some(&b'{') {
+        to.push(b',');
+    }
+    append(name, to);
+    to.extend_from_slice(if F::IS_LIST { b":[" } else { b":" });
 }
 
 /// Reads a member of an object into a field, if it has the field's name.

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::metrics::{self, Held};
 use crate::node::{Context, Leadership, Node, TIMEOUT};
+use crate::proto::pieces::Split;
 use crate::proto::{Json, Message};
 use crate::server::{CALLS_MAX, Connection};
 use crate::status::{Code, Status};
@@ -71,22 +72,29 @@ impl Call {
     pub(super) async fn unary<Q, A, F>(self, handler: fn(Context, Q) -> F) -> Response
     where
         Q: Message + Json + Default,
-        A: Message + Json,
+        A: Message + Json + Split,
         F: Future<Output = Result<A, Status>>,
     {
         let Self { connection, context, format, mut requests, mut record, .. } = self;
         record.began = Some(Instant::now());
         let outcome = async { handler(context, requests.only().await?).await }.await;
         record.conclude(&outcome);
-        let mut bytes = Vec::new();
-        match outcome {
-            Ok(answer) => format.encode(&answer, &mut bytes),
+        let answer = match outcome {
+            Ok(answer) => answer,
             Err(status) => return format.refusal(&status),
-        }
-        if bytes.len() < ACCOUNT_BYTES_MAX {
-            return format.answer(bytes.into());
-        }
-        format.answer(connection.server.answers.open(connection.evicted.clone()).charge(bytes))
+        };
+        let pieces = if let Some(length) = answer.long_length() {
+            Box::pin(format.encode_long(answer, length)).await
+        } else {
+            let mut bytes = Vec::new();
+            format.encode(&answer, &mut bytes);
+            if bytes.len() < ACCOUNT_BYTES_MAX {
+                return format.answer(vec![bytes.into()]);
+            }
+            vec![bytes]
+        };
+        let account = connection.server.answers.open(connection.evicted.clone());
+        format.answer(pieces.into_iter().map(|piece| account.charge(piece)).collect())
     }
 
     /// Runs a stream's handler in a task, until it ends, the client leaves, or the port closes.

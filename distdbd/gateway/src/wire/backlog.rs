@@ -21,6 +21,9 @@ use crate::metrics::Number;
 /// With this much unsent, a stream waits. The kernel buffers more behind it.
 pub(crate) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
 
+/// One response holds up the others with at most this much, however long it is.
+const SHARE_BYTES: usize = 32 * 1024 * 1024;
+
 /// A client that reads nothing for this long is stalled.
 const STALL: Duration = Duration::from_secs(1);
 
@@ -32,6 +35,8 @@ const READ_BYTES_MIN: usize = 1024 * 1024;
 pub(crate) struct Backlog {
     bytes: &'static Number,
     bytes_max: usize,
+    /// What accounts have beyond [`SHARE_BYTES`] each.
+    beyond_shares: Number,
     accounts: Mutex<BTreeMap<u64, Weak<Account>>>,
     last_id: AtomicU64,
     filled: Notify,
@@ -44,6 +49,7 @@ impl Backlog {
         let backlog = Arc::new(Self {
             bytes,
             bytes_max,
+            beyond_shares: Number::new(),
             accounts: Mutex::default(),
             last_id: AtomicU64::default(),
             filled: Notify::new(),
@@ -89,6 +95,21 @@ impl Backlog {
                 }
             }
         }
+    }
+
+    /// Waits while it is full. For something short, waits only while several responses fill it.
+    pub(crate) async fn space(&self, is_short: bool) {
+        loop {
+            let freed = self.freed.notified();
+            if !self.is_full() || is_short && !self.is_crowded() {
+                return;
+            }
+            freed.await;
+        }
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.bytes.get() >= self.bytes_max + self.beyond_shares.get()
     }
 
     fn is_full(&self) -> bool {
@@ -140,13 +161,23 @@ impl Account {
         true
     }
 
+    /// Whether no message fits, and the client has not read since a wait in vain.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed) && !self.has_capacity()
+    }
+
     fn has_capacity(&self) -> bool {
-        self.unsent.get() < ACCOUNT_BYTES_MAX && !self.backlog.is_full()
+        self.unsent.get() < ACCOUNT_BYTES_MAX && !self.backlog.is_crowded()
+    }
+
+    fn beyond_share(&self) -> usize {
+        self.unsent.get().saturating_sub(SHARE_BYTES)
     }
 
     /// A chunk that counts until it is dropped.
     pub(crate) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> Chunk {
         self.unsent.add(bytes.len());
+        self.backlog.beyond_shares.add(self.beyond_share().min(bytes.len()));
         self.backlog.bytes.add(bytes.len());
         if self.backlog.is_full() {
             self.backlog.filled.notify_one();
@@ -155,11 +186,12 @@ impl Account {
     }
 
     fn discharge(&self, length: usize) {
-        let was_full = self.backlog.is_full();
+        let before = (self.backlog.is_full(), self.backlog.is_crowded());
+        self.backlog.beyond_shares.subtract(self.beyond_share().min(length));
         self.unsent.subtract(length);
         self.backlog.bytes.subtract(length);
         self.freed.notify_waiters();
-        if was_full && !self.backlog.is_full() {
+        if before != (self.backlog.is_full(), self.backlog.is_crowded()) {
             self.backlog.freed.notify_waiters();
         }
     }
@@ -212,6 +244,19 @@ impl Drop for Chunk {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn one_long_message_holds_up_no_other_stream() {
+        static BYTES: Number = Number::new();
+        let backlog = Backlog::spawn(&BYTES, 2 * SHARE_BYTES, Duration::from_hours(1));
+        let [first, second, quick] = [(); 3].map(|()| backlog.open(CancellationToken::new()));
+        let unread = [(); 3].map(|()| first.charge(vec![0; SHARE_BYTES - 1]));
+        assert!(backlog.is_full() && quick.has_capacity());
+        let _unread = second.charge(vec![0; SHARE_BYTES]);
+        assert!(!quick.has_capacity());
+        drop(unread);
+        assert_eq!((quick.has_capacity(), backlog.beyond_shares.get()), (true, 0));
+    }
 
     #[tokio::test]
     async fn a_full_backlog_disconnects_the_client_that_does_not_read_and_no_other() {

@@ -12,9 +12,10 @@ use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::proto::pieces::{Pieces, Split};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
-use crate::wire::backlog::{Account, Chunk};
+use crate::wire::backlog::{ACCOUNT_BYTES_MAX, Account, Chunk};
 
 /// Before each message of gRPC: whether it is compressed, and its length.
 pub(crate) const PREFIX_BYTES: usize = 5;
@@ -40,15 +41,20 @@ impl Format {
         }
         let length = message.encoded_len();
         to.reserve(PREFIX_BYTES + length);
-        to.push(0);
-        to.extend(u32::try_from(length).expect("handlers limit their answers").to_be_bytes());
+        to.extend(prefix(length));
         message.encode_raw(to);
     }
 
+    /// Encodes a message that has this `long_length`, while other calls go on.
+    pub(crate) async fn encode_long(self, message: impl Split, length: usize) -> Vec<Vec<u8>> {
+        let prefix = if self == Self::Grpc { prefix(length).into() } else { Vec::new() };
+        Pieces::of(message, self == Self::Json, prefix).await
+    }
+
     /// The response with the only message of a call.
-    pub(crate) fn answer(self, message: Chunk) -> Response {
+    pub(crate) fn answer(self, message: Vec<Chunk>) -> Response {
         let rest = if self == Self::Grpc { Rest::Success } else { Rest::Nothing };
-        self.response(Body { first: Some(message), rest })
+        self.response(Body { first: message.into_iter(), rest })
     }
 
     /// The response with the messages of a stream.
@@ -57,7 +63,10 @@ impl Format {
         first: Option<Chunk>,
         rest: mpsc::UnboundedReceiver<Piece>,
     ) -> Response {
-        self.response(Body { first, rest: Rest::Stream(self, rest) })
+        self.response(Body {
+            first: Vec::from_iter(first).into_iter(),
+            rest: Rest::Stream(self, rest),
+        })
     }
 
     /// The response of a call that has failed without a message.
@@ -67,7 +76,8 @@ impl Format {
             let error = json!({ "error": text, "code": status.code as u8, "message": text });
             return plain(status.code.http(), "application/json", error.to_string());
         }
-        let mut response = self.response(Body { first: None, rest: Rest::Nothing });
+        let mut response =
+            self.response(Body { first: Vec::new().into_iter(), rest: Rest::Nothing });
         response.headers_mut().extend(trailers(Some(status)));
         response
     }
@@ -83,9 +93,14 @@ impl Format {
     }
 }
 
+fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
+    let [a, b, c, d] = u32::try_from(length).expect("handlers limit their answers").to_be_bytes();
+    [0, a, b, c, d]
+}
+
 /// A response that is no message.
 pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> Response {
-    let body = Body { first: Some(text.into_bytes().into()), rest: Rest::Nothing };
+    let body = Body { first: vec![text.into_bytes().into()].into_iter(), rest: Rest::Nothing };
     let mut response = Response::new(body);
     *response.status_mut() = code;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
@@ -123,7 +138,7 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
 /// The body of any response.
 #[derive(Debug)]
 pub(crate) struct Body {
-    first: Option<Chunk>,
+    first: std::vec::IntoIter<Chunk>,
     rest: Rest,
 }
 
@@ -143,7 +158,7 @@ impl hyper::body::Body for Body {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Chunk>, Infallible>>> {
-        if let Some(first) = self.first.take() {
+        if let Some(first) = self.first.next() {
             return Poll::Ready(Some(Ok(Frame::data(first))));
         }
         let (format, failure) = match &mut self.rest {
@@ -164,14 +179,14 @@ impl hyper::body::Body for Body {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.first.is_none() && matches!(self.rest, Rest::Nothing)
+        self.first.as_slice().is_empty() && matches!(self.rest, Rest::Nothing)
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.rest {
-            Rest::Nothing => {
-                SizeHint::with_exact(self.first.as_ref().map_or(0, Buf::remaining) as u64)
-            }
+            Rest::Nothing => SizeHint::with_exact(
+                self.first.as_slice().iter().map(|it| it.remaining() as u64).sum(),
+            ),
             Rest::Success | Rest::Stream(..) => SizeHint::new(),
         }
     }
@@ -196,16 +211,33 @@ impl Sink {
         Self { format, pieces, buffer: Vec::new(), account }
     }
 
-    /// Adds a message. Those of gRPC are collected until [`Sink::flush`].
+    /// Adds a message. Short ones of gRPC are collected until [`Sink::flush`].
     pub(crate) fn push(&mut self, message: &(impl Message + Json)) {
         if self.format == Format::Grpc {
-            return self.format.encode(message, &mut self.buffer);
+            self.format.encode(message, &mut self.buffer);
+            if self.buffer.len() >= ACCOUNT_BYTES_MAX {
+                self.flush();
+            }
+            return;
         }
         // Clients expect exactly one object in each chunk of HTTP.
-        self.buffer.extend_from_slice(br#"{"result":"#);
+        self.buffer.extend_from_slice(LINE_START);
         self.format.encode(message, &mut self.buffer);
-        self.buffer.extend_from_slice(b"}\n");
+        self.buffer.extend_from_slice(LINE_END);
         self.flush();
+    }
+
+    /// The same for a message that may be long.
+    pub(crate) async fn push_in_pieces(&mut self, message: impl Message + Json + Split) {
+        let Some(length) = message.long_length() else { return self.push(&message) };
+        self.flush();
+        let pieces = Box::pin(self.format.encode_long(message, length)).await;
+        let pieces =
+            if self.format == Format::Json { vec![json_line(pieces).await] } else { pieces };
+        for piece in pieces {
+            self.buffer = piece;
+            self.flush();
+        }
     }
 
     pub(crate) fn flush(&mut self) {
@@ -222,6 +254,21 @@ impl Sink {
         self.flush();
         self.account.capacity().await;
     }
+}
+
+/// What stands around each message of a stream in JSON.
+const LINE_START: &[u8] = br#"{"result":"#;
+const LINE_END: &[u8] = b"}\n";
+
+async fn json_line(pieces: Vec<Vec<u8>>) -> Vec<u8> {
+    let mut line = LINE_START.to_vec();
+    line.reserve_exact(pieces.iter().map(Vec::len).sum::<usize>() + LINE_END.len());
+    for piece in pieces {
+        line.extend(piece);
+        tokio::task::yield_now().await;
+    }
+    line.extend_from_slice(LINE_END);
+    line
 }
 
 impl Drop for Sink {

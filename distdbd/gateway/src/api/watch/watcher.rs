@@ -7,10 +7,10 @@ use common::ops::range_watch::{KeyMeta, RangeEvent, WatchRange};
 use common::ops::watching::{EventKind, WatchEvent};
 
 use crate::api::keys::{self, ZERO};
-use crate::api::range::ANSWER_BYTES_MAX;
-use crate::api::watch::feeds::{FeedId, Subscription};
+use crate::api::reader::ANSWER_BYTES_MAX;
 use crate::metrics::{self, Held};
 use crate::node::Node;
+use crate::node::inbox::Ticket;
 use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
 use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};
@@ -31,14 +31,14 @@ const EVENT_OVERHEAD_BYTES: usize = 5;
 pub(super) struct Watcher {
     id: i64,
     request: WatchRange,
-    pub(super) subscription: Option<Subscription>,
+    pub(super) subscription: Option<Ticket>,
     /// Whether the daemon has confirmed the subscription.
     is_running: bool,
     /// The first events of a revision that has several lines, and their size.
     pending: (Vec<Event>, usize),
     may_fragment: bool,
     wants_progress: bool,
-    /// The revision of its last message, and when that was sent.
+    /// The revision after which its client would resume, and the time of its last message.
     told: (u64, Instant),
     /// The ticks since its last events.
     quiet_ticks: u32,
@@ -73,7 +73,7 @@ impl Watcher {
             pending: Default::default(),
             may_fragment: asked.fragment,
             wants_progress: asked.progress_notify,
-            told: (0, Instant::now()),
+            told: (start.saturating_sub(1), Instant::now()),
             quiet_ticks: 1,
             is_due: false,
             _counted: node.admit_watch().map_err(|it| reason(&it))?,
@@ -89,8 +89,14 @@ impl Watcher {
         self.is_running
     }
 
-    pub(super) fn is_running_on(&self, feed: FeedId) -> bool {
-        self.is_running && self.subscription.is_some_and(|it| it.feed == feed)
+    /// Whether it was sent all its changes up to this revision.
+    pub(super) fn is_past(&self, revision: u64) -> bool {
+        self.request.from > Some(revision)
+    }
+
+    /// Whether progress at this revision would not move its client back.
+    pub(super) fn may_hear_of(&self, revision: u64) -> bool {
+        self.told.0 <= revision
     }
 
     /// Whether it continues right after this revision.
@@ -106,7 +112,9 @@ impl Watcher {
     /// The subscription is confirmed. A watch without a start begins after `revision`.
     pub(super) fn on_begun(&mut self, revision: u64) {
         self.is_running = true;
-        self.request.from.get_or_insert(revision + 1);
+        if self.request.from.is_none() {
+            (self.request.from, self.told.0) = (Some(revision + 1), revision);
+        }
     }
 
     /// It has no further changes up to this revision.
@@ -120,7 +128,7 @@ impl Watcher {
     }
 
     /// Gives up its subscription, and what it has of an incomplete revision.
-    pub(super) fn pause(&mut self) -> Option<Subscription> {
+    pub(super) fn pause(&mut self) -> Option<Ticket> {
         (self.is_running, self.pending) = Default::default();
         self.subscription.take()
     }
@@ -133,7 +141,7 @@ impl Watcher {
     }
 
     /// Takes a line of events. All of a revision are sent together, after its last line.
-    pub(super) fn on_events(
+    pub(super) async fn on_events(
         &mut self,
         events: Vec<RangeEvent>,
         (revision, more): (u64, bool),
@@ -156,34 +164,36 @@ impl Watcher {
         metrics::EVENTS.add(events.len());
         self.advance(revision);
         self.quiet_ticks = 0;
-        self.send(events, node, sink);
-        Ok(())
-    }
-
-    pub(super) fn report_progress(&mut self, node: &Node, sink: &mut Sink) {
-        self.send(Vec::new(), node, sink);
-    }
-
-    /// Sends a message with the revision before the position.
-    fn send(&mut self, events: Vec<Event>, node: &Node, sink: &mut Sink) {
-        let revision = self.request.from.map_or(0, |next| next - 1);
-        (self.told, self.is_due) = ((revision, Instant::now()), false);
-        let (header, watch_id) = (node.header(revision), self.id);
-        let mut response = WatchResponse { header, watch_id, events, ..WatchResponse::default() };
+        let mut response = self.response(node);
         if self.may_fragment {
             let mut bytes = 0;
-            for event in std::mem::take(&mut response.events) {
+            for event in events {
                 let length = EVENT_OVERHEAD_BYTES + event.encoded_len();
                 if bytes > 0 && bytes + length > FRAGMENT_BYTES_MAX {
                     let events = std::mem::take(&mut response.events);
                     sink.push(&WatchResponse { events, fragment: true, ..response.clone() });
                     bytes = 0;
+                    tokio::task::yield_now().await;
                 }
                 bytes += length;
                 response.events.push(event);
             }
+        } else {
+            response.events = events;
         }
-        sink.push(&response);
+        sink.push_in_pieces(response).await;
+        Ok(())
+    }
+
+    pub(super) fn report_progress(&mut self, node: &Node, sink: &mut Sink) {
+        sink.push(&self.response(node));
+    }
+
+    /// The next message, with the revision before the position.
+    fn response(&mut self, node: &Node) -> WatchResponse {
+        let revision = self.request.from.map_or(0, |next| next - 1);
+        (self.told, self.is_due) = ((revision, Instant::now()), false);
+        WatchResponse { header: node.header(revision), watch_id: self.id, ..Default::default() }
     }
 }
 

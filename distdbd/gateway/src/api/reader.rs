@@ -1,0 +1,168 @@
+//! Joins the pages of a scan into one answer, within the memory budget.
+
+#[cfg(test)]
+mod tests;
+
+use common::ops::reply::Item;
+use common::ops::request::Request;
+use common::ops::scan::{Page, Scan};
+
+use crate::api::keys;
+use crate::node::Context;
+use crate::proto::{KeyValue, Message, RangeResponse};
+use crate::status::{Code, Status};
+use crate::wire::budget::{ReadBudget, Reservation};
+
+/// The most pairs that one call reads, in bytes. They are in memory until they are sent.
+pub(super) const ANSWER_BYTES_MAX: usize = 1024 * 1024 * 1024;
+
+/// Where pages come from: the daemon, or a test.
+pub(super) trait Source: Sync {
+    fn budget(&self) -> &ReadBudget;
+
+    fn page(&self, scan: Scan) -> impl Future<Output = Result<Page, Status>> + Send;
+}
+
+impl Source for Context {
+    fn budget(&self) -> &ReadBudget {
+        &self.node.budget
+    }
+
+    async fn page(&self, scan: Scan) -> Result<Page, Status> {
+        Ok(self.ask(Request::Scan(scan)).await?)
+    }
+}
+
+/// Reads the pages of one call.
+#[derive(Debug)]
+pub(super) struct Reader<'a, S = Context> {
+    source: &'a S,
+    reservation: Reservation<'a>,
+    /// The call's earlier results that had several pages.
+    held: Size,
+}
+
+impl<'a, S: Source> Reader<'a, S> {
+    pub(super) fn new(source: &'a S) -> Self {
+        Self { source, reservation: source.budget().open(), held: Size::default() }
+    }
+
+    /// Reserves memory for the scan of this first page. If that is not free, returns its amount.
+    pub(super) fn must_queue(&mut self, scan: &Scan, page: &Page) -> Option<usize> {
+        let expected = sample(page).scaled_to(wanted(scan, page)).memory();
+        (!self.reservation.try_reserve(expected)).then_some(expected)
+    }
+
+    /// Waits for that amount.
+    pub(super) async fn queue(&mut self, expected: usize) {
+        self.reservation.admit(0, expected).await;
+    }
+
+    /// All that a scan finds, from its first page on. `scan` is called only if that was cut.
+    pub(super) async fn complete(
+        &mut self,
+        page: Page,
+        scan: impl FnOnce() -> Result<Scan, Status>,
+    ) -> Result<RangeResponse, Status> {
+        let count = page.count.unwrap_or(0).cast_signed();
+        let (kvs, more) = match page.cut {
+            true => Box::pin(self.read_on(scan()?, page)).await?,
+            false => (pairs(page.items), page.more),
+        };
+        Ok(RangeResponse { header: None, kvs, more, count })
+    }
+
+    /// The pairs, and whether the limit has left some out.
+    async fn read_on(
+        &mut self,
+        mut scan: Scan,
+        mut page: Page,
+    ) -> Result<(Vec<KeyValue>, bool), Status> {
+        // Earlier steps of a transaction may have filled its answer.
+        if let Some(rest) = scan.rest(&page).filter(|_| page.items.is_empty()) {
+            (page, scan) = (self.source.page(rest.clone()).await?, rest);
+        }
+        let (wanted, mut held) = (wanted(&scan, &page), self.held);
+        let (mut kvs, mut is_measured) = (Vec::new(), false);
+        loop {
+            let (rest, before) = (scan.rest(&page), kvs.len());
+            kvs.extend(page.items.into_iter().map(keys::pair));
+            let size = Size::of(&kvs[before..]);
+            held = held.plus(size);
+            let Some(rest) = rest else {
+                self.held = held;
+                return Ok((kvs, page.more));
+            };
+            let expected = held.plus(size.scaled_to(wanted.saturating_sub(kvs.len())));
+            self.reservation.admit(held.memory(), expected.memory()).await;
+            if expected.bytes > ANSWER_BYTES_MAX && !is_measured {
+                self.measure(rest.clone(), held.bytes).await?;
+                is_measured = true;
+            }
+            (page, scan) = (self.source.page(rest.clone()).await?, rest);
+        }
+    }
+
+    /// Checks that the rest of a scan fits, without keeping it. An estimate must refuse nothing.
+    async fn measure(&self, mut scan: Scan, mut bytes: usize) -> Result<(), Status> {
+        while bytes <= ANSWER_BYTES_MAX {
+            let page = self.source.page(scan.clone()).await?;
+            let Some(rest) = scan.rest(&page) else { return Ok(()) };
+            (bytes, scan) = (bytes + Size::of(&pairs(page.items)).bytes, rest);
+        }
+        Err(too_long())
+    }
+}
+
+/// The most pairs that a scan finds; filters may leave fewer.
+fn wanted(scan: &Scan, first: &Page) -> usize {
+    count_of(first).min(limit_of(scan))
+}
+
+fn count_of(first: &Page) -> usize {
+    first.count.and_then(|count| count.try_into().ok()).unwrap_or(first.items.len())
+}
+
+fn limit_of(scan: &Scan) -> usize {
+    scan.limit.try_into().ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+}
+
+/// The size of a few items from all over a page.
+fn sample(page: &Page) -> Size {
+    Size::of(&pairs(page.items.iter().step_by(page.items.len() / 32 + 1).cloned()))
+}
+
+fn pairs(items: impl IntoIterator<Item = Item>) -> Vec<KeyValue> {
+    items.into_iter().map(keys::pair).collect()
+}
+
+fn too_long() -> Status {
+    let message = "the answer would exceed 1 GiB; read the range in pages, with a limit";
+    Status::own(Code::ResourceExhausted, message)
+}
+
+/// A number of pairs, and their length in protobuf.
+#[derive(Debug, Clone, Copy, Default)]
+struct Size {
+    pairs: usize,
+    bytes: usize,
+}
+
+impl Size {
+    fn of(pairs: &[KeyValue]) -> Self {
+        Self { pairs: pairs.len(), bytes: pairs.iter().map(Message::encoded_len).sum() }
+    }
+
+    fn plus(self, other: Self) -> Self {
+        Self { pairs: self.pairs + other.pairs, bytes: self.bytes.saturating_add(other.bytes) }
+    }
+
+    /// The size of so many pairs that are like these.
+    fn scaled_to(self, pairs: usize) -> Self {
+        Self { pairs, bytes: self.bytes.div_ceil(self.pairs.max(1)).saturating_mul(pairs) }
+    }
+
+    fn memory(self) -> usize {
+        self.bytes.saturating_add(self.pairs.saturating_mul(size_of::<KeyValue>()))
+    }
+}

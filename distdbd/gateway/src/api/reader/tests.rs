@@ -1,0 +1,141 @@
+//! Counts the work and the memory of long reads.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::ops::span::Span;
+use common::value::Value;
+use tokio::task::{JoinSet, yield_now};
+
+use super::*;
+use crate::metrics::Number;
+use crate::wire::backlog::Backlog;
+
+const MIB: usize = 1024 * 1024;
+const PAGE_ITEMS: usize = 4;
+
+#[tokio::test]
+async fn a_list_reads_each_key_once_however_long_it_is() {
+    for (count, limit, wanted) in [(100, 0, 100), (1_000, 0, 1_000), (1_000, 9, 9)] {
+        let (store, mut scan) = (Store::new(vec![1; count]), all());
+        scan.limit = limit;
+        let found = store.read(scan).await.expect("it fits");
+        assert!(found.kvs.into_iter().map(|pair| pair.key).eq((0..wanted).map(name)));
+        assert_eq!((found.more, store.looks.get()), (limit > 0, wanted));
+    }
+}
+
+#[tokio::test]
+async fn concurrent_lists_queue_also_if_their_first_pages_mislead() {
+    for (short, mib_max) in [(0, 128 + 20 * PAGE_ITEMS), (PAGE_ITEMS, 50 + 20 * PAGE_ITEMS)] {
+        let store = Store::new([vec![1; short], vec![MIB; 50]].concat());
+        let read =
+            |store: Arc<Store>| async move { store.read(all()).await.map(|it| it.kvs.len()) };
+        let reads: JoinSet<_> = (0..20).map(|_| read(Arc::clone(&store))).collect();
+        assert_eq!(reads.join_all().await, vec![Ok(short + 50); 20]);
+        assert!((50..=mib_max).contains(&store.peak_mib()), "{}", store.peak_mib());
+    }
+}
+
+#[tokio::test]
+async fn a_short_list_passes_a_long_one() {
+    let store = Store::new(vec![MIB; 10]);
+    let mut long = store.budget.open();
+    assert!(long.try_reserve(ANSWER_BYTES_MAX) && !store.budget.open().try_reserve(50 * MIB));
+    assert_eq!(store.read(all()).await.map(|it| it.kvs.len()), Ok(10));
+}
+
+#[tokio::test]
+async fn a_read_above_the_limit_is_refused_before_it_takes_memory() {
+    for short in [0, 100] {
+        let store = Store::new([vec![1; short], vec![MIB; 1_100]].concat());
+        assert_eq!(store.read(all()).await.err(), Some(too_long()));
+        assert_eq!(store.peak_mib(), 2 * PAGE_ITEMS);
+    }
+}
+
+#[tokio::test]
+async fn a_read_that_only_seems_too_long_is_served() {
+    let store = Store::new([vec![MIB; 8], vec![1; 1_100]].concat());
+    assert_eq!(store.read(all()).await.map(|it| it.kvs.len()), Ok(1_108));
+}
+
+/// Keys with values of these sizes.
+struct Store {
+    sizes: Vec<usize>,
+    budget: ReadBudget,
+    looks: Number,
+    /// The bytes of all values that the readers hold.
+    held: Arc<Number>,
+    peak: AtomicUsize,
+}
+
+impl Store {
+    fn new(sizes: Vec<usize>) -> Arc<Self> {
+        static UNSENT: Number = Number::new();
+        let budget = ReadBudget::new(Backlog::spawn(&UNSENT, 1, Duration::ZERO));
+        let (looks, held, peak) = Default::default();
+        Arc::new(Self { sizes, budget, looks, held, peak })
+    }
+
+    async fn read(&self, scan: Scan) -> Result<RangeResponse, Status> {
+        Reader::new(self).complete(self.page(scan.clone()).await?, || Ok(scan)).await
+    }
+
+    fn peak_mib(&self) -> usize {
+        self.peak.load(Relaxed) / MIB
+    }
+
+    fn item(&self, index: usize) -> Item {
+        self.held.add(self.sizes[index]);
+        self.peak.fetch_max(self.held.get(), Relaxed);
+        let bytes = Bytes::from_owner(Counted(self.sizes[index], Arc::clone(&self.held)));
+        let key = name(index).as_str().try_into().expect("a key");
+        Item::new(key, Value::try_from(bytes).ok(), 1, 1, 1)
+    }
+}
+
+impl Source for Store {
+    fn budget(&self) -> &ReadBudget {
+        &self.budget
+    }
+
+    async fn page(&self, scan: Scan) -> Result<Page, Status> {
+        yield_now().await;
+        let after = scan.after.as_ref().and_then(|key| key.as_str().parse::<usize>().ok());
+        let (rest, mut page) = (after.map_or(0, |it| it + 1)..self.sizes.len(), Page::default());
+        let taken = rest.len().min(PAGE_ITEMS).min(limit_of(&scan));
+        self.looks.add(taken);
+        page.items = rest.clone().take(taken).map(|index| self.item(index)).collect();
+        page.count = after.is_none().then_some(rest.len() as u64);
+        page.more = taken < rest.len();
+        page.cut = page.more && taken < limit_of(&scan);
+        Ok(page)
+    }
+}
+
+/// A value that counts as held, but takes no memory.
+struct Counted(usize, Arc<Number>);
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        static BYTES: [u8; MIB] = [0xff; MIB];
+        &BYTES[..self.0]
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.1.subtract(self.0);
+    }
+}
+
+fn name(index: usize) -> String {
+    format!("{index:05}")
+}
+
+fn all() -> Scan {
+    Scan::new(Span::prefix(""))
+}

@@ -1,0 +1,303 @@
+//! The connections to the daemon that watch streams share, each with one progress timer.
+//!
+//! A feed never waits for a stream. It sorts its lines into their [`Inbox`]es, in order, and cancels
+//! a subscription whose events don't fit. It closes when nobody holds it any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use common::client::Error;
+use common::ops::admin::Cancel;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::range_watch::{Progress, Progressed, RangeEvent};
+use common::ops::request::{Call, Request};
+use common::ops::watching::WatchBegun;
+use common::ops::{Id, OUTSTANDING_MAX};
+use distdb_client::Config;
+use distdb_client::tokio::Lines;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, yield_now};
+use tokio::time::{Instant, sleep};
+
+use crate::node::inbox::{FeedId, Inbox, News, Ticket};
+
+/// With so many open requests, a feed takes no subscription: the daemon must still read others.
+const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
+
+/// With so many, it takes no further stream, so that those which it has can grow.
+const SHARED_MAX: usize = 128;
+
+/// After so many bytes, the streams get time to send them.
+const SLICE_BYTES: usize = 64 * 1024;
+
+/// How often a tick also wakes the streams that have not asked for progress.
+const WAKE_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The id of each `cancel`, whose answer nobody needs.
+const CANCEL_ID: u64 = 0;
+
+/// Hands out feeds.
+#[derive(Debug)]
+pub(crate) struct Hub {
+    config: Config,
+    progress_interval: Duration,
+    last_id: AtomicU64,
+    shared: Mutex<Vec<Weak<Feed>>>,
+}
+
+impl Hub {
+    pub(crate) fn new(config: Config, progress_interval: Duration) -> Self {
+        Self { config, progress_interval, last_id: AtomicU64::new(0), shared: Mutex::default() }
+    }
+
+    /// A feed that other streams may use, too.
+    pub(crate) fn join(&self) -> Result<Arc<Feed>, Error> {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = shared.iter().rev().filter_map(Weak::upgrade);
+        if let Some(feed) = open.find(|feed| feed.has_fewer_than(SHARED_MAX)) {
+            return Ok(feed);
+        }
+        shared.retain(|feed| feed.strong_count() > 0);
+        self.open().inspect(|feed| shared.push(Arc::downgrade(feed)))
+    }
+
+    /// A feed for one stream.
+    pub(crate) fn open(&self) -> Result<Arc<Feed>, Error> {
+        let (lines, writer) = Lines::open(&self.config, &mut 0)?;
+        let id = FeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
+        let router = Arc::new(Router { id, state: Mutex::default(), has_unsent: Notify::new() });
+        let task = tokio::spawn(Arc::clone(&router).run(lines, writer, self.progress_interval));
+        Ok(Arc::new(Feed { router, task: task.abort_handle() }))
+    }
+}
+
+/// A connection, and the task that serves it until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Feed {
+    router: Arc<Router>,
+    task: AbortHandle,
+}
+
+impl Feed {
+    /// Whether it takes another subscription.
+    pub(crate) fn has_space(&self) -> bool {
+        self.has_fewer_than(REQUESTS_MAX)
+    }
+
+    fn has_fewer_than(&self, requests: usize) -> bool {
+        let state = self.router.state();
+        state.end.is_none() && state.routes.len() < requests
+    }
+
+    /// Sends a `watch_range` or a `progress`, whose news go to `inbox`.
+    pub(crate) fn ask(&self, request: Request, inbox: &Arc<Inbox>) -> Ticket {
+        let route = if request.is_watch() { Route::Subscription } else { Route::Progress };
+        self.router.ask(&mut self.router.state(), request, route(Arc::clone(inbox)))
+    }
+
+    /// Ends a subscription, unless it has ended. Its further lines are ignored.
+    pub(crate) fn cancel(&self, id: u64) {
+        self.router.cancel(&mut self.router.state(), id);
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+#[derive(Debug)]
+struct Router {
+    id: FeedId,
+    state: Mutex<State>,
+    has_unsent: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The requests whose last line has not come.
+    routes: BTreeMap<u64, Route>,
+    last_id: u64,
+    /// At most two lines for each of them.
+    unsent: Vec<u8>,
+    /// Why the connection has ended.
+    end: Option<Failure>,
+}
+
+/// Where the lines of a request go.
+#[derive(Debug)]
+enum Route {
+    Subscription(Arc<Inbox>),
+    Progress(Arc<Inbox>),
+    Tick { wakes_all: bool },
+    Cancelled,
+}
+
+/// The fields of replies and of `WatchLine`. As untagged enums they would be parsed several times.
+#[derive(Deserialize)]
+struct Line<'a> {
+    id: Option<u64>,
+    #[serde(borrow)]
+    result: Option<&'a RawValue>,
+    error: Option<Failure>,
+    events: Option<Vec<RangeEvent>>,
+    #[serde(default)]
+    revision: u64,
+    #[serde(default)]
+    more: bool,
+    #[serde(default)]
+    end: bool,
+}
+
+impl Router {
+    async fn run(self: Arc<Self>, lines: Lines, writer: OwnedWriteHalf, interval: Duration) {
+        let failure = tokio::select! {
+            failure = self.read(lines) => failure,
+            never = self.write(writer) => match never {},
+            never = self.keep_time(interval) => match never {},
+        };
+        let mut state = self.state();
+        for (id, route) in std::mem::take(&mut state.routes) {
+            self.end(id, &route, &failure);
+        }
+        state.end = Some(failure);
+    }
+
+    /// Returns why it has ended, as the streams are to take it.
+    async fn read(&self, mut lines: Lines) -> Failure {
+        // If the daemon turns the connection away, another would fare no better.
+        let (mut code, mut bytes) = (ErrorCode::ShuttingDown, 0);
+        while let Ok(line) = lines.next().await {
+            match self.on_line(&line) {
+                // It disconnects clients that read too slowly. If it is gone, resuming fails.
+                Ok(true) => code = ErrorCode::SlowConsumer,
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "can't read a line of the daemon; ending its watches");
+                    code = ErrorCode::ShuttingDown;
+                    break;
+                }
+            }
+            bytes += line.len();
+            if bytes >= SLICE_BYTES {
+                bytes = 0;
+                yield_now().await;
+            }
+        }
+        Failure::new(code, "the connection to the daemon has ended")
+    }
+
+    /// Returns whether the line answers a request.
+    fn on_line(&self, bytes: &[u8]) -> serde_json::Result<bool> {
+        let Line { id, result, error, events, revision, more, end } =
+            serde_json::from_slice(bytes)?;
+        let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
+        let Some(route) = state.routes.get(&id) else { return Ok(true) };
+        let ticket = Ticket { feed: self.id, id };
+        let has_one_line = matches!(route, Route::Progress(_) | Route::Tick { .. });
+        error.iter().for_each(|failure| self.end(id, route, failure));
+        match (route, result, events) {
+            (Route::Subscription(inbox), Some(result), _) => {
+                let begun: WatchBegun = serde_json::from_str(result.get())?;
+                inbox.push(ticket, News::Begun(begun.revision.unwrap_or(0)), 0);
+            }
+            (Route::Subscription(inbox), None, Some(events)) => {
+                let size = bytes.len() + events.capacity() * size_of::<RangeEvent>();
+                if !inbox.push(ticket, News::Events { events, revision, more }, size) {
+                    self.cancel(&mut state, id);
+                }
+            }
+            (Route::Progress(inbox), Some(result), _) => {
+                inbox.push(ticket, News::Progress(serde_json::from_str(result.get())?), 0);
+            }
+            (Route::Tick { wakes_all }, Some(result), _) => {
+                state.on_tick(ticket, &serde_json::from_str(result.get())?, *wakes_all);
+            }
+            (Route::Cancelled, ..) | (_, None, _) => {}
+        }
+        if end || has_one_line || error.is_some() {
+            state.routes.remove(&id);
+        }
+        Ok(true)
+    }
+
+    fn end(&self, id: u64, route: &Route, failure: &Failure) {
+        if let Route::Subscription(inbox) | Route::Progress(inbox) = route {
+            inbox.push(Ticket { feed: self.id, id }, News::Ended(failure.clone()), 0);
+        }
+    }
+
+    async fn write(&self, mut writer: OwnedWriteHalf) -> Infallible {
+        loop {
+            self.has_unsent.notified().await;
+            let unsent = std::mem::take(&mut self.state().unsent);
+            // If this fails, the reader gets the last lines, and then finds the end.
+            let _ = writer.write_all(&unsent).await;
+        }
+    }
+
+    async fn keep_time(&self, interval: Duration) -> Infallible {
+        let (mut last, mut woken_at) = (CANCEL_ID, Instant::now());
+        loop {
+            sleep(interval).await;
+            let mut state = self.state();
+            if !state.routes.contains_key(&last) {
+                let wakes_all = woken_at.elapsed() >= WAKE_INTERVAL;
+                woken_at = if wakes_all { Instant::now() } else { woken_at };
+                let request = Request::Progress(Progress::new());
+                last = self.ask(&mut state, request, Route::Tick { wakes_all }).id;
+            }
+        }
+    }
+
+    fn ask(&self, state: &mut State, request: Request, route: Route) -> Ticket {
+        state.last_id += 1;
+        let id = state.last_id;
+        if let Some(failure) = &state.end {
+            self.end(id, &route, failure);
+        } else {
+            state.routes.insert(id, route);
+            self.send(state, id, request);
+        }
+        Ticket { feed: self.id, id }
+    }
+
+    fn cancel(&self, state: &mut State, id: u64) {
+        if let Some(route @ Route::Subscription(_)) = state.routes.get_mut(&id) {
+            *route = Route::Cancelled;
+            self.send(state, CANCEL_ID, Request::Cancel(Cancel::new(Id::Unsigned(id))));
+        }
+    }
+
+    fn send(&self, state: &mut State, id: u64, request: Request) {
+        state.unsent.extend(Call { id: Some(Id::Unsigned(id)), ..Call::new(request) }.to_line());
+        self.has_unsent.notify_one();
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn on_tick(&self, ticket: Ticket, progress: &Progressed, wakes_all: bool) {
+        // While a watch catches up, the other streams must ask how far they are.
+        let wakes_all = wakes_all || progress.revision < progress.latest;
+        let mut told = BTreeSet::new();
+        for route in self.routes.values() {
+            if let Route::Subscription(inbox) = route
+                && told.insert(Arc::as_ptr(inbox))
+            {
+                inbox.tick(ticket, progress.clone(), wakes_all);
+            }
+        }
+    }
+}

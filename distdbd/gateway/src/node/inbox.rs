@@ -1,0 +1,181 @@
+//! What the daemon has sent for one watch stream, until the stream handles it.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use common::ops::failure::Failure;
+use common::ops::range_watch::{Progressed, RangeEvent};
+use tokio::sync::Notify;
+
+use crate::metrics::{Held, QUEUED_BYTES};
+
+/// A stream may fall this far behind without needing the history. The daemon allows a watch as much.
+const BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The same for all streams. Half of it is only for those that are less than [`NEAR_BYTES`] behind.
+const ALL_BYTES_MAX: usize = 128 * 1024 * 1024;
+const NEAR_BYTES: usize = 256 * 1024;
+
+/// A connection to the daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct FeedId(pub(super) u64);
+
+/// A request on a feed. The ids grow, and are never used again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket {
+    pub(crate) feed: FeedId,
+    pub(crate) id: u64,
+}
+
+/// What has become of a request.
+#[derive(Debug)]
+pub(crate) enum News {
+    /// The subscription has begun, and the node is at this revision.
+    Begun(u64),
+    Events {
+        events: Vec<RangeEvent>,
+        revision: u64,
+        more: bool,
+    },
+    /// The events of this revision did not fit in the inbox, so the subscription was cancelled.
+    Missed(u64),
+    /// The daemon has refused the request, or ended the subscription.
+    Ended(Failure),
+    /// How far the subscriptions have got that the stream has asked about.
+    Progress(Progressed),
+    /// The same for all subscriptions of the feed, once in each progress interval.
+    Tick(Progressed),
+}
+
+/// Invariant: it holds events up to its limits, a tick for each feed, and at most two other items
+/// for each request.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    state: Mutex<State>,
+    filled: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    queue: VecDeque<Entry>,
+    bytes: usize,
+    wants_ticks: bool,
+}
+
+#[derive(Debug)]
+struct Entry {
+    ticket: Ticket,
+    news: News,
+    bytes: usize,
+    _counted: Option<Held>,
+}
+
+impl Inbox {
+    /// Waits for news, and returns whether the next may become a message that can wait.
+    pub(crate) async fn ready(&self) -> bool {
+        loop {
+            if let Some(Entry { news, .. }) = self.state().queue.front() {
+                return matches!(
+                    news,
+                    News::Events { more: false, .. } | News::Progress(_) | News::Tick(_)
+                );
+            }
+            self.filled.notified().await;
+        }
+    }
+
+    pub(crate) fn pop(&self) -> Option<(Ticket, News)> {
+        let mut state = self.state();
+        let Entry { ticket, news, bytes, .. } = state.queue.pop_front()?;
+        state.bytes -= bytes;
+        if state.queue.is_empty() {
+            state.queue.shrink_to(16);
+        }
+        Some((ticket, news))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state().queue.is_empty()
+    }
+
+    /// Lets each tick wake the stream.
+    pub(crate) fn want_ticks(&self) {
+        self.state().wants_ticks = true;
+    }
+
+    /// Adds what a line of so many bytes says. Returns `false` if that became [`News::Missed`].
+    pub(super) fn push(&self, ticket: Ticket, news: News, bytes: usize) -> bool {
+        let (mut state, mut entry) = (self.state(), Entry::short(ticket, news));
+        let mut fits = true;
+        if let News::Events { revision, .. } = entry.news {
+            let all_max = if state.bytes < NEAR_BYTES { ALL_BYTES_MAX } else { ALL_BYTES_MAX / 2 };
+            let counted = QUEUED_BYTES.hold(bytes, all_max).filter(|_| state.bytes < BYTES_MAX);
+            fits = counted.is_some();
+            entry = match fits {
+                true => Entry { bytes, _counted: counted, ..entry },
+                false => Entry::short(ticket, News::Missed(revision)),
+            };
+        }
+        state.bytes += entry.bytes;
+        state.queue.push_back(entry);
+        self.filled.notify_one();
+        fits
+    }
+
+    /// Replaces the feed's last tick. An idle stream sleeps on, and finds it before its next news.
+    pub(super) fn tick(&self, ticket: Ticket, progress: Progressed, wakes_all: bool) {
+        let mut state = self.state();
+        state.queue.retain(|it| it.ticket.feed != ticket.feed || !matches!(it.news, News::Tick(_)));
+        state.queue.push_back(Entry::short(ticket, News::Tick(progress)));
+        if wakes_all || state.wants_ticks {
+            self.filled.notify_one();
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entry {
+    fn short(ticket: Ticket, news: News) -> Self {
+        Self { ticket, news, bytes: 0, _counted: None }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    const TICKET: Ticket = Ticket { feed: FeedId(1), id: 1 };
+
+    #[test]
+    fn streams_that_are_far_behind_miss_events_and_leave_space_for_the_others() {
+        let push = |to: &Inbox| {
+            let news = News::Events { events: Vec::new(), revision: 7, more: false };
+            to.push(TICKET, news, 1024 * 1024)
+        };
+        let inboxes: [Inbox; 10] = Default::default();
+        let taken = inboxes.each_ref().map(|it| (0..99).take_while(|_| push(it)).count());
+        assert_eq!(taken, [8, 8, 8, 8, 8, 8, 8, 8, 1, 1]);
+        let last = std::iter::from_fn(|| inboxes[0].pop()).last();
+        assert!(matches!(last, Some((_, News::Missed(7)))));
+    }
+
+    #[test]
+    fn ticks_neither_wake_an_idle_stream_nor_pile_up() {
+        let (inbox, mut context) = (Inbox::default(), Context::from_waker(Waker::noop()));
+        let mut ready = pin!(inbox.ready());
+        for _ in 0..100 {
+            assert!(ready.as_mut().poll(&mut context).is_pending());
+            inbox.tick(TICKET, Progressed::default(), false);
+        }
+        inbox.want_ticks();
+        inbox.tick(TICKET, Progressed::default(), false);
+        assert!(ready.poll(&mut context).is_ready());
+        assert_eq!(std::iter::from_fn(|| inbox.pop()).count(), 1);
+    }
+}

@@ -1,0 +1,132 @@
+//! Encodes a long message piece by piece. Other calls run between the pieces, and each part of the
+//! message is freed when it is encoded.
+
+use std::pin::Pin;
+
+use bytes::Bytes;
+use prost::encoding::{WireType, encode_key, encode_varint};
+
+use crate::proto::field::{Element, Field};
+use crate::proto::{Message, json};
+
+/// The approximate size of a piece: less than a millisecond of work.
+pub(crate) const PIECE_BYTES: usize = 256 * 1024;
+
+pub(crate) type Writing<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
+/// A value of a field. Only messages can be split.
+pub(crate) trait Split: Sized + Send + 'static {
+    /// Its length in protobuf, if it is a message of more than a piece.
+    fn long_length(&self) -> Option<usize> {
+        None
+    }
+
+    /// Appends the fields of a long message.
+    fn split(self, _to: &mut Pieces) -> Writing<'_> {
+        unreachable!("only a message is long")
+    }
+}
+
+impl Split for bool {}
+impl Split for i64 {}
+impl Split for u64 {}
+impl Split for Bytes {}
+impl Split for String {}
+
+impl<T: Split + Message> Split for Box<T> {
+    fn long_length(&self) -> Option<usize> {
+        T::long_length(self)
+    }
+
+    fn split(self, to: &mut Pieces) -> Writing<'_> {
+        T::split(*self, to)
+    }
+}
+
+/// A message while it is encoded.
+#[derive(Debug)]
+pub(crate) struct Pieces {
+    is_json: bool,
+    done: Vec<Vec<u8>>,
+    current: Vec<u8>,
+}
+
+impl Pieces {
+    /// The pieces of a long message, behind `prefix`. None is empty.
+    pub(crate) async fn of(message: impl Split, is_json: bool, prefix: Vec<u8>) -> Vec<Vec<u8>> {
+        let mut pieces = Self { is_json, done: Vec::new(), current: prefix };
+        pieces.message(message).await;
+        pieces.done.extend(Some(pieces.current).filter(|last| !last.is_empty()));
+        pieces.done
+    }
+
+    async fn message(&mut self, message: impl Split) {
+        self.current.extend(self.is_json.then_some(b'{'));
+        message.split(self).await;
+        self.current.extend(self.is_json.then_some(b'}'));
+    }
+
+    pub(super) async fn field<F: Field>(&mut self, field: F, tag: u32, name: &str) {
+        if field.elements().is_empty() {
+            return;
+        }
+        if self.is_json {
+            json::begin::<F>(name, &mut self.current);
+        }
+        for (index, element) in field.into_elements().into_iter().enumerate() {
+            self.current.extend((self.is_json && index > 0).then_some(b','));
+            self.element(element, tag).await;
+        }
+        self.current.extend((self.is_json && F::IS_LIST).then_some(b']'));
+    }
+
+    async fn element(&mut self, element: impl Element, tag: u32) {
+        match (element.long_length(), self.is_json) {
+            (None, true) => element.write_json(&mut self.current),
+            (None, false) => element.encode_as(tag, &mut self.current),
+            (Some(_), true) => self.message(element).await,
+            (Some(length), false) => {
+                encode_key(tag, WireType::LengthDelimited, &mut self.current);
+                encode_varint(length as u64, &mut self.current);
+                self.message(element).await;
+            }
+        }
+        // The margin usually takes the last element, so that the buffer does not grow.
+        if self.current.len() >= PIECE_BYTES - PIECE_BYTES / 16 {
+            self.done.push(std::mem::replace(&mut self.current, Vec::with_capacity(PIECE_BYTES)));
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+    use crate::proto::{Json, KeyValue, RangeResponse, ResponseOp, TxnResponse};
+
+    #[test]
+    fn pieces_add_up_to_the_message_and_each_step_makes_one() {
+        let pair = |size| KeyValue { value: vec![7; size].into(), lease: 1, ..Default::default() };
+        let kvs = (0..1_000).chain([PIECE_BYTES, 0, PIECE_BYTES]).map(pair).collect();
+        let range = RangeResponse { kvs, count: 9, header: Some(Default::default()), more: false };
+        let op = ResponseOp { response_range: Some(range.into()), ..ResponseOp::default() };
+        let responses = vec![op.clone(), ResponseOp::default(), op];
+        let (message, mut json) = (TxnResponse { responses, ..Default::default() }, Vec::new());
+        message.write_json(&mut json);
+        for (is_json, whole) in [(true, json), (false, message.encode_to_vec())] {
+            let mut writing = pin!(Pieces::of(message.clone(), is_json, Vec::new()));
+            let mut steps = 1;
+            let pieces = loop {
+                match writing.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(pieces) => break pieces,
+                    Poll::Pending => steps += 1,
+                }
+            };
+            assert!(pieces.concat() == whole && steps >= pieces.len());
+            assert!(pieces.iter().all(|piece| piece.len() < 3 * PIECE_BYTES));
+        }
+    }
+}
