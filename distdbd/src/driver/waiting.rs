@@ -21,26 +21,17 @@ use crate::snapshotter::Written;
 /// How often to check whether a slow client has read the lines of its watches.
 const HUNGER_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long a busy node polls before it sleeps: about a round trip in a local network.
-const AWAKE_TIME_MAX: Duration = Duration::from_micros(200);
+/// How long a busy node polls before it sleeps: being woken takes about as long. Polling for longer
+/// takes most of a core, and does not raise the rate of writes.
+const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
 
-/// The same while a sync runs. A fast disk is done by then, and its end need not wake the loop.
-const SYNC_AWAKE_TIME_MAX: Duration = Duration::from_micros(500);
-
-/// A node is busy after so many waits that were shorter than this. A heartbeat causes fewer, so a
-/// quiet node does not poll.
+/// A node is busy after so many waits in a row that were shorter than this. A heartbeat causes
+/// fewer, so a quiet node does not poll.
 const SHORT_WAITS: u32 = 16;
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
-/// A longer wait cancels so many short ones, so that one slow sync does not end the polling.
-const LONG_WAIT_WEIGHT: u32 = 8;
-
 /// A node is quiet after a wait this long.
 const QUIET_WAIT: Duration = Duration::from_millis(10);
-
-/// How often a node that polls also checks for signals and a panic of the log writer. No user
-/// notices this delay, and most waits then skip the check.
-const SELECT_INTERVAL: Duration = Duration::from_millis(5);
 
 /// What the loop waits for.
 pub(super) enum Wake {
@@ -79,10 +70,8 @@ pub(super) struct Waiting {
     alarm: Alarm,
     /// How long the last wait took.
     waited: Duration,
-    /// The recent short waits; see [`short_waits_after`].
+    /// The short waits in a row.
     short: u32,
-    /// When a node that polls must use [`Driver::select`] again.
-    next_select: Instant,
     /// The longest wait that the watchdog and the chores allow.
     wait_max: Duration,
     /// On a single core, polling only delays the threads that the loop waits for.
@@ -92,10 +81,9 @@ pub(super) struct Waiting {
 impl Waiting {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
         let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
-        let next_select = Instant::now();
         let may_poll = !thread::available_parallelism().is_ok_and(|cores| cores.get() == 1);
         let (alarm, waited) = (Alarm::new(), Duration::ZERO);
-        Self { alarm, waited, short: 0, next_select, wait_max, may_poll }
+        Self { alarm, waited, short: 0, wait_max, may_poll }
     }
 }
 
@@ -110,24 +98,17 @@ impl Driver {
         let ending = self.ending.as_ref().map(Ending::deadline);
         let deadlines = [deadline, space_check, look, turn, ending].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
-        let Waiting { alarm, short, waited, next_select, may_poll, .. } = waiting;
+        let Waiting { alarm, short, waited, may_poll, .. } = waiting;
         let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
         alarm.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
-        let polls = *may_poll && *short >= SHORT_WAITS && !has_work;
-        if polls {
-            let awake = if self.node.is_syncing() { SYNC_AWAKE_TIME_MAX } else { AWAKE_TIME_MAX };
-            self.stay_awake(begun + awake).await;
+        if *may_poll && *short == SHORT_WAITS && !has_work {
+            self.stay_awake(begun + AWAKE_TIME_MAX).await;
         }
-        let may_skip_select = polls && !take_due_select(next_select, begun);
-        let wake = if may_skip_select && let Some(wake) = self.take_polled() {
-            wake
-        } else {
-            self.select(signals, alarm, has_work).await
-        };
+        let wake = self.select(signals, alarm, has_work).await;
         *waited = begun.elapsed();
         self.clients.meter.idle += *waited;
-        *short = short_waits_after(*short, *waited);
+        *short = if *waited < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
         wake
     }
 
@@ -167,68 +148,10 @@ impl Driver {
         }
     }
 
-    /// Takes what polling has found, in the order of [`Self::select`]. This registers no wakers, so
-    /// the log writer usually needs no system call to report its next sync.
-    fn take_polled(&mut self) -> Option<Wake> {
-        let synced = self.synced.try_recv().map(Wake::Synced);
-        let written = synced.or_else(|_| self.written.try_recv().map(Wake::Written));
-        let peer = written.or_else(|_| self.peer_inputs.try_recv().map(Wake::Peer));
-        peer.or_else(|_| self.client_inputs.try_recv().map(Wake::Client)).ok()
-    }
-
     /// Whether there are watches that lack changes, and whether any of their clients is writable.
     fn hunger(&self) -> (bool, bool) {
         let mut hungry = self.node.catching_up().peekable();
         let is_hungry = hungry.peek().is_some();
         (is_hungry, hungry.any(|connection| self.clients.is_writable(connection)))
-    }
-}
-
-/// Returns whether all sources must be checked now, and if so schedules the next check.
-fn take_due_select(next: &mut Instant, now: Instant) -> bool {
-    let is_due = *next <= now;
-    if is_due {
-        *next = now + SELECT_INTERVAL;
-    }
-    is_due
-}
-
-fn short_waits_after(short: u32, waited: Duration) -> u32 {
-    if waited < SHORT_WAIT {
-        (short + 1).min(2 * SHORT_WAITS)
-    } else if waited < QUIET_WAIT {
-        short.saturating_sub(LONG_WAIT_WEIGHT)
-    } else {
-        0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_busy_node_polls_after_one_slow_sync_but_not_after_a_pause() {
-        assert!(polls_after(&[vec![100; 40], vec![3_000]].concat()));
-        assert!(!polls_after(&[vec![100; 40], vec![10_000]].concat()));
-    }
-
-    #[test]
-    fn an_observer_that_is_fed_at_intervals_does_not_poll() {
-        assert!(!polls_after(&[5_000, 100, 100, 100].repeat(100)));
-    }
-
-    #[test]
-    fn frequent_waits_do_not_postpone_the_check_of_all_sources() {
-        let begun = Instant::now();
-        let mut next = begun;
-        let due =
-            (0..12).filter(|ms| take_due_select(&mut next, begun + Duration::from_millis(*ms)));
-        assert_eq!(due.collect::<Vec<_>>(), [0, 5, 10]);
-    }
-
-    fn polls_after(waits_us: &[u64]) -> bool {
-        let waits = waits_us.iter().copied().map(Duration::from_micros);
-        waits.fold(0, short_waits_after) >= SHORT_WAITS
     }
 }
