@@ -30,6 +30,7 @@ pub struct Host {
     clock: u64,
     /// How many there were.
     commits: u32,
+    stalled_client: Option<u64>,
     /// How far its wall clock is ahead of where it began.
     wall_ahead: Duration,
     state: State,
@@ -130,7 +131,19 @@ impl Host {
     pub fn new(name: NodeName, address: String, setup: Setup) -> Self {
         let state = State::Down(SimulatedDisk::default());
         let (id, founding, clock, commits, wall_ahead) = (NodeId(0), None, 0, 0, Duration::ZERO);
-        Self { name, address, setup, id, founding, clock, commits, wall_ahead, state }
+        let stalled_client = None;
+        Self {
+            name,
+            address,
+            setup,
+            id,
+            founding,
+            clock,
+            commits,
+            stalled_client,
+            wall_ahead,
+            state,
+        }
     }
 
     /// Its name, which is that of every node that ever runs here.
@@ -271,24 +284,34 @@ impl Host {
         self.disk_mut().wipe();
     }
 
-    /// Steps the node through `inputs`, as the daemon does with all that has arrived. Returns what
-    /// may leave at once, and what [`Self::commit`] takes.
+    /// The client of this connection reads nothing, so its watches do not catch up.
+    pub fn set_stalled_client(&mut self, connection: Option<u64>) {
+        self.stalled_client = connection;
+    }
+
+    /// [`Self::submit`] with a disk whose syncs take no time. Returns all that leaves the node.
     ///
     /// # Errors
     ///
     /// That of the disk. The process must end, and nothing has left it.
-    pub fn step(
+    pub fn submit_and_sync(
         &mut self,
         now: Time,
         inputs: impl IntoIterator<Item = common::node::Input>,
-    ) -> io::Result<(Outbox<Node>, Effects<Node>)> {
-        let mut effects = self.take(now, inputs)?;
-        self.process().node.flush(now, &mut effects);
-        Ok((effects.take_early(), effects))
+    ) -> io::Result<Outbox<Node>> {
+        let (Submitted { mut outbox, mut group, .. }, _) = self.submit(now, inputs)?;
+        while let Some(synced) = group {
+            self.disk_mut().work(usize::MAX)?;
+            let (next, _) = self.submit(now, [Input::Durable(synced)])?;
+            outbox.append(next.outbox);
+            group = next.group;
+        }
+        self.disk_mut().set_queueing(false);
+        Ok(outbox)
     }
 
-    /// The same with a log writer: the records that it returns are on the disk after
-    /// [`SimulatedDisk::work`].
+    /// Steps the node through `inputs`, as the daemon does with all that has arrived. The records
+    /// that it returns are on the disk after [`SimulatedDisk::work`].
     ///
     /// # Errors
     ///
@@ -323,6 +346,7 @@ impl Host {
         let unix_ms = EPOCH_MS + u64::try_from(wall.as_millis()).unwrap_or(0);
         self.commits = self.commits.wrapping_add(1);
         let clients_read = self.commits.is_multiple_of(self.setup.reads_every);
+        let stalled = self.stalled_client;
         let Process { node, storage } = self.process();
         let mut effects = Effects::default();
         node.step(now, Input::Wall(unix_ms), &mut effects);
@@ -335,26 +359,12 @@ impl Host {
             node.step(now, input, &mut effects);
         }
         if clients_read {
-            for connection in node.catching_up() {
+            for connection in node.catching_up().filter(|it| Some(*it) != stalled) {
                 node.step(now, Input::Room { connection }, &mut effects);
             }
         }
         node.check_free_space(now, storage, 0, &mut effects)?;
         Ok(effects)
-    }
-
-    /// Makes durable what a step has left, and yields what may leave then.
-    ///
-    /// # Errors
-    ///
-    /// That of the disk. The process must end, and nothing more has left it.
-    ///
-    /// # Panics
-    ///
-    /// A node that has a log took something for which there is no space.
-    pub fn commit(&mut self, effects: Effects<Node>) -> io::Result<Outbox<Node>> {
-        let storage = &mut self.process().storage;
-        expect_free_space(storage.wal_bytes() > 0, effects.commit(storage))
     }
 
     fn process(&mut self) -> &mut Process {

@@ -19,7 +19,7 @@ use common::node::{Message, Node, Snapshot, Task};
 use common::ops::reply::ReplyLine;
 use common::ops::request::Call;
 use common::peer::frame;
-use common::protocol::{Answer, Input, Outbox, Protocol, RequestId};
+use common::protocol::{Answer, Group, Input, Outbox, Protocol, RequestId};
 use common::raft_mode;
 use common::storage::snapshot::Content;
 use common::time::Time;
@@ -54,6 +54,9 @@ struct Life {
     inbox: Vec<common::node::Input>,
     requests: u64,
     starts: u64,
+    syncing: Option<Group>,
+    /// The running sync does not end, and the node goes on.
+    is_disk_hung: bool,
 }
 
 impl Life {
@@ -86,8 +89,8 @@ impl Life {
         if kind & 4 == 0 {
             host.bootstrap(own, CLUSTER);
         }
-        let (inbox, requests, starts) = Default::default();
-        let mut life = Self { host, own, now: Time::default(), inbox, requests, starts };
+        let (now, inbox, requests, starts, syncing, is_disk_hung) = Default::default();
+        let mut life = Self { host, own, now, inbox, requests, starts, syncing, is_disk_hung };
         life.start();
         life
     }
@@ -106,6 +109,7 @@ impl Life {
         self.host.end();
         self.host.disk_mut().set_capacity(u64::MAX);
         self.inbox.clear();
+        (self.syncing, self.is_disk_hung) = (None, false);
         self.start();
     }
 
@@ -183,7 +187,7 @@ impl Life {
             frames.extend(sealed::snapshot_frame(source.take(length)));
         }
         frames.extend(sealed::snapshot_end(source.byte().into()));
-        let has_log = self.node().raft().is_some();
+        let has_log = self.node().raft().is_some() && self.node().is_identity_durable();
         if has_log && raft_mode::snapshot::Snapshot::read(&mut frames.as_slice()).is_ok() {
             let snapshot = self.host.receive_snapshot(&frames).expect("it was just read");
             self.inbox.push(Input::SnapshotReceived(Snapshot::Raft(Box::new(snapshot))));
@@ -193,8 +197,10 @@ impl Life {
     /// A turn of what surrounds the node.
     fn turn(&mut self, kind: u8) {
         match kind {
-            0..64 => self.host.disk_mut().set_capacity(0),
-            64..128 => self.host.disk_mut().set_capacity(u64::MAX),
+            0..32 => self.host.disk_mut().set_capacity(0),
+            32..64 => self.is_disk_hung = true,
+            64..96 => self.host.disk_mut().set_capacity(u64::MAX),
+            96..128 => self.is_disk_hung = false,
             128..192 => self.inbox.push(Input::Retire),
             192.. => self.inbox.push(Input::Stop),
         }
@@ -205,9 +211,14 @@ impl Life {
         let mut tasks = VecDeque::new();
         loop {
             let inputs = std::mem::take(&mut self.inbox);
-            let (early, effects) = self.host.step(self.now, inputs).ok()?;
-            tasks.extend(deliver(early));
-            tasks.extend(deliver(self.host.commit(effects).ok()?));
+            let (submitted, _) = self.host.submit(self.now, inputs).ok()?;
+            tasks.extend(deliver(submitted.outbox));
+            self.syncing = self.syncing.or(submitted.group);
+            if let Some(group) = self.syncing.take_if(|_| !self.is_disk_hung) {
+                self.host.disk_mut().work(usize::MAX).ok()?;
+                self.inbox.push(Input::Durable(group));
+                continue;
+            }
             let Some(task) = tasks.pop_front() else { return Some(()) };
             self.undertake(task)?;
         }

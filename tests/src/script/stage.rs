@@ -282,8 +282,7 @@ impl Stage {
         if host.node().is_none() {
             return Err(format!("{name} is down").into());
         }
-        let (mut outbox, effects) = host.step(self.now, inputs.clone())?;
-        outbox.append(host.commit(effects)?);
+        let outbox = host.submit_and_sync(self.now, inputs.clone())?;
         let node = host.node().expect("it has just run");
         let judged = self.checks.on_batch(host.id(), &inputs, &outbox, node);
         judged.map_err(|violation| violation.to_string())?;

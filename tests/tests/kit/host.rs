@@ -1,5 +1,5 @@
 //! Full disks (D4): the records of an accepted input always fit, however little space was reserved
-//! for it; see [`Host::commit`].
+//! for it; see [`Host::submit`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,9 +50,8 @@ impl Alone {
     }
 
     fn take(&mut self, inputs: impl IntoIterator<Item = common::node::Input>) {
-        let (early, effects) = self.host.step(self.now, inputs).expect("it can be full, not fail");
-        let late = self.host.commit(effects).expect("what was taken has space");
-        for (id, answer) in early.answers.into_iter().chain(late.answers) {
+        let outbox = self.host.submit_and_sync(self.now, inputs).expect("what was taken has space");
+        for (id, answer) in outbox.answers {
             let Answer::Reply(_, outcome) = answer else { panic!("nobody watches") };
             self.answers.insert(id.sequence, (self.now, outcome));
         }

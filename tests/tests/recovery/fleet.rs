@@ -280,11 +280,8 @@ impl Fleet {
         if host.node().is_none() {
             return;
         }
-        let (early, effects) = host.step(self.now, [input]).expect("its disk works");
-        let late = host.commit(effects).expect("its disk works");
-        let mut tasks = self.send(machine, early);
-        tasks.extend(self.send(machine, late));
-        for task in tasks {
+        let outbox = host.submit_and_sync(self.now, [input]).expect("its disk works");
+        for task in self.send(machine, outbox) {
             if self.hosts[machine].node().is_some() {
                 self.work(machine, task);
             }

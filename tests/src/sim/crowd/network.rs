@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use common::identity::NodeId;
-use common::node::{Input, Message, Node, Record};
+use common::node::{Input, Message, Node, Record, Submitted};
 use common::observe::{CausalEvent, Event};
 use common::ops::request::{Call, Request};
 use common::ops::status::Status;
@@ -280,9 +280,7 @@ impl Crowd {
         if node.deadline().is_some_and(|deadline| deadline <= now) {
             node.step(now, Input::Tick, &mut effects);
         }
-        node.flush(now, &mut effects);
-        let mut outbox = effects.take_early();
-        outbox.append(effects.commit(&mut NoDisk).expect("nothing can fail"));
+        let outbox = submit_and_sync(node, now, effects);
         let due = node.deadline().map(|deadline| self.now + deadline.since(now));
         if let Some(due) = due.filter(|due| wake_at.is_none_or(|planned| *due < planned)) {
             *wake_at = Some(due);
@@ -319,4 +317,16 @@ impl Crowd {
             }
         }
     }
+}
+
+/// Ends a round as the daemon does, with syncs that take no time.
+fn submit_and_sync(node: &mut Node, now: Time, effects: Effects<Node>) -> Outbox<Node> {
+    let Submitted { mut outbox, group, .. } =
+        node.submit(now, effects, &mut NoDisk).expect("nothing can fail");
+    if let Some(group) = group {
+        let mut effects = Effects::default();
+        node.step(now, Input::Durable(group), &mut effects);
+        outbox.append(submit_and_sync(node, now, effects));
+    }
+    outbox
 }
