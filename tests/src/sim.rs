@@ -46,6 +46,7 @@ pub mod crowd;
 mod data;
 pub mod dice;
 mod followers;
+mod gateways;
 mod healing;
 mod holders;
 mod judge;

@@ -123,9 +123,11 @@ fn has_every_kind_of_fault(lab: Lab, all: &Statistics) -> bool {
         all.parked,
         all.siblings,
     ];
+    let of_watches = [all.range_puts, all.watches_behind, all.watches_compacted];
     let happened = |counts: &[u64]| counts.iter().all(|count| *count > 0);
     happened(&counts)
         && happened(&of_raft) == (lab != Lab::Broadcast)
         && happened(&[all.locks_held, all.leases_lost]) == (lab == Lab::Raft)
+        && happened(&of_watches) == (lab == Lab::Raft)
         && happened(&of_causal) == (lab == Lab::Causal)
 }

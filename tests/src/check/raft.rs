@@ -14,6 +14,7 @@ mod matching;
 mod past;
 mod persistence;
 mod soundness;
+mod streams;
 pub mod watches;
 
 use common::identity::NodeId;
@@ -32,6 +33,7 @@ use elections::Elections;
 use ledger::Ledger;
 use matching::Matching;
 use persistence::Persistence;
+use streams::Streams;
 use watches::Stretch;
 
 /// All checkers.
@@ -42,6 +44,7 @@ pub struct RaftChecks {
     matching: Matching,
     persistence: Persistence,
     answers: Answers,
+    streams: Streams,
 }
 
 impl RaftChecks {
@@ -53,6 +56,7 @@ impl RaftChecks {
             matching: Matching::default(),
             persistence: Persistence::default(),
             answers: Answers::default(),
+            streams: Streams::default(),
         }
     }
 
@@ -108,7 +112,9 @@ impl RaftChecks {
             }
         }
         named("committed entries stay", self.ledger.follow(node, raft))?;
-        named("states are equal", self.ledger.compare(raft_mode, &outbox.events))
+        named("states are equal", self.ledger.compare(raft_mode, &outbox.events))?;
+        let (answers, state) = (&outbox.answers, raft_mode.state());
+        named("lines of watches", self.streams.on_round(&self.ledger, node, inputs, answers, state))
     }
 
     /// The disk of `node` has the records of its last group.
@@ -122,6 +128,7 @@ impl RaftChecks {
         self.ledger.forget(node);
         self.persistence.on_crash(node);
         self.answers.forget(node);
+        self.streams.forget(node);
     }
 
     /// Judges what a client believes at this moment.
@@ -153,6 +160,7 @@ impl RaftChecks {
             named("states are equal", self.ledger.compare_whole(raft_mode))?;
         }
         named("clients", clients::judge(&self.ledger, said))?;
+        named("lines of watches", self.streams.judge(&self.ledger))?;
         named("watches", watches::judge(&self.ledger, followed))
     }
 }

@@ -11,6 +11,8 @@ use common::protocol::{Group, Input, Outbox};
 
 use common::check::Violation;
 
+use super::gateways;
+use super::lab::Lab;
 use super::network::Packet;
 use super::world::{Happening, World};
 
@@ -31,6 +33,11 @@ impl World {
         if inputs.is_empty() {
             self.plan_wake(index);
             return Ok(());
+        }
+        if self.lab == Lab::Raft && self.is_chaos && !self.recorder.is_tracing() {
+            inputs.extend(self.gateways.draw_inputs(index, &mut machine.host));
+        } else {
+            machine.host.set_stalled_client(None);
         }
         self.step(index, inputs)
     }
@@ -201,6 +208,7 @@ impl World {
         }
         for (id, answer) in outbox.answers {
             self.judge_answer(&answer)?;
+            gateways::count(&mut self.statistics, id, &answer);
             if !self.trust.hear(id, &answer) {
                 self.on_answer(index, id, answer)?;
             }

@@ -8,7 +8,9 @@ use common::client::watch::{Changes, Event, Watches};
 use common::client::{Error, ErrorKind, Machine, Output};
 use common::ops::admin::Watch;
 use common::ops::keys::Selection;
+use common::ops::range_watch::WatchRange;
 use common::ops::request::{Call, Request};
+use common::ops::span::Span;
 use common::ops::watching::Events;
 use common::protocol::{Answer, Input, RequestId};
 use common::time::Time;
@@ -19,6 +21,9 @@ use crate::check::raft::watches::Stretch;
 
 /// What they follow.
 const PREFIXES: [&str; 4] = ["", "r/", "e/", "t/"];
+
+/// Those that are followed with `watch_range`.
+const RANGES: [&str; 2] = ["r/", "t/"];
 
 /// About how often one looks after its watch.
 const LOOK_PERIOD: Duration = Duration::from_millis(300);
@@ -173,6 +178,13 @@ impl World {
 
 fn begin(now: Time, prefix: &str) -> Watches {
     let (previous, progress) = (true, Some(Duration::from_millis(100)));
-    let watch = Watch { previous, progress, ..Watch::new(Selection::Prefix(prefix.to_owned())) };
-    Watches::new(now, vec![Request::Watch(watch)], policy(prefix.len() as u64))
+    let request = if RANGES.contains(&prefix) {
+        let mut watch = WatchRange::new(Span::prefix(prefix));
+        (watch.previous, watch.progress) = (previous, progress);
+        Request::WatchRange(watch)
+    } else {
+        let selection = Selection::Prefix(prefix.to_owned());
+        Request::Watch(Watch { previous, progress, ..Watch::new(selection) })
+    };
+    Watches::new(now, vec![request], policy(prefix.len() as u64))
 }

@@ -11,7 +11,7 @@ use common::ops::bytes;
 use common::ops::failure::ErrorCode;
 use common::ops::reply::Reply;
 use common::ops::request::Request;
-use common::protocol::Answer;
+use common::protocol::{Answer, Input};
 use common::raft::{FED_MAX, Raft};
 use common::raft_mode::RaftMode;
 use common::time::Time;
@@ -156,9 +156,20 @@ impl World {
         loop {
             match self.compare_logs() {
                 Err(_) if self.now < until => {
+                    self.read_watches();
                     self.run(self.now + self.profile.pace.heartbeat_interval, |_| false)?;
                 }
                 verdict => return verdict,
+            }
+        }
+    }
+
+    /// Slow clients read only in some rounds, and an idle node has few.
+    fn read_watches(&mut self) {
+        for index in self.our_indices() {
+            let behind = self.machines[index].host.node().map(Node::catching_up);
+            for connection in behind.into_iter().flatten() {
+                self.give(index, Input::Room { connection });
             }
         }
     }

@@ -64,6 +64,12 @@ pub struct Statistics {
     pub locks_held: u64,
     /// Leases that it reported as lost.
     pub leases_lost: u64,
+    /// Puts that the range watches of gateways got.
+    pub range_puts: u64,
+    /// Answers to `progress` while a watch was catching up.
+    pub watches_behind: u64,
+    /// Watches of gateways that a compaction has overtaken.
+    pub watches_compacted: u64,
 }
 
 impl AddAssign for Statistics {
@@ -97,6 +103,9 @@ impl AddAssign for Statistics {
         self.siblings += other.siblings;
         self.locks_held += other.locks_held;
         self.leases_lost += other.leases_lost;
+        self.range_puts += other.range_puts;
+        self.watches_behind += other.watches_behind;
+        self.watches_compacted += other.watches_compacted;
     }
 }
 
@@ -117,6 +126,11 @@ impl fmt::Display for Statistics {
         write!(f, "{} full disks, {} ended in order", self.full_disks, self.retirements)?;
         if self.locks_held + self.leases_lost > 0 {
             write!(f, ", {} locks held, {} leases lost", self.locks_held, self.leases_lost)?;
+        }
+        if self.range_puts > 0 {
+            write!(f, ", {} puts to range watches, ", self.range_puts)?;
+            write!(f, "{} times behind, ", self.watches_behind)?;
+            write!(f, "{} compacted", self.watches_compacted)?;
         }
         if self.writes == 0 {
             return Ok(());

@@ -17,6 +17,7 @@ use super::clients::Clients;
 use super::connect::Dial;
 use super::dice::Dice;
 use super::followers::Followers;
+use super::gateways::Gateways;
 use super::holders::Holders;
 use super::judge::Judge;
 use super::lab::Lab;
@@ -53,6 +54,7 @@ pub(super) struct World {
     /// Those of raft.
     pub(super) callers: Callers,
     pub(super) followers: Followers,
+    pub(super) gateways: Gateways,
     pub(super) holders: Holders,
     /// Those of causal mode.
     pub(super) sessions: Sessions,
@@ -144,6 +146,7 @@ impl World {
             clients: Clients::default(),
             callers: Callers::default(),
             followers: Followers::default(),
+            gateways: Gateways::new(seed),
             holders: Holders::default(),
             sessions: Sessions::default(),
             trust: Trust::default(),

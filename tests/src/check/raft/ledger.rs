@@ -164,7 +164,8 @@ impl Ledger {
 
     /// All changes from one revision to another, in order.
     pub(super) fn changes(&self, from: u64, upto: u64) -> impl Iterator<Item = &Change> {
-        self.changes.iter().filter(move |change| (from..=upto).contains(&change.revision))
+        let first = self.changes.partition_point(|change| change.revision < from);
+        self.changes[first..].iter().take_while(move |change| change.revision <= upto)
     }
 
     /// Whether history has ever begun at a revision.

@@ -1,0 +1,136 @@
+//! The lines of each watch of raft mode, as its node sends them. A watch gets exactly the ledger's
+//! changes to its span that pass its filter, from its start revision on, with the previous values
+//! and the metadata that it asked for. A progress line, an answer to `progress` and the last line
+//! name no revision whose changes are still to come. Only compacted revisions are refused as such.
+//!
+//! [`super::watches`] checks what a client makes of these lines when it moves between nodes.
+//!
+//! Source: NoGap, Unique, Ordered, Atomic, NeverBelowFrom, ProgressNeverAhead,
+//! CompactedOnlyBelowFloor and EventuallyDelivered of `spec/Watch.tla`; pitfalls W1 to W7.
+
+mod stream;
+
+use std::collections::BTreeMap;
+
+use common::identity::NodeId;
+use common::kv::state::State;
+use common::ops::Id;
+use common::ops::range_watch::Progressed;
+use common::ops::reply::Reply;
+use common::ops::request::Request;
+use common::protocol::{Answer, Input, RequestId};
+
+use super::ledger::Ledger;
+use stream::{Asked, Kept, Stream};
+
+/// The watches of all running processes.
+#[derive(Debug, Default)]
+pub(super) struct Streams {
+    nodes: BTreeMap<NodeId, Process>,
+}
+
+#[derive(Debug, Default)]
+struct Process {
+    /// After its last round.
+    kept: Kept,
+    /// Watches without a reply, each with what the node had before the request.
+    asked: BTreeMap<RequestId, (Asked, Kept)>,
+    /// The same for `progress`, with the watches that it names.
+    questions: BTreeMap<RequestId, (Option<Vec<Id>>, Kept)>,
+    begun: BTreeMap<RequestId, Stream>,
+}
+
+impl Streams {
+    /// The ledger must have all that `state` has applied.
+    pub(super) fn on_round(
+        &mut self,
+        ledger: &Ledger,
+        node: NodeId,
+        inputs: &[common::node::Input],
+        answers: &[(RequestId, Answer)],
+        state: &State,
+    ) -> Result<(), String> {
+        let process = self.nodes.entry(node).or_default();
+        inputs.iter().for_each(|input| process.on_input(input));
+        process.kept = Kept { floor: state.history.floor(), revision: state.revision };
+        answers.iter().try_for_each(|(id, answer)| {
+            process.on_answer(ledger, *id, answer).map_err(|what| format!("{node}, {id:?}: {what}"))
+        })
+    }
+
+    /// In a cluster at rest, every watch has all its changes.
+    pub(super) fn judge(&self, ledger: &Ledger) -> Result<(), String> {
+        let mut all = self.nodes.values().flat_map(|process| process.begun.values());
+        all.try_for_each(|stream| stream.check_sent(ledger, ledger.revision()))
+    }
+
+    pub(super) fn forget(&mut self, node: NodeId) {
+        self.nodes.remove(&node);
+    }
+}
+
+impl Process {
+    fn on_input(&mut self, input: &common::node::Input) {
+        if let Input::Request { id, call } = input {
+            if let Request::Progress(progress) = &call.request {
+                self.questions.insert(*id, (progress.watches.clone(), self.kept));
+            } else if let Some(asked) = Asked::of(call) {
+                self.asked.insert(*id, (asked, self.kept));
+            }
+        } else if let Input::Abandoned(id) = input {
+            self.asked.remove(id);
+            self.begun.remove(id);
+            // Their answers may still count this watch.
+            self.questions.retain(|question, _| question.connection != id.connection);
+        }
+    }
+
+    fn on_answer(&mut self, ledger: &Ledger, id: RequestId, answer: &Answer) -> Result<(), String> {
+        match answer {
+            Answer::Reply(_, outcome) => {
+                if let Some((asked, before)) = self.asked.remove(&id) {
+                    let stream = asked.on_reply(outcome, before, self.kept)?;
+                    self.begun.extend(stream.map(|stream| (id, stream)));
+                } else if let Some((names, before)) = self.questions.remove(&id)
+                    && let Ok(Reply::Progressed(progressed)) = outcome
+                {
+                    self.kept.check_current(progressed.latest, before)?;
+                    self.on_progressed(ledger, id.connection, names.as_deref(), progressed)?;
+                }
+            }
+            Answer::Watch(_) if self.asked.contains_key(&id) => {
+                return Err("a line comes before the reply".to_owned());
+            }
+            Answer::Watch(line) => {
+                let Some(stream) = self.begun.get_mut(&id) else { return Ok(()) };
+                stream.on_line(ledger, line, self.kept)?;
+                if answer.is_last() {
+                    self.begun.remove(&id);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The revision is not ahead of any watch that was meant, and no other watch holds it back.
+    fn on_progressed(
+        &mut self,
+        ledger: &Ledger,
+        connection: u64,
+        names: Option<&[Id]>,
+        progressed: &Progressed,
+    ) -> Result<(), String> {
+        let mut least = progressed.latest;
+        for (id, stream) in &mut self.begun {
+            if id.connection == connection && names.is_none_or(|names| stream.is_among(names)) {
+                least = least.min(stream.position());
+                let reached = stream.reach(ledger, progressed.revision);
+                reached.map_err(|what| format!("progress is ahead: {what}"))?;
+            }
+        }
+        if (least..=progressed.latest).contains(&progressed.revision) {
+            return Ok(());
+        }
+        Err(format!("{progressed:?}, but its watches have reached {least}"))
+    }
+}

@@ -1,0 +1,244 @@
+//! One watch at one node, from its request to its last line.
+
+use common::kv::history::Event;
+use common::kv::store::Item;
+use common::ops::Id;
+use common::ops::access::By;
+use common::ops::admin::Watch;
+use common::ops::bytes::join;
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::range_watch::{KeyMeta, RangeEvent};
+use common::ops::reply::Reply;
+use common::ops::request::{Call, Request};
+use common::ops::span::Span;
+use common::ops::watching::{EventKinds, Events, WatchLine};
+
+use crate::check::raft::ledger::Ledger;
+
+/// A watch that has begun.
+#[derive(Debug)]
+pub(super) struct Stream {
+    asked: Asked,
+    /// The first revision that may still get events.
+    next: u64,
+    /// How many events of that revision were sent in lines with `more`.
+    partial: usize,
+}
+
+/// A request for a watch, in any of its forms.
+#[derive(Debug)]
+pub(super) struct Asked {
+    id: Option<Id>,
+    span: Span,
+    from: Option<u64>,
+    previous: bool,
+    kinds: EventKinds,
+    /// Only `watch_range` gets metadata, and ignores the other modes.
+    is_range: bool,
+}
+
+/// The revisions that a node has.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Kept {
+    pub(super) floor: u64,
+    pub(super) revision: u64,
+}
+
+impl Stream {
+    pub(super) fn is_among(&self, names: &[Id]) -> bool {
+        self.asked.id.as_ref().is_some_and(|id| names.contains(id))
+    }
+
+    /// The last revision that it is known to have.
+    pub(super) fn position(&self) -> u64 {
+        self.next.saturating_sub(1)
+    }
+
+    pub(super) fn on_line(
+        &mut self,
+        ledger: &Ledger,
+        line: &WatchLine,
+        kept: Kept,
+    ) -> Result<(), String> {
+        let (WatchLine::Events { id, .. }
+        | WatchLine::Progress { id, .. }
+        | WatchLine::End { id, .. }) = line;
+        if *id != self.asked.id {
+            return Err(format!("{self:?} gets a line for {id:?}"));
+        }
+        let current = self.position().min(kept.revision)..=kept.revision;
+        match line {
+            WatchLine::Events { mode: Some(_), .. } if !self.asked.is_range => Ok(()),
+            WatchLine::Events { mode: None, events, revision, more, .. }
+                if (self.next..=kept.revision).contains(revision) =>
+            {
+                self.on_events(ledger, events, *revision, *more)
+            }
+            // A watch from a future revision is told the node's.
+            WatchLine::Progress { progress, .. }
+                if current.contains(progress)
+                    || *progress <= kept.revision && self.asked.from == Some(self.next) =>
+            {
+                self.reach(ledger, *progress)
+            }
+            WatchLine::End { resume, error, .. }
+                if (self.next..=self.next.max(kept.revision + 1)).contains(resume) =>
+            {
+                self.check_sent(ledger, resume.saturating_sub(1))?;
+                error.iter().try_for_each(|it| self.asked.check_failure(it, *resume, kept))
+            }
+            WatchLine::Events { .. } | WatchLine::Progress { .. } | WatchLine::End { .. } => {
+                Err(format!("{self:?} gets {line:?} from a node with {kept:?}"))
+            }
+        }
+    }
+
+    fn on_events(
+        &mut self,
+        ledger: &Ledger,
+        events: &Events,
+        revision: u64,
+        more: bool,
+    ) -> Result<(), String> {
+        self.reach(ledger, revision.saturating_sub(1))?;
+        let mut due = self.asked.changes(ledger, revision, revision).skip(self.partial);
+        for event in events.complete() {
+            let change = due.next();
+            if !change.is_some_and(|change| self.asked.is_sent_as(ledger, change, &event)) {
+                return Err(format!("{self:?} gets {event:?} instead of {change:?}"));
+            }
+        }
+        let sent = self.partial + events.len();
+        if sent == 0 || !more && due.next().is_some() {
+            return Err(format!("{self:?} gets only {sent} events of revision {revision}"));
+        }
+        (self.next, self.partial) = if more { (revision, sent) } else { (revision + 1, 0) };
+        Ok(())
+    }
+
+    /// The node says that it has sent all changes up to `revision`.
+    pub(super) fn reach(&mut self, ledger: &Ledger, revision: u64) -> Result<(), String> {
+        self.check_sent(ledger, revision)?;
+        self.next = self.next.max(revision + 1);
+        Ok(())
+    }
+
+    pub(super) fn check_sent(&self, ledger: &Ledger, upto: u64) -> Result<(), String> {
+        match self.asked.changes(ledger, self.next, upto).next() {
+            Some(Event { key, revision, .. }) => {
+                Err(format!("{self:?} lacks {key} of revision {revision}, at {upto}"))
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+impl Asked {
+    pub(super) fn of(call: &Call) -> Option<Self> {
+        let plain = |watch: &Watch, kinds| Self {
+            id: call.id.clone(),
+            span: watch.selection.clone().into(),
+            from: watch.from,
+            previous: watch.previous,
+            kinds,
+            is_range: false,
+        };
+        if let Request::Watch(watch) = &call.request {
+            Some(plain(watch, EventKinds::ALL))
+        } else if let Request::FilteredWatch(filtered) = &call.request {
+            Some(plain(&filtered.watch, filtered.events))
+        } else if let Request::WatchRange(watch) = &call.request {
+            Some(Self {
+                id: call.id.clone(),
+                span: watch.span.clone(),
+                from: watch.from,
+                previous: watch.previous,
+                kinds: watch.events.unwrap_or(EventKinds::ALL),
+                is_range: true,
+            })
+        } else {
+            assert!(!call.request.is_watch(), "every form of watch is judged");
+            None
+        }
+    }
+
+    /// Returns the watch if it has begun in raft mode. The node took the request at some time
+    /// between `before` and `kept`.
+    pub(super) fn on_reply(
+        self,
+        outcome: &Result<Reply, Failure>,
+        before: Kept,
+        kept: Kept,
+    ) -> Result<Option<Stream>, String> {
+        match outcome {
+            Ok(Reply::Watch(begun)) if begun.mode.is_none() => {
+                let revision = begun.revision.ok_or("the reply has no revision")?;
+                kept.check_current(revision, before)?;
+                if begun.from != self.from.unwrap_or(revision + 1) || begun.from < before.floor {
+                    return Err(format!("{self:?} gets {begun:?} from a node with {before:?}"));
+                }
+                Ok(Some(Stream { asked: self, next: begun.from, partial: 0 }))
+            }
+            Ok(Reply::Watch(_)) if !self.is_range => Ok(None),
+            Ok(reply) => Err(format!("{self:?} gets {reply:?}")),
+            Err(failure) => {
+                self.check_failure(failure, self.from.unwrap_or(u64::MAX), kept).map(|()| None)
+            }
+        }
+    }
+
+    /// `next` is the first revision that the watch needs.
+    fn check_failure(&self, failure: &Failure, next: u64, kept: Kept) -> Result<(), String> {
+        let is_compacted =
+            failure.floor.is_some_and(|it| next < it.get() && it.get() <= kept.floor);
+        if failure.code == ErrorCode::Compacted && !is_compacted {
+            return Err(format!("{next} is refused, and history begins at {}", kept.floor));
+        }
+        if failure.code == ErrorCode::ModeMismatch && self.is_range {
+            return Err(format!("{self:?} depends on the modes: {failure}"));
+        }
+        Ok(())
+    }
+
+    fn changes<'a>(
+        &'a self,
+        ledger: &'a Ledger,
+        from: u64,
+        upto: u64,
+    ) -> impl Iterator<Item = &'a Event> {
+        let all = ledger.changes(from, upto);
+        all.filter(|it| self.kinds.contains(it.kind) && self.span.contains(it.key.as_str()))
+    }
+
+    fn is_sent_as(&self, ledger: &Ledger, change: &Event, sent: &RangeEvent) -> bool {
+        let event = &sent.event;
+        let value = join(event.value.clone(), event.value_b64.clone());
+        let previous = join(event.previous.clone(), event.previous_b64.clone());
+        // Snapshots lack the values that the changes at the compaction revision have replaced.
+        let is_forgotten = previous == Ok(None) && ledger.was_floor(change.revision);
+        let before = change.before.as_ref().filter(|_| self.previous && !is_forgotten);
+        (event.kind, &event.key, event.revision) == (change.kind, &change.key, change.revision)
+            && event.by == By::of(change.author.actor.as_ref())
+            && value == Ok(change.after.as_ref().map(Item::value))
+            && previous == Ok(before.map(Item::value))
+            && self.is_meta_of(sent.meta, change.after.as_ref())
+            && self.is_meta_of(sent.previous_meta, before)
+    }
+
+    fn is_meta_of(&self, meta: Option<KeyMeta>, item: Option<&Item>) -> bool {
+        let item = item.filter(|_| self.is_range);
+        meta.map(|it| (it.create_revision, it.mod_revision, it.version, it.lease))
+            == item.map(|it| (it.create_revision, it.mod_revision, it.version, it.lease))
+    }
+}
+
+impl Kept {
+    /// The node was at `revision` at some time since `before`.
+    pub(super) fn check_current(self, revision: u64, before: Self) -> Result<(), String> {
+        let had = before.revision..=self.revision;
+        if had.contains(&revision) {
+            return Ok(());
+        }
+        Err(format!("{revision} is called current, but the node was at {had:?}"))
+    }
+}
