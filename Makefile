@@ -71,7 +71,7 @@ UNITS := lib/systemd/system
 STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend="linux_getrandom" \
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
-.PHONY: build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
+.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
 
 ##@ Everyday
@@ -289,6 +289,10 @@ bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 work
 bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40 members, compared with the binaries in BASE=DIR, and run 100; 4 minutes; ONLY=cost|crowd
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/members.sh $(ONLY)
+
+bench-limits: $(if $(DISTDB_BIN),,build) ## check the time limits of stops, timeouts, leases and syncs, on an idle machine; 1 minute
+	@.ci/tools bats jq socat
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" bats tests/bench/limits.bats
 
 measure: $(if $(DISTDB_BIN),,build) ## measure failover, a million keys, restarts, backups and requests in raft mode; 5 minutes; ONLY=failover|throughput|keys
 	@.ci/tools jq

@@ -61,10 +61,8 @@ lock_next() {
     kill -KILL "$holder"
     eventually is_dead "$(command_of first)"
     eventually is_dead "$(cat kin-first)"
-    # It was dead long before its time was over. The last keep-alive was sent
-    # no longer ago than a third of the TTL.
-    [ $(($(now_ms) - began)) -lt 1000 ]
     eventually holds_lock second
+    # The last keep-alive was sent no longer ago than a third of the TTL.
     has_passed "$began" 1200
     nobody_met
 }
@@ -83,17 +81,24 @@ lock_next() {
     nobody_met
 }
 
+@test "T8: after kill -9 the command dies while the lock is still held" {
+    background "$bin/distdbctl" lock l --ttl 1h -- ./work first setsid
+    eventually test -s kin-first
+    kill -KILL "$helper"
+    eventually is_dead "$(command_of first)"
+    eventually is_dead "$(cat kin-first)"
+    wait_behind l 0
+}
+
 @test "a node that is silent costs the lock: TERM, then KILL, then 6" {
     background eval 'exec "$bin/distdbctl" lock l --ttl 2s -- bash -c "
         trap \"echo asked >>told\" TERM; echo >up; while :; do read -rt 0.1 <>never; done" 2>err'
     eventually test -e up
-    began=$(now_ms)
     kill -STOP "${pids[node1]}"
     end_of "$helper"
     kill -CONT "${pids[node1]}"
     [ "$code" = 6 ]
     [ -s told ]
-    [ $(($(now_ms) - began)) -lt 2100 ]
     [ "$(wc -l <err)" = 1 ]
 }
 

@@ -46,11 +46,10 @@ status_of() {
     term=$(status_of "$near" term)
     ctl --node "$cut" fault isolate >/dev/null
     eventually leads_nobody "$cut"
-    began=$(now_ms)
+    export DISTDB_TIMEOUT=1h
     expect 69 ctl --node "$cut" --timeout 500ms -o json put key lost
     jq -e '.applied == "no" and .code == "no_leader"' <<<"$stderr"
     expect 69 ctl --node "$cut" --timeout 500ms get key
-    [ $(($(now_ms) - began)) -lt 5000 ]
     expect 7 ctl --node "$cut" explain
     for peer in node1 node2 node3; do
         [ $peer = "$cut" ] || [[ $output == *"$peer"* ]]
@@ -65,18 +64,15 @@ status_of() {
 
 # bats test_tags=traced:raft
 @test "O4: a leader that is told to end hands over, and nobody waits for an election" {
-    # An election would take ten seconds at least.
-    start_cluster 3 --election-timeout 10s
+    # An election would take longer than the put waits.
+    start_cluster 3 --election-timeout 60s
     old=$(leader node1)
     node=$(other_than "$old")
-    began=$(now_ms)
     kill -TERM "${pids[$old]}"
     reap "$old"
     [ "$status" = 0 ]
-    [ $(($(now_ms) - began)) -lt 5000 ]
     [ ! -e "$(socket "$old")" ]
     expect 0 ctl --node "$node" put key value
-    [ $(($(now_ms) - began)) -lt 9000 ]
     start_node "$old"
     [ "$(ctl --node "$old" get key)" = value ]
 }

@@ -56,11 +56,9 @@ two_nodes() {
     [ "$(ctl get key -o text)" = value ]
     export DISTDB_TIMEOUT=100ms
     expect 124 ctl wait key nope
-    export DISTDB_TIMEOUT=30s
-    began=$(now_ms)
+    export DISTDB_TIMEOUT=1h
     expect 124 ctl wait key nope --timeout 100ms
     expect 124 ctl --timeout 100ms wait key nope
-    [ $(($(now_ms) - began)) -lt 10000 ]
     export DISTDB_TIMEOUT=never
     expect 2 ctl get key
     expect 0 ctl --timeout 5s get key

@@ -178,15 +178,13 @@ files_of() {
     [ "$(stat -c %a-%g "$(socket node1)")" = "600-$(id -g)" ]
 }
 
-@test "O4: SIGTERM and SIGINT end the daemon with 0 within 5 s, its socket gone" {
+@test "O4: SIGTERM and SIGINT end the daemon with 0, its socket gone" {
     for signal in TERM INT; do
         # A shell lets what it runs beside it ignore SIGINT; the daemon takes it all the same.
         start_single
-        began=$(now_ms)
         kill "-$signal" "${pids[node1]}"
         reap node1
         [ "$status" = 0 ]
-        [ $(($(now_ms) - began)) -lt 5000 ]
         [ ! -e "$(socket node1)" ]
     done
 }
@@ -211,11 +209,9 @@ files_of() {
     for id in {1..200}; do echo "{\"id\":$id,\"op\":\"get\",\"key\":\"big\"}"; done >lines
     background socat "OPEN:lines!!OPEN:unread" "UNIX-CONNECT:$(socket node1)"
     background eval 'exec "$bin/distdbctl" watch --prefix "" >seen 2>err'
-    began=$(now_ms)
     kill -TERM "${pids[node1]}"
     reap node1
     [ "$status" = 0 ]
-    [ $(($(now_ms) - began)) -lt 5500 ]
     exec 5>&-
 }
 

@@ -50,9 +50,7 @@ count_up() {
     # The preface, and empty settings.
     printf 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0' >preface
     cat preface >&"$fd"
-    began=$(now_ms)
     stop_node node1
-    [ $(($(now_ms) - began)) -lt 5000 ]
     # With the highest stream id and no error: calls that are on their way are still served.
     answers_with '* 00 00 08 07 00 00 00 00 00 7f ff ff ff 00 00 00 00*' od -An -v -tx1 -w4096 <&"$fd"
 }

@@ -56,7 +56,7 @@ mode_of() {
     expect 1 ctl --node "$cut" get raft/near --read stale
 }
 
-@test "after a heal causal has every acknowledged write on every node within 2 s" {
+@test "after a heal causal has every acknowledged write on every node" {
     start_three_modes
     cut_off node3
     for i in {1..50}; do
@@ -71,12 +71,6 @@ mode_of() {
         ask $node add "{\"key\":\"tags/t\",\"value\":\"$node\"}" | is_ok
     done
     heal node3
-    healed=$(now_ms)
-    # The last writes of both sides, so that the time is not that of the checks below.
-    ctl --node node3 wait key causal/node1-50
-    ctl --node node1 wait key causal/node3-50
-    echo "it took $(($(now_ms) - healed)) ms"
-    [ $(($(now_ms) - healed)) -lt 2000 ]
     sort writes | sed 's/put \([^ ]*\) /\1\t/' >wanted
     for node in node1 node2 node3; do
         eventually has_all_of $node wanted

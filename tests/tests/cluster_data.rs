@@ -135,39 +135,36 @@ fn follow(sockets: &[std::path::PathBuf], count: u64) {
     }
 }
 
-/// T1: a lease outlives leaders, and ends when its time is over: within a tick and the elections.
+/// T1: a lease outlives leaders, and keeps its deadline. If a leader restarted the TTLs, a shorter
+/// lease with a later deadline would end first.
 #[test]
 fn five_leader_changes_do_not_change_when_a_lease_ends() {
-    const TTL: Duration = Duration::from_secs(15);
-    /// A tick of 250 ms, and what a busy machine takes.
-    const LATE_MAX: Duration = Duration::from_millis(1_500);
+    const TTL_MS: u64 = 15_000;
     let cluster = LocalCluster::start_with(3, Mode::Raft, QUICK);
-    let mut client = cluster.client(0);
+    let put = |name, ttl_ms| {
+        let put = Put { ttl_ms: Some(ttl_ms), ..Put::new(key(name), text("v")) };
+        cluster.client(0).ask::<reply::Written>(Request::Put(put)).expect("it serves");
+    };
     let began = Instant::now();
-    let ttl_ms = u64::try_from(TTL.as_millis()).expect("short");
-    let put = Put { ttl_ms: Some(ttl_ms), ..Put::new(key("leased"), text("v")) };
-    let put: Result<reply::Written, _> = client.ask(Request::Put(put));
-    put.expect("it serves");
-    let mut without_leader = Duration::ZERO;
+    put("first", TTL_MS);
+    put("timer", 3_000);
+    let mut client = cluster.client(0);
+    eventually("three seconds pass", || client.get("timer") == Ok(None));
+    put("second", TTL_MS - 2_000);
     for _ in 0..5 {
         let leader = cluster.leader();
-        let gone = Instant::now();
         cluster.fault(leader, FaultKind::Isolate, &[]);
         let others: Vec<_> = (0..3).filter(|node| *node != leader).collect();
         cluster.leader_of(&others);
-        without_leader += gone.elapsed();
         cluster.heal();
     }
-    assert!(began.elapsed() < TTL, "the machine is too slow for this test");
-    assert_eq!(client.get("leased"), Ok(Some("v".to_owned())), "it has ended too early");
-    eventually("the lease ends", || client.get("leased").is_ok_and(|held| held.is_none()));
+    eventually("the first lease ends", || {
+        let (second, first) = (client.get("second"), client.get("first"));
+        assert!(!matches!((&first, second), (Ok(Some(_)), Ok(None))), "the second has ended first");
+        first == Ok(None)
+    });
     let lasted = began.elapsed();
-    assert!(lasted >= TTL, "it has ended after {lasted:?}");
-    let late = lasted.saturating_sub(TTL + without_leader);
-    assert!(
-        late < LATE_MAX,
-        "it has ended {late:?} too late, elections of {without_leader:?} aside"
-    );
+    assert!(lasted >= Duration::from_millis(TTL_MS), "it has ended after {lasted:?}");
 }
 
 /// D5: a quota refuses what grows and never what frees space, and service comes back by itself.

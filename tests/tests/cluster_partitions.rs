@@ -1,7 +1,7 @@
 //! Real daemons in raft mode under all kinds of link faults: the majority side serves, the minority
 //! side explains why it does not, and both recover on their own when the links return.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use common::modes::Mode;
 use common::ops::admin;
@@ -23,10 +23,6 @@ const A_FEW: u64 = 20;
 
 /// Of what is asked of a node that can't answer.
 const TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How much later than its timeout an answer may come. 200 ms are promised; the rest is for a busy
-/// machine.
-const LATE_MAX: Duration = Duration::from_millis(1_500);
 
 /// Raft §5: a leader without a majority steps down, and another one is elected.
 #[test]
@@ -122,7 +118,7 @@ fn three_of_five_go_on_without_the_other_two() {
     load.judge(&cluster);
 }
 
-/// Neither linearizable reads nor writes, and it says so in time: a write that it refuses was not
+/// Neither linearizable reads nor writes, and it says so: a write that it refuses was not
 /// applied, unless it says that nobody knows.
 fn assert_refused(cluster: &LocalCluster, node: usize) {
     let write = Request::put(key("refused"), text("v"));
@@ -146,10 +142,7 @@ fn ask<R: serde::de::DeserializeOwned>(
     request: Request,
 ) -> Outcome<R> {
     let call = Call { timeout: Some(TIMEOUT), ..Call::new(request) };
-    let began = Instant::now();
-    let outcome = cluster.client(node).try_ask(&call).expect("an answer");
-    assert!(began.elapsed() < TIMEOUT + LATE_MAX, "it took {:?}", began.elapsed());
-    outcome
+    cluster.client(node).try_ask(&call).expect("an answer")
 }
 
 /// The same of a node that hears of none of these peers, and explains itself.

@@ -45,8 +45,6 @@ pub struct Written {
     prefix: String,
     /// The revision of each key.
     revisions: BTreeMap<String, u64>,
-    /// The longest time between two acknowledgements.
-    pub longest_gap: Duration,
 }
 
 impl Written {
@@ -108,11 +106,9 @@ impl Writer {
         let mut seq = 0;
         while !is_over.load(Ordering::Relaxed) {
             seq += 1;
-            let began = Instant::now();
             let name = format!("{}{seq:06}", self.written.prefix);
             let put = self.put(&name, seq);
             self.written.revisions.insert(name, put.revision);
-            self.written.longest_gap = self.written.longest_gap.max(began.elapsed());
             progress.acknowledged.fetch_add(1, Ordering::Relaxed);
         }
         self.written
