@@ -16,7 +16,7 @@ ALLOWED_LINTS='enum_variant_added|constructible_struct_adds_(private_)?field'
 ALLOWED_LINTS+='|enum_(struct|tuple)_variant_field_added|[a-z_]*_now_doc_hidden'
 
 # The libraries that users may depend on, each with the features that show all its items.
-declare -A FEATURES=([common]='' [distdb_client]='"tokio"' [distdb_input]='')
+declare -A FEATURES=([common]='' [distdb_client]='"tokio"' [distdb_input]='' [distdb_protocol]='')
 
 # Prints a line for each of these that a tree has: its name, its package and its directory.
 libraries_of() {
@@ -90,7 +90,19 @@ describe() {
             -Z unstable-options --output-format json "${items[@]}" --cap-lints allow
         mv "$cache/build/doc/$library.json" "$to"
     done
+    [ ! -e "$to/distdb_protocol.json" ] || inline_protocol "$to"
     rustc --version >"$to/rustc"
+}
+
+# Adds the items that the libraries in a directory re-export from distdb-protocol.
+inline_protocol() {
+    local outer
+    for outer in "$1"/*.json; do
+        [ "$outer" != "$1/distdb_protocol.json" ] || continue
+        jq --null-input --compact-output --from-file "$compat/inline.jq" \
+            "$outer" "$1/distdb_protocol.json" >"$outer.new"
+        mv "$outer.new" "$outer"
+    done
 }
 
 # Several clones share it, and `cargo clean` leaves it alone: it takes minutes to build.
@@ -117,10 +129,11 @@ compare() {
     echo 'all findings are allowed: added variants, added fields or hidden aliases'
 }
 
-compare_types() {
+# Runs a jq program that prints what has changed.
+compare_by() {
     local changed
-    changed=$(jq --null-input --raw-output --from-file "$compat/signatures.jq" "$1" "$2") || return
-    echo "${changed:-no public function, field or constant has changed its type}"
+    changed=$(jq --null-input --raw-output --from-file "$compat/$1.jq" "$2" "$3") || return
+    echo "${changed:-the released $1 are unchanged}"
     [ -z "$changed" ]
 }
 
@@ -139,7 +152,8 @@ api() {
         for released in "$cache/$commit"/api/*.json; do
             echo "--- $(basename "$released" .json) of $commit"
             compare "$released" "$cache/api/${released##*/}" || status=1
-            compare_types "$released" "$cache/api/${released##*/}" || status=1
+            compare_by signatures "$released" "$cache/api/${released##*/}" || status=1
+            compare_by reexports "$released" "$cache/api/${released##*/}" || status=1
         done
     done
     return $status

@@ -54,8 +54,13 @@ def old_names: . as $crate | [.index[] | .name as $name | .inner
           | {key: name($crate; {}), value: $name})
     | select(.key and .key != .value)] | from_entries;
 
+# `Resolver` took `&[Version]`. It is in a crate below that type, and takes `&[impl Resolvable]`.
+def generalized: . as $crate | [.index[].inner.impl | select(.trait and .for.resolved_path)
+    | {key: (.trait | name($crate; {})), value: (.for.resolved_path | name($crate; {}))}
+    | select(. == {key: "Resolvable", value: "Version"})] | from_entries;
+
 [input | signatures({})] as $released
-| [input | signatures({}, old_names)] as $today
+| [input | signatures({}, old_names + generalized)] as $today
 | (reduce $today[] as $it ({}; .[$it.name] += [$it.type])) as $types
 | if $released == [] then error("found no public item: has the format of rustdoc JSON changed?") else . end
 | $released[] | .type as $type | select($types[.name] and ($types[.name] | all(. != $type)))
