@@ -47,6 +47,7 @@ BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --p
 # checked; if it differs, they are only checked again.
 AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
     CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
+BUILD_DOCS := $(AS_CLIPPY) RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
 SCRIPTS := .ci/run .ci/tools .ci/advisories $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
     tests/jinja/judge.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
@@ -71,7 +72,7 @@ UNITS := lib/systemd/system
 STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend="linux_getrandom" \
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
-.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
+.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
 
 ##@ Everyday
@@ -96,13 +97,14 @@ cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` 
 cluster-stop: ## stop the nodes that `make cluster` started
 	@tests/cluster.sh stop
 
-verify: ## check format, lints, docs, licences, shell scripts and tidiness; writes nothing
+verify: ## check format, lints, docs, public items, licences, shell scripts and tidiness; writes nothing
 	@.ci/tools cargo cc cargo-fmt cargo-clippy cargo-deny
 	cargo fmt --all --check
 	cargo fmt --manifest-path tests/fuzz/Cargo.toml --check
 	rustfmt --edition 2024 --check tests/compat/releases/*/program/main.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
-	$(AS_CLIPPY) RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
+	$(BUILD_DOCS)
+	tests/compat/public-items.sh check "$(BUILT)/doc"
 	cargo deny check licenses bans sources
 	cargo deny --manifest-path tests/fuzz/Cargo.toml check licenses bans sources
 	@.ci/advisories
@@ -161,6 +163,10 @@ fix: ## format, and apply what clippy suggests
 
 manual: ## write the generated parts of the manual again: operations, flags of distdbd, exit codes
 	UPDATE_EXPECT=1 cargo test --locked --workspace --bin distdbd --bin distdbctl --test operations generated_
+
+public-items: ## rewrite the list of the libraries' public items, which `make verify` checks
+	$(BUILD_DOCS)
+	tests/compat/public-items.sh write "$(BUILT)/doc"
 
 clean: cluster-stop ## stop the cluster, and remove what was built and what it left
 	cargo clean
