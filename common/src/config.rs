@@ -75,6 +75,7 @@ pub struct Keeping {
 impl Keeping {
     /// As `age`, it stands for one hour, and for 30 days from cluster version 3 on. Its nanosecond
     /// tells it from an hour that was asked for.
+    #[doc(hidden)]
     pub const AGE_BY_VERSION: Duration = Duration::new(3_600, 1);
 
     /// The age that applies in a cluster at this version.

@@ -450,6 +450,7 @@ impl Node {
     }
 
     /// Whether another node waits for the outcome of a write that it has forwarded to this one.
+    #[doc(hidden)]
     pub fn owes_answers(&self) -> bool {
         self.raft_mode.as_ref().is_some_and(RaftMode::owes_answers)
     }

@@ -8,6 +8,7 @@ use crate::cluster::hello::Hello;
 /// A number that a daemon draws at its start. It distinguishes two processes of the same member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
+#[doc(hidden)]
 pub struct ProcessId(pub u64);
 
 /// A hello with its optional fields.
@@ -25,9 +26,11 @@ pub struct Greeting {
     pub asks_knowledge: bool,
     /// That of the sender; `None` before version 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
     pub process: Option<ProcessId>,
     /// Whether the sender only reports that it stays out, because it has a twin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
     pub is_excluded: bool,
 }
 

@@ -21,6 +21,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::cluster::members::Member;
+#[doc(hidden)]
 pub use crate::cluster::recovery::prospect::History;
 use crate::cluster::recovery::prospect::{Elector, Prospect};
 use crate::cluster::survey::{Knowledge, Response, Survey, listed};
@@ -176,12 +177,13 @@ pub struct Plan {
 
 impl Plan {
     /// The plan as the node that knows `own` sees it. The caller has checked that the summaries are
-    /// of its cluster. It assumes that any majority can elect a leader; see [`Self::with_history`].
+    /// of its cluster. It assumes that any majority can elect a leader.
     pub fn new(own: &Knowledge, survey: &Survey, summaries: &[LogSummary]) -> Self {
         Self::of(&Evidence::new(own, None, survey, summaries), !summaries.is_empty())
     }
 
     /// The same, but it considers what the nodes with older logs have missed.
+    #[doc(hidden)]
     pub fn with_history(
         own: &Knowledge,
         history: &History,

@@ -33,6 +33,7 @@ impl Node {
     }
 
     /// The configurations in this node's log.
+    #[doc(hidden)]
     pub fn configuration_history(&self) -> History {
         self.raft().map_or_else(History::default, |raft| History {
             configurations: raft.configuration_history(),

@@ -173,6 +173,7 @@ impl Node {
     }
 
     /// The driver is about to stop: answers the waits for `stopping`, and returns their connections.
+    #[doc(hidden)]
     pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
         let requests = self.waits.waiting.get(&Condition::Stopping).cloned().unwrap_or_default();
         for request in &requests {

@@ -88,6 +88,7 @@ impl Health {
 
 impl Raft {
     /// The progress of this node or of another member, as far as this node knows.
+    #[doc(hidden)]
     pub fn progress_of(&self, member: NodeId) -> MemberProgress {
         self.report_of(member).progress
     }

@@ -78,6 +78,7 @@ pub enum Message {
 
 /// What a member reports of itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
 pub struct HealthReport {
     pub(super) progress: MemberProgress,
     pub(super) is_disk_full: bool,
