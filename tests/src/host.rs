@@ -1,5 +1,6 @@
 //! A node with its disk and its process. Simulations and scripts both drive it.
 
+mod jobs;
 mod snapshots;
 
 use std::io;
@@ -16,6 +17,7 @@ use common::storage::{Save, StorageError, is_full};
 use common::time::Time;
 
 use crate::disk::SimulatedDisk;
+use crate::host::jobs::Jobs;
 
 /// A place where a node can run. The node in it dies with its process; the disk stays.
 #[derive(Debug)]
@@ -47,6 +49,7 @@ enum State {
 struct Process {
     node: Node,
     storage: Storage<SimulatedDisk>,
+    jobs: Jobs,
 }
 
 /// A key for each number.
@@ -251,7 +254,7 @@ impl Host {
         let mut node = Node::replay(config, found, &storage)
             .map_err(|error| StartError::Broken(error.to_string()))?;
         node.hear(self.clock);
-        self.state = State::Up(Box::new(Process { node, storage }));
+        self.state = State::Up(Box::new(Process { node, storage, jobs: Jobs::new(seed) }));
         Ok(())
     }
 
@@ -326,7 +329,7 @@ impl Host {
         inputs: impl IntoIterator<Item = common::node::Input>,
     ) -> io::Result<(Submitted, Vec<Record>)> {
         let effects = self.take(now, inputs)?;
-        let Process { node, storage } = self.process();
+        let Process { node, storage, .. } = self.process();
         if !node.is_syncing() {
             storage.disk_mut().set_queueing(true);
         }
@@ -334,6 +337,18 @@ impl Host {
         let mut copying = Copying { storage, records: Vec::new() };
         let outcome = expect_free_space(has_log, node.submit(now, effects, &mut copying));
         outcome.map(|submitted| (submitted, copying.records))
+    }
+
+    /// Lets the node's long work run beside its steps.
+    pub fn take_jobs(&mut self, now: Time, longest: Duration) {
+        let Process { node, jobs, .. } = self.process();
+        jobs.take_from(node, now, longest);
+    }
+
+    /// When the node has a timer, or a job ends.
+    pub fn deadline(&self) -> Option<Time> {
+        let State::Up(process) = &self.state else { return None };
+        process.node.deadline().into_iter().chain(process.jobs.deadline()).min()
     }
 
     fn take(
@@ -347,7 +362,8 @@ impl Host {
         self.commits = self.commits.wrapping_add(1);
         let clients_read = self.commits.is_multiple_of(self.setup.reads_every);
         let stalled = self.stalled_client;
-        let Process { node, storage } = self.process();
+        let Process { node, storage, jobs } = self.process();
+        jobs.end_due(now);
         let mut effects = Effects::default();
         node.step(now, Input::Wall(unix_ms), &mut effects);
         let mut inputs = inputs.into_iter().peekable();

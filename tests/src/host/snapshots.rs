@@ -63,7 +63,7 @@ impl Host {
         else {
             panic!("the node was read from its disk")
         };
-        let Process { node, mut storage } = *process;
+        let Process { node, mut storage, .. } = *process;
         let snapshot = node.into_survivor_of(survey).expect("it is a member");
         let bytes: Vec<u8> = header.into_iter().chain(snapshot.frames().flatten()).collect();
         self.state = State::Down(std::mem::take(storage.disk_mut()));

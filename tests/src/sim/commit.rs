@@ -72,6 +72,11 @@ impl World {
         self.record_state(index);
         self.count_causal(self.machines[index].host.id(), &outbox);
         let machine = &mut self.machines[index];
+        if self.has_jobs {
+            let pace = self.profile.pace;
+            let longest = if self.is_chaos { pace.election_timeout * 2 } else { Duration::ZERO };
+            machine.host.take_jobs(clock, longest);
+        }
         let node = machine.host.node().expect("it has just run");
         if node.is_identity_durable() {
             machine.hello = Some(Hello { clock: node.clock(), ..node.hello() });

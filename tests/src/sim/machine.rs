@@ -6,7 +6,6 @@ use std::time::Duration;
 use common::cluster::hello::{Hello, Relation};
 use common::identity::NodeId;
 use common::node::Node;
-use common::protocol::Protocol;
 use common::time::Time;
 
 use crate::host::Host;
@@ -114,7 +113,7 @@ impl Machine {
 
     /// When the node wants to be ticked.
     pub(super) fn deadline(&self) -> Option<Time> {
-        Some(self.clock.when(self.host.node()?.deadline()?))
+        Some(self.clock.when(self.host.deadline()?))
     }
 
     /// Whether the node serves, and all `machines` as far as it knows.

@@ -44,6 +44,8 @@ const MODELLED_EVERY: u64 = 5;
 pub(super) struct World {
     pub(super) lab: Lab,
     pub(super) is_storm: bool,
+    /// Whether the nodes take even little work for long.
+    pub(super) has_jobs: bool,
     pub(super) now: Time,
     pub(super) profile: Profile,
     pub(super) dice: Dice,
@@ -138,6 +140,7 @@ impl World {
         let mut world = Self {
             lab,
             is_storm,
+            has_jobs: lab == Lab::Raft && seed % 3 == 1 && recording != Recording::Trace,
             now: Time::default(),
             dice,
             agenda: Agenda::new(),
