@@ -18,6 +18,7 @@
 //! - Answers may gain fields: a client ignores fields that it does not know, and accepts answers
 //!   without the fields that were added later. So a new field of an answer is an `Option`, or has a
 //!   default that says nothing false. A test reads the recorded answers of earlier versions.
+//! - A client may send a [`frame`] instead of a line. It then gets long values in frames, too.
 //! - After a half-close, the node answers the outstanding requests and then closes the connection.
 //!
 //! [`request`] has what clients send. [`reply`], [`status`], [`conflict`] and [`watching`] have
@@ -40,6 +41,7 @@ mod event;
 pub mod failure;
 pub mod fault;
 pub mod fenced;
+pub mod frame;
 mod item;
 pub mod keys;
 pub mod line;

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 
 use distdb_protocol::client::{Error, ErrorKind, Policy};
 use distdb_protocol::identity::NodeName;
+use distdb_protocol::ops::frame;
+use distdb_protocol::ops::request::Call;
 
 use crate::raw::discovery::{self, SOCKET, SYSTEM};
 use crate::raw::{self, Connection, Transport};
@@ -26,6 +28,7 @@ pub struct Config {
     pub(crate) timeout: Duration,
     daemon_user: Option<Arc<str>>,
     pub(crate) has_session: bool,
+    has_frames: bool,
 }
 
 impl Config {
@@ -33,7 +36,13 @@ impl Config {
     /// next when that one fails.
     pub fn new(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         let sockets = sockets.into_iter().map(Into::into).collect();
-        Self { sockets, timeout: Duration::from_secs(5), daemon_user: None, has_session: false }
+        Self {
+            sockets,
+            timeout: Duration::from_secs(5),
+            daemon_user: None,
+            has_session: false,
+            has_frames: false,
+        }
     }
 
     /// Finds the nodes as `distdbctl` does: by `DISTDB_SOCKET`, else by `DISTDB_NODE` (names with
@@ -79,6 +88,19 @@ impl Config {
     /// The sockets, in the order in which they are tried.
     pub fn sockets(&self) -> &[PathBuf] {
         &self.sockets
+    }
+
+    /// Lets the tokio client send its requests as frames. `hello` must have listed that feature.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn frames(self) -> Self {
+        Self { has_frames: true, ..self }
+    }
+
+    /// The line or the frame for a call. After a frame, the answers may be frames, too.
+    #[doc(hidden)]
+    pub fn encode(&self, call: &Call) -> Vec<u8> {
+        if self.has_frames { frame::of_line(|| call.to_line()) } else { call.to_line() }
     }
 
     /// A link to these nodes, for distdb's own programs.

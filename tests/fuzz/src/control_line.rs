@@ -1,5 +1,6 @@
-//! Fuzzes the parser of control protocol lines.
+//! Fuzzes the parser of control protocol lines and frames.
 
+use common::ops::frame;
 use common::ops::line::NESTING_MAX;
 use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::request::Call;
@@ -11,12 +12,29 @@ use crate::allocation;
 const BYTES_PER_BYTE: usize = 128;
 const BYTES_BESIDE: usize = 2 * 1024 * 1024;
 
-/// Reads `line`, and what was read once more.
-pub fn run(line: &[u8]) {
-    let bytes_max = BYTES_BESIDE + BYTES_PER_BYTE * line.len();
-    match allocation::within(bytes_max, || Call::parse(line)) {
+/// Reads `input` as it is. Random lengths seldom add up, so it also becomes a frame, with a part
+/// for each of its lines.
+pub fn run(input: &[u8]) {
+    let sized =
+        |part: &[u8]| [&u32::try_from(part.len()).expect("short").to_be_bytes(), part].concat();
+    let parts: Vec<u8> = input.split(|byte| *byte == b'\n').flat_map(sized).collect();
+    read(input);
+    read(&[vec![0xfb], sized(&parts)].concat());
+}
+
+/// Reads a line or a frame, and what was read once more in both forms.
+fn read(message: &[u8]) {
+    let bytes_max = BYTES_BESIDE + BYTES_PER_BYTE * message.len();
+    let Ok(parsed) = allocation::within(bytes_max, || frame::read(message, Call::parse)) else {
+        return;
+    };
+    match parsed {
         Ok(call) => {
-            assert!(nesting(line) <= NESTING_MAX, "it nests too deep, and was read");
+            let json = frame::json_of(message);
+            assert!(nesting(json) <= NESTING_MAX, "it nests too deep, and was read");
+            let framed = frame::of_line(|| call.to_line());
+            let body = framed.strip_suffix(b"\n").expect("a frame ends");
+            assert_eq!(frame::read(body, Call::parse), Ok(Ok(call.clone())));
             let written = call.to_line();
             let body = written.strip_suffix(b"\n").expect("a line ends");
             assert!(!body.contains(&b'\n'), "a line is one line");

@@ -10,6 +10,7 @@ use crate::client::error::Error;
 use crate::key::Key;
 use crate::ops::Id;
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::frame;
 use crate::ops::request::{Call, Request};
 
 /// The answers that have come and were not taken yet: at most one for each request in flight.
@@ -45,6 +46,7 @@ struct Outline {
 
 /// The id of an answer. Nodes write it first, so the rest need not be parsed twice.
 pub fn id_of(line: &[u8]) -> Option<u64> {
+    let line = frame::json_of(line);
     let leading = || {
         let rest = line.strip_prefix(br#"{"id":"#)?;
         let digits = &rest[..rest.iter().position(|byte| *byte == b',')?];

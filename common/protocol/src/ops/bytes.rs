@@ -1,19 +1,28 @@
 //! Bytes in JSON: `"value":"text"` where they are UTF-8, else `"value_b64":"..."`.
 //!
 //! A wire struct has both fields; [`split`] fills one of them, and [`join`] reads the one that is
-//! present.
+//! present. In a [`frame`], either may have the number of an attachment instead of its string.
 
 use std::fmt;
+use std::sync::LazyLock;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::{Engine, engine};
 use bytes::Bytes;
-use serde::de::{Error as _, Visitor};
+use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::frame;
 use crate::sizes::{self, VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
+
+/// Uses the processor's vector instructions, where the library has them.
+#[cfg(any(target_arch = "x86_64", all(target_arch = "aarch64", target_feature = "neon")))]
+static BASE64: LazyLock<engine::Simd> =
+    LazyLock::new(|| engine::Simd::standard(engine::general_purpose::PAD));
+#[cfg(not(any(target_arch = "x86_64", all(target_arch = "aarch64", target_feature = "neon"))))]
+static BASE64: LazyLock<engine::GeneralPurpose> =
+    LazyLock::new(|| engine::general_purpose::STANDARD);
 
 /// Bytes that are UTF-8, as a JSON string.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +40,11 @@ impl TextBytes {
 
     pub(super) fn as_bytes(&self) -> &[u8] {
         &self.0
+    }
+
+    /// Its number, if it has become an attachment of the frame that is being written.
+    pub(super) fn attach(&self) -> Option<usize> {
+        frame::attach(&self.0)
     }
 
     /// The text.
@@ -52,6 +66,19 @@ impl From<Vec<u8>> for Base64Bytes {
 }
 
 impl Base64Bytes {
+    /// Its number, if it has become an attachment of the frame that is being written.
+    pub(super) fn attach(&self) -> Option<usize> {
+        frame::attach(&self.0)
+    }
+
+    /// Appends its JSON string.
+    pub(super) fn append_to(&self, line: &mut Vec<u8>) {
+        let start = line.len() + 1;
+        let end = start + sizes::base64(self.0.len());
+        line.resize(end + 1, b'"');
+        BASE64.encode_slice(&self.0, &mut line[start..end]).expect("it has that length");
+    }
+
     /// The bytes themselves.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
@@ -74,11 +101,12 @@ pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
 }
 
 /// The same for a request, which may have many values: a text that is mostly escapes, and not
-/// short, is sent as base64.
+/// short, is sent as base64. An attachment is not looked at.
 pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     const SHORT_BYTES_MAX: usize = 128;
     let bytes = value.as_bytes();
-    if bytes.len() > SHORT_BYTES_MAX && escaped_bytes(bytes) > 2 * bytes.len() {
+    let is_bad_text = || !is_text(bytes) || escaped_bytes(bytes) > 2 * bytes.len();
+    if frame::would_attach(bytes.len()) || bytes.len() > SHORT_BYTES_MAX && is_bad_text() {
         return (None, Some(Base64Bytes(value.into())));
     }
     split(value)
@@ -89,9 +117,12 @@ pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64B
 fn is_told_as_text(bytes: &[u8]) -> bool {
     let is_short = bytes.len() * ESCAPE_BYTES <= VALUE_JSON_BYTES_MAX;
     let longest = VALUE_JSON_BYTES_MAX.max(sizes::base64(bytes.len()));
+    is_text(bytes) && (is_short || escaped_bytes(bytes) <= longest)
+}
+
+fn is_text(bytes: &[u8]) -> bool {
     // Most values are ASCII, and that check is faster.
-    let is_text = bytes.is_ascii() || std::str::from_utf8(bytes).is_ok();
-    is_text && (is_short || escaped_bytes(bytes) <= longest)
+    bytes.is_ascii() || std::str::from_utf8(bytes).is_ok()
 }
 
 /// The most bytes that a value takes in a line.
@@ -124,17 +155,20 @@ pub fn join(
 #[doc(hidden)]
 pub const ESCAPE_BYTES: usize = 6;
 
-/// The length of a text in JSON. It is measured for each long value that is read, and few need
-/// escapes, so eight bytes are checked at a time.
-fn escaped_bytes(text: &[u8]) -> usize {
-    let added = |byte: &u8| match byte {
-        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0c => 1,
-        0..0x20 => ESCAPE_BYTES - 1,
-        _ => 0,
+/// The length of a text in JSON. It is measured for each value that is read.
+pub(super) fn escaped_bytes(text: &[u8]) -> usize {
+    // Without branches, and with sums that fit into a byte, the compiler does many at a time.
+    let added = |&byte: &u8| {
+        let has_letter = (byte.wrapping_sub(0x08) < 6) & (byte != 0x0b); // \b \t \n \f \r
+        let is_quoted = (byte == b'"') | (byte == b'\\');
+        u8::from(is_quoted) + 5 * u8::from(byte < 0x20) - 4 * u8::from(has_letter)
     };
-    let (words, rest) = text.as_chunks();
-    let escaped = words.iter().filter(|word| has_escape(u64::from_ne_bytes(**word))).flatten();
-    text.len() + escaped.chain(rest).map(added).sum::<usize>()
+    let of_block = |block: &[u8]| usize::from(block.iter().map(added).sum::<u8>());
+    if !needs_escape(text) {
+        return text.len();
+    }
+    let (blocks, rest) = text.as_chunks::<32>();
+    text.len() + blocks.iter().map(|block| of_block(block)).sum::<usize>() + of_block(rest)
 }
 
 /// Whether JSON has to escape any byte of a text.
@@ -145,57 +179,75 @@ pub(super) fn needs_escape(text: &[u8]) -> bool {
     text.iter().fold(0, |found, byte| found | is_escaped(*byte)) != 0
 }
 
-/// Whether any of eight bytes is a control character, a quote or a backslash.
-fn has_escape(bytes: u64) -> bool {
-    const EACH: u64 = u64::MAX / 0xff;
-    // A byte is less than the bound if its highest bit is set here ("Bit Twiddling Hacks",
-    // Anderson).
-    let less = |bytes: u64, than: u64| bytes.wrapping_sub(EACH * than) & !bytes & (EACH << 7);
-    let is = |byte: u8| less(bytes ^ (EACH * u64::from(byte)), 1);
-    less(bytes, 0x20) | is(b'"') | is(b'\\') != 0
-}
-
 impl Serialize for TextBytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.as_str())
+        match self.attach() {
+            Some(number) => number.serialize(serializer),
+            None => serializer.serialize_str(self.as_str()),
+        }
     }
 }
 
 impl Serialize for Base64Bytes {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&STANDARD.encode(&self.0))
+        match self.attach() {
+            Some(number) => number.serialize(serializer),
+            None => serializer.serialize_str(&BASE64.encode(&self.0)),
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for TextBytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_str(StrVisitor).map(Self)
+        Field::Text.read(deserializer).map(Self)
     }
 }
 
 impl<'de> Deserialize<'de> for Base64Bytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = deserializer.deserialize_str(StrVisitor)?;
-        STANDARD.decode(&text).map(|bytes| Self(Bytes::from(bytes))).map_err(D::Error::custom)
+        Field::Base64.read(deserializer).map(Self)
     }
 }
 
-/// Copies a JSON string only once, from the line into the bytes that the store keeps.
-struct StrVisitor;
+/// Copies a value only once, from the line into the bytes that the store keeps.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Field {
+    Text,
+    Base64,
+}
 
-impl Visitor<'_> for StrVisitor {
+impl Field {
+    fn read<'de, D: Deserializer<'de>>(self, from: D) -> Result<Bytes, D::Error> {
+        if frame::is_open() { from.deserialize_any(self) } else { from.deserialize_str(self) }
+    }
+}
+
+impl Visitor<'_> for Field {
     type Value = Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a string")
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Bytes, E> {
-        Ok(Bytes::copy_from_slice(text.as_bytes()))
+    fn visit_str<E: Error>(self, text: &str) -> Result<Bytes, E> {
+        match self {
+            Self::Text => Ok(Bytes::copy_from_slice(text.as_bytes())),
+            Self::Base64 => BASE64.decode(text).map(Bytes::from).map_err(E::custom),
+        }
     }
 
-    fn visit_string<E>(self, text: String) -> Result<Bytes, E> {
-        Ok(Bytes::from(text))
+    fn visit_string<E: Error>(self, text: String) -> Result<Bytes, E> {
+        if self == Self::Text { Ok(Bytes::from(text)) } else { self.visit_str(&text) }
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<Bytes, E> {
+        let wrong = |why| Err(E::custom(format_args!("attachment {number} {why}")));
+        match frame::detach(number) {
+            Some(bytes) if self == Self::Base64 || is_text(&bytes) => Ok(bytes),
+            Some(_) => wrong("is not UTF-8; use the field that ends in `_b64`"),
+            None if frame::is_open() => wrong("is missing, or is used twice"),
+            None => Err(E::invalid_type(Unexpected::Unsigned(number), &self)),
+        }
     }
 }
 
@@ -218,9 +270,18 @@ mod tests {
         }
 
         #[test]
-        fn a_text_is_as_long_as_it_is_written(text in prop::collection::vec(0..0x80_u8, 0..50)) {
+        fn a_text_is_as_long_as_it_is_written(text in prop::collection::vec(0..0x80_u8, 0..100)) {
             let json = serde_json::to_string(&TextBytes(text.clone().into())).expect("serializes");
             prop_assert_eq!(json.len(), escaped_bytes(&text) + "\"\"".len());
+        }
+    }
+
+    /// Replicas decide by this length, so it is the same in all versions.
+    #[test]
+    fn each_character_counts_as_it_is_written() {
+        for text in ('\0'..='\u{ff}').map(|letter| letter.to_string().repeat(95)) {
+            let json = serde_json::to_string(&text).expect("serializes");
+            assert_eq!(line_bytes(text.as_bytes()) + "\"\"".len(), json.len(), "{json}");
         }
     }
 

@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ops::bytes::needs_escape;
+use crate::ops::bytes::{Base64Bytes, TextBytes, needs_escape};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::members::json::Json;
 use crate::sizes::FIELD_BYTES_MAX;
@@ -294,6 +294,24 @@ impl Object {
         self.raw(name, b"\"");
         self.0.extend_from_slice(text);
         self.0.push(b'"');
+    }
+
+    /// Writes a value as serde would, but without its look at each byte.
+    #[inline(always)]
+    pub(crate) fn text_value(&mut self, name: &str, value: &TextBytes) {
+        match value.attach() {
+            Some(number) => self.json(name, "", &number),
+            None => self.text(name, value.as_bytes()),
+        }
+    }
+
+    /// The same for the member `name` with `_b64`.
+    pub(crate) fn base64_value(&mut self, name: &str, value: &Base64Bytes) {
+        if let Some(number) = value.attach() {
+            return self.json(name, "_b64", &number);
+        }
+        self.name(name, "_b64");
+        value.append_to(&mut self.0);
     }
 
     pub(crate) fn object(&mut self, name: &str, fill: impl FnOnce(&mut Self)) {

@@ -3,16 +3,18 @@
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::identity::ClusterId;
 use crate::modes::Mode;
-use crate::ops::Id;
+use crate::ops::bytes::{Base64Bytes, TextBytes, escaped_bytes};
 pub use crate::ops::event::{EventKind, EventKinds, WatchEvent};
 use crate::ops::failure::Failure;
 use crate::ops::members::Object;
 use crate::ops::range_watch::{KeyMeta, RangeEvent};
-use crate::sizes::CONTENTS_BYTES_MAX;
+use crate::ops::{Id, frame};
+use crate::sizes::{self, CONTENTS_BYTES_MAX};
 
 /// A watch has begun.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,12 +84,54 @@ pub enum WatchLine {
 #[derive(Debug, Clone)]
 pub struct Events(Arc<Shared>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Shared {
     list: Vec<WatchEvent>,
     /// For `watch_range`: one for each event. Otherwise empty.
     metas: Vec<Metas>,
-    json: OnceLock<Vec<u8>>,
+    encoded: OnceLock<Encoded>,
+    /// The JSON for a line, if there are attachments.
+    inline: OnceLock<Vec<u8>>,
+}
+
+/// A list of events as a frame has it. Without attachments, a line has the same JSON.
+#[derive(Debug, Default)]
+struct Encoded {
+    json: Vec<u8>,
+    attachments: Vec<Bytes>,
+    /// How much longer the JSON is in a line.
+    saved_bytes: usize,
+}
+
+impl Encoded {
+    fn push(&mut self, event: &RangeEvent) {
+        let first = self.attachments.len();
+        self.json.push(if self.json.is_empty() { b'[' } else { b',' });
+        frame::collect(&mut self.attachments, || serde_json::to_writer(&mut self.json, event))
+            .expect("strings and numbers serialize");
+        let WatchEvent { value, value_b64, previous, previous_b64, .. } = &event.event;
+        let texts = value.iter().chain(previous).map(TextBytes::as_bytes);
+        let texts = texts.filter(|text| frame::is_long(text.len())).map(escaped_bytes);
+        let others = value_b64.iter().chain(previous_b64).map(Base64Bytes::byte_count);
+        let others = others.filter(|bytes| frame::is_long(*bytes)).map(sizes::base64);
+        for (bytes, number) in texts.chain(others).zip(first..) {
+            let digits = 1 + number.checked_ilog10().unwrap_or(0) as usize;
+            self.saved_bytes += bytes + "\"\"".len() - digits;
+        }
+    }
+
+    fn close(mut self) -> Self {
+        if self.json.is_empty() {
+            self.json.push(b'[');
+        }
+        self.json.push(b']');
+        self.json.shrink_to_fit();
+        self
+    }
+
+    fn line_bytes(&self) -> usize {
+        self.json.len() + self.saved_bytes
+    }
 }
 
 /// What a key has beside its value, after and before a change.
@@ -97,7 +141,7 @@ pub type Metas = [Option<KeyMeta>; 2];
 impl Events {
     /// `list` in a form that can be shared.
     pub fn new(list: Vec<WatchEvent>) -> Self {
-        Self(Arc::new(Shared { list, metas: Vec::new(), json: OnceLock::new() }))
+        Self(Arc::new(Shared { list, ..Shared::default() }))
     }
 
     /// The events with all that `watch_range` tells of them.
@@ -111,13 +155,29 @@ impl Events {
     /// The length of its JSON, in bytes.
     #[doc(hidden)]
     pub fn bytes(&self) -> usize {
-        self.json().len()
+        self.encoded().line_bytes()
     }
 
-    /// Their JSON, made once for all that share it.
-    fn json(&self) -> &[u8] {
+    fn encoded(&self) -> &Encoded {
+        self.0.encoded.get_or_init(|| {
+            let mut encoded = Encoded::default();
+            self.complete().for_each(|event| encoded.push(&event));
+            encoded.close()
+        })
+    }
+
+    /// Writes their JSON, which is made once for all that share it.
+    fn put(&self, name: &str, to: &mut Object) {
+        let Encoded { json, attachments, .. } = self.encoded();
+        if attachments.is_empty() {
+            return to.raw(name, json);
+        }
+        if let Some(first) = frame::attach_all(attachments) {
+            assert_eq!(first, 0, "a line of a watch has no other values");
+            return to.raw(name, json);
+        }
         let encode = || serde_json::to_vec(self).expect("strings and numbers serialize");
-        self.0.json.get_or_init(encode)
+        to.raw(name, self.0.inline.get_or_init(encode));
     }
 }
 
@@ -154,7 +214,7 @@ impl FromIterator<RangeEvent> for Events {
     fn from_iter<I: IntoIterator<Item = RangeEvent>>(events: I) -> Self {
         let parts = events.into_iter().map(|it| (it.event, [it.meta, it.previous_meta]));
         let (list, metas) = parts.unzip();
-        Self(Arc::new(Shared { list, metas, json: OnceLock::new() }))
+        Self(Arc::new(Shared { list, metas, ..Shared::default() }))
     }
 }
 
@@ -163,8 +223,8 @@ impl FromIterator<RangeEvent> for Events {
 pub struct Piece {
     list: Vec<WatchEvent>,
     metas: Vec<Metas>,
-    /// The JSON of the list, without its closing bracket.
-    json: Vec<u8>,
+    /// The list, without its closing bracket.
+    encoded: Encoded,
 }
 
 impl Piece {
@@ -185,11 +245,14 @@ impl Piece {
         metas: Option<Metas>,
     ) -> Result<(), Box<WatchEvent>> {
         let [meta, previous_meta] = metas.unwrap_or_default();
-        let (before, event) = (self.json.len(), RangeEvent { event, meta, previous_meta });
-        self.json.push(if self.list.is_empty() { b'[' } else { b',' });
-        serde_json::to_writer(&mut self.json, &event).expect("strings and numbers serialize");
-        if self.json.len() >= CONTENTS_BYTES_MAX && !self.list.is_empty() {
-            self.json.truncate(before);
+        let (event, encoded) = (RangeEvent { event, meta, previous_meta }, &mut self.encoded);
+        let (json, attachments, saved_bytes) =
+            (encoded.json.len(), encoded.attachments.len(), encoded.saved_bytes);
+        encoded.push(&event);
+        if encoded.line_bytes() >= CONTENTS_BYTES_MAX && !self.list.is_empty() {
+            encoded.json.truncate(json);
+            encoded.attachments.truncate(attachments);
+            encoded.saved_bytes = saved_bytes;
             return Err(Box::new(event.event));
         }
         self.list.push(event.event);
@@ -204,18 +267,18 @@ impl Piece {
 
     /// The length of its JSON, in bytes.
     pub fn bytes(&self) -> usize {
-        self.json.len()
+        self.encoded.line_bytes()
     }
 
     /// Returns the changes, and leaves it empty.
     pub fn take(&mut self) -> Events {
-        let Self { list, metas, mut json } = std::mem::take(self);
-        if list.is_empty() {
-            json.push(b'[');
-        }
-        json.push(b']');
-        json.shrink_to_fit();
-        Events(Arc::new(Shared { list, metas, json: json.into() }))
+        let Self { list, metas, encoded } = std::mem::take(self);
+        Events(Arc::new(Shared {
+            list,
+            metas,
+            encoded: encoded.close().into(),
+            inline: OnceLock::new(),
+        }))
     }
 }
 
@@ -242,7 +305,7 @@ impl WatchLine {
         };
         Object::append(line, |line| {
             line.some("id", id.as_ref());
-            line.raw("events", events.json());
+            events.put("events", line);
             line.json("revision", "", revision);
             line.some("more", more.then_some(more));
             line.some("mode", mode.as_ref());

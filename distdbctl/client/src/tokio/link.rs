@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use distdb_protocol::client::{Error, ErrorKind, Machine, Output};
 use distdb_protocol::ops::failure::{ErrorCode, Failure};
+use distdb_protocol::ops::frame;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -13,7 +14,7 @@ use tokio::time::timeout_at;
 use crate::config::{Config, Local};
 use crate::raw::{Clock, Connection, Deadline, Lost, Transport, open_any};
 
-/// The lines that a node sends.
+/// The lines and frames that a node sends.
 #[derive(Debug)]
 pub struct Lines {
     reader: BufReader<OwnedReadHalf>,
@@ -47,11 +48,22 @@ impl Lines {
 
     /// Whether the next line has been read ahead completely.
     pub fn has_line(&self) -> bool {
-        self.reader.buffer().contains(&b'\n')
+        let ahead = self.reader.buffer();
+        match frame::is_frame(ahead) {
+            true => frame::length(ahead).is_some_and(|length| length < ahead.len()),
+            false => ahead.contains(&b'\n'),
+        }
     }
 
-    /// The next line, without its newline. It is cancel safe.
+    /// The next line or frame, without its newline. It is cancel safe.
     pub async fn next(&mut self) -> Result<Vec<u8>, Lost> {
+        let start = match self.line.is_empty() {
+            true => self.reader.fill_buf().await.map_err(|_| Lost::Closed)?,
+            false => self.line.as_slice(),
+        };
+        if frame::is_frame(start) {
+            return self.next_frame().await;
+        }
         let limit = (Connection::LINE_BYTES_MAX - self.line.len()) as u64;
         match (&mut self.reader).take(limit).read_until(b'\n', &mut self.line).await {
             Ok(_) if self.line.last() == Some(&b'\n') => {
@@ -63,6 +75,24 @@ impl Lines {
             }
             Ok(_) | Err(_) => Err(Lost::Closed),
         }
+    }
+
+    async fn next_frame(&mut self) -> Result<Vec<u8>, Lost> {
+        self.fill(frame::HEAD_BYTES).await?;
+        let length = frame::length(&self.line).filter(|it| *it < Connection::LINE_BYTES_MAX);
+        self.fill(length.ok_or(Lost::Endless(Connection::LINE_BYTES_MAX))? + 1).await?;
+        self.line.pop_if(|last| *last == b'\n').ok_or(Lost::Closed)?;
+        Ok(std::mem::take(&mut self.line))
+    }
+
+    /// Reads until so many bytes of a frame have come. Long reads bypass the reader's buffer.
+    async fn fill(&mut self, bytes: usize) -> Result<(), Lost> {
+        while let missing @ 1.. = bytes.saturating_sub(self.line.len()) {
+            self.line.reserve_exact(missing);
+            let read = (&mut self.reader).take(missing as u64).read_buf(&mut self.line).await;
+            read.ok().filter(|read| *read > 0).ok_or(Lost::Closed)?;
+        }
+        Ok(())
     }
 }
 

@@ -8,7 +8,7 @@ use distdb_protocol::client::{Error, Patience, Policy};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
 use distdb_protocol::ops::reply::ReplyLine;
 use distdb_protocol::ops::request::Call;
-use distdb_protocol::ops::{Id, OUTSTANDING_MAX};
+use distdb_protocol::ops::{Id, OUTSTANDING_MAX, frame};
 use distdb_protocol::sizes::LINE_BYTES_MAX;
 use serde::de::DeserializeOwned;
 
@@ -83,7 +83,7 @@ impl Pool {
                 Err(error) => (usize::MAX, Err(error)),
             };
             let pause = match line {
-                Ok(line) => match attempts.on_line(clock.now(), &line, &mut ids.1) {
+                Ok(mut line) => match on_answer(&mut attempts, &mut line, &mut ids.1) {
                     Step::Done(reply) => return Ok((reply, line)),
                     step @ (Step::Continue | Step::Retry(_) | Step::Failed(_)) => {
                         self.pause_after(step, at, policy)?
@@ -132,7 +132,7 @@ impl Pool {
     ) -> Result<Vec<u8>, Error> {
         let (id, now) = (connection.next_id(), Clock::Monotonic.now());
         let (call, due) = attempts.next_call(now, Some(Id::Unsigned(id)));
-        let (line, may_change) = (call.to_line(), call.request.may_change());
+        let (line, may_change) = (self.config.encode(call), call.request.may_change());
         if line.len() > LINE_BYTES_MAX {
             // The node would close the connection, which others use, too.
             let message =
@@ -188,4 +188,14 @@ impl Pool {
             *current = Current { at: (from + 1) % count, connection: None };
         }
     }
+}
+
+/// Reads a line or a frame, and leaves its JSON. A malformed frame counts as a malformed line.
+fn on_answer<R: DeserializeOwned>(
+    attempts: &mut Attempts,
+    answer: &mut Vec<u8>,
+    ids: &mut RequestIds,
+) -> Step<R> {
+    let mut on_line = |json: &[u8]| attempts.on_line(Clock::Monotonic.now(), json, ids);
+    frame::take(answer, &mut on_line).unwrap_or_else(|_| on_line(b""))
 }

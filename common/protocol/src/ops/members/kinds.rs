@@ -146,8 +146,8 @@ impl Member for Value {
 
     fn put(&self, name: &str, to: &mut Object) {
         match bytes::split_shortest(self.clone()) {
-            (None, Some(base64)) => to.json(name, "_b64", &base64),
-            (text, _) => text.iter().for_each(|text| to.text(name, text.as_bytes())),
+            (None, Some(base64)) => to.base64_value(name, &base64),
+            (text, _) => text.iter().for_each(|text| to.text_value(name, text)),
         }
     }
 }

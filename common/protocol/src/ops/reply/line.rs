@@ -61,8 +61,8 @@ impl Item {
     fn write(&self, to: &mut Object) {
         let Self { key, value, value_b64, create_revision, mod_revision, version, lease } = self;
         to.text("key", key.as_str().as_bytes());
-        value.iter().for_each(|value| to.text("value", value.as_bytes()));
-        to.some("value_b64", value_b64.as_ref());
+        value.iter().for_each(|value| to.text_value("value", value));
+        value_b64.iter().for_each(|value| to.base64_value("value", value));
         to.json("create_revision", "", create_revision);
         to.json("mod_revision", "", mod_revision);
         to.json("version", "", version);
