@@ -33,8 +33,8 @@ member that is down, may each need as much again. Buffers take at most 640 MiB, 
 client and 32 MiB per connected peer. 'distdbctl help limits' has the details.
 
 Users: open requests and unread responses take at most 128 MiB each. One uid may use half of that, \
-and as many connections and open requests as --user-limit allows. A quarter of each limit is \
-reserved for root and the daemon's user.
+and as many connections and open requests as --user-limit allows. Its watches may take 160 MiB, \
+of 640 MiB for all. A quarter of each limit is reserved for root and the daemon's user.
 
 File descriptors: the daemon keeps 512 for itself, or up to 1,024 if its limit is high, and needs \
 one for each client.
@@ -164,8 +164,8 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_SOCKET_GROUP", value_name = "GROUP")]
     pub(crate) socket_group: Option<String>,
 
-    /// The maximum number of connections per user, and of open requests and watches. Root and the
-    /// daemon's user are exempt
+    /// The maximum number of connections per user, and of open requests. A value below the default
+    /// also lowers the memory for its watches. Root and the daemon's user are exempt
     #[arg(long, env = "DISTDB_USER_LIMIT", value_name = "N", default_value = "4096", value_parser = user_limit)]
     pub(crate) user_limit: usize,
 

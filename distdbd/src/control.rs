@@ -8,6 +8,7 @@
 pub(crate) mod budget;
 pub(crate) mod clients;
 mod connection;
+mod crowd;
 mod flow;
 mod incoming;
 mod length;

@@ -353,12 +353,46 @@ certify() {
     refute fetch livez --cacert new.crt "${old[@]}"
 }
 
-@test "clients have the rights of the gateway's user" {
+@test "long values of any bytes pass both ways, and reach watchers of both protocols" {
+    start_single
+    start_gateway
+    follow seen watch '{"create_request":{"key":"aw==","start_revision":2,"prev_kv":true}}'
+    background ctl watch k --from 2 -o json >native
+    head -c 100000 /dev/urandom >bytes
+    seq 1000 >text
+    for file in bytes text; do
+        echo "{\"key\":\"aw==\",\"value\":\"$(base64 -w 0 $file)\"}" >long
+        answers_with '{"header":*' post kv/put @long
+        post kv/range '{"key":"aw=="}' | jq -r '.kvs[0].value' | base64 -d | cmp - $file
+    done
+    eventually jq -es 'any(.[].result.events[]?; .prev_kv)' seen
+    jq -r '.result.events[]? | .kv.value, .prev_kv.value // empty' seen | base64 -d | cmp - <(cat bytes text bytes)
+    eventually jq -es 'length == 2' native
+    jq -r '.value_b64 // (.value | @base64)' native | base64 -d | cmp - <(cat bytes text)
+}
+
+# Lets the gateway run as a user of its own, as in the package.
+as_packaged() {
     setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
     chmod a+x "$BATS_RUN_TMPDIR"
     # That user may not be allowed to enter the checkout.
     ln -L "${gateway[0]}" . 2>/dev/null || cp "${gateway[0]}" .
     gateway=(setpriv --reuid 70001 --regid 70001 --clear-groups ./distdb-etcd)
+}
+
+@test "the gateway's user has more watches than open requests, and its writes go on" {
+    as_packaged
+    start_single --socket-mode 0666
+    start_gateway
+    printf '{"create_request":{"key":"aw=="}}%.0s' {1..5000} >creates
+    follow many watch @creates
+    eventually answers_with 5000 grep -c '"created"' many
+    answers_with '{"header":*' post kv/put '{"key":"aw=="}'
+    eventually answers_with 5000 grep -c '"events"' many
+}
+
+@test "clients have the rights of the gateway's user" {
+    as_packaged
     start_single --socket-mode 0666
     ctl access allow --yes 70001 read,write app/
     ctl put secret 1

@@ -94,8 +94,7 @@ pub struct Args {
     #[arg(default_value = "5s", value_parser = interval)]
     pub progress_interval: Duration,
 
-    /// The maximum number of watches; by default 3,072, or 65,536 as root or as the daemon's user.
-    /// Keep it 1,024 below distdbd's --user-limit
+    /// The maximum number of watches, waiting locks and observed elections; by default 131,072
     #[arg(long, env = "DISTDB_ETCD_MAX_WATCHES", value_name = "N")]
     pub max_watches: Option<NonZeroUsize>,
 

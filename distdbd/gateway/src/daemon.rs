@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use common::client::pipeline::id_of;
 use common::client::{Error, ErrorKind, decode};
-use common::ops::Id;
 use common::ops::condition::Condition;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::Read;
 use common::ops::request::{Call, Request};
 use common::ops::scan::{Page, Scan};
 use common::ops::span::Span;
-use common::ops::status::{MemberProgress, Status};
+use common::ops::status::{Hello, MemberProgress, Status};
 use common::ops::urls::{MemberUrls, UrlsSet};
+use common::ops::{Id, frame};
 use distdb_client::Config;
 use distdb_client::tokio::Lines;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -54,6 +54,8 @@ pub(crate) struct Daemon {
     lines: Lines,
     writer: OwnedWriteHalf,
     is_stopping: bool,
+    /// Whether it accepts frames. One that does not also counts each watch as an open request.
+    pub(crate) has_frames: bool,
     /// Since when it has been catching up with a leader that it has met again.
     returned_at: Option<Instant>,
 }
@@ -62,7 +64,8 @@ impl Daemon {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
     pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
         let (lines, writer) = Lines::open(config, &mut 0)?;
-        let mut daemon = Self { lines, writer, is_stopping: false, returned_at: None };
+        let mut daemon =
+            Self { lines, writer, is_stopping: false, has_frames: false, returned_at: None };
         let wait = Call::new(Request::Wait(Condition::Stopping));
         daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
         let mut status = if_ready(daemon.ask(Request::Status).await?)?;
@@ -70,6 +73,8 @@ impl Daemon {
             daemon.catch_up().await?;
             status = if_ready(daemon.ask(Request::Status).await?)?;
         }
+        let hello: Hello = daemon.ask(Request::Hello).await?;
+        daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
         Ok((daemon, status))
     }
 

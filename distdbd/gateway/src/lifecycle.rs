@@ -42,9 +42,10 @@ const LOSS_GRACE: Duration = Duration::from_millis(100);
 const ACCEPT_QUEUE: u32 = 4_096;
 
 /// The most watches, by default.
-const WATCHES_MAX: usize = 65_536;
+const WATCHES_MAX: usize = 131_072;
 
-/// The same if the daemon's `--user-limit` applies: other calls need some of its 4,096 requests.
+/// The same for those that count for the daemon's `--user-limit`: other calls need some of its
+/// 4,096 connections and requests.
 const WATCHES_OF_USER_MAX: usize = 3_072;
 
 /// Why the gateway can't run. The exit codes are those of `distdbd`.
@@ -218,9 +219,17 @@ fn settings(
         });
     }
     client_urls.retain(|url| url != NO_URL);
-    let default = if daemon.is_trusting() { WATCHES_MAX } else { WATCHES_OF_USER_MAX };
-    let watches_max = args.max_watches.map_or(default, usize::from);
-    Settings { config, client_urls, watches_max, progress_interval: args.progress_interval }
+    let limit = |is_exempt| {
+        let default = if is_exempt { WATCHES_MAX } else { WATCHES_OF_USER_MAX };
+        args.max_watches.map_or(default, usize::from)
+    };
+    Settings {
+        config: if daemon.has_frames { config.frames() } else { config },
+        client_urls,
+        watches_max: limit(daemon.is_trusting() || daemon.has_frames),
+        waiters_max: limit(daemon.is_trusting()),
+        progress_interval: args.progress_interval,
+    }
 }
 
 fn warn_of_risks(args: &Args) {

@@ -39,6 +39,8 @@ pub(crate) struct Settings {
     pub(crate) config: Config,
     pub(crate) client_urls: Vec<String>,
     pub(crate) watches_max: usize,
+    /// How many of them may be for locks and elections, which have a connection each.
+    pub(crate) waiters_max: usize,
     pub(crate) progress_interval: Duration,
 }
 
@@ -145,6 +147,13 @@ impl Node {
     /// Counts a watch for as long as the result is kept.
     pub(crate) fn admit_watch(&self) -> Result<Held, Status> {
         metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
+    }
+
+    /// The same for the watch of a lock or an election.
+    pub(crate) fn admit_waiter(&self) -> Result<[Held; 2], Status> {
+        static WAITERS: metrics::Number = metrics::Number::new();
+        let waiter = WAITERS.hold(1, self.settings.waiters_max).ok_or(Status::TOO_MANY_REQUESTS)?;
+        Ok([waiter, self.admit_watch()?])
     }
 
     /// A client for the watches of locks and elections, which open connections of their own.

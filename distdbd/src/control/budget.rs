@@ -5,6 +5,8 @@
 //! greedy client leaves space for others, and a client that needs little always finds space. One
 //! user may take half of it, and all together three quarters; see [`super::share`].
 //!
+//! Watches may last forever, so they have a budget of their own, and never keep a request out.
+//!
 //! An answer counts until its client has read it. If there are too many unread answers, clients are
 //! disconnected, starting with the user that has the most, and with that user's clients that have
 //! read nothing for the longest time.
@@ -20,10 +22,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use common::sizes::{ASKED_BYTES_MAX, LISTS_MAX, LONG_LINES_MAX, UNREAD_BYTES_MAX};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::control::share::{Crowd, Permit, Pool, Share, TIME_SLICE};
+use crate::control::crowd::{Crowd, InFlight, Throttle};
+use crate::control::share::{Permit, Pool, Share};
 use crate::control::users::Names;
 use crate::directories::is_privileged;
 
@@ -36,6 +39,18 @@ const ALWAYS_BYTES: usize = 8 * 1024;
 
 /// A connection may take one part in so many of the free budget.
 const PARTS: usize = 4;
+
+/// The memory for all watches. A user's quarter holds about 120,000 with keys of usual length.
+const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
+
+/// A `--user-limit` below the default lowers that quarter, to this much for each request.
+const WATCHES_BYTES_PER_REQUEST: usize = WATCHES_BYTES_MAX / 4 / 4_096;
+
+/// The bytes for each permit of a watch. On 32 bits, a semaphore can't count single ones.
+const WATCH_PERMIT_BYTES: usize = 16;
+
+/// The memory for a request beyond its line, in all tables.
+pub(super) const REQUEST_BYTES: usize = 1024;
 
 /// With more users than this, those without a connection are forgotten.
 const USERS_KEPT: usize = 256;
@@ -52,8 +67,9 @@ pub(crate) struct Budget {
     requests: Pool,
     long_lines: Pool,
     lists: Pool,
+    watches: Pool,
     shares: Mutex<HashMap<u32, Arc<Share>>>,
-    pub(super) crowd: Crowd,
+    crowd: Arc<Crowd>,
 }
 
 /// The budget that a request takes until it is answered.
@@ -63,7 +79,9 @@ pub(crate) struct Taken {
     pub(crate) bytes: usize,
     /// A permit for an answer with many keys.
     pub(super) list: Option<Permit>,
+    /// Its place among the open requests, or the memory of a watch.
     pub(super) _request: Permit,
+    pub(super) in_flight: Option<InFlight>,
     /// Its part of the user's time slice.
     pub(crate) time_slice: Option<OwnedSemaphorePermit>,
     /// When it began to wait for all this.
@@ -71,10 +89,18 @@ pub(crate) struct Taken {
 }
 
 impl Taken {
+    /// Takes the memory for a watch with a line of so many bytes. It doesn't wait: the request that
+    /// cancels another watch may be the next of the connection.
+    pub(super) fn for_watch(share: &Share, line_bytes: usize) -> Option<Self> {
+        // Its keys are in the watch, and in the index of watches.
+        let permits = (REQUEST_BYTES + 2 * line_bytes).div_ceil(WATCH_PERMIT_BYTES);
+        Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
+    }
+
     /// The request has to wait for long: gives back what other requests need to be read at all.
     /// A write keeps its permit among the lists, since its answer can't be refused afterwards.
     pub(crate) fn let_others_pass(&mut self, is_write: bool) {
-        self.time_slice = None;
+        (self.time_slice, self.in_flight) = (None, None);
         self.list.take_if(|_| !is_write);
     }
 }
@@ -98,8 +124,12 @@ impl Budget {
             requests: Pool::new(None, divided),
             long_lines: Pool::new(Some(LONG_LINES_MAX), LONG_LINES_MAX),
             lists: Pool::new(Some(LISTS_MAX), LISTS_MAX),
+            watches: Pool::new(
+                Some(WATCHES_BYTES_MAX / WATCH_PERMIT_BYTES),
+                divided * (WATCHES_BYTES_PER_REQUEST / WATCH_PERMIT_BYTES),
+            ),
             shares: Mutex::default(),
-            crowd: Crowd::default(),
+            crowd: Arc::default(),
         }
     }
 
@@ -113,7 +143,6 @@ impl Budget {
         }
         let is_privileged = is_privileged(uid);
         let share = Share {
-            uid,
             is_privileged,
             names: Names::default(),
             connections: self.connections.for_user(is_privileged),
@@ -122,8 +151,8 @@ impl Budget {
             lists: self.lists.for_user(is_privileged),
             asked: Arc::default(),
             unread: Arc::default(),
-            time_slice: Arc::new(Semaphore::new(TIME_SLICE as usize)),
-            next_long_line: Instant::now().into_std().into(),
+            watches: self.watches.for_user(is_privileged),
+            throttle: Throttle::new(&self.crowd, uid, is_privileged),
         };
         Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
     }
@@ -262,6 +291,19 @@ mod tests {
         let share = Budget::with_user_limit(1, 5_000).share(70_001);
         let taken: Vec<_> = std::iter::from_fn(|| share.requests.try_take()).collect();
         assert_eq!(taken.len(), 5_000);
+    }
+
+    #[test]
+    fn watches_count_by_their_memory_and_keep_nothing_else_out() {
+        let budget = Budget::new(1);
+        let fill = |uid, line_bytes| {
+            let share = budget.share(uid);
+            std::iter::from_fn(|| Taken::for_watch(&share, line_bytes)).collect::<Vec<_>>()
+        };
+        let (short, long) = (fill(70_001, 200), fill(70_002, 3_000));
+        assert!((100_000..130_000).contains(&short.len()), "{}", short.len());
+        assert!((20_000..25_000).contains(&long.len()), "{}", long.len());
+        assert!(budget.share(70_001).requests.try_take().is_some());
     }
 
     /// A client that takes as much as it can leaves most of the budget to others. Even after many

@@ -18,8 +18,10 @@ use common::ops::status::PeerCredentials;
 use common::ops::watching::WatchLine;
 use common::protocol::{Answer, RequestId};
 use rustc_hash::FxHashMap;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::control::budget::{Budget, Taken};
+use crate::control::crowd::WINDOW_TIME_MAX;
 use crate::control::flow::Flow;
 use crate::control::length::{SHORT_BYTES_MAX, bytes_of_line, bytes_of_reply};
 use crate::control::outlet::{Lines, Outgoing, Outlet, QUEUE_BYTES};
@@ -45,9 +47,6 @@ const _: () = assert!(CATCH_UP_LINES + UNREAD_LINES_MAX < WATCH_LINES_MAX);
 /// How long a list request keeps its permit: it may be waiting for a majority, while others need
 /// none.
 const LIST_TIME_MAX: Duration = Duration::from_secs(1);
-
-/// The same for a request's part of its user's time slice.
-const TIME_SLICE_MAX: Duration = Duration::from_millis(5);
 
 /// The driver's end of a connection. If it is dropped, the connection ends after everything was
 /// written.
@@ -105,8 +104,10 @@ pub(crate) struct Clients {
     abandoned: Vec<RequestId>,
     /// The requests that have a permit among the lists, and since when.
     lists: VecDeque<(Instant, RequestId)>,
-    /// The requests that have a part of a time slice, and until when.
-    time_slices: VecDeque<(Instant, RequestId)>,
+    /// The requests that are in their users' windows, and until when.
+    in_flight: VecDeque<(Instant, RequestId)>,
+    /// What the requests of this round have taken.
+    time_slices: Vec<OwnedSemaphorePermit>,
 }
 
 impl Clients {
@@ -121,7 +122,8 @@ impl Clients {
             unanswered: 0,
             abandoned: Vec::new(),
             lists: VecDeque::new(),
-            time_slices: VecDeque::new(),
+            in_flight: VecDeque::new(),
+            time_slices: Vec::new(),
         }
     }
 
@@ -154,7 +156,7 @@ impl Clients {
     /// Adds a request that waits for its answer. Returns `false` if its connection has already
     /// ended: then nobody is to be answered.
     #[must_use]
-    pub(crate) fn expect(&mut self, request: RequestId, call: &Call, taken: Taken) -> bool {
+    pub(crate) fn expect(&mut self, request: RequestId, call: &Call, mut taken: Taken) -> bool {
         let Some(client) = self.clients.get_mut(&request.connection) else { return false };
         let is_watch = call.request.is_watch();
         let read_at = taken.read_at.unwrap_or_else(Instant::now);
@@ -163,8 +165,9 @@ impl Clients {
         if taken.list.is_some() && !call.request.is_write() {
             self.lists.push_back((Instant::now(), request));
         }
-        if taken.time_slice.is_some() {
-            self.time_slices.push_back((Instant::now() + TIME_SLICE_MAX, request));
+        self.time_slices.extend(taken.time_slice.take());
+        if taken.in_flight.is_some() {
+            self.in_flight.push_back((Instant::now() + WINDOW_TIME_MAX, request));
         }
         let (id, resume) = (call.id.clone(), 0);
         let is_displaced = call.request.lists() && taken.list.is_none();
@@ -219,7 +222,7 @@ impl Clients {
             waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
         };
-        (waiting.taken.time_slice, waiting.has_begun) = (None, is_watch);
+        (waiting.taken.in_flight, waiting.has_begun) = (None, is_watch);
         waiting.resume = next_of(&answer).unwrap_or(resume);
         let is_writable = client.is_writable();
         let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !is_writable;
@@ -295,22 +298,23 @@ impl Clients {
         }
     }
 
-    /// When [`Self::flush`] is due, for a user who may wait for a time slice.
+    /// When [`Self::flush`] is due, for a user who may wait for its window.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.time_slices.front().map(|(until, _)| *until)
+        self.in_flight.front().map(|(until, _)| *until)
     }
 
-    /// Frees the time slices and the permits of requests that take too long.
+    /// Frees the time slices, and the permits of requests that take too long.
     fn free_permits(&mut self) {
-        while let Some((until, request)) = self.time_slices.front() {
+        self.time_slices.clear();
+        while let Some((until, request)) = self.in_flight.front() {
             let client = self.clients.get_mut(&request.connection);
             if let Some(waiting) = client.and_then(|it| it.waiting.get_mut(&request.sequence)) {
                 if Instant::now() < *until {
                     break;
                 }
-                waiting.taken.time_slice = None;
+                waiting.taken.in_flight = None;
             }
-            self.time_slices.pop_front();
+            self.in_flight.pop_front();
         }
         while let Some((since, request)) = self.lists.front()
             && since.elapsed() > LIST_TIME_MAX

@@ -12,29 +12,23 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::line::LineError;
 use common::ops::reply::Header;
 use common::ops::request::{Call, Request};
-use common::ops::{Id, OUTSTANDING_MAX};
+use common::ops::{Id, OUTSTANDING_MAX, frame};
 use common::protocol::RequestId;
-use common::sizes::LINE_BYTES_MAX;
 use tokio::io::{AsyncReadExt, Interest, Ready};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedReadHalf;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
 use crate::control::ClientInput;
-use crate::control::budget::{Taken, unless_wanted};
+use crate::control::budget::{REQUEST_BYTES, Taken, unless_wanted};
 use crate::control::clients::Client;
+use crate::control::crowd::Cost;
 use crate::control::flow::Flow;
-use crate::control::incoming::Incoming;
+use crate::control::incoming::{Incoming, first_message};
 use crate::control::outlet::Outlet;
 use crate::control::share::Permit;
 use crate::control::users::Peer;
-
-/// The memory for a request beyond its line, in all tables.
-const REQUEST_BYTES: usize = 1024;
-
-/// A line is about as much work as a short request for each so many bytes.
-const SHORT_REQUEST_BYTES: usize = 512;
 
 /// How long a request without a timeout waits for space.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
@@ -134,12 +128,6 @@ impl Reader {
             if next != Next::Read {
                 return next;
             }
-            if incoming.bytes.len() > LINE_BYTES_MAX {
-                self.refuse(Failure::bad_request(
-                    "line is longer than the limit of 4,194,304 bytes",
-                ));
-                return Next::Close;
-            }
             incoming.make_space(&self.flow.share).await;
             let Incoming { bytes, permit, .. } = &mut incoming;
             match unless_wanted(permit.as_ref(), pin!(self.stream.read_buf(bytes))).await {
@@ -147,6 +135,10 @@ impl Reader {
                 Some(Ok(0)) if incoming.bytes.is_empty() => return Next::Finish,
                 Some(Ok(0)) if self.flow.is_input_closed.load(Ordering::Relaxed) => {
                     return Next::Finish;
+                }
+                Some(Ok(0)) if frame::is_frame(&incoming.bytes) => {
+                    self.refuse(Failure::bad_request("the input ends within a frame"));
+                    return Next::Close;
                 }
                 // The last line may lack its newline.
                 Some(Ok(0)) => incoming.bytes.push(b'\n'),
@@ -156,9 +148,9 @@ impl Reader {
         }
     }
 
-    /// Handles all complete lines.
+    /// Handles all complete lines and frames.
     async fn take_lines(&mut self, incoming: &mut Incoming) -> Next {
-        let Incoming { bytes, searched, permit } = incoming;
+        let Incoming { bytes, searched, permit, .. } = incoming;
         let mut taken = 0;
         while *searched < bytes.len() {
             // A request without an id is answered before the next is looked at. Most clients wait
@@ -167,20 +159,28 @@ impl Reader {
             if unless_wanted(permit.as_ref(), pin!(answered)).await.is_none() {
                 return Next::GiveWay;
             }
-            let Some(at) = memchr::memchr(b'\n', &bytes[*searched..]) else { break };
-            let line = &bytes[taken..*searched + at];
+            let line = match first_message(&bytes[taken..], *searched - taken) {
+                Ok(Some(line)) => line,
+                Ok(None) => break,
+                Err(reason) => {
+                    self.refuse(Failure::bad_request(reason));
+                    return Next::Close;
+                }
+            };
             taken += line.len() + 1;
             *searched = taken;
-            self.flow.budget.crowd.pace(&self.flow.share, line.len()).await;
-            let next = unless_wanted(permit.as_ref(), pin!(self.on_line(line))).await;
+            if frame::is_frame(line) {
+                self.flow.reads_frames.store(true, Ordering::Relaxed);
+            }
+            let call = self.flow.share.throttle.paced(line.len(), || parse(line)).await;
+            let next = unless_wanted(permit.as_ref(), pin!(self.on_line(line, call))).await;
             match next {
                 Some(Next::Read) => {}
                 Some(next) => return next,
                 None => return Next::GiveWay,
             }
         }
-        bytes.drain(..taken);
-        *searched = bytes.len();
+        incoming.consume(taken);
         Next::Read
     }
 
@@ -196,13 +196,9 @@ impl Reader {
         self.close().await;
     }
 
-    async fn on_line(&mut self, line: &[u8]) -> Next {
-        if line.len() > LINE_BYTES_MAX {
-            self.refuse(Failure::bad_request("line is longer than the limit of 4,194,304 bytes"));
-            return Next::Close;
-        }
-        let mut call = match Call::parse(line) {
-            Ok(call) => Box::new(Call { user: Some(Arc::clone(&self.user)), ..call }),
+    async fn on_line(&mut self, line: &[u8], call: Result<Box<Call>, Box<LineError>>) -> Next {
+        let mut call = match call {
+            Ok(call) => call,
             Err(error) => {
                 let LineError { id, failure, close } = *error;
                 // Who does not read the refusals can't add to them.
@@ -211,6 +207,7 @@ impl Reader {
                 return if close { Next::Close } else { self.await_capacity().await };
             }
         };
+        call.user = Some(Arc::clone(&self.user));
         let is_last = self.flow.outstanding.load(Ordering::Relaxed) + 1 >= OUTSTANDING_MAX;
         if is_last && call.request.is_watch() {
             // It may last forever, and there would be no space for the request that cancels it.
@@ -222,7 +219,9 @@ impl Reader {
             it.subject = self.flow.share.names.called(it.who.clone(), self.node.clone()).await;
         }
         let Some(taken) = self.await_admission(line, &call).await else {
-            let failure = overloaded("this node or user has reached the limit for open requests");
+            let what = if call.request.is_watch() { "watches" } else { "open requests" };
+            let failure =
+                overloaded(&format!("this node or user has reached the limit for {what}"));
             self.decline(line, call.id, failure).await;
             return self.await_capacity().await;
         };
@@ -240,10 +239,23 @@ impl Reader {
         self.await_capacity().await
     }
 
-    /// Takes space for a request. If there is not enough, waits until other requests of the
-    /// connection are answered.
+    /// Takes space for a request, and waits until it is its user's turn.
     async fn await_admission(&self, line: &[u8], call: &Call) -> Option<Taken> {
-        let read_at = Some(Instant::now());
+        let (read_at, request, share) = (Some(Instant::now()), &call.request, &self.flow.share);
+        let mut taken = match request.is_watch() {
+            true => Taken::for_watch(share, line.len())?,
+            false => self.await_space(line, call).await?,
+        };
+        let is_costly = taken.list.is_some() || request.administers();
+        let cost = if is_costly { Cost::HIGH } else { Cost::of(line) };
+        if !request.is_long() && !request.is_local() {
+            taken.in_flight = Some(share.throttle.window(cost, request.is_write()).await);
+        }
+        Some(Taken { time_slice: share.throttle.time_slice(cost).await, read_at, ..taken })
+    }
+
+    /// If there is not enough space, waits until other requests of the connection are answered.
+    async fn await_space(&self, line: &[u8], call: &Call) -> Option<Taken> {
         if call.request.tells() {
             let is_local = call.request.is_local();
             self.until(|flow| flow.may_tell(is_local)).await;
@@ -267,23 +279,13 @@ impl Reader {
             });
             let _ = tokio::time::timeout(ADMISSION_TIME_MAX, taken).await;
         }
-        if !is_admitted {
-            return None;
-        }
-        let is_costly = list.is_some() || call.request.administers();
-        let time_slice = self.time_slice(if is_costly { usize::MAX } else { line.len() }).await;
-        Some(Taken { bytes, list, _request: request, time_slice, read_at })
-    }
-
-    /// Waits for the user's time slice, with a line of so many bytes.
-    async fn time_slice(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.flow.budget.crowd.time_slice(&self.flow.share, 1 + bytes / SHORT_REQUEST_BYTES).await
+        is_admitted.then(|| Taken { bytes, list, _request: request, ..Taken::default() })
     }
 
     /// Answers a line without the driver. Reading it was work, too, so it takes a time slice.
     async fn decline(&self, line: &[u8], id: Option<Id>, failure: Failure) {
         self.reply(id, failure);
-        if let Some(_time_slice) = self.time_slice(line.len()).await {
+        if let Some(_time_slice) = self.flow.share.throttle.time_slice(Cost::of(line)).await {
             tokio::task::yield_now().await;
         }
     }
@@ -341,6 +343,13 @@ impl Reader {
             tracing::warn!(self.connection, %error, "can't close a connection");
         }
     }
+}
+
+fn parse(message: &[u8]) -> Result<Box<Call>, Box<LineError>> {
+    frame::read(message, |json| Call::parse(json).map(Box::new)).unwrap_or_else(|error| {
+        let failure = Failure::bad_request(error.to_string());
+        Err(Box::new(LineError { id: None, failure, close: true }))
+    })
 }
 
 fn overloaded(message: &str) -> Failure {

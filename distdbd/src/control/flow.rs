@@ -23,7 +23,6 @@ const ANSWER_BYTES_MIN: usize = 64 * 1024;
 /// The queue of unread lines has no limit of its own: these counters limit it.
 #[derive(Debug)]
 pub(crate) struct Flow {
-    pub(super) budget: Arc<Budget>,
     pub(super) share: Arc<Share>,
     /// The size of unanswered requests.
     pub(super) asked: Part,
@@ -50,6 +49,8 @@ pub(crate) struct Flow {
     pub(crate) broken: CancellationToken,
     /// Whether the daemon has ended the client's input, maybe within a line.
     pub(super) is_input_closed: AtomicBool,
+    /// Whether the client has sent a frame, and so accepts them.
+    pub(super) reads_frames: AtomicBool,
     /// The connection's slot. It is held as long as any end of the socket.
     _slot: Permit,
 }
@@ -61,7 +62,6 @@ impl Flow {
         let slot = share.connections.try_take()?;
         let (asked, unread) = budget.parts(&share);
         Some(Arc::new(Self {
-            budget: Arc::clone(budget),
             share,
             asked,
             unread,
@@ -75,6 +75,7 @@ impl Flow {
             written: Notify::default(),
             broken: CancellationToken::default(),
             is_input_closed: AtomicBool::default(),
+            reads_frames: AtomicBool::default(),
             _slot: slot,
         }))
     }

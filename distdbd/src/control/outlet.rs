@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use common::modes::Mode;
-use common::ops::Id;
 use common::ops::failure::Failure;
 use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::watching::{Events, WatchLine};
+use common::ops::{Id, frame};
 use nix::sys::socket::{Shutdown, shutdown};
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::mpsc;
@@ -85,9 +85,34 @@ pub(crate) struct Lines {
     pub(super) watch_bytes: usize,
     /// Their share of [`Flow::unread`].
     unread: usize,
+    /// How many of the bytes the socket has taken.
+    sent: usize,
+    /// Whether lines with long values become frames.
+    has_frames: bool,
 }
 
 impl Lines {
+    fn new(flow: &Flow) -> Self {
+        Self { has_frames: flow.reads_frames.load(Ordering::Relaxed), ..Self::default() }
+    }
+
+    fn unsent(&self) -> &[u8] {
+        &self.bytes[self.sent..]
+    }
+
+    /// Takes the lines for the queue. They are copied only if they would waste much of the buffer.
+    fn take_unsent(&mut self) -> Self {
+        if self.bytes.len() < self.bytes.capacity() / 8 * 7 {
+            return Self { bytes: self.unsent().to_vec(), sent: 0, ..*self };
+        }
+        std::mem::take(self)
+    }
+
+    #[inline]
+    fn encode(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.has_frames { frame::append(&mut self.bytes, write) } else { write(&mut self.bytes) }
+    }
+
     fn is_full(&self) -> bool {
         self.bytes.len() >= WRITE_BYTES
     }
@@ -100,7 +125,7 @@ impl Lines {
                     self.requests += 1;
                     self.nameless += usize::from(id.is_none());
                 }
-                ReplyLine::new(id, header, outcome).append_to(&mut self.bytes);
+                self.encode(|bytes| ReplyLine::new(id, header, outcome).append_to(bytes));
             }
             Outgoing::Events { id, events, revision, more, mode, bytes } => {
                 self.append_watch(&WatchLine::Events { id, events, revision, more, mode }, bytes);
@@ -117,7 +142,7 @@ impl Lines {
         }
         self.watch_lines += 1;
         self.watch_bytes += bytes;
-        line.append_to(&mut self.bytes);
+        self.encode(|bytes| line.append_to(bytes));
     }
 
     /// Returns the lines of watches that do not fit: with ids and escapes, they may be many times
@@ -127,7 +152,7 @@ impl Lines {
         match queued {
             Queued::Lines(lines) if self.bytes.is_empty() => *self = lines,
             Queued::Lines(lines) => {
-                self.bytes.extend(&lines.bytes);
+                self.bytes.extend(lines.unsent());
                 self.requests += lines.requests;
                 self.nameless += lines.nameless;
                 self.watch_lines += lines.watch_lines;
@@ -148,11 +173,11 @@ impl Lines {
     }
 
     /// Removes all lines, and keeps the memory unless they were long.
-    fn clear(&mut self) {
+    fn clear(&mut self, flow: &Flow) {
         let mut bytes = std::mem::take(&mut self.bytes);
         bytes.clear();
         bytes.shrink_to(QUEUE_BYTES);
-        *self = Self { bytes, ..Self::default() };
+        *self = Self { bytes, ..Self::new(flow) };
     }
 }
 
@@ -185,7 +210,7 @@ impl Outlet {
 
     /// Encodes a line, and queues it.
     pub(super) fn push(&self, line: Outgoing) {
-        let mut lines = Lines::default();
+        let mut lines = Lines::new(&self.flow);
         lines.append(line);
         self.queue(Queued::Lines(lines));
     }
@@ -226,21 +251,18 @@ impl Outlet {
     pub(super) fn send(&self, lines: &mut VecDeque<Outgoing>, buffer: &mut Lines) {
         let bytes_max = self.flow.unread.bytes() + QUEUE_BYTES;
         while !self.flow.is_behind() && !lines.is_empty() {
-            buffer.clear();
+            buffer.clear(&self.flow);
             while !buffer.is_full()
                 && let Some(line) = lines.pop_front()
             {
                 buffer.append(line);
             }
             // If the socket is broken or not ready, the queue's writer will notice.
-            let sent = self.stream.try_write(&buffer.bytes).unwrap_or(0);
-            if sent == buffer.bytes.len() {
+            buffer.sent = self.stream.try_write(&buffer.bytes).unwrap_or(0);
+            if buffer.unsent().is_empty() {
                 self.flow.count(buffer);
             } else {
-                self.queue(Queued::Lines(Lines {
-                    bytes: buffer.bytes[sent..].to_vec(),
-                    ..*buffer
-                }));
+                self.queue(Queued::Lines(buffer.take_unsent()));
             }
         }
         while self.flow.unread.bytes() < bytes_max && !lines.is_empty() {
@@ -273,13 +295,13 @@ impl Writer {
     pub(super) async fn run(mut self) {
         let mut rest = None;
         while let Some(first) = if rest.is_some() { rest } else { self.lines.recv().await } {
-            let mut buffer = Lines::default();
+            let mut buffer = Lines::new(&self.flow);
             rest = buffer.append_queued(first);
             while !buffer.is_full() {
                 let Ok(next) = self.lines.try_recv() else { break };
                 rest = buffer.append_queued(next);
             }
-            if self.write(&buffer.bytes).await.is_err() {
+            if self.write(buffer.unsent()).await.is_err() {
                 self.flow.broken.cancel();
                 return;
             }

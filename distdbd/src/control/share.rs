@@ -1,34 +1,17 @@
 //! Keeps one user from starving another.
 //!
-//! **Permits.** One uid gets at most a quarter of the connections, open requests, long lines and
-//! lists, and all unprivileged uids together get three quarters. The rest is kept for root and the
-//! daemon's own user.
-//!
-//! **Time slices.** Only a few requests of each uid are worked on at a time, however many
-//! connections it has. A costly request takes the whole time slice. One that has to wait soon stops
-//! counting.
+//! One uid gets at most a quarter of the connections, open requests, long lines, lists and memory
+//! for watches, and all unprivileged uids together get three quarters. The rest is kept for root
+//! and the daemon's own user. [`super::crowd`] shares the time.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use common::sizes::VALUE_BYTES_MAX;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::control::crowd::Throttle;
 use crate::control::users::Names;
-
-/// The short requests of a user at a time.
-pub(super) const TIME_SLICE: u32 = 128;
-
-/// While several users are active, a time slice is so many times shorter; less so for root.
-const CROWDED_COST: u32 = 8;
-
-/// While several users are active, longer lines of one user are taken at 10 MB a second.
-const PACED_BYTES: usize = 32 * 1024;
-const PACED_BYTES_PER_MS: usize = 10_000;
-
-/// How long a user counts as active after a request.
-const ACTIVE: Duration = Duration::from_secs(1);
 
 /// A number of permits, for all users.
 #[derive(Debug)]
@@ -70,7 +53,12 @@ impl Permits {
     }
 
     pub(super) fn try_take(&self) -> Option<Permit> {
-        let taken = self.0.iter().map(|limit| Arc::clone(limit).try_acquire_owned().ok());
+        self.try_take_many(1)
+    }
+
+    pub(super) fn try_take_many(&self, count: usize) -> Option<Permit> {
+        let count = u32::try_from(count).ok()?;
+        let taken = self.0.iter().map(|limit| Arc::clone(limit).try_acquire_many_owned(count).ok());
         taken.collect::<Option<_>>().map(Permit)
     }
 
@@ -92,60 +80,17 @@ impl Permit {
 /// What all connections of one uid share.
 #[derive(Debug)]
 pub(super) struct Share {
-    pub(super) uid: u32,
     pub(super) is_privileged: bool,
     pub(super) names: Names,
     pub(super) connections: Permits,
     pub(super) requests: Permits,
     pub(super) long_lines: Permits,
     pub(super) lists: Permits,
+    pub(super) watches: Permits,
     /// In bytes: its open requests, and its unread answers.
     pub(super) asked: Arc<AtomicUsize>,
     pub(super) unread: Arc<AtomicUsize>,
-    pub(super) time_slice: Arc<Semaphore>,
-    pub(super) next_long_line: tokio::sync::Mutex<Instant>,
-}
-
-/// The last user that has sent a request, and when another one did before.
-#[derive(Debug, Default)]
-pub(super) struct Crowd(Mutex<(Option<u32>, Option<Instant>)>);
-
-impl Crowd {
-    /// Waits until the user's time slice has space for the work of `cost` short requests.
-    pub(super) async fn time_slice(
-        &self,
-        share: &Share,
-        cost: usize,
-    ) -> Option<OwnedSemaphorePermit> {
-        let factor = match self.meets_others(share.uid) {
-            true if share.is_privileged => CROWDED_COST / 4,
-            true => CROWDED_COST,
-            false if share.is_privileged => return None,
-            false => 1,
-        };
-        let cost = u32::try_from(cost).unwrap_or(TIME_SLICE).saturating_mul(factor).min(TIME_SLICE);
-        Arc::clone(&share.time_slice).acquire_many_owned(cost).await.ok()
-    }
-
-    /// Waits before a line that is more work than a time slice. Such work can't be divided, so it
-    /// is made rare while others are active.
-    pub(super) async fn pace(&self, share: &Share, bytes: usize) {
-        if bytes > PACED_BYTES && !share.is_privileged && self.meets_others(share.uid) {
-            let mut due = share.next_long_line.lock().await;
-            tokio::time::sleep_until((*due).into()).await;
-            let pause_ms = bytes.min(VALUE_BYTES_MAX) / PACED_BYTES_PER_MS;
-            *due = Instant::now() + Duration::from_millis(pause_ms as u64);
-        }
-    }
-
-    fn meets_others(&self, uid: u32) -> bool {
-        let (last, met) = &mut *self.0.lock().expect("no holder panics");
-        if last.replace(uid).is_some_and(|last| last != uid) {
-            *met = Some(Instant::now());
-        }
-        met.take_if(|at| at.elapsed() > ACTIVE);
-        met.is_some()
-    }
+    pub(super) throttle: Throttle,
 }
 
 #[cfg(test)]

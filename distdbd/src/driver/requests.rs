@@ -2,6 +2,7 @@
 
 use common::node::Node;
 use common::ops::failure::Failure;
+use common::ops::frame;
 use common::ops::metrics::Metrics;
 use common::ops::reply::Reply;
 use common::ops::request::Call;
@@ -39,7 +40,9 @@ impl Driver {
         Ok(Some(match DaemonOp::of(&call.request).expect("the others went to the core") {
             DaemonOp::Hello => {
                 let peer = self.clients.credentials(id.connection);
-                Reply::Hello(Box::new(self.node.greet(self.faults.are_enabled(), peer)))
+                let mut hello = self.node.greet(self.faults.are_enabled(), peer);
+                hello.features.push(frame::FEATURE.to_owned());
+                Reply::Hello(Box::new(hello))
             }
             DaemonOp::Status => {
                 Reply::Status(Box::new(self.node.status_with(now, &self.host_facts())))

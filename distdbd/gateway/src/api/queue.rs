@@ -166,7 +166,7 @@ pub(super) async fn next_change(
     watch: Watch,
     read: &Option<ResponseHeader>,
 ) -> Result<i64, Status> {
-    let _counted = context.node.admit_watch()?;
+    let _counted = context.node.admit_waiter()?;
     let watch = watch.from(revision_of(read).cast_unsigned() + 1);
     let waited = async {
         let mut watcher = context.node.client().watch(watch).await?;

@@ -15,10 +15,11 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::range_watch::{Progress, Progressed, RangeEvent};
 use common::ops::request::{Call, Request};
 use common::ops::watching::WatchBegun;
-use common::ops::{Id, OUTSTANDING_MAX};
+use common::ops::{Id, OUTSTANDING_MAX, frame};
 use distdb_client::Config;
 use distdb_client::tokio::Lines;
 use serde::Deserialize;
+use serde::de::Error as _;
 use serde_json::value::RawValue;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
@@ -72,7 +73,12 @@ impl Hub {
     pub(crate) fn open(&self) -> Result<Arc<Feed>, Error> {
         let (lines, writer) = Lines::open(&self.config, &mut 0)?;
         let id = FeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
-        let router = Arc::new(Router { id, state: Mutex::default(), has_unsent: Notify::new() });
+        let router = Arc::new(Router {
+            id,
+            config: self.config.clone(),
+            state: Mutex::default(),
+            has_unsent: Notify::new(),
+        });
         let task = tokio::spawn(Arc::clone(&router).run(lines, writer, self.progress_interval));
         Ok(Arc::new(Feed { router, task: task.abort_handle() }))
     }
@@ -117,6 +123,7 @@ impl Drop for Feed {
 #[derive(Debug)]
 struct Router {
     id: FeedId,
+    config: Config,
     state: Mutex<State>,
     has_unsent: Notify,
 }
@@ -198,7 +205,7 @@ impl Router {
     /// Returns whether the line answers a request.
     fn on_line(&self, bytes: &[u8]) -> serde_json::Result<bool> {
         let Line { id, result, error, events, revision, more, end } =
-            serde_json::from_slice(bytes)?;
+            frame::read(bytes, serde_json::from_slice).map_err(serde_json::Error::custom)??;
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
         let Some(route) = state.routes.get(&id) else { return Ok(true) };
         let ticket = Ticket { feed: self.id, id };
@@ -278,7 +285,8 @@ impl Router {
     }
 
     fn send(&self, state: &mut State, id: u64, request: Request) {
-        state.unsent.extend(Call { id: Some(Id::Unsigned(id)), ..Call::new(request) }.to_line());
+        let call = Call { id: Some(Id::Unsigned(id)), ..Call::new(request) };
+        state.unsent.extend(self.config.encode(&call));
         self.has_unsent.notify_one();
     }
 

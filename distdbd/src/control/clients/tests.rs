@@ -10,6 +10,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 use super::*;
+use crate::control::crowd::Cost;
 
 fn connect(clients: &mut Clients, connection: u64) -> (UnixStream, Arc<Flow>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
@@ -39,6 +40,21 @@ fn any_answer() -> Result<Reply, Failure> {
 
 fn key() -> Key {
     Key::try_from("key").expect("a key")
+}
+
+/// Otherwise each sync would have only the writes of one time slice.
+#[tokio::test]
+async fn a_request_frees_its_time_slice_after_its_round_without_an_answer() {
+    let mut clients = Clients::new(Arc::new(Budget::new(1_000)), Meter::default());
+    let (_ends, share) = (connect(&mut clients, 1), clients.budget.share(70_001));
+    let take = || tokio::time::timeout(Duration::ZERO, share.throttle.time_slice(Cost::HIGH));
+    for sequence in 1..=3 {
+        let taken = Taken { time_slice: take().await.expect("it is free"), ..Taken::default() };
+        let id = RequestId { connection: 1, sequence };
+        assert!(clients.expect(id, &Call::new(Request::get(key(), None)), taken));
+        assert!(take().await.is_err(), "this round is used up");
+        clients.flush();
+    }
 }
 
 /// Even after many answers of 1 MB.

@@ -60,6 +60,50 @@ async fn who_is_closed_holds_nothing() {
     assert_eq!(budget.unread_bytes(), 0);
 }
 
+#[tokio::test]
+async fn frames_and_lines_may_be_mixed_and_arrive_in_any_pieces() {
+    let put = |bytes| {
+        let line = format!(r#"{{"id":1,"op":"put","key":"k","value":"{}"}}"#, "\\n".repeat(bytes));
+        Call::parse(line.as_bytes()).expect("a request")
+    };
+    let calls = [0, 600, 4_040, 4_041, 4_042, 9_000, 1].map(put);
+    let framed = |call: &Call| frame::of_line(|| call.to_line());
+    let input: Vec<_> =
+        calls.iter().flat_map(|it| [framed(it), framed(it), it.to_line()]).collect();
+    for piece in [3, 1_000, usize::MAX] {
+        let (mut theirs, mut driver, budget) = connect();
+        let _opened = driver.recv().await;
+        for bytes in input.concat().chunks(piece) {
+            theirs.write_all(bytes).await.expect("it is read");
+            tokio::task::yield_now().await;
+        }
+        for sent in calls.iter().flat_map(|call| [call; 3]) {
+            let input = driver.recv().await;
+            assert!(
+                matches!(input, Some(ClientInput::Request { call, .. }) if call.request == sent.request)
+            );
+        }
+        assert!(budget.share(0).long_lines.try_take_many(common::sizes::LONG_LINES_MAX).is_some());
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_frame_is_refused_by_name_and_ends_the_connection() {
+    for (input, why) in [
+        (b"\xfb\0\x40\0\0".as_slice(), "longer than the limit"),
+        (b"\xfb\0", "ends within a frame"),
+        (b"\xfb\0\x3f\xff\xfb", "ends within a frame"),
+        (b"\xfb\0\0\0\x06\0\0\0\x02{}{", "does not end with a newline"),
+        (b"\xfb\0\0\0\x06\0\0\0\x03{}\n", "do not add up"),
+    ] {
+        let ((mut theirs, _driver, _), mut said) = (connect(), String::new());
+        theirs.write_all(input).await.expect("it is read");
+        theirs.shutdown().await.expect("it is open");
+        theirs.read_to_string(&mut said).await.expect("it ends");
+        assert!(said.contains("bad_request") && said.contains(why), "{said}");
+    }
+}
+
 /// A refusal without an id would be read as the answer to the put, which may yet be applied.
 #[tokio::test]
 async fn giving_way_does_not_overtake_the_answer_to_a_request_without_id() {
