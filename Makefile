@@ -73,7 +73,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
+    check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
 
 ##@ Everyday
 
@@ -278,13 +278,18 @@ endif
 bench: build ## measure a cluster of three on this machine, compared with etcd if it is installed, or the binaries in BASE=DIR; 4 minutes
 	@.ci/tools jq
 	@# It needs no crate, and cargo would first build the whole test kit.
-	rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
+	rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs
 	cargo build --release --locked $(PROGRAMS) -p distdb-client --example throughput
 	@DISTDB_BIN=$(RELEASE) tests/bench/rates.sh
 
+bench-load: $(if $(DISTDB_BIN),,build) ## measure production workloads through the gateway, compared with etcd, and as root with the packaged users; ONLY=read,list SIZE=0.1 TIMES=1
+	@.ci/tools jq strace
+	@mkdir -p $(RELEASE) && rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs
+	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/load.sh $(ONLY)
+
 bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin and lossy links, compared with etcd if it is installed; 4 minutes; ONLY=link
 	@.ci/tools jq socat strace
-	@mkdir -p $(RELEASE) && rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/etcd_load.rs
+	@mkdir -p $(RELEASE) && rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs
 	@rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/far_link.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/slow.sh $(if $(ONLY),"$(ONLY)")
 

@@ -1,0 +1,348 @@
+//! The production workloads of `tests/bench/load.sh`. Each needs an empty store, checks what it
+//! reads, and returns its figures.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io::{Error, Result};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::grpc::Grpc;
+use crate::protobuf::{below, field, fields, number, number_in, revision_and_term, then_put};
+use crate::servers::{Servers, pause_until};
+
+/// How long a rate is measured, or an idle store.
+const PERIOD: Duration = Duration::from_secs(5);
+
+/// The keys of a transaction that fills the store.
+const BATCH: usize = 50;
+
+/// Values are taken from so many random bytes, so that they neither compress nor are text.
+const NOISE_BYTES: usize = 4 * 1024 * 1024;
+
+// Fields of `RangeRequest` and `RangeResponse`.
+const REVISION: u8 = 4;
+const SORT_ORDER: u8 = 5;
+const SORT_TARGET: u8 = 6;
+const KVS: usize = 2;
+
+// Fields of `WatchCreateRequest` and `WatchResponse`.
+const START_REVISION: u8 = 3;
+const PREV_KV: u8 = 6;
+const CREATED: usize = 3;
+const CANCELED: usize = 4;
+pub(crate) const EVENTS: usize = 11;
+
+struct Scene<'a> {
+    count: usize,
+    value_bytes: usize,
+    noise: Vec<u8>,
+    servers: Servers<'a>,
+    members: &'a [String],
+}
+
+/// Runs the scene that the command line describes.
+pub(crate) fn run(words: &[String]) -> Result<Vec<f64>> {
+    let usage = || Error::other("usage: etcd_load --scene NAME COUNT BYTES PID,... HOST:PORT...");
+    let [name, count, bytes, pids, members @ ..] = words else { return Err(usage()) };
+    let (count, value_bytes) = count.parse().ok().zip(bytes.parse().ok()).ok_or_else(usage)?;
+    let hasher = BuildHasherDefault::<DefaultHasher>::new();
+    let noise = (0_u64..).flat_map(|at| hasher.hash_one(at).to_le_bytes());
+    let noise = noise.take(NOISE_BYTES + value_bytes).collect();
+    let scene = Scene { count, value_bytes, noise, servers: Servers(pids), members };
+    let grpc = &mut Grpc::open(members.first().ok_or_else(usage)?)?;
+    match name.as_str() {
+        "writes" => scene.writes(grpc),
+        "update" => scene.update(),
+        "refused" => scene.refused(grpc),
+        "past" => scene.past(grpc),
+        "resume" => scene.resume(grpc),
+        "list" => scene.list(grpc),
+        "purge" => scene.purge(grpc),
+        "history" => scene.history(grpc),
+        "leases" => scene.leases(grpc),
+        "read" => scene.read(grpc),
+        "idle" => scene.idle(),
+        _ => Err(usage()),
+    }
+}
+
+impl Scene<'_> {
+    /// The updates per second of `count` clients.
+    fn writes(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        let begun = Instant::now();
+        let done = self.compare_and_put(grpc, "pods", self.count, |_| begun.elapsed() < PERIOD)?;
+        Ok(vec![done as f64 / begun.elapsed().as_secs_f64()])
+    }
+
+    /// The CPU microseconds for each of `count` updates, with writers and a watcher at each member.
+    fn update(&self) -> Result<Vec<f64>> {
+        let each = self.count.div_ceil(self.members.len());
+        let all = each * self.members.len();
+        let watchers = self.members.iter().map(|member| watch_with_previous(member, "pods"));
+        let watchers = watchers.collect::<Result<Vec<_>>>()?;
+        let write = |member: &str| {
+            let (grpc, folder) = (&mut Grpc::open(member)?, format!("pods/{member}"));
+            self.compare_and_put(grpc, &folder, 11, |sent| sent < each).map(drop)
+        };
+        let usage = self.servers.measure(|| {
+            thread::scope(|scope| {
+                let mut threads = Vec::new();
+                for (member, mut watcher) in self.members.iter().zip(watchers) {
+                    threads.push(scope.spawn(|| write(member)));
+                    threads.push(
+                        scope.spawn(move || expect(all, "events", events(&mut watcher, all)?)),
+                    );
+                }
+                threads.into_iter().try_for_each(|it| it.join().expect("no panic"))
+            })
+        })?;
+        Ok(vec![usage.cpu_seconds * 1e6 / all as f64])
+    }
+
+    /// How many of `count` watches are refused.
+    fn refused(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        watch_keys(grpc, 0..self.count, 500, 0)?;
+        Ok(vec![refusals(grpc, self.count)? as f64])
+    }
+
+    /// The median milliseconds for a list of busy keys `count` changes ago, and the elections.
+    fn past(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        let then = self.fill(grpc, "busy", BATCH, BATCH)?;
+        self.fill(grpc, "busy", BATCH, self.count)?;
+        let ([_, term], request) =
+            (position(grpc)?, [below("busy"), number(REVISION, then)].concat());
+        let time = |_| Ok(self.servers.measure(|| list(grpc, &request, BATCH))?.seconds);
+        let mut times = (0..5).map(time).collect::<Result<Vec<_>>>()?;
+        times.sort_by(f64::total_cmp);
+        Ok(vec![times[2] * 1e3, (position(grpc)?[1] - term) as f64])
+    }
+
+    /// The seconds until `count` watches have passed ten times as many changes of other keys.
+    fn resume(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        let [before, _] = position(grpc)?;
+        self.fill(grpc, "busy", BATCH, 10 * self.count)?;
+        self.fill(grpc, "quiet", self.count, self.count)?;
+        let usage = self.servers.measure(|| {
+            watch_keys(grpc, 0..self.count, 100, before + 1)?;
+            expect(self.count, "events", events(grpc, self.count)?)
+        })?;
+        Ok(vec![usage.seconds])
+    }
+
+    /// The CPU microseconds for each key of a descending and of a sorted list, with a tenth of
+    /// `count` keys and with all. Then the milliseconds of the slowest get beside a plain list.
+    fn list(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        const DESCEND: usize = 2;
+        const BY_KEY_AND_BY_REVISION: [usize; 2] = [0, 3];
+        let mut figures = Vec::new();
+        for (folder, keys, times) in [("few", self.count.div_ceil(10), 10), ("many", self.count, 1)]
+        {
+            self.fill(grpc, folder, keys, keys)?;
+            for target in BY_KEY_AND_BY_REVISION {
+                let request =
+                    [below(folder), number(SORT_ORDER, DESCEND), number(SORT_TARGET, target)];
+                let work = || (0..times).try_for_each(|_| list(grpc, &request.concat(), keys));
+                figures.push(self.servers.measure(work)?.cpu_seconds * 1e6 / (keys * times) as f64);
+            }
+        }
+        let whole = || list(grpc, &below("many"), self.count);
+        figures.push(self.beside("KV/Range", whole)?.1.as_secs_f64() * 1e3);
+        Ok(figures)
+    }
+
+    /// The events that a watcher misses when `count` keys are deleted at once, and writes go on.
+    fn purge(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        self.fill(grpc, "old", self.count, self.count)?;
+        let mut watcher = watch_with_previous(&self.members[0], "old")?;
+        grpc.call("KV/DeleteRange", &below("old"))?;
+        grpc.flush()?;
+        let (seen, _) = self.beside("KV/Put", || events(&mut watcher, self.count))?;
+        Ok(vec![self.count as f64 - seen as f64])
+    }
+
+    /// The percentage of the revisions of `count` changes that can't be read afterwards.
+    fn history(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        let keys = self.count.div_ceil(100);
+        let revisions = (0..100).map(|_| self.fill(grpc, "pods", keys, keys));
+        let mut compacted = 0;
+        for revision in revisions.collect::<Result<Vec<_>>>()? {
+            let request = [field(1, &key("pods", 0)), number(REVISION, revision)].concat();
+            compacted += u32::from(grpc.try_ask("KV/Range", &request)?.is_none());
+        }
+        Ok(vec![compacted.into()])
+    }
+
+    /// The GB that a member writes in a day while `count` leases are renewed every ten seconds.
+    fn leases(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        const TTL: usize = 3;
+        let mut grants = (1..=self.count).map(|id| [number(1, 30), number(2, id)].concat());
+        grpc.ask_all("Lease/LeaseGrant", 256, |_, _| grants.next())?;
+        let stream = grpc.begin("Lease/LeaseKeepAlive");
+        let usage = self.servers.measure(|| {
+            let begun = Instant::now();
+            for id in 1..=self.count {
+                grpc.send(stream, &number(1, id), false)?;
+                grpc.flush()?;
+                pause_until(begun + Duration::from_secs_f64(10.0 * id as f64 / self.count as f64));
+            }
+            let renewed = (0..self.count).map(|_| Ok(number_in(&grpc.next_message()?, TTL).min(1)));
+            expect(self.count, "renewals", renewed.sum::<Result<_>>()?)
+        })?;
+        Ok(vec![usage.written_bytes / self.members.len() as f64 / usage.seconds * 86_400.0 / 1e9])
+    }
+
+    /// The CPU milliseconds for a read of `count` values, with eight clients.
+    fn read(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
+        const READS: usize = 200;
+        self.fill(grpc, "pods", self.count, self.count)?;
+        let (mut requests, mut keys) = (std::iter::repeat_n(below("pods"), READS), 0);
+        let usage = self.servers.measure(|| {
+            grpc.ask_all("KV/Range", 8, |_, response| {
+                keys += fields(response, KVS).count();
+                requests.next()
+            })
+        })?;
+        expect(READS * self.count, "keys", keys)?;
+        Ok(vec![usage.cpu_seconds * 1e3 / READS as f64])
+    }
+
+    /// The percentage of a core for `count` idle watches, on up to 10,000 streams.
+    fn idle(&self) -> Result<Vec<f64>> {
+        let (per_stream, mut connections) = (self.count.div_ceil(10_000), Vec::new());
+        for first in (0..self.count).step_by(100 * per_stream) {
+            let keys = first..self.count.min(first + 100 * per_stream);
+            let mut grpc = Grpc::open(&self.members[0])?;
+            watch_keys(&mut grpc, keys.clone(), per_stream, 0)?;
+            expect(0, "refusals", refusals(&mut grpc, keys.len())?)?;
+            connections.push(grpc);
+        }
+        let usage = self.servers.measure(|| {
+            pause_until(Instant::now() + 2 * PERIOD);
+            Ok(())
+        })?;
+        connections.iter_mut().try_for_each(|grpc| position(grpc).map(drop))?;
+        Ok(vec![usage.cpu_seconds / usage.seconds * 100.0])
+    }
+
+    /// Writes as Kubernetes does, each client to a key of its own. Returns the number of writes.
+    fn compare_and_put(
+        &self,
+        grpc: &mut Grpc,
+        folder: &str,
+        clients: usize,
+        goes_on: impl Fn(usize) -> bool,
+    ) -> Result<usize> {
+        const SUCCEEDED: usize = 2;
+        let (mut sent, mut succeeded) = (0, 0);
+        grpc.ask_all("KV/Txn", clients, |client, response| {
+            succeeded += number_in(response, SUCCEEDED);
+            let (key, [revision, _]) = (key(folder, client), revision_and_term(response));
+            let if_unchanged =
+                field(1, &[number(2, 2), field(3, &key), number(6, revision)].concat());
+            let else_get = field(3, &field(1, &field(1, &key)));
+            goes_on(sent).then(|| {
+                sent += 1;
+                [if_unchanged, then_put(&key, self.value(sent)), else_get].concat()
+            })
+        })?;
+        expect(sent, "successful comparisons", succeeded).map(|()| sent)
+    }
+
+    /// Spreads `puts` over `keys`, and returns the revision after them.
+    fn fill(&self, grpc: &mut Grpc, folder: &str, keys: usize, puts: usize) -> Result<usize> {
+        let mut all = (0..puts).map(|at| then_put(&key(folder, at % keys), self.value(at)));
+        grpc.ask_all("KV/Txn", 4, |_, _| {
+            Some(all.by_ref().take(BATCH).collect::<Vec<_>>().concat()).filter(|it| !it.is_empty())
+        })?;
+        Ok(position(grpc)?[0])
+    }
+
+    /// Does `work` while another client calls `method` for one key. Returns the slowest call, too.
+    fn beside<T: Send>(
+        &self,
+        method: &str,
+        work: impl FnOnce() -> Result<T> + Send,
+    ) -> Result<(T, Duration)> {
+        let (mut grpc, mut slowest) = (Grpc::open(&self.members[0])?, Duration::ZERO);
+        position(&mut grpc)?;
+        thread::scope(|scope| {
+            let working = scope.spawn(work);
+            while !working.is_finished() {
+                let begun = Instant::now();
+                grpc.ask(method, &field(1, b"other"))?;
+                slowest = slowest.max(begun.elapsed());
+                pause_until(begun + Duration::from_millis(10));
+            }
+            Ok((working.join().expect("no panic")?, slowest))
+        })
+    }
+
+    fn value(&self, number: usize) -> &[u8] {
+        &self.noise[number * (self.value_bytes + 1) % NOISE_BYTES..][..self.value_bytes]
+    }
+}
+
+/// Keys don't sort in the order in which they are written.
+fn key(folder: &str, number: usize) -> Vec<u8> {
+    format!("{folder}/namespace-{:02}/object-{number:08}", number % 97).into_bytes()
+}
+
+/// The current revision and term.
+fn position(grpc: &mut Grpc) -> Result<[usize; 2]> {
+    Ok(revision_and_term(&grpc.ask("KV/Range", &field(1, b"other"))?))
+}
+
+fn list(grpc: &mut Grpc, request: &[u8], keys: usize) -> Result<()> {
+    expect(keys, "keys", fields(&grpc.ask("KV/Range", request)?, KVS).count())
+}
+
+/// Asks for a watch of each of these quiet keys.
+fn watch_keys(
+    grpc: &mut Grpc,
+    keys: std::ops::Range<usize>,
+    per_stream: usize,
+    from: usize,
+) -> Result<()> {
+    for first in keys.clone().step_by(per_stream) {
+        let stream = grpc.begin("Watch/Watch");
+        for at in first..keys.end.min(first + per_stream) {
+            let create = [field(1, &key("quiet", at)), number(START_REVISION, from)].concat();
+            grpc.send(stream, &field(1, &create), false)?;
+        }
+    }
+    Ok(())
+}
+
+fn watch_with_previous(member: &str, folder: &str) -> Result<Grpc> {
+    let mut grpc = Grpc::open(member)?;
+    let stream = grpc.begin("Watch/Watch");
+    grpc.send(stream, &field(1, &[below(folder), number(PREV_KV, 1)].concat()), false)?;
+    expect(0, "refusals", refusals(&mut grpc, 1)?).map(|()| grpc)
+}
+
+/// Waits for the responses to so many new watches, and counts those that were canceled.
+fn refusals(grpc: &mut Grpc, watches: usize) -> Result<usize> {
+    let (mut created, mut canceled) = (0, 0);
+    while created < watches {
+        let response = grpc.next_message()?;
+        created += number_in(&response, CREATED);
+        canceled += number_in(&response, CANCELED);
+    }
+    Ok(canceled)
+}
+
+/// Counts events until there are enough, or a watch ends.
+fn events(grpc: &mut Grpc, enough: usize) -> Result<usize> {
+    let mut seen = 0;
+    while seen < enough
+        && let Some(response) = grpc.receive()?.1.filter(|it| number_in(it, CANCELED) == 0)
+    {
+        seen += fields(&response, EVENTS).count();
+    }
+    Ok(seen)
+}
+
+fn expect(expected: usize, what: &str, found: usize) -> Result<()> {
+    let wrong = || Error::other(format!("expected {expected} {what}, but found {found}"));
+    (found == expected).then_some(()).ok_or_else(wrong)
+}
