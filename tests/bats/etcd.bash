@@ -58,3 +58,21 @@ has_metric() {
 is_closed() {
     ! (: <>"/dev/tcp/127.0.0.1/$port") 2>/dev/null
 }
+
+# together PATH BODY...: sends requests that the gateway finds all at once, and prints the answers.
+together() {
+    local body fd fds=()
+    kill -STOP "${pids[gateway]}"
+    for body in "${@:2}"; do
+        exec {fd}<>"/dev/tcp/127.0.0.1/$port"
+        # Unlike printf, cat sends it in one piece.
+        printf 'POST /v3/%s HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s' "$1" ${#body} "$body" >request
+        cat request >&"$fd"
+        fds+=("$fd")
+    done
+    kill -CONT "${pids[gateway]}"
+    for fd in "${fds[@]}"; do
+        sed '1,/^\r$/d' <&"$fd"
+        exec {fd}<&-
+    done
+}

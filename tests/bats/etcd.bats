@@ -4,24 +4,6 @@
 load common
 load etcd
 
-# together PATH BODY...: sends requests that the gateway finds all at once, and prints the answers.
-together() {
-    local body fd fds=()
-    kill -STOP "${pids[gateway]}"
-    for body in "${@:2}"; do
-        exec {fd}<>"/dev/tcp/127.0.0.1/$port"
-        # Unlike printf, cat sends it in one piece.
-        printf 'POST /v3/%s HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s' "$1" ${#body} "$body" >request
-        cat request >&"$fd"
-        fds+=("$fd")
-    done
-    kill -CONT "${pids[gateway]}"
-    for fd in "${fds[@]}"; do
-        sed '1,/^\r$/d' <&"$fd"
-        exec {fd}<&-
-    done
-}
-
 # Writes a request for a put of so many bytes to the file `long`.
 long_put() {
     { printf '{"key":"aw==","value":"' && head -c "$1" /dev/urandom | base64 -w 0 && echo '"}'; } >long
@@ -369,42 +351,4 @@ certify() {
     jq -r '.result.events[]? | .kv.value, .prev_kv.value // empty' seen | base64 -d | cmp - <(cat bytes text bytes)
     eventually jq -es 'length == 2' native
     jq -r '.value_b64 // (.value | @base64)' native | base64 -d | cmp - <(cat bytes text)
-}
-
-# Lets the gateway run as a user of its own, as in the package.
-as_packaged() {
-    setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
-    chmod a+x "$BATS_RUN_TMPDIR"
-    # That user may not be allowed to enter the checkout.
-    ln -L "${gateway[0]}" . 2>/dev/null || cp "${gateway[0]}" .
-    gateway=(setpriv --reuid 70001 --regid 70001 --clear-groups ./distdb-etcd)
-}
-
-@test "the gateway's user has more watches than open requests, and its writes go on" {
-    as_packaged
-    start_single --socket-mode 0666
-    start_gateway
-    printf '{"create_request":{"key":"aw=="}}%.0s' {1..5000} >creates
-    follow many watch @creates
-    eventually answers_with 5000 grep -c '"created"' many
-    answers_with '{"header":*' post kv/put '{"key":"aw=="}'
-    eventually answers_with 5000 grep -c '"events"' many
-}
-
-@test "clients have the rights of the gateway's user" {
-    as_packaged
-    start_single --socket-mode 0666
-    ctl access allow --yes 70001 read,write app/
-    ctl put secret 1
-    start_gateway
-    answers_with '{"header":*' post kv/put "{\"key\":\"$(b64 app/k)\"}"
-    fails kv/put "{\"key\":\"$(b64 secret)\"}" 403 7 'etcdserver: permission denied'
-    for path in kv/put kv/range; do
-        [ "$(together $path "{\"key\":\""{"$(b64 app/k)","$(b64 secret)"}'"}' | jq .code | xargs)" = 'null 7' ]
-    done
-    holds node1 secret 1
-    fails kv/compaction '{"revision":2}' 403 7 'etcdserver: permission denied'
-    answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"AA=="}'
-    follow denied watch "{\"create_request\":{\"key\":\"$(b64 secret)\"}}"
-    eventually grep -q '"canceled":true.*PermissionDenied desc = etcdserver: permission denied' denied
 }

@@ -1,0 +1,43 @@
+#!/usr/bin/env bats
+# The gateway as an unprivileged user.
+
+load common
+load etcd
+
+# Lets the gateway run as a user of its own, as in the package.
+as_packaged() {
+    setpriv --reuid nobody true 2>/dev/null || skip "only root can act as other users"
+    chmod a+x "$BATS_RUN_TMPDIR"
+    # That user may not be allowed to enter the checkout.
+    ln -L "${gateway[0]}" . 2>/dev/null || cp "${gateway[0]}" .
+    gateway=(setpriv --reuid 70001 --regid 70001 --clear-groups ./distdb-etcd)
+}
+
+@test "the gateway's user has more watches than open requests, and its writes go on" {
+    as_packaged
+    start_single --socket-mode 0666
+    start_gateway
+    printf '{"create_request":{"key":"aw=="}}%.0s' {1..5000} >creates
+    follow many watch @creates
+    eventually answers_with 5000 grep -c '"created"' many
+    answers_with '{"header":*' post kv/put '{"key":"aw=="}'
+    eventually answers_with 5000 grep -c '"events"' many
+}
+
+@test "clients have the rights of the gateway's user" {
+    as_packaged
+    start_single --socket-mode 0666
+    ctl access allow --yes 70001 read,write app/
+    ctl put secret 1
+    start_gateway
+    answers_with '{"header":*' post kv/put "{\"key\":\"$(b64 app/k)\"}"
+    fails kv/put "{\"key\":\"$(b64 secret)\"}" 403 7 'etcdserver: permission denied'
+    for path in kv/put kv/range; do
+        [ "$(together $path "{\"key\":\""{"$(b64 app/k)","$(b64 secret)"}'"}' | jq .code | xargs)" = 'null 7' ]
+    done
+    holds node1 secret 1
+    fails kv/compaction '{"revision":2}' 403 7 'etcdserver: permission denied'
+    answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"AA=="}'
+    follow denied watch "{\"create_request\":{\"key\":\"$(b64 secret)\"}}"
+    eventually grep -q '"canceled":true.*PermissionDenied desc = etcdserver: permission denied' denied
+}
