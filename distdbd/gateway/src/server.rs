@@ -102,7 +102,9 @@ impl Server {
             .max_send_buf_size(64 * 1024)
             // A stream that is not read must leave most of the connection's window to the others.
             .initial_stream_window_size(512 * 1024)
-            .initial_connection_window_size(4 * 1024 * 1024);
+            // h2 closes a connection with more than one short unread frame for each 512 bytes of
+            // this. A client may renew thousands of leases at once, or begin `CALLS_MAX` calls.
+            .initial_connection_window_size(16 * 1024 * 1024);
         // A client that waits for a lock takes a connection to the daemon, too.
         let pairs = usize::try_from(files_max.saturating_sub(FILES_KEPT) / 2);
         Self {
