@@ -11,6 +11,7 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
+const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const END_OR_ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
@@ -150,6 +151,14 @@ impl Grpc {
         }
     }
 
+    /// Waits until [`Self::receive`] has so many arrivals to return.
+    pub(crate) fn read_ahead(&mut self, arrivals: usize) -> io::Result<()> {
+        while self.arrivals.len() < arrivals {
+            self.read_frame()?;
+        }
+        Ok(())
+    }
+
     /// The next message of streams that must not end.
     pub(crate) fn next_message(&mut self) -> io::Result<Vec<u8>> {
         self.receive()?.1.ok_or_else(|| io::Error::other("the server ended a stream"))
@@ -194,6 +203,10 @@ impl Grpc {
                 self.calls.entry(id).and_modify(|call| call.granted += big_endian(&payload));
             }
             (PING, 0) => self.frame(PING, END_OR_ACK, 0, &payload),
+            (GOAWAY, _) => {
+                let reason = String::from_utf8_lossy(payload.get(8..).unwrap_or_default());
+                return Err(io::Error::other(format!("the server sent GOAWAY {reason}")));
+            }
             _ => {}
         }
         Ok(())

@@ -296,7 +296,7 @@ fn list(grpc: &mut Grpc, request: &[u8], keys: usize) -> Result<()> {
     expect(keys, "keys", fields(&grpc.ask("KV/Range", request)?, KVS).count())
 }
 
-/// Asks for a watch of each of these quiet keys.
+/// Asks for a watch of each of these quiet keys, about 10,000 at a time.
 fn watch_keys(
     grpc: &mut Grpc,
     keys: std::ops::Range<usize>,
@@ -304,6 +304,9 @@ fn watch_keys(
     from: usize,
 ) -> Result<()> {
     for first in keys.clone().step_by(per_stream) {
+        // A resumed watch gets its event, too.
+        let responses = if from == 0 { 1 } else { 2 };
+        grpc.read_ahead((first - keys.start).saturating_sub(10_000) * responses)?;
         let stream = grpc.begin("Watch/Watch");
         for at in first..keys.end.min(first + per_stream) {
             let create = [field(1, &key("quiet", at)), number(START_REVISION, from)].concat();
