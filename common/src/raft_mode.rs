@@ -15,7 +15,8 @@
 //! [`RaftMode`] coordinates three parts. Each owns its state, and calls only those below it:
 //!
 //! - `leadership` is what a leader does for the clients of all nodes: admission of writes,
-//!   proposals, read rounds, leadership transfer, joining, membership changes, and maintenance.
+//!   proposals, read rounds, leadership transfer, joining, membership changes, unlogged leases,
+//!   and maintenance.
 //! - `clients` has the requests of this node's clients: their order, their forwarding, and the
 //!   reads and claims that wait for the state.
 //! - `replica` has consensus and the state. Only it applies entries.
@@ -33,6 +34,7 @@ pub mod message;
 mod outcome;
 mod query;
 mod reading;
+mod renewals;
 mod replay;
 mod replica;
 mod report;
@@ -78,7 +80,7 @@ use crate::raft::{self, Raft, RecoverError, Standing, Way};
 use crate::raft_mode::clients::Clients;
 use crate::raft_mode::contribution::Form;
 use crate::raft_mode::leadership::{Leadership, Leading, holds_writes};
-use crate::raft_mode::message::{Answered, Message, Newcomer};
+use crate::raft_mode::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
 use crate::raft_mode::snapshot::Snapshot;
@@ -178,6 +180,7 @@ impl Protocol for RaftMode {
         self.leading(effects).begin_reads();
         self.clients.forward_reads(&mut Responder::early(&self.replica, effects));
         self.leading(effects).maintain_if_urgent();
+        self.leading(effects).maintain_leases();
         self.replica.release_history(now, |_| true);
         if self.replica.sweep() {
             self.timers.set_first(Timer::Sweep, now + SWEEP_PAUSE);
@@ -187,7 +190,8 @@ impl Protocol for RaftMode {
         self.replica.raft_mut().note_quota(is_over_quota);
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
         self.follow_raft(now, Way::after_save(effects.saving), effects);
-        if self.leadership.has_ended_trial(now, self.raft()) {
+        self.replica.note_contact(now);
+        if self.leadership.has_work(now, self.raft()) {
             self.timers.set_by(Timer::Rest, now);
         }
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {
@@ -381,7 +385,7 @@ impl RaftMode {
             }
             // It may tell a client that this node was removed, as requested.
             Message::Answer { ask, outcome } => {
-                if let Answered::ReadAt(index) = outcome {
+                if let Answered::ReadAt(index) | Answered::LeaseTimes(index, _) = outcome {
                     self.replica.raft_mut().expect_commit(index);
                 }
                 self.clients.on_answer(
@@ -394,6 +398,10 @@ impl RaftMode {
             Message::ClaimDecided { token, is_granted, revision } => {
                 let out = &mut Responder::early(&self.replica, effects);
                 self.clients.on_claim_decided(token, is_granted, revision, out);
+            }
+            Message::LeasePoll(poll) => self.on_lease_poll(from, &poll, effects),
+            Message::LeasePolled { term, number, ages_ms } => {
+                self.leading(effects).on_polled(from, term, number, &ages_ms);
             }
             Message::Join(newcomer) => self.leading(effects).on_join(from, newcomer),
             Message::JoinRefused(newcomer, refusal) => {
@@ -418,6 +426,20 @@ impl RaftMode {
                 Message::ClaimDecided { token, is_granted, revision: self.state().revision };
             Responder::early(&self.replica, effects).send(to, decided);
         }
+    }
+
+    fn on_lease_poll(&mut self, from: NodeId, poll: &LeasePoll, effects: &mut Effects) {
+        if !self.is_in_good_standing() || self.raft().has_removed(from) {
+            return;
+        }
+        let Some(ages_ms) = self.replica.on_lease_poll(poll) else { return };
+        let way = match poll.question {
+            LeaseQuestion::Remember => Way::Early,
+            // The term must be on the disk, or a former leader could be heard after a restart.
+            LeaseQuestion::Recall { .. } => Way::Late,
+        };
+        let answer = Message::LeasePolled { term: poll.term, number: poll.number, ages_ms };
+        Responder::new(&self.replica, way, effects).send(from, answer);
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
@@ -471,6 +493,7 @@ impl RaftMode {
         self.apply(way, effects);
         self.leading(effects).answer_reads(way);
         self.follow_leader(now, effects);
+        self.leading(effects).answer_leases(way);
         if self.leading(effects).end_handover() {
             self.dispatch(now, effects);
         }
@@ -518,7 +541,7 @@ impl RaftMode {
         let (term, Some(leader)) = led else { return };
         if leader == own {
             self.replica.on_elected(now);
-            self.leadership.on_elected(now);
+            self.leadership.on_elected(now, &self.replica);
             self.timers.set(Timer::Maintenance, now);
         } else {
             self.leading(effects).on_successor(leader);

@@ -238,6 +238,33 @@ gateways_write() {
     stop_writers
 }
 
+@test "the leases of register and the gateway last through an upgrade, and the gateway's become unlogged" {
+    [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
+    export DISTDB_NODE=node1
+    register() {
+        background "$today/distdbctl" register "$1" up --ttl 1h -- tail -f /dev/null
+        eventually holds node1 "services/$1/node1" up
+    }
+    renews() { [[ $(fetch /v3/lease/keepalive --data '{"ID":7}') == *'"TTL":"3600"'* ]]; }
+    renews_unlogged() {
+        before=$(of node1 status last_index)
+        renews && [ "$(of node1 status last_index)" = "$before" ]
+    }
+    bin=$released start_single
+    start_gateway node1
+    fetch /v3/lease/grant --fail-with-body --data '{"ID":7,"TTL":3600}'
+    renews
+    register old
+    kill_node node1
+    start_node node1
+    eventually renews
+    refute renews_unlogged
+    register new
+    ctl upgrade finalize
+    eventually renews_unlogged
+    holds node1 services/old/node1 up
+}
+
 @test "at version 1, the gateway refuses writes until the upgrade is finalized" {
     bin=$released start_single
     wait_for node1 synced

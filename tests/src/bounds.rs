@@ -77,6 +77,7 @@ impl Bounds<'_> {
             | "resign" | "leader" => self.of_raft(op),
             "scan" | "delete_range" | "transact" | "transact_fenced" | "watch_range"
             | "progress" | "member_urls" => self.of_ranges(op),
+            "lease_grant_unlogged" | "lease_keep_alive_unlogged" => self.of_raft(op),
             "put_many" => self.put_many(),
             "watch" => Request::Watch(Watch {
                 selection: self.selection(),

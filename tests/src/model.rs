@@ -263,14 +263,18 @@ impl Model {
         let due = self.leases.iter().filter(|(_, lease)| lease.ends_ms <= self.log_ms);
         let mut due: Vec<_> = due.map(|(id, lease)| (lease.ends_ms, *id)).collect();
         due.sort_unstable();
-        for (_, id) in &due {
+        self.end_leases(&due.into_iter().map(|(_, id)| id).collect::<Vec<_>>());
+        self.settle(held);
+    }
+
+    fn end_leases(&mut self, due: &[LeaseId]) {
+        for id in due {
             self.leases.remove(id);
         }
-        for (_, id) in &due {
+        for id in due {
             self.end_keys(*id, EventKind::Expire);
         }
-        self.end_claims(|_, _, lease| due.iter().any(|(_, id)| *id == lease));
-        self.settle(held);
+        self.end_claims(|_, _, lease| due.contains(&lease));
     }
 
     fn end_keys(&mut self, lease: LeaseId, kind: EventKind) -> u64 {

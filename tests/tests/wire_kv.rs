@@ -132,6 +132,18 @@ fn the_operations_of_version_2_keep_their_bytes() {
 }
 
 #[test]
+fn unlogged_leases_keep_their_bytes() {
+    let lease = LeaseId(7);
+    let grant = Request::LeaseGrantUnlogged(LeaseGrant { ttl_ms: 300, lease: Some(lease) });
+    assert_command(Command::Asked(grant), "00 21 ac02 0107");
+    assert_command(
+        Command::Asked(Request::LeaseKeepAliveUnlogged(NamedLease { lease })),
+        "00 22 07",
+    );
+    assert_command(Command::Expire(vec![(lease, 9)]), "07 01 0709");
+}
+
+#[test]
 fn a_fenced_transaction_keeps_its_bytes() {
     let line = r#"{"op":"transact_fenced","fence":9,"counts":[{"prefix":"a","count":2}],
         "then":[{"op":"incr","key":"k"}]}"#;

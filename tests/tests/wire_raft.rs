@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use common::cluster::joining::Refusal;
-use common::identity::{InvitationId, NodeId, NodeName};
+use common::identity::{InvitationId, LeaseId, NodeId, NodeName};
 use common::invitation::Ticket;
 use common::kv::outcome::{Outcome, Refused};
 use common::modes::Mode;
@@ -15,7 +15,9 @@ use common::raft::configuration::Configuration;
 use common::raft::log::{Entry, Payload};
 use common::raft::message::{Append, Appended, HealthReport, Message, Relayed};
 use common::raft::record::{Record, Tail};
-use common::raft_mode::message::{Answered, Ask, Message as ModeMessage, Newcomer};
+use common::raft_mode::message::{
+    Answered, Ask, LeasePoll, LeaseQuestion, LeaseRange, Message as ModeMessage, Newcomer,
+};
 use common::storage::FreeSpace;
 use common::term::{Ballot, EntryId, Index, Match, Stamp, Term};
 
@@ -126,6 +128,21 @@ fn health_keeps_its_bytes_of_version_3() {
     assert_message(decided, "0106 07 01 09");
     let what = Ask::ProposeUnder { rules: 5, command: Bytes::from_static(b"c") };
     assert_message(ModeMessage::Ask { ask: 1, term: Term(2), what }, "0101 01 02 03 05 0163");
+}
+
+#[test]
+fn unlogged_leases_keep_their_bytes_of_version_3() {
+    let (term, number, lease) = (Term(2), 3, LeaseId(7));
+    let poll = |question| {
+        ModeMessage::LeasePoll(LeasePoll { term, number, question, leases: vec![lease] })
+    };
+    assert_message(poll(LeaseQuestion::Remember), "0107 02 03 00 0107");
+    assert_message(poll(LeaseQuestion::Recall { applied: Index(9) }), "0107 02 03 0109 0107");
+    assert_message(ModeMessage::LeasePolled { term, number, ages_ms: vec![5] }, "0108 02 03 0105");
+    let what = Ask::LeaseTimes(LeaseRange { start: Some(lease), count: 1 });
+    assert_message(ModeMessage::Ask { ask: 1, term, what }, "0101 01 02 04 0107 01");
+    let outcome = Answered::LeaseTimes(Index(9), vec![(lease, 5)]);
+    assert_message(ModeMessage::Answer { ask: 1, outcome }, "0102 01 07 09 010705");
 }
 
 #[test]

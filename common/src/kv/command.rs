@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::access::Actor;
-use crate::identity::{InvitationId, NodeId, PublicKey};
+use crate::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use crate::key::Key;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
@@ -45,6 +45,9 @@ pub enum Command {
     ForgetValues(u64),
     /// A node joins with this invitation.
     Redeem { invitation: InvitationId, node: NodeId, key: PublicKey },
+    /// Ends unlogged leases, each only if its last grant or renewal in the log is still at this
+    /// index. From version 3 on.
+    Expire(Vec<(LeaseId, u64)>),
 }
 
 /// A client's number for one of its writes, by which a retry is recognised.

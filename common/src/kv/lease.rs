@@ -2,6 +2,9 @@
 //!
 //! They use the log's clock, which the leader writes into its entries. So all nodes expire a lease
 //! at the same entry, and wall clocks do not matter.
+//!
+//! An *unlogged* lease does not end by that clock, but by an entry that names it. So its renewals
+//! need no entries: see `raft_mode/leadership/leases.rs`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -20,12 +23,16 @@ pub const LEASES_MAX: usize = 1_000_000;
 const LEASE_BYTES: u64 = 256;
 const MEMBER_BYTES: u64 = 64;
 
+/// The log's clock never gets here. The end of an unlogged lease is this plus the index of its last
+/// entry, so that both kinds have the same rows, and earlier versions can restore a backup.
+const NEVER_MS: u64 = 1 << 63;
+
 /// A lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
     /// How long it lasts after each renewal.
     pub ttl_ms: u64,
-    /// Its end, by the log's clock.
+    /// Its end, by the log's clock; out of that clock's reach for an unlogged lease.
     pub ends_ms: u64,
     /// The keys that are removed at its end.
     pub keys: OrdSet<Key>,
@@ -35,6 +42,19 @@ pub struct Lease {
     pub is_own: bool,
     /// Who made it.
     pub owner: Option<Actor>,
+}
+
+impl Lease {
+    /// How long it still lasts at a time of the log's clock. Of an unlogged lease, the state knows
+    /// only the upper limit: its TTL.
+    pub fn remaining_ms(&self, log_ms: u64) -> u64 {
+        if self.logged_at().is_some() { self.ttl_ms } else { self.ends_ms.saturating_sub(log_ms) }
+    }
+
+    /// For an unlogged lease: the index of the last entry that has granted or renewed it.
+    pub(crate) fn logged_at(&self) -> Option<u64> {
+        self.ends_ms.checked_sub(NEVER_MS)
+    }
 }
 
 /// All leases.
@@ -145,10 +165,24 @@ impl Leases {
 
     /// Renews a lease for its whole duration, which is returned.
     pub fn keep_alive(&mut self, id: LeaseId, now_ms: u64) -> Option<u64> {
+        self.set_end(id, |ttl_ms| now_ms.saturating_add(ttl_ms))
+    }
+
+    /// The same by the entry at `index`, for a lease that is unlogged from then on.
+    pub(crate) fn keep_unlogged(&mut self, id: LeaseId, index: u64) -> Option<u64> {
+        self.set_end(id, |_| NEVER_MS.saturating_add(index))
+    }
+
+    /// Lets a lease be due at any time of the log's clock.
+    pub(crate) fn make_due(&mut self, id: LeaseId) {
+        self.set_end(id, |_| 0);
+    }
+
+    fn set_end(&mut self, id: LeaseId, end_by_ttl: impl FnOnce(u64) -> u64) -> Option<u64> {
         self.note_change(id);
         let lease = self.all.get_mut(&id)?;
         self.by_end.remove(&(lease.ends_ms, id));
-        lease.ends_ms = now_ms.saturating_add(lease.ttl_ms);
+        lease.ends_ms = end_by_ttl(lease.ttl_ms);
         self.by_end.insert((lease.ends_ms, id));
         Some(lease.ttl_ms)
     }
@@ -175,7 +209,25 @@ impl Leases {
 
     /// The next end of a lease, by the log's clock.
     pub fn ends_at(&self) -> Option<u64> {
-        self.by_end.get_min().map(|(ends_ms, _)| *ends_ms)
+        self.by_end.get_min().map(|(ends_ms, _)| *ends_ms).filter(|ends_ms| *ends_ms < NEVER_MS)
+    }
+
+    /// A lease, if it is unlogged.
+    pub(crate) fn unlogged(&self, id: LeaseId) -> Option<&Lease> {
+        self.get(id).filter(|lease| lease.logged_at().is_some())
+    }
+
+    pub(crate) fn has_unlogged(&self) -> bool {
+        self.by_end.get_max().is_some_and(|(ends_ms, _)| *ends_ms >= NEVER_MS)
+    }
+
+    /// The positions of the unlogged leases. Only an entry about a lease moves it.
+    pub(crate) fn unlogged_after(
+        &self,
+        position: Option<(u64, LeaseId)>,
+    ) -> impl Iterator<Item = (u64, LeaseId)> {
+        let from = position.map_or(Bound::Included((NEVER_MS, LeaseId(0))), Bound::Excluded);
+        self.by_end.range((from, Bound::Unbounded)).copied()
     }
 
     /// Attaches a key to a lease. Returns whether there is such a lease.
@@ -231,6 +283,11 @@ impl Leases {
     pub(crate) fn changes(&self) -> impl Iterator<Item = (Option<&Row>, Option<Row>)> {
         let now = |id: LeaseId| self.get(id).map(|lease| Row::of(id, lease));
         self.replaced.0.iter().map(move |(id, before)| (before.as_ref(), now(*id)))
+    }
+
+    /// The leases that the last entry has granted, renewed or ended.
+    pub(crate) fn changed(&self) -> impl Iterator<Item = LeaseId> {
+        self.replaced.0.keys().copied()
     }
 
     /// Must be called before a lease is changed.

@@ -6,7 +6,7 @@
 //!
 //! The leader writes two clocks into its entries. Leases and `once` use `log_ms`. A new leader
 //! continues it from its last value, so it is never faster than real time, stands still while
-//! nothing is written, and never goes back. `unix_ms` is the wall clock of the leader, and may go
+//! there is no leader, and never goes back. `unix_ms` is the wall clock of the leader, and may go
 //! back. It is used for look-ups by time, and for the expiry of invitations.
 
 mod cost;
@@ -273,6 +273,7 @@ impl State {
                 self.sessions.forget_values(*bytes, FORGOTTEN_AT_ONCE);
                 Ok(Outcome::Ticked)
             }
+            Command::Expire(leases) => Ok(self.expire_unlogged(leases, step)),
             Command::Withdraw { name, token } => Ok(self.withdraw(name, *token, step)),
             Command::Holds { change, node, has_keys } => {
                 self.modes.hear(*change, *node, *has_keys);
@@ -307,9 +308,11 @@ impl State {
             LogOp::MemberUrls(it) => self.set_urls(it),
             LogOp::Compact(Compact::To(floor)) => self.compact(*floor),
             LogOp::Compact(Compact::Older(ms)) => self.compact(self.first_within(self.log_ms, *ms)),
-            LogOp::LeaseGrant(grant) => self.grant(grant.lease, grant.ttl_ms, step),
+            LogOp::LeaseGrant(grant) => self.grant(grant, false, step),
+            LogOp::LeaseGrantUnlogged(grant) => self.grant(grant, true, step),
             LogOp::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease, step),
-            LogOp::LeaseKeepAlive(NamedLease { lease }) => self.keep_alive(*lease),
+            LogOp::LeaseKeepAlive(it) => self.keep_alive(it.lease, false, step),
+            LogOp::LeaseKeepAliveUnlogged(it) => self.keep_alive(it.lease, true, step),
             LogOp::Lock(lock) | LogOp::Elect(lock) => self.lock(lock, step),
             LogOp::Unlock(Unlock { name, by }) | LogOp::Resign(Unlock { name, by }) => {
                 Ok(self.unlock(name, *by, step))

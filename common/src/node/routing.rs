@@ -54,6 +54,7 @@ impl Node {
             R::Transact(_) | R::DeleteRange(_) | R::Scan(_) => by_consensus(self),
             R::MemberUrls(_) | R::PutMany(_) | R::TransactFenced(_) => by_consensus(self),
             R::LeaseGrant(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) => by_consensus(self),
+            R::LeaseGrantUnlogged(_) | R::LeaseKeepAliveUnlogged(_) => by_consensus(self),
             R::LeaseShow(_) | R::LeaseList(_) | R::Leader(_) => by_consensus(self),
             R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_) => by_consensus(self),
             R::Put(put) => self.mode_to_put(&put.key, put.acks),

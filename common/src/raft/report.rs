@@ -41,6 +41,12 @@ impl Raft {
         EntryId { term: self.term_of(index), index }
     }
 
+    /// Whether the entry at `index` changes the voters.
+    pub(crate) fn changes_voters(&self, index: Index) -> bool {
+        let before = self.configurations.at(Index(index.0.saturating_sub(1)));
+        !before.voters().eq(self.configurations.at(index).voters())
+    }
+
     /// The leader, if it is known and connected, or this node itself.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {

@@ -46,7 +46,7 @@ use crate::raft_mode::clients::grants::Grants;
 use crate::raft_mode::clients::pending::{Pending, Requests};
 use crate::raft_mode::clients::reads::Reads;
 use crate::raft_mode::contribution::{Content, Contribution, Form};
-use crate::raft_mode::message::{Answered, Ask, Message};
+use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};
 use crate::raft_mode::outcome::{incomparable, refused};
 use crate::raft_mode::query::{Query, check_reached};
 use crate::raft_mode::reading::Reading;
@@ -78,7 +78,7 @@ pub(super) struct Clients {
 #[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
 pub(super) enum Duty {
     Write(Bytes),
-    Read,
+    Read(Option<LeaseRange>),
     Lead(Request),
 }
 
@@ -175,7 +175,7 @@ impl Clients {
         }
         let duty = match &pending.work {
             Work::Write { command, .. } => Duty::Write(command.clone()),
-            Work::Read(_) => Duty::Read,
+            Work::Read(query) => Duty::Read(query.leases(replica)),
             Work::Lead(request) => Duty::Lead(request.clone()),
             Work::Await(_) => return None,
         };
@@ -205,7 +205,8 @@ impl Clients {
                 self.forwarding.ask(leader, vec![id], ask, out);
             }
             Duty::Lead(it) => self.forwarding.ask(leader, vec![id], Ask::Lead(Box::new(it)), out),
-            Duty::Read => self.forwarding.collect_read(id),
+            Duty::Read(Some(it)) => self.forwarding.ask(leader, vec![id], Ask::LeaseTimes(it), out),
+            Duty::Read(None) => self.forwarding.collect_read(id),
         }
         None
     }
@@ -286,6 +287,10 @@ impl Clients {
             Answered::ReadAt(index) => {
                 self.requests.await_index(id, index);
                 self.reads.await_index(id, index);
+            }
+            Answered::LeaseTimes(index, times) => {
+                self.requests.on_lease_times(id, times);
+                self.on_outcome(id, Answered::ReadAt(index), out);
             }
             Answered::Member(changed) => self.succeed(id, Reply::MemberChanged(changed), out),
             Answered::Transferred(leader) => {
@@ -629,9 +634,11 @@ impl Clients {
 /// Whether a change of the access rules must stop a call. An unrelated one must not end the leases
 /// and locks that a user has already.
 fn depends_on_rules(call: &Call) -> bool {
-    use Request::{LeaseKeepAlive, LeaseRevoke, Resign, Unlock};
-    let is_of_holder =
-        matches!(call.request, LeaseKeepAlive(_) | LeaseRevoke(_) | Unlock(_) | Resign(_));
+    use Request::{LeaseKeepAlive, LeaseKeepAliveUnlogged, LeaseRevoke, Resign, Unlock};
+    let is_of_holder = matches!(
+        call.request,
+        LeaseKeepAlive(_) | LeaseKeepAliveUnlogged(_) | LeaseRevoke(_) | Unlock(_) | Resign(_)
+    );
     !is_of_holder && call.user.as_ref().is_some_and(|user| !user.is_privileged)
 }
 

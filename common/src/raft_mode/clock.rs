@@ -1,5 +1,7 @@
 //! The clocks that a leader writes into its log entries.
 
+use std::time::Duration;
+
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
@@ -12,6 +14,12 @@ pub(super) struct Clock {
     wall: Option<(Time, u64)>,
     /// For a leader: when its leadership began, and the log's clock at that time.
     office: (Time, u64),
+    /// When this node last led or heard from a leader, and the term of that.
+    contact: Option<(Time, u64)>,
+    /// When the state last got the time from the log.
+    stamped: Time,
+    /// For how long since then there is known to have been a leader.
+    led: Duration,
 }
 
 impl Clock {
@@ -19,8 +27,28 @@ impl Clock {
         self.wall = Some((now, unix_ms));
     }
 
-    /// Continues the log's clock from its last value: how much time has passed since then is
-    /// unknown. So an election may prolong a lease, but never ends one too early (T1).
+    pub(super) fn on_stamped(&mut self) {
+        (self.stamped, self.led) = (self.now, Duration::ZERO);
+    }
+
+    pub(super) fn on_contact(&mut self, at: Time, term: u64) {
+        let before = self.contact.filter(|(_, its)| *its == term).map_or(at, |(before, _)| before);
+        self.led += at.since(before.max(self.stamped));
+        self.contact = Some((at.max(before), term));
+    }
+
+    /// How far the log's clock has run at least, since the last applied entry.
+    pub(super) fn led_ms(&self) -> u64 {
+        millis(self.led)
+    }
+
+    /// How long this node has been without a leader.
+    pub(super) fn outage(&self) -> Duration {
+        self.contact.map_or(Duration::MAX, |(at, _)| self.now.since(at))
+    }
+
+    /// Continues the log's clock from its last known value. The time without a leader does not
+    /// count. So an election may prolong a lease, but never ends one too early (T1).
     pub(super) fn begin_office(&mut self, now: Time, log_ms: u64) {
         self.office = (now, log_ms);
     }

@@ -1,11 +1,12 @@
 //! What a node does as the leader, for its own clients and for those of other nodes.
 //!
-//! Each part below has its own state and one rule, and sends nothing. [`Leading`] connects them
+//! Each part below has its own state and one rule, and answers nobody. [`Leading`] connects them
 //! with consensus, and sends each outcome to its requester.
 
 mod admission;
 mod handover;
 mod joining;
+mod leases;
 mod maintenance;
 mod members;
 mod proposals;
@@ -32,10 +33,11 @@ use crate::raft_mode::clients::{Clients, Duty};
 use crate::raft_mode::leadership::admission::Admission;
 use crate::raft_mode::leadership::handover::Handover;
 use crate::raft_mode::leadership::joining::Joining;
+use crate::raft_mode::leadership::leases::UnloggedLeases;
 use crate::raft_mode::leadership::maintenance::Maintenance;
 use crate::raft_mode::leadership::members::Plan;
 use crate::raft_mode::leadership::proposals::{Proposal, Proposals};
-use crate::raft_mode::leadership::rounds::Rounds;
+use crate::raft_mode::leadership::rounds::{Reader, Rounds};
 use crate::raft_mode::leadership::trials::{Trial, Trials};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
@@ -54,6 +56,7 @@ pub(super) struct Leadership {
     joining: Joining,
     trials: Trials,
     maintenance: Maintenance,
+    leases: UnloggedLeases,
     /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
     asked: BTreeMap<NodeId, u64>,
 }
@@ -69,7 +72,8 @@ impl Leadership {
         Leading { parts: self, replica, clients, effects }
     }
 
-    pub(super) fn on_elected(&mut self, now: Time) {
+    pub(super) fn on_elected(&mut self, now: Time, replica: &Replica) {
+        self.leases = UnloggedLeases::new(replica);
         self.maintenance = Maintenance::new(now);
         self.admission.on_elected();
     }
@@ -87,9 +91,9 @@ impl Leadership {
         self.proposals.has_forwarded()
     }
 
-    /// Whether [`Leading::end_trials`] has work.
-    pub(super) fn has_ended_trial(&self, now: Time, raft: &Raft) -> bool {
-        self.trials.first_ended(now, raft).is_some()
+    /// Whether [`Leading::end_trials`] or [`Leading::maintain_leases`] has work.
+    pub(super) fn has_work(&self, now: Time, raft: &Raft) -> bool {
+        self.trials.first_ended(now, raft).is_some() || self.leases.has_work(now, raft)
     }
 
     /// Whether writes fail for this node's quota while it leads.
@@ -122,12 +126,15 @@ impl Leading<'_> {
     pub(super) fn on_duty(&mut self, now: Time, id: RequestId, duty: Duty) {
         let (requester, term) = (Requester::Client(id), self.replica.raft().term());
         match duty {
-            Duty::Read => self.parts.rounds.queue(requester),
+            Duty::Read(leases) => self.parts.rounds.queue(Reader(requester, leases)),
             Duty::Lead(request) => {
                 self.clients.on_accepted(id, term);
                 self.lead(now, requester, request, None);
             }
             Duty::Write(command) => {
+                if self.parts.leases.renew(self.replica, &command, requester) {
+                    return self.clients.on_accepted(id, term);
+                }
                 let Err(failure) = self.admit(&command) else {
                     self.clients.on_accepted(id, term);
                     self.propose(command, requester);
@@ -163,16 +170,21 @@ impl Leading<'_> {
             Ask::Propose(command) | Ask::ProposeUnder { command, .. } => {
                 self.on_write(command, requester);
             }
-            Ask::Read => self.parts.rounds.queue(requester),
+            Ask::Read => self.parts.rounds.queue(Reader(requester, None)),
+            Ask::LeaseTimes(leases) => self.parts.rounds.queue(Reader(requester, Some(leases))),
             Ask::Lead(request) => self.lead(now, requester, *request, None),
         }
     }
 
     /// A write that is not from a client of this node. It may have to wait, like theirs.
     pub(super) fn on_write(&mut self, command: Bytes, requester: Requester) {
+        let is_held = holds_writes(self.replica);
+        if !is_held && self.parts.leases.renew(self.replica, &command, requester) {
+            return;
+        }
         if let Err(failure) = self.admit(&command) {
             self.refuse_write(&command, requester, failure);
-        } else if holds_writes(self.replica) {
+        } else if is_held {
             self.parts.handover.hold(command, requester);
         } else {
             self.propose(command, requester);
@@ -193,11 +205,10 @@ impl Leading<'_> {
 
     /// Proposes the maintenance that is due.
     pub(super) fn maintain(&mut self) {
+        self.parts.leases.repeat(&mut Responder::early(self.replica, self.effects));
         let Some(command) = self.parts.maintenance.due(self.replica) else { return };
-        let command = command.encode(&Origin::default());
-        if admission::check_free_space(self.replica, &command, 0).is_ok() {
-            self.propose(command, Requester::Itself);
-            self.parts.maintenance.on_proposed(self.replica.raft().log().last().index);
+        if let Some(index) = self.propose_own(&command) {
+            self.parts.maintenance.on_proposed(index);
         }
     }
 
@@ -205,6 +216,27 @@ impl Leading<'_> {
     pub(super) fn maintain_if_urgent(&mut self) {
         if maintenance::is_urgent(self.replica) {
             self.maintain();
+        }
+    }
+
+    /// Polls the voters about unlogged leases, and ends those whose time is over.
+    pub(super) fn maintain_leases(&mut self) {
+        self.parts.leases.poll(&mut Responder::early(self.replica, self.effects));
+        let Some(command) = self.parts.leases.due(self.replica) else { return };
+        if let Some(index) = self.propose_own(&command) {
+            self.parts.leases.on_proposed(self.replica.now(), index);
+        }
+    }
+
+    pub(super) fn on_polled(&mut self, voter: NodeId, term: Term, number: u64, ages_ms: &[u64]) {
+        self.parts.leases.on_polled(voter, term, number, ages_ms);
+        self.answer_leases(Way::Early);
+    }
+
+    /// Answers the confirmed renewals, and the reads of remaining times.
+    pub(super) fn answer_leases(&mut self, way: Way) {
+        while let Some((requester, answered)) = self.parts.leases.next_answer(self.replica) {
+            self.respond(requester, answered, way);
         }
     }
 
@@ -216,6 +248,7 @@ impl Leading<'_> {
         way: Way,
     ) {
         self.parts.admission.on_applied(id.index);
+        self.parts.leases.on_applied(self.replica, result.is_some());
         while let Some((proposed, Proposal { requester, change })) =
             self.parts.proposals.take_up_to(id.index)
         {
@@ -258,20 +291,25 @@ impl Leading<'_> {
     pub(super) fn answer_reads(&mut self, way: Way) {
         while let Some((round, readers)) = self.parts.rounds.next_confirmed(self.replica.raft()) {
             self.effects.observe(Event::ServeRead { round: round.number, index: round.index.0 });
-            for reader in readers {
+            for Reader(reader, leases) in readers {
                 if let Requester::Peer { node, .. } = reader {
                     // The node must first know that this much is committed.
                     self.replica.raft_mut().tell_commit(node);
                 }
-                self.respond(reader, Answered::ReadAt(round.index), way);
+                match leases {
+                    Some(leases) => self.parts.leases.read(reader, leases),
+                    None => self.respond(reader, Answered::ReadAt(round.index), way),
+                }
             }
         }
     }
 
-    /// This node has lost its leadership. Its reads go to the next leader, since they are harmless.
+    /// This node has lost its leadership. Its reads and renewals go to the next leader, since they
+    /// are harmless.
     pub(super) fn resign(&mut self) {
-        for reader in self.parts.rounds.take_all() {
-            self.respond(reader, Answered::NotLeader, Way::Early);
+        let readers = self.parts.rounds.take_all().map(|Reader(reader, _)| reader);
+        for requester in readers.chain(self.parts.leases.resign()) {
+            self.respond(requester, Answered::NotLeader, Way::Early);
         }
         self.await_successor();
     }
@@ -443,6 +481,14 @@ impl Leading<'_> {
         }
         self.effects.observe(Event::Propose { entry });
         self.parts.proposals.add(entry, requester, None);
+    }
+
+    /// Proposes maintenance, if the disks have space for it.
+    fn propose_own(&mut self, command: &Command) -> Option<Index> {
+        let command = command.encode(&Origin::default());
+        admission::check_free_space(self.replica, &command, 0).ok()?;
+        self.propose(command, Requester::Itself);
+        Some(self.replica.raft().log().last().index)
     }
 
     fn configure(&mut self, now: Time, next: Configuration) -> EntryId {

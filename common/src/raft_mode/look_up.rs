@@ -48,12 +48,12 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
             let lease = state.leases.get(*id).ok_or_else(no_lease)?;
             let (keys, next) = keys_of(lease, start.as_deref());
             let (keys, more) = (Some(keys), next.is_some());
-            Reply::Lease(Lease { keys, more, next, ..told(state, *id, lease) })
+            Reply::Lease(Lease { keys, more, next, ..told(stamp, *id, lease) })
         }
         QueryOp::LeaseList(LeaseList { start, .. }) => {
             let mut leases = state.leases.since(*start);
             let page = leases.by_ref().take(PAGE_ITEMS_MAX);
-            let page = page.map(|(id, lease)| told(state, id, lease)).collect();
+            let page = page.map(|(id, lease)| told(stamp, id, lease)).collect();
             let next = leases.next().map(|(id, _)| id);
             Reply::Leases(Leases { leases: page, more: next.is_some(), next })
         }
@@ -216,11 +216,11 @@ fn diff(
     reply::Diff { items, more: false, next: None, to }
 }
 
-fn told(state: &State, id: LeaseId, lease: &lease::Lease) -> Lease {
+fn told(stamp: Stamp, id: LeaseId, lease: &lease::Lease) -> Lease {
     Lease {
         lease: id,
         ttl_ms: lease.ttl_ms,
-        remaining_ms: lease.ends_ms.saturating_sub(state.log_ms),
+        remaining_ms: lease.remaining_ms(stamp.log_ms),
         keys_count: lease.keys.len() as u64,
         owner: lease.owner.as_ref().map(|owner| owner.user().to_owned()),
         keys: None,

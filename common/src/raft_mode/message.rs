@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::hello::is_address;
 use crate::cluster::joining::Refusal;
-use crate::identity::{NodeId, NodeName, PublicKey};
+use crate::identity::{LeaseId, NodeId, NodeName, PublicKey};
 use crate::invitation::Ticket;
 use crate::key::Key;
 use crate::kv::outcome::Outcome;
@@ -18,6 +18,9 @@ use crate::term::{Index, Term};
 
 /// The longest reason that is sent.
 const REASON_BYTES_MAX: usize = 1_024;
+
+/// The most leases in a poll: it fits into a short frame, and takes a step about a millisecond.
+pub(super) const POLLED_LEASES_MAX: usize = 2_048;
 
 /// A message. Add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +49,36 @@ pub enum Message {
     AskClaim { name: Key, token: u64 },
     /// The answer to `AskClaim` if the claim was granted or has ended by this revision.
     ClaimDecided { token: u64, is_granted: bool, revision: u64 },
+    /// From version 3 on.
+    LeasePoll(LeasePoll),
+    /// The answer to a `LeasePoll`; to a recall, with the time since each lease was renewed.
+    LeasePolled { term: Term, number: u64, ages_ms: Vec<u64> },
+}
+
+/// A leader's question to the voters about unlogged leases.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeasePoll {
+    pub term: Term,
+    /// Counted from 1 in each term.
+    pub number: u64,
+    pub question: LeaseQuestion,
+    pub leases: Vec<LeaseId>,
+}
+
+/// What a [`LeasePoll`] asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseQuestion {
+    /// Count the leases as just renewed.
+    Remember,
+    /// Report when they were renewed. They exist after the entry `applied`.
+    Recall { applied: Index },
+}
+
+/// The first `count` leases from an id on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseRange {
+    pub start: Option<LeaseId>,
+    pub count: usize,
 }
 
 /// A node that wants to join.
@@ -70,6 +103,8 @@ pub enum Ask {
     Lead(Box<Request>),
     /// As `Propose`, but only if the access rules still have this digest. From version 3 on.
     ProposeUnder { rules: u64, command: Bytes },
+    /// As `Read`, and tell how long these leases still last. From version 3 on.
+    LeaseTimes(LeaseRange),
 }
 
 /// The leader's answer to an [`Ask`].
@@ -104,6 +139,8 @@ pub enum Answered {
     },
     /// The settings after the request.
     Settings(Settings),
+    /// As `ReadAt`, with the remaining milliseconds of leases, in the order of their ids.
+    LeaseTimes(Index, Vec<(LeaseId, u64)>),
 }
 
 impl Answered {
@@ -131,7 +168,9 @@ impl Message {
     pub fn is_believable(&self, term: Term) -> bool {
         match self {
             Self::Raft(message) => message.is_believable(term),
-            Self::Ask { term: theirs, .. } => theirs.is_believable(term),
+            Self::Ask { term: theirs, .. }
+            | Self::LeasePoll(LeasePoll { term: theirs, .. })
+            | Self::LeasePolled { term: theirs, .. } => theirs.is_believable(term),
             Self::Answer { .. } | Self::Join(_) | Self::JoinRefused(..) => true,
             Self::AskClaim { .. } | Self::ClaimDecided { .. } => true,
         }
@@ -142,9 +181,14 @@ impl Message {
         match self {
             Self::Raft(message) => message.is_plausible(),
             Self::Ask { term, .. } => term.0 < NUMBER_MAX,
-            Self::Answer { outcome: Answered::ReadAt(index), .. } => index.0 < NUMBER_MAX,
+            Self::Answer {
+                outcome: Answered::ReadAt(index) | Answered::LeaseTimes(index, _),
+                ..
+            } => index.0 < NUMBER_MAX,
             Self::Answer { .. } | Self::AskClaim { .. } => true,
             Self::ClaimDecided { revision, .. } => *revision < NUMBER_MAX,
+            Self::LeasePoll(poll) => poll.leases.len() <= POLLED_LEASES_MAX,
+            Self::LeasePolled { ages_ms, .. } => ages_ms.len() <= POLLED_LEASES_MAX,
             Self::Join(who) => is_address(&who.address),
             Self::JoinRefused(who, why) => {
                 is_address(&who.address) && why.reason.len() <= REASON_BYTES_MAX

@@ -1,23 +1,27 @@
 //! What a read asks for, and whether the state can answer it yet.
 
+use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::kv::page::PAGE_ITEMS_MAX;
 use crate::kv::state::State;
 use crate::modes::change::Stage;
 use crate::ops::cluster::Modes;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::locks::Leader;
-use crate::ops::reply::Reply;
+use crate::ops::reply::{Lease, Reply};
 use crate::ops::request::Request;
 use crate::raft_mode::answer::{awaits, has_keys};
 use crate::raft_mode::look_up::look_up;
+use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;
 
 /// A query of the state.
-#[expect(clippy::large_enum_variant, reason = "nearly all are requests")]
 #[derive(Debug)]
 pub(super) enum Query {
     /// A client's request.
     Asked(Request),
+    /// The same about leases, with their remaining milliseconds by the leader's clock.
+    Timed(Request, Vec<(LeaseId, u64)>),
     /// The mode table after a row was set, or after this change was decided.
     ModesSet(Option<u64>),
     /// The access rules after a change.
@@ -28,14 +32,28 @@ impl Query {
     /// The answer from this node's state.
     pub(super) fn answer(&self, replica: &Replica) -> Result<Reply, Failure> {
         match self {
-            Self::Asked(request) => look_up(replica.state(), replica.stamp(), request),
-            Self::RulesSet => look_up(replica.state(), replica.stamp(), &Request::AccessList),
+            Self::Asked(request) => look_up(replica.state(), replica.read_stamp(), request),
+            Self::RulesSet => look_up(replica.state(), replica.read_stamp(), &Request::AccessList),
+            Self::Timed(request, times) => {
+                look_up(replica.state(), replica.read_stamp(), request).map(|it| timed(it, times))
+            }
             Self::ModesSet(change) => {
                 check_changed(replica, *change)?;
                 let modes = replica.state().modes.to_rows();
                 Ok(Reply::Modes(Modes { modes, changed: Some(true) }))
             }
         }
+    }
+
+    /// The leases whose remaining times the leader has to tell. Before version 3, the log has them.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others show no leases")]
+    pub(super) fn leases(&self, replica: &Replica) -> Option<LeaseRange> {
+        let (start, count) = match self {
+            Self::Asked(Request::LeaseShow(show)) => (Some(show.lease), 1),
+            Self::Asked(Request::LeaseList(list)) => (list.start, PAGE_ITEMS_MAX),
+            _ => return None,
+        };
+        (replica.raft().version() >= 3).then_some(LeaseRange { start, count })
     }
 
     /// The lock for whose next holder it waits.
@@ -52,6 +70,21 @@ impl Query {
         let open = state.modes.open_change().map(|change| change.index);
         matches!(self, Self::ModesSet(Some(change)) if open == Some(*change))
     }
+}
+
+/// A lease that the leader has not named was granted since, and keeps the time from the state.
+fn timed(mut reply: Reply, times: &[(LeaseId, u64)]) -> Reply {
+    let correct = |lease: &mut Lease| {
+        if let Ok(at) = times.binary_search_by_key(&lease.lease, |(id, _)| *id) {
+            lease.remaining_ms = times[at].1;
+        }
+    };
+    if let Reply::Lease(lease) = &mut reply {
+        correct(lease);
+    } else if let Reply::Leases(page) = &mut reply {
+        page.leases.iter_mut().for_each(correct);
+    }
+    reply
 }
 
 /// Checks that the cluster has reached a revision that a client has seen.

@@ -91,7 +91,7 @@ impl Reading {
         };
         let reader = Reader { request, form, header, way: out.way(), revision };
         if cost <= replica.cost_max() / READS_PER_STEP {
-            self.deliver(reader, asked, find(state, replica.stamp(), asked, sorted), out);
+            self.deliver(reader, asked, find(state, replica.read_stamp(), asked, sorted), out);
         } else if self.waiting.len() < WAITING_MAX {
             self.waiting.push_back((reader, asked.clone(), state.clone()));
         } else {
@@ -113,7 +113,7 @@ impl Reading {
             }
         }
         while let Some((reader, asked, state)) = self.next_waiting() {
-            let (stamp, its) = (replica.stamp(), asked.clone());
+            let (stamp, its) = (replica.read_stamp(), asked.clone());
             let found = replica.jobs().begin(move || find(&state, stamp, &its, None));
             self.running.push(Running { reader, asked, found, is_abandoned: false });
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -10,7 +11,7 @@ use crate::access::Rules;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::upgrade::Upgrade;
 use crate::config::Config;
-use crate::identity::{NodeId, NodeName};
+use crate::identity::{LeaseId, NodeId, NodeName};
 use crate::kv::command::{Command, Proposal};
 use crate::kv::journal::Journal;
 use crate::kv::outcome::Outcome;
@@ -27,7 +28,8 @@ use crate::raft::{Machine, Raft, Standing};
 use crate::raft_mode::Effects;
 use crate::raft_mode::clock::Clock;
 use crate::raft_mode::jobs::{Jobs, Promise};
-use crate::raft_mode::message::Message;
+use crate::raft_mode::message::{LeasePoll, Message};
+use crate::raft_mode::renewals::Renewals;
 use crate::raft_mode::retention::Retention;
 use crate::raft_mode::snapshot::Snapshot;
 use crate::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
@@ -45,6 +47,7 @@ pub(super) struct Replica {
     state: State,
     journal: Journal,
     clock: Clock,
+    renewals: Renewals,
     /// The newest version that each connected peer knows.
     versions: BTreeMap<NodeId, u32>,
     /// The access rules of `state`, and their digest.
@@ -80,6 +83,7 @@ impl Replica {
             state,
             journal,
             clock,
+            renewals: Renewals::default(),
             versions,
             rules,
             jobs,
@@ -173,6 +177,48 @@ impl Replica {
 
     pub(super) fn begin_step(&mut self, now: Time) {
         self.clock.now = now;
+        self.renewals.begin_step(now);
+    }
+
+    /// Lets the log's clock run between entries, for as long as there is a leader.
+    pub(super) fn note_contact(&mut self, now: Time) {
+        let own = self.raft.leads().then_some(Duration::ZERO);
+        if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
+            self.clock.on_contact(Time(now.0.saturating_sub(silence)), self.raft.term());
+        }
+    }
+
+    /// The time for a read at any node: the log's clock has at least reached it.
+    pub(super) fn read_stamp(&self) -> Stamp {
+        Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
+    }
+
+    /// How long this node has been without a leader.
+    pub(super) fn outage(&self) -> Duration {
+        self.clock.outage()
+    }
+
+    pub(super) fn remember_renewal(&mut self, lease: LeaseId) {
+        self.renewals.renew(self.clock.now, lease);
+    }
+
+    /// The time since the last renewal of an unlogged lease that this node knows.
+    pub(super) fn age_of(&self, lease: LeaseId) -> Duration {
+        self.renewals.age(self.clock.now, lease)
+    }
+
+    pub(super) fn on_lease_poll(&mut self, poll: &LeasePoll) -> Option<Vec<u64>> {
+        self.renewals.on_poll(self.clock.now, poll, &self.raft, &self.state.leases)
+    }
+
+    /// Notes the time at which a running node has applied an entry.
+    fn note_applied(&mut self, index: Index, payload: &Payload) {
+        if payload.command().is_some() {
+            self.clock.on_stamped();
+            self.renewals.on_applied(self.clock.now, &self.state.leases);
+        } else if self.raft.changes_voters(index) {
+            self.renewals.renew_all(self.clock.now);
+        }
     }
 
     pub(super) fn on_wall(&mut self, now: Time, unix_ms: u64) {
@@ -219,6 +265,7 @@ impl Replica {
             self.raft.save_commit();
         }
         self.count_as_applied(id.index, &entry.payload);
+        self.note_applied(id.index, &entry.payload);
         Some((id, applied))
     }
 
@@ -365,6 +412,8 @@ impl Replica {
         }
         self.journal.skip_to(last.index.0, &state);
         self.replace_state(state);
+        self.clock.on_stamped();
+        self.renewals.renew_all(now);
         self.describe_state();
         true
     }
@@ -486,7 +535,8 @@ impl Replica {
             let entry = log.get(Index(index))?;
             entry.payload.command().map(|(stamp, _)| stamp.log_ms)
         });
-        stamps.fold(self.state.log_ms, u64::max)
+        // This node has not timed the entries that it has yet to apply.
+        stamps.max().map_or(self.read_stamp().log_ms, |last| last.max(self.state.log_ms))
     }
 }
 

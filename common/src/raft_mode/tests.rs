@@ -15,6 +15,7 @@ mod sessions;
 mod sizes;
 mod snapshots;
 mod states;
+mod unlogged;
 mod versions;
 
 use std::time::Duration;

@@ -119,6 +119,7 @@ impl Daemon {
                 Err(error) => return error,
             };
             node.note_term(status.term, status.ready);
+            node.note_version(&status);
             node.note_revision(status.revision);
             let (leadership, pause) = match status.leader {
                 Some(_) => {

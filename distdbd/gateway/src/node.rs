@@ -4,7 +4,7 @@ pub(crate) mod batching;
 pub(crate) mod feed;
 pub(crate) mod inbox;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -52,6 +52,7 @@ pub(crate) struct Node {
     cluster: u64,
     term: AtomicU64,
     revision: AtomicU64,
+    cluster_version: AtomicU32,
     /// Whether the last request that would store something was refused for lack of space.
     was_refused: AtomicBool,
     /// The daemon stops reading a connection while many long answers are due on it. So each kind of
@@ -84,6 +85,7 @@ impl Node {
             cluster: status.cluster.map_or(0, |cluster| cluster.0),
             term: status.term.into(),
             revision: status.revision.into(),
+            cluster_version: version_of(status).into(),
             was_refused: AtomicBool::new(false),
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
             puts: Batches::default(),
@@ -112,6 +114,15 @@ impl Node {
         if is_current {
             self.term.fetch_max(term, Ordering::Relaxed);
         }
+    }
+
+    pub(crate) fn note_version(&self, status: &NodeStatus) {
+        self.cluster_version.store(version_of(status), Ordering::Relaxed);
+    }
+
+    /// Whether the cluster's version allows a request.
+    pub(crate) fn supports(&self, request: &Request) -> bool {
+        request.version() <= self.cluster_version.load(Ordering::Relaxed)
     }
 
     /// The header of an answer at this revision.
@@ -210,10 +221,14 @@ fn lane_of(request: &Request) -> usize {
     match request {
         _ if request.is_local() => 0,
         _ if request.lists() => 1,
-        Request::LeaseKeepAlive(_) => 2,
+        Request::LeaseKeepAlive(_) | Request::LeaseKeepAliveUnlogged(_) => 2,
         _ if request.may_change() => 3,
         _ => 4,
     }
+}
+
+fn version_of(status: &NodeStatus) -> u32 {
+    status.raft.as_ref().map_or(0, |raft| raft.cluster_version)
 }
 
 pub(crate) fn stopping() -> Error {

@@ -63,11 +63,12 @@ impl Lane {
             Message::Broadcast(_) => Self::Broadcast,
             Message::Causal(_) => Self::Causal,
             Message::Probe(_) => Self::Urgent,
-            Message::Raft(RaftMode::Ask { .. }) => Self::Asks,
+            Message::Raft(RaftMode::Ask { .. } | RaftMode::LeasePoll(_)) => Self::Asks,
             Message::Raft(
                 RaftMode::Answer { .. }
                 | RaftMode::Join(_)
                 | RaftMode::JoinRefused(..)
+                | RaftMode::LeasePolled { .. }
                 | RaftMode::AskClaim { .. }
                 | RaftMode::ClaimDecided { .. },
             ) => Self::Answers,

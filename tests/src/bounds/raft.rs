@@ -36,6 +36,10 @@ impl Bounds<'_> {
             }
             "lease_revoke" => Request::LeaseRevoke(NamedLease { lease }),
             "lease_keep_alive" => Request::LeaseKeepAlive(NamedLease { lease }),
+            "lease_grant_unlogged" | "lease_keep_alive_unlogged" => {
+                let logged = self.of_raft(op.trim_end_matches("_unlogged"));
+                logged.to_unlogged().expect("it is a grant or a renewal")
+            }
             "lease_show" => Request::LeaseShow(LeaseShow::new(lease)),
             "lease_list" => Request::LeaseList(LeaseList::new()),
             "lock" => Request::Lock(self.lock(name, lease)),

@@ -17,7 +17,9 @@ mod soundness;
 mod streams;
 pub mod watches;
 
-use common::identity::NodeId;
+use std::time::Duration;
+
+use common::identity::{LeaseId, NodeId};
 use common::key::Key;
 use common::modes::Mode;
 use common::node::{Node, Record};
@@ -138,6 +140,12 @@ impl RaftChecks {
     /// The cluster has ended its lease or its lock.
     pub fn judge_belief(&self, belief: &leases::Belief) -> Result<(), Violation> {
         named("leases outlast their holders' deadlines", leases::judge(self.ledger.state(), belief))
+    }
+
+    /// A lease of at most this TTL whose end is not committed, if there is one.
+    pub fn lease_within(&self, ttl: Duration) -> Option<LeaseId> {
+        let mut leases = self.ledger.state().leases.iter();
+        leases.find(|(_, lease)| Duration::from_millis(lease.ttl_ms) <= ttl).map(|(id, _)| id)
     }
 
     /// A request that has not been answered, if there is one.

@@ -20,7 +20,10 @@ pub(super) fn message(message: &raft_mode::Message) -> String {
             format!("Ask #{} {}", ask % 1_000_000, asked(what))
         }
         raft_mode::Message::Join(who) => format!("Join {}", who.name),
-        raft_mode::Message::AskClaim { .. } | raft_mode::Message::ClaimDecided { .. } => {
+        raft_mode::Message::AskClaim { .. }
+        | raft_mode::Message::ClaimDecided { .. }
+        | raft_mode::Message::LeasePoll(_)
+        | raft_mode::Message::LeasePolled { .. } => {
             format!("{message:?}")
         }
         raft_mode::Message::JoinRefused(_, why) => format!("JoinRefused: {}", why.reason),
@@ -153,7 +156,7 @@ fn matched(outcome: &Match) -> String {
 fn asked(what: &Ask) -> String {
     match what {
         Ask::Propose(_) | Ask::ProposeUnder { .. } => "propose".to_owned(),
-        Ask::Read => "read".to_owned(),
+        Ask::Read | Ask::LeaseTimes(_) => "read".to_owned(),
         Ask::Lead(request) => super::request(request),
     }
 }
@@ -162,7 +165,7 @@ fn outcome_of(outcome: &Answered) -> String {
     match outcome {
         Answered::Applied { duplicate: false, .. } => "applied".to_owned(),
         Answered::Applied { duplicate: true, .. } => "applied before".to_owned(),
-        Answered::ReadAt(index) => format!("read at {}", index.0),
+        Answered::ReadAt(index) | Answered::LeaseTimes(index, _) => format!("read at {}", index.0),
         Answered::Member(_) => "members changed".to_owned(),
         Answered::Settings(_) => "settings".to_owned(),
         Answered::Transferred(leader) => format!("{leader} leads"),

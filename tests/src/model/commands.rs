@@ -22,6 +22,7 @@ impl Model {
         match command {
             Command::Asked(request) => self.do_asked(request),
             Command::Withdraw { name, token } => self.withdraw(name, *token),
+            Command::Expire(leases) => Ok(self.expire_unlogged(leases)),
             Command::Tick => {
                 self.modes.tick();
                 Ok(Outcome::Ticked)
@@ -59,8 +60,13 @@ impl Model {
                 let lease = self.grant(*lease, *ttl_ms, false)?;
                 Ok(Outcome::Leased { lease, ttl_ms: *ttl_ms, keys: 0 })
             }
+            Request::LeaseGrantUnlogged(LeaseGrant { ttl_ms, lease }) => {
+                let lease = self.grant(*lease, *ttl_ms, false)?;
+                self.keep_alive(lease, true)
+            }
+            Request::LeaseKeepAliveUnlogged(it) => self.keep_alive(it.lease, true),
             Request::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease),
-            Request::LeaseKeepAlive(NamedLease { lease }) => self.keep_alive(*lease),
+            Request::LeaseKeepAlive(NamedLease { lease }) => self.keep_alive(*lease, false),
             Request::Lock(lock) | Request::Elect(lock) => self.lock(lock),
             Request::Unlock(Unlock { name, by }) | Request::Resign(Unlock { name, by }) => {
                 self.unlock(name, *by)

@@ -12,6 +12,9 @@ use super::{Done, Model, ModelLease};
 /// From one name of a lease to the next that is tried.
 const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
+/// An unlogged lease has this plus the index of its last entry as its end.
+const NEVER_MS: u64 = 1 << 63;
+
 impl Model {
     pub(crate) fn grant(
         &mut self,
@@ -42,10 +45,20 @@ impl Model {
         Ok(Outcome::Revoked { deleted, revision: self.revision() })
     }
 
-    pub(crate) fn keep_alive(&mut self, id: LeaseId) -> Done {
+    pub(crate) fn expire_unlogged(&mut self, named: &[(LeaseId, u64)]) -> Outcome {
+        let is_named = |(id, lease): &(&LeaseId, &ModelLease)| {
+            named.iter().any(|(it, index)| it == *id && lease.ends_ms == NEVER_MS + index)
+        };
+        let due: Vec<_> = self.leases.iter().filter(is_named).map(|(id, _)| *id).collect();
+        self.end_leases(&due);
+        Outcome::Ticked
+    }
+
+    pub(crate) fn keep_alive(&mut self, id: LeaseId, becomes_unlogged: bool) -> Done {
         let now = self.log_ms;
         let lease = self.leases.get_mut(&id).ok_or(Refused::NoLease)?;
-        lease.ends_ms = now + lease.ttl_ms;
+        let is_unlogged = becomes_unlogged || lease.ends_ms >= NEVER_MS;
+        lease.ends_ms = if is_unlogged { NEVER_MS + self.index } else { now + lease.ttl_ms };
         let ttl_ms = lease.ttl_ms;
         let keys = self.keys.values().filter(|item| item.lease == Some(id)).count() as u64;
         Ok(Outcome::Leased { lease: id, ttl_ms, keys })

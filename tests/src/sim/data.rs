@@ -130,7 +130,7 @@ impl World {
 
     fn draw_lease(&mut self) -> Request {
         let lease = self.draw_lease_name();
-        match self.dice.below(5) {
+        let request = match self.dice.below(5) {
             0..2 => {
                 let ttl_ms = self.draw_ms(TTL);
                 Request::LeaseGrant(LeaseGrant { ttl_ms, lease: Some(lease) })
@@ -138,7 +138,13 @@ impl World {
             2 => Request::LeaseGrant(LeaseGrant::new(self.draw_ms(TTL))),
             3 => Request::LeaseKeepAlive(NamedLease { lease }),
             _ => Request::LeaseRevoke(NamedLease { lease }),
-        }
+        };
+        self.maybe_unlogged(request)
+    }
+
+    /// Makes half of all grants and renewals unlogged.
+    pub(super) fn maybe_unlogged(&mut self, request: Request) -> Request {
+        request.to_unlogged().filter(|_| self.dice.chance(0.5)).unwrap_or(request)
     }
 
     fn draw_ms(&mut self, about: Duration) -> u64 {

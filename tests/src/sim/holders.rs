@@ -219,7 +219,7 @@ impl Holder {
 
     fn begin(&mut self, now: Time, world: &mut World) -> Phase {
         let ttl_ms = millis(world.dice.between(TTL / 2, TTL * 2));
-        let call = Call::new(Request::LeaseGrant(LeaseGrant::new(ttl_ms)));
+        let call = Call::new(world.maybe_unlogged(Request::LeaseGrant(LeaseGrant::new(ttl_ms))));
         let policy = policy(self.seed);
         let attempts = Attempts::new(now, call, now + policy.timeout, policy, &mut self.ids);
         let attempts = attempts.with_patience(Patience::Lasting);

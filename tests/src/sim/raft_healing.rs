@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use common::check::Violation;
 use common::identity::NodeId;
@@ -32,6 +33,9 @@ const ELECTION_MAX: u32 = 12;
 /// How many terms may begin after all faults have ended.
 const TERMS_MAX: u64 = 8;
 
+/// The TTL of the leases whose end a run waits for. Only storms have longer ones.
+const TTL_MAX: Duration = Duration::from_secs(3);
+
 /// The share of the runs in which disks stall for good afterwards.
 const STALLS: f64 = 0.4;
 
@@ -53,6 +57,7 @@ impl World {
             return Err(violation("terms settle", what));
         }
         self.replace_leader()?;
+        self.outlive_leases()?;
         self.judge_members()?;
         self.judge_stranger()?;
         self.judge_logs()?;
@@ -78,6 +83,16 @@ impl World {
         let until = self.now + self.profile.pace.election_timeout * ELECTION_MAX;
         if !self.run(until, |world| world.leader().is_some())? {
             return Err(violation("elections are short", format!("none leads at {until:?}")));
+        }
+        self.become_one()
+    }
+
+    /// Nobody renews a lease any more, so all end within their TTL.
+    fn outlive_leases(&mut self) -> Result<(), Violation> {
+        let left = |world: &Self| world.judge.of_raft().and_then(|it| it.lease_within(TTL_MAX));
+        let until = self.now + TTL_MAX + self.profile.pace.election_timeout * ELECTION_MAX;
+        if left(self).is_some() && !self.run(until, |world| left(world).is_none())? {
+            return Err(violation("leases end", format!("{:?} is left", left(self))));
         }
         self.become_one()
     }
@@ -260,7 +275,7 @@ impl World {
 
     /// Whoever asked is answered: by an outcome, or at a deadline.
     pub(super) fn answer_all(&mut self) -> Result<(), Violation> {
-        let until = self.now + std::time::Duration::from_secs(6);
+        let until = self.now + Duration::from_secs(6);
         let waiting = |world: &Self| world.judge.of_raft().and_then(RaftChecks::waiting);
         let is_over = |world: &Self| waiting(world).is_none();
         if self.run(until, is_over)? {

@@ -184,7 +184,8 @@ impl World {
     }
 
     fn grant(&mut self, machine: usize, ttl: Duration) -> Result<LeaseId, Violation> {
-        let answer = self.ask(machine, Request::LeaseGrant(LeaseGrant::new(millis(ttl))))?;
+        let grant = self.maybe_unlogged(Request::LeaseGrant(LeaseGrant::new(millis(ttl))));
+        let answer = self.ask(machine, grant)?;
         let Answer::Reply(_, Ok(Reply::Lease(granted))) = answer else {
             return Err(Violation { property: "liveness", what: format!("no lease: {answer:?}") });
         };

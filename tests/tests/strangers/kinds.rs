@@ -16,7 +16,7 @@ use common::clock::version::Version;
 use common::clock::{Dot, VectorClock};
 use common::cluster::members::{Member, Members};
 use common::cluster::probing::{Probe, Rumor};
-use common::identity::{Incarnation, InvitationId, NodeId};
+use common::identity::{Incarnation, InvitationId, LeaseId, NodeId};
 use common::invitation::{Denial, Ticket};
 use common::key::Key;
 use common::kv::command::{Command, Origin};
@@ -25,7 +25,9 @@ use common::ops::request::Request;
 use common::raft::configuration::Configuration;
 use common::raft::log::{Entry as LogEntry, Payload};
 use common::raft::message::{Append, Appended, Message as Raft, Relayed};
-use common::raft_mode::message::{Answered, Ask, Message as RaftMode, Newcomer};
+use common::raft_mode::message::{
+    Answered, Ask, LeasePoll, LeaseQuestion, Message as RaftMode, Newcomer,
+};
 use common::storage::FreeSpace;
 use common::term::{Ballot, EntryId, Index, Match, Term};
 use common::value::Value;
@@ -104,7 +106,16 @@ fn after_raft_mode(kind: &RaftMode) -> Option<RaftMode> {
         RaftMode::AskClaim { .. } => {
             RaftMode::ClaimDecided { token: 1, is_granted: true, revision: HIGH }
         }
-        RaftMode::ClaimDecided { .. } => return None,
+        RaftMode::ClaimDecided { .. } => RaftMode::LeasePoll(LeasePoll {
+            term: Term(HIGH),
+            number: 1,
+            question: LeaseQuestion::Remember,
+            leases: vec![LeaseId(1)],
+        }),
+        RaftMode::LeasePoll(_) => {
+            RaftMode::LeasePolled { term: Term(HIGH), number: 1, ages_ms: vec![HIGH] }
+        }
+        RaftMode::LeasePolled { .. } => return None,
     })
 }
 

@@ -34,7 +34,7 @@ impl Request {
             R::AccessAllow(allow) => allow.check(),
             R::AccessCheck(inquiry) => check_who(&inquiry.who),
             R::MemberInvite(invite) => invite.check(),
-            R::LeaseGrant(grant) => check_ttl(grant.ttl_ms),
+            R::LeaseGrant(grant) | R::LeaseGrantUnlogged(grant) => check_ttl(grant.ttl_ms),
             R::Elect(lock) if lock.sharing != Sharing::Exclusive => Err(Failure::bad_request(
                 "an election has a single winner; it can't be shared or have slots",
             )),
@@ -44,6 +44,7 @@ impl Request {
             R::Incr(_) | R::Add(_) | R::Remove(_) | R::Resolve(_) | R::DeleteRange(_) | R::Get(_)
             | R::List(_) | R::Scan(_) | R::Diff(_) | R::Conflicts(_) | R::History(_)
             | R::Compact(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) | R::LeaseShow(_)
+            | R::LeaseKeepAliveUnlogged(_)
             | R::LeaseList(_) | R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_)
             | R::Leader(_) | R::ModeSet(_) | R::MemberRemove(_) | R::MemberPromote(_)
             | R::TransferLeader(_) | R::MemberWithdraw(_) | R::MemberSeats(_)

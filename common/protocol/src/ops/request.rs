@@ -287,6 +287,13 @@ operations! {
     /// Runs a `transact` under a fencing token, or only if ranges have a given number of keys.
     /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}],"then":[]}`
     "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
+    /// Creates an unlogged lease: the voters keep its renewals in memory, and a restart can add one
+    /// TTL. A renewal that is repeated with the same `request` renews it again.
+    /// `{"op":"lease_grant_unlogged","ttl_ms":600000,"lease":"3c"}`
+    "lease_grant_unlogged" LeaseGrantUnlogged(LeaseGrant) -> reply::Lease: Write needs Lease,
+    /// Renews a lease, and makes it unlogged if it is not.
+    /// `{"op":"lease_keep_alive_unlogged","lease":"1a"}`
+    "lease_keep_alive_unlogged" LeaseKeepAliveUnlogged(NamedLease) -> reply::Lease: Write needs Lease,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`

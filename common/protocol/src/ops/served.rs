@@ -87,6 +87,8 @@ served! {
         LeaseGrant(&'a LeaseGrant),
         LeaseRevoke(&'a NamedLease),
         LeaseKeepAlive(&'a NamedLease),
+        LeaseGrantUnlogged(&'a LeaseGrant),
+        LeaseKeepAliveUnlogged(&'a NamedLease),
         Lock(&'a Lock),
         Elect(&'a Lock),
         Unlock(&'a Unlock),

@@ -17,6 +17,13 @@ pub struct Feature {
 const FEATURES: &[Feature] = &[
     Feature {
         version: 3,
+        name: "an unlogged lease",
+        is_used_by: |it| {
+            matches!(it, Request::LeaseGrantUnlogged(_) | Request::LeaseKeepAliveUnlogged(_))
+        },
+    },
+    Feature {
+        version: 3,
         name: "a fenced transaction",
         is_used_by: |it| matches!(it, Request::TransactFenced(_)) && it.is_write(),
     },
@@ -86,6 +93,16 @@ impl Request {
     /// `version`, with a hint that names the command that raises it.
     pub fn check_version(&self, version: u32) -> Result<(), Failure> {
         self.newest_feature().map_or(Ok(()), |feature| feature.check(version))
+    }
+
+    /// The form of a grant or a renewal that makes its lease unlogged, which needs version 3.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have one form")]
+    pub fn to_unlogged(&self) -> Option<Self> {
+        match self {
+            Self::LeaseGrant(it) => Some(Self::LeaseGrantUnlogged(it.clone())),
+            Self::LeaseKeepAlive(it) => Some(Self::LeaseKeepAliveUnlogged(it.clone())),
+            _ => None,
+        }
     }
 
     /// `None` if version 1 has all that it uses.

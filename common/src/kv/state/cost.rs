@@ -43,6 +43,10 @@ impl State {
                 break;
             }
         }
+        if let Some(Command::Expire(leases)) = command {
+            let ending = leases.iter().filter_map(|(id, _)| self.leases.get(*id));
+            cost += ending.map(|lease| self.cost_of_end(lease)).sum::<u64>();
+        }
         let Some(Command::Asked(request)) = command else { return cost };
         cost + if let Request::LeaseRevoke(it) = request {
             self.leases.get(it.lease).map_or(0, |lease| self.cost_of_end(lease))

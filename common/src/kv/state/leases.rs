@@ -1,11 +1,13 @@
 //! Commands about leases.
 
 use crate::identity::LeaseId;
+use crate::kv::command::Origin;
 use crate::kv::history::Author;
 use crate::kv::lease::{LEASES_MAX, Lease};
 use crate::kv::lock::GrantEvent;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{Execution, State};
+use crate::ops::locks::LeaseGrant;
 use crate::ops::watching::EventKind;
 
 /// The step from a used lease id to the next one to try.
@@ -14,8 +16,8 @@ pub(super) const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 impl State {
     pub(super) fn grant(
         &mut self,
-        lease: Option<LeaseId>,
-        ttl_ms: u64,
+        &LeaseGrant { lease, ttl_ms }: &LeaseGrant,
+        is_unlogged: bool,
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
         let lease = match lease {
@@ -25,6 +27,9 @@ impl State {
         };
         self.check_lease_limit()?;
         self.leases.grant(lease, ttl_ms, self.log_ms, false, step.author.actor.clone());
+        if is_unlogged {
+            self.leases.keep_unlogged(lease, step.index);
+        }
         Ok(Outcome::Leased { lease, ttl_ms, keys: 0 })
     }
 
@@ -60,8 +65,24 @@ impl State {
         self.leases.get(lease).map(|_| lease).ok_or(Refused::NoLease)
     }
 
-    pub(super) fn keep_alive(&mut self, lease: LeaseId) -> Result<Outcome, Refused> {
-        let ttl_ms = self.leases.keep_alive(lease, self.log_ms).ok_or(Refused::NoLease)?;
+    /// A lease, if it is unlogged and the user may renew it.
+    pub(crate) fn renewable(&self, origin: &Origin, lease: LeaseId) -> Option<&Lease> {
+        let may_renew = !origin.is_limited || self.owns(origin.actor.as_ref(), Some(lease));
+        self.leases.unlogged(lease).filter(|_| may_renew)
+    }
+
+    pub(super) fn keep_alive(
+        &mut self,
+        lease: LeaseId,
+        becomes_unlogged: bool,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        let renewed = if becomes_unlogged || self.leases.unlogged(lease).is_some() {
+            self.leases.keep_unlogged(lease, step.index)
+        } else {
+            self.leases.keep_alive(lease, self.log_ms)
+        };
+        let ttl_ms = renewed.ok_or(Refused::NoLease)?;
         let keys = self.leases.get(lease).map_or(0, |lease| lease.keys.len() as u64);
         Ok(Outcome::Leased { lease, ttl_ms, keys })
     }
@@ -87,6 +108,21 @@ impl State {
             all.push((id, ended));
         }
         self.end_claims(&all, turns);
+    }
+
+    /// Makes the leases due that no entry has renewed or replaced since the leader has decided.
+    pub(super) fn expire_unlogged(
+        &mut self,
+        leases: &[(LeaseId, u64)],
+        step: &mut Execution<'_>,
+    ) -> Outcome {
+        for (id, logged_at) in leases {
+            if self.leases.get(*id).and_then(Lease::logged_at) == Some(*logged_at) {
+                self.leases.make_due(*id);
+            }
+        }
+        self.expire(&step.author, step.turns);
+        Outcome::Ticked
     }
 
     /// Removes all keys of a lease, at one revision.

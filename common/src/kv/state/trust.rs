@@ -82,7 +82,7 @@ impl State {
         self.owns(actor, lease) && !view.any(|touch| !self.owns(actor, touch.lease))
     }
 
-    fn owns(&self, actor: Option<&Actor>, lease: Option<LeaseId>) -> bool {
+    pub(super) fn owns(&self, actor: Option<&Actor>, lease: Option<LeaseId>) -> bool {
         let lease = lease.and_then(|id| self.leases.get(id));
         lease.is_none_or(|it| it.owner.as_ref().map(Actor::user) == actor.map(Actor::user))
     }

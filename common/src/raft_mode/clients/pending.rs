@@ -194,6 +194,15 @@ impl Requests {
         self.change(id, |pending| pending.index = Some(index));
     }
 
+    /// The leader has told the remaining times of the leases that a read shows.
+    pub(super) fn on_lease_times(&mut self, id: RequestId, times: Vec<(LeaseId, u64)>) {
+        self.change(id, |pending| {
+            if let Work::Read(Query::Asked(request)) = &pending.work {
+                pending.work = Work::Read(Query::Timed(request.clone(), times));
+            }
+        });
+    }
+
     /// A write was applied, and its answer is the result of a query.
     pub(super) fn become_read(&mut self, id: RequestId, query: Query) {
         self.change(id, |pending| {

@@ -1,4 +1,4 @@
-//! The leader's own proposals: it writes the time while there are leases, and compacts history.
+//! The leader's own proposals: it writes the time while leases end by it, and compacts history.
 //! Both go through the log, so that all members have the same state.
 
 use std::time::Duration;
@@ -12,8 +12,13 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// How often the time is written while there are leases. They may end this much too late.
+/// How often the time is written while a lease is about to end. It may end this much too late.
 const TICK: Duration = Duration::from_millis(250);
+
+/// The same while all ends are far off. A restart of all members loses the time since the last
+/// tick: at most this much, and at most one of `TICKS_TO_END` parts of a lease's remaining time.
+const TICK_MAX: Duration = Duration::from_secs(10);
+const TICKS_TO_END: u32 = 100;
 
 /// The same while a disk is full and no lease is about to end: each tick takes some of the reserve.
 const FULL_TICK: Duration = Duration::from_secs(30);
@@ -22,13 +27,15 @@ const FULL_TICK: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(super) struct Maintenance {
     ticked: Time,
+    /// The first tick of a term comes early, so that the clock also advances in short terms.
+    has_ticked: bool,
     /// The last proposal: the next one waits until it is applied.
     proposed: Index,
 }
 
 impl Maintenance {
     pub(super) fn new(now: Time) -> Self {
-        Self { ticked: now, proposed: Index(0) }
+        Self { ticked: now, has_ticked: false, proposed: Index(0) }
     }
 
     /// The command that is due, but only one entry at a time: a leader without a majority must not
@@ -55,21 +62,35 @@ impl Maintenance {
         let due =
             [replica.state().forgets_at(), replica.state().leases.ends_at()].into_iter().flatten();
         let is_over = due.min().is_some_and(|at| at <= replica.stamp().log_ms);
-        let needs_clock =
-            !replica.state().leases.is_empty() || replica.state().modes.open_change().is_some();
-        let tick = match replica.raft().is_any_full(now) {
-            true if is_over => Some(FULL_TICK / 6), // What ends frees space.
-            true => needs_clock.then_some(FULL_TICK),
-            false => (is_over || needs_clock).then_some(TICK),
+        let tick = match self.clock_interval(replica) {
+            _ if is_over => Some(expiry_pause(replica)),
+            Some(_) if replica.raft().is_any_full(now) => Some(FULL_TICK),
+            interval => interval,
         };
         tick.filter(|tick| now.since(self.ticked) >= *tick)?;
-        self.ticked = now;
+        (self.ticked, self.has_ticked) = (now, true);
         Some(Command::Tick)
     }
 
     pub(super) fn on_proposed(&mut self, index: Index) {
         self.proposed = index;
     }
+
+    /// How often the time is written, if anything depends on it.
+    fn clock_interval(&self, replica: &Replica) -> Option<Duration> {
+        if replica.state().modes.open_change().is_some() {
+            return Some(TICK);
+        }
+        let left_ms = replica.state().leases.ends_at()?.saturating_sub(replica.stamp().log_ms);
+        // A successor of an earlier version would continue the clock from the last entry.
+        let max = if self.has_ticked && replica.raft().version() >= 3 { TICK_MAX } else { TICK };
+        Some((Duration::from_millis(left_ms) / TICKS_TO_END).clamp(TICK, max))
+    }
+}
+
+/// The pause between entries that end something. On a full disk, what ends frees space.
+pub(super) fn expiry_pause(replica: &Replica) -> Duration {
+    if replica.raft().is_any_full(replica.now()) { FULL_TICK / 6 } else { TICK }
 }
 
 /// Whether something has outgrown its limit, and can't wait for the next heartbeat.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::identity::LeaseId;
 use crate::ops::failure::ErrorCode;
-use crate::ops::locks::NamedLease;
+use crate::ops::locks::{LeaseShow, NamedLease};
 use crate::raft_mode::tests::data::grant_of;
 
 /// A lease ends late by at most this much.
@@ -33,6 +33,29 @@ fn the_time_is_told_only_while_leases_run() {
     assert!((before + 4..=before + 7).contains(&after), "{before} entries, then {after}");
     cluster.pass(Duration::from_secs(3));
     assert_eq!(length(&cluster), after);
+}
+
+#[test]
+fn a_distant_end_needs_few_ticks() {
+    let mut cluster = Cluster::led(3);
+    grant(&mut cluster, Duration::from_hours(24));
+    let before = cluster.log(1).len();
+    cluster.pass(Duration::from_secs(35));
+    assert_eq!(cluster.log(1).len(), before + 4);
+}
+
+/// The time since the last tick is neither hidden from clients, nor lost with the leader.
+#[test]
+fn the_clock_runs_between_ticks() {
+    let mut cluster = Cluster::led(3);
+    grant(&mut cluster, Duration::from_hours(1));
+    cluster.pass(Duration::from_secs(8));
+    cluster.elect_among(2, &[2, 3]);
+    cluster.pass(Duration::from_secs(8));
+    let id = cluster.ask_kv(3, Request::LeaseShow(LeaseShow::new(LEASE)), None);
+    cluster.settle();
+    let Reply::Lease(lease) = cluster.kv_reply(id) else { panic!("it is no lease") };
+    assert!((15_700..=16_000).contains(&(lease.ttl_ms - lease.remaining_ms)), "{lease:?}");
 }
 
 /// T1: a change of leaders neither renews a lease nor ends it. The lease lasts longer by the time

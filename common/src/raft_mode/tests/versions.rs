@@ -28,6 +28,7 @@ fn so_do_general_transactions_deleted_ranges_client_urls_and_long_values() {
         r#"{"op":"transact","else":[{"op":"transact","then":[{"op":"incr","key":"k"}]}]}"#,
         r#"{"op":"delete_range","start":"a"}"#,
         r#"{"op":"member_urls","urls":[]}"#,
+        r#"{"op":"lease_grant_unlogged","ttl_ms":1000}"#,
         r#"{"op":"put_many","puts":[{"key":"k","value":"v"}]}"#,
         &format!(r#"{{"op":"txn","else":[{long}]}}"#),
         &long,

@@ -25,13 +25,8 @@ pub(super) fn export(
     let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
     let (mut rows, mut conflicts) = (Vec::new(), 0_u64);
     for (key, item) in state.store.range(prefix, None) {
-        let ends_ms = item.lease.map(|id| state.leases.get(id).map_or(0, |lease| lease.ends_ms));
-        rows.push((
-            key,
-            Mode::Raft,
-            ends_ms.map(|ms| ms.saturating_sub(state.log_ms)),
-            item.value(),
-        ));
+        let remaining_ms = |id| state.leases.get(id).map_or(0, |it| it.remaining_ms(state.log_ms));
+        rows.push((key, Mode::Raft, item.lease.map(remaining_ms), item.value()));
     }
     for (key, versions) in causal.store.from(prefix, None) {
         let resolver = state.modes.resolver_of(key.as_str()).unwrap_or_default();

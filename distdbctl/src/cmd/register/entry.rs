@@ -40,6 +40,12 @@ const TRIAL: Duration = Duration::from_secs(2);
 
 const TAKEN: Code = Code::Node(ErrorCode::ConditionFailed);
 
+/// The refusals of an unlogged lease by a cluster that is not finalized, and by an older daemon.
+const TOO_NEW: [Code; 2] = [Code::Node(ErrorCode::Version), Code::Node(ErrorCode::UnknownOp)];
+
+/// After such a refusal, renewals are logged for so long. The cluster may be upgraded meanwhile.
+const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
+
 /// What has become of the service, or of its key.
 pub(super) enum News {
     Healthy(bool),
@@ -59,6 +65,7 @@ pub(super) struct Entry {
     presence: Option<Presence>,
     was_put: bool,
     trial_ends_at: Instant,
+    unlogged_from: Instant,
     /// The entry that ours has replaced, if its process was running.
     displaced: Option<(LeaseId, Value)>,
 }
@@ -83,6 +90,7 @@ impl Entry {
             presence,
             was_put,
             trial_ends_at,
+            unlogged_from: Instant::now(),
             displaced,
         }
     }
@@ -237,8 +245,23 @@ impl Entry {
         }
     }
 
-    /// Gives up in time to try another node.
+    /// Keeps the lease unlogged if the cluster can, so that an idle service writes nothing.
     fn ask<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, Problem> {
+        if let Some(unlogged) =
+            request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
+        {
+            match self.send(&unlogged) {
+                Err(problem) if TOO_NEW.contains(&problem.code) => {
+                    self.unlogged_from = Instant::now() + UPGRADE_PAUSE;
+                }
+                outcome => return outcome,
+            }
+        }
+        self.send(request)
+    }
+
+    /// Gives up in time to try another node.
+    fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, Problem> {
         let deadline = Deadline::after(self.patience());
         Ok(self.client.ask_until(request, deadline)?.result.expect("it is good news"))
     }

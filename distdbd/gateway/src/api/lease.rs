@@ -26,7 +26,7 @@ const TTL_MIN: i64 = 2;
 /// The daemon's limit: one year.
 const TTL_MAX: i64 = 366 * 24 * 3_600;
 
-/// The renewals of one stream that are under way at a time. Each is a write, and they share syncs.
+/// The renewals of one stream that are under way at a time. They share messages or syncs.
 const RENEWALS_MAX: usize = 256;
 
 pub(crate) async fn grant(
@@ -41,7 +41,8 @@ pub(crate) async fn grant(
     let drawn = || LeaseId(distdb_client::raw::random() >> 2 | 1 << 62);
     let lease = Some(keys::lease(request.id).unwrap_or_else(drawn));
     let grant = LeaseGrant { lease, ..LeaseGrant::new(ttl.cast_unsigned() * 1_000) };
-    let (_, revision) = context.ask_at::<Lease>(Request::LeaseGrant(grant)).await?;
+    let grant = unlogged(&context, Request::LeaseGrant(grant));
+    let (_, revision) = context.ask_at::<Lease>(grant).await?;
     let (header, id) = (context.node.header(revision), keys::lease_id(lease));
     Ok(LeaseGrantResponse { header, id, ttl, error: String::new() })
 }
@@ -89,7 +90,9 @@ async fn renew(
     // Taken before, so that it never has a revision at which the lease was gone.
     let header = context.node.latest_header();
     let renewed: Option<Lease> = match keys::lease(id).map(NamedLease::new) {
-        Some(lease) => if_alive(context.ask(Request::LeaseKeepAlive(lease)).await)?,
+        Some(lease) => {
+            if_alive(context.ask(unlogged(&context, Request::LeaseKeepAlive(lease))).await)?
+        }
         None => None,
     };
     Ok(LeaseKeepAliveResponse { header, id, ttl: renewed.as_ref().map_or(0, granted) })
@@ -133,6 +136,11 @@ pub(crate) async fn leases(
     all.sort_unstable();
     let leases = all.into_iter().map(|(_, lease)| LeaseStatus { id: keys::lease_id(Some(lease)) });
     Ok(LeaseLeasesResponse { header: context.node.latest_header(), leases: leases.collect() })
+}
+
+/// As in etcd, a renewal writes nothing to the disks, once the cluster's version allows that.
+fn unlogged(context: &Context, request: Request) -> Request {
+    request.to_unlogged().filter(|it| context.node.supports(it)).unwrap_or(request)
 }
 
 /// In seconds. A lease from `distdbctl` may be shorter than one, but 0 would mean that it is gone.

@@ -3,8 +3,8 @@
 //! The cluster has ended it as soon as any node knows that entry to be committed. As the state
 //! grants an exclusive lock to one claim at a time, no two clients believe that they hold it.
 //!
-//! Source: pitfalls T1, T4, T6. Not in the specification, which has no
-//! clocks. It catches the mutant `a_lease_counts_from_its_answer`.
+//! Source: pitfalls T1, T4, T6. TLA+: `NoEarlyExpiry`. It catches the mutant
+//! `a_lease_counts_from_its_answer`.
 
 use common::identity::LeaseId;
 use common::key::Key;

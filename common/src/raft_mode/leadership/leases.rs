@@ -1,0 +1,192 @@
+//! Unlogged leases: their renewals are kept in memory, so that an idle cluster writes nothing.
+//!
+//! The log has the grant and the end of such a lease. The leader decides when it ends.
+//!
+//! 1. A renewal is confirmed when a majority of the voters remembers it. A voter ignores the
+//!    leaders of earlier terms.
+//! 2. A renewal takes its place after the last entry of the leader's log, and is judged when that
+//!    is applied. So none is confirmed once the expiry is proposed, by this leader or a former one.
+//! 3. A new leader applies its log, and asks a majority for the age of each lease. The youngest
+//!    counts. The time in which it had no leader does not, because nobody could renew then.
+//! 4. A node counts all leases as just renewed when it starts, installs a snapshot, or applies a
+//!    change of the voters: the majority that remembers a renewal may be gone.
+//! 5. A renewal may always go through the log instead. Every node remembers it then, and it voids
+//!    an expiry that was decided before it was applied.
+//!
+//! ```text
+//!  client        leader                     voter                 next leader
+//!    │── renew ───▶│── Remember ──────────────▶│                       │
+//!    │◀── ok ──────│◀──────────────────────────│                       │
+//!                                              │◀────────── Recall ────│
+//!                                              │── ages ──────────────▶│ proposes Expire
+//! ```
+//!
+//! # Invariants
+//!
+//! - A lease lasts for its TTL after a confirmed renewal was sent. Spec: NoEarlyExpiry.
+//! - An election changes no node's memory, so elections alone keep no lease alive. Spec:
+//!   ElectionsRenewNothing.
+//!
+//! # Not done
+//!
+//! - Ages are never saved. A lease that nobody renews lasts if the members restart within each TTL.
+
+mod deadlines;
+mod poll;
+mod recall;
+mod renewing;
+
+use std::time::Duration;
+
+use crate::identity::{LeaseId, NodeId};
+use crate::kv::command::Command;
+use crate::kv::lease::Lease;
+use crate::kv::page::PAGE_ITEMS_MAX;
+use crate::raft::Raft;
+use crate::raft_mode::leadership::leases::deadlines::Deadlines;
+use crate::raft_mode::leadership::leases::recall::Recall;
+use crate::raft_mode::leadership::leases::renewing::Renewing;
+use crate::raft_mode::leadership::maintenance::expiry_pause;
+use crate::raft_mode::message::{Answered, LeaseRange};
+use crate::raft_mode::replica::Replica;
+use crate::raft_mode::responder::{Requester, Responder};
+use crate::term::{Index, Term};
+use crate::time::{Time, millis};
+
+/// The most leases that one entry ends. It must fit into the reserve of a full disk.
+const EXPIRED_MAX: usize = 256;
+
+/// The unlogged leases during one term of a leader.
+#[derive(Debug, Default)]
+pub(super) struct UnloggedLeases {
+    term: Term,
+    deadlines: Deadlines,
+    renewing: Renewing,
+    recall: Recall,
+    /// The number of the last poll.
+    polls: u64,
+    /// The confirmed reads of remaining times, which wait for the recall.
+    readers: Vec<(Requester, LeaseRange)>,
+    /// The next expiry waits until this entry is applied, and until this time.
+    proposed: Index,
+    expires_from: Time,
+}
+
+impl UnloggedLeases {
+    /// For a node that was just elected.
+    pub(super) fn new(replica: &Replica) -> Self {
+        Self { term: Term(replica.raft().term()), recall: Recall::new(replica), ..Self::default() }
+    }
+
+    /// Takes a write if it is a renewal that needs no entry. Spec: Renew.
+    pub(super) fn renew(&mut self, replica: &mut Replica, command: &[u8], by: Requester) -> bool {
+        let Some((lease, ttl)) = self.renewing.accept(replica, command, by) else { return false };
+        self.deadlines.set(lease, replica.now() + ttl);
+        replica.remember_renewal(lease);
+        true
+    }
+
+    pub(super) fn read(&mut self, reader: Requester, range: LeaseRange) {
+        self.readers.push((reader, range));
+    }
+
+    /// An entry was applied.
+    pub(super) fn on_applied(&mut self, replica: &Replica, has_command: bool) {
+        if !self.is_current(replica.raft()) {
+            return;
+        }
+        let leases = &replica.state().leases;
+        for id in leases.changed().take_while(|_| has_command) {
+            match leases.unlogged(id) {
+                Some(it) => {
+                    self.deadlines.set(id, replica.now() + Duration::from_millis(it.ttl_ms))
+                }
+                None => self.deadlines.remove(id),
+            }
+        }
+        self.renewing.judge(replica);
+    }
+
+    pub(super) fn on_polled(&mut self, voter: NodeId, term: Term, number: u64, ages_ms: &[u64]) {
+        if term == self.term {
+            self.renewing.on_polled(voter, number);
+            self.recall.on_polled(voter, number, ages_ms);
+        }
+    }
+
+    /// Polls the voters for the new renewals, and for the next page of the recall.
+    pub(super) fn poll(&mut self, out: &mut Responder<'_>) {
+        if self.is_current(out.replica().raft()) {
+            self.renewing.poll(&mut self.polls, out);
+            self.recall.advance(&mut self.deadlines, &mut self.polls, out);
+        }
+    }
+
+    /// Whether [`Self::poll`] or [`Self::due`] has more work at once.
+    pub(super) fn has_work(&self, now: Time, raft: &Raft) -> bool {
+        self.is_current(raft) && self.recall.may_advance(raft) || self.may_expire(now, raft)
+    }
+
+    /// Repeats the polls that may have been lost.
+    pub(super) fn repeat(&mut self, out: &mut Responder<'_>) {
+        self.renewing.repeat(out);
+        self.recall.repeat(out);
+    }
+
+    /// Removes the next request that can be answered.
+    pub(super) fn next_answer(&mut self, replica: &Replica) -> Option<(Requester, Answered)> {
+        if !self.is_current(replica.raft()) {
+            return None;
+        }
+        let read = self.readers.pop_if(|_| !self.recall.is_awaited(replica.now()));
+        match read {
+            Some((reader, range)) => Some((reader, self.times(replica, range))),
+            None => self.renewing.next_confirmed(replica.raft()),
+        }
+    }
+
+    /// The command that ends the leases whose time is over. Spec: ProposeExpiry.
+    pub(super) fn due(&mut self, replica: &Replica) -> Option<Command> {
+        let now = replica.now();
+        if !self.may_expire(now, replica.raft()) {
+            return None;
+        }
+        let named = |id| Some((id, replica.state().leases.get(id)?.logged_at()?));
+        self.expires_from = now + expiry_pause(replica);
+        Some(Command::Expire(self.deadlines.due(now).take(EXPIRED_MAX).filter_map(named).collect()))
+    }
+
+    /// Those that the entry had no space for follow without a pause.
+    pub(super) fn on_proposed(&mut self, now: Time, index: Index) {
+        self.proposed = index;
+        if self.deadlines.due(now).nth(EXPIRED_MAX).is_some() {
+            self.expires_from = now;
+        }
+    }
+
+    /// Ends the term. Returns all who wait for an answer.
+    pub(super) fn resign(&mut self) -> impl Iterator<Item = Requester> + use<> {
+        let Self { renewing, readers, .. } = std::mem::take(self);
+        renewing.into_requesters().chain(readers.into_iter().map(|(reader, _)| reader))
+    }
+
+    fn is_current(&self, raft: &Raft) -> bool {
+        raft.leads() && raft.term() == self.term.0
+    }
+
+    fn may_expire(&self, now: Time, raft: &Raft) -> bool {
+        let is_settled = raft.applied_index() >= self.proposed.0 && !raft.is_transferring();
+        let is_due = now >= self.expires_from && self.deadlines.due(now).next().is_some();
+        self.is_current(raft) && is_settled && is_due
+    }
+
+    fn times(&self, replica: &Replica, LeaseRange { start, count }: LeaseRange) -> Answered {
+        let (now, log_ms) = (replica.now(), replica.stamp().log_ms);
+        let remaining = |(id, lease): (LeaseId, &Lease)| match self.deadlines.get(id) {
+            Some(deadline) => (id, millis(deadline.since(now))),
+            None => (id, lease.remaining_ms(log_ms)),
+        };
+        let page = replica.state().leases.since(start).take(count.min(PAGE_ITEMS_MAX));
+        Answered::LeaseTimes(Index(replica.raft().applied_index()), page.map(remaining).collect())
+    }
+}

@@ -1,0 +1,39 @@
+//! When the unlogged leases end, by the leader's clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::identity::LeaseId;
+use crate::time::Time;
+
+/// A lease that has no deadline yet does not expire.
+///
+/// Invariant: both collections have the same pairs.
+#[derive(Debug, Default)]
+pub(super) struct Deadlines {
+    by_lease: BTreeMap<LeaseId, Time>,
+    by_time: BTreeSet<(Time, LeaseId)>,
+}
+
+impl Deadlines {
+    pub(super) fn get(&self, lease: LeaseId) -> Option<Time> {
+        self.by_lease.get(&lease).copied()
+    }
+
+    pub(super) fn set(&mut self, lease: LeaseId, deadline: Time) {
+        if let Some(before) = self.by_lease.insert(lease, deadline) {
+            self.by_time.remove(&(before, lease));
+        }
+        self.by_time.insert((deadline, lease));
+    }
+
+    pub(super) fn remove(&mut self, lease: LeaseId) {
+        if let Some(before) = self.by_lease.remove(&lease) {
+            self.by_time.remove(&(before, lease));
+        }
+    }
+
+    /// The leases whose time is over, the earliest first.
+    pub(super) fn due(&self, now: Time) -> impl Iterator<Item = LeaseId> {
+        self.by_time.iter().take_while(move |(at, _)| *at <= now).map(|(_, lease)| *lease)
+    }
+}

@@ -1,0 +1,104 @@
+//! A new leader asks a majority for the ages of the unlogged leases, page by page.
+
+use std::time::Duration;
+
+use crate::identity::{LeaseId, NodeId};
+use crate::raft::Raft;
+use crate::raft_mode::leadership::leases::deadlines::Deadlines;
+use crate::raft_mode::leadership::leases::poll::Poll;
+use crate::raft_mode::message::{LeaseQuestion, POLLED_LEASES_MAX};
+use crate::raft_mode::replica::Replica;
+use crate::raft_mode::responder::Responder;
+use crate::term::Index;
+use crate::time::Time;
+
+/// For so many election timeouts, reads wait for the recall. Then they report the TTL of the leases
+/// that it has not reached.
+const PATIENCE: u32 = 2;
+
+/// The progress of a leader's recall.
+#[derive(Debug, Default)]
+pub(super) struct Recall {
+    /// How long this node had no leader before its election.
+    outage: Duration,
+    awaited_until: Time,
+    /// The position of the last lease that was asked for.
+    cursor: Option<(u64, LeaseId)>,
+    /// The open poll, and the lowest ages in its answers.
+    page: Option<(Poll, Vec<u64>)>,
+    is_complete: bool,
+}
+
+impl Recall {
+    pub(super) fn new(replica: &Replica) -> Self {
+        let awaited_until = replica.now() + replica.config().election_timeout * PATIENCE;
+        Self { outage: replica.outage(), awaited_until, ..Self::default() }
+    }
+
+    pub(super) fn is_awaited(&self, now: Time) -> bool {
+        !self.is_complete && now < self.awaited_until
+    }
+
+    /// This node's own ages count only once it has applied the entries of former leaders, and each
+    /// change of the voters.
+    pub(super) fn may_advance(&self, raft: &Raft) -> bool {
+        let is_applied = |index: Index| index.0 <= raft.applied_index();
+        !self.is_complete
+            && raft.leads_since().is_some_and(is_applied)
+            && is_applied(raft.configuration_id().index)
+            && self.page.as_ref().is_none_or(|(poll, _)| poll.has_majority(raft))
+    }
+
+    /// Sets the deadlines of a page that a majority has answered, and asks for the next one.
+    pub(super) fn advance(
+        &mut self,
+        deadlines: &mut Deadlines,
+        polls: &mut u64,
+        out: &mut Responder<'_>,
+    ) {
+        let replica = out.replica();
+        if !self.may_advance(replica.raft()) {
+            return;
+        }
+        if let Some((poll, ages_ms)) = self.page.take() {
+            for (lease, age_ms) in poll.leases().iter().zip(ages_ms) {
+                self.conclude(*lease, Duration::from_millis(age_ms), deadlines, replica);
+            }
+            // Later grants get their deadlines when they are applied.
+            self.is_complete = poll.leases().len() < POLLED_LEASES_MAX;
+        }
+        let next = replica.state().leases.unlogged_after(self.cursor).take(POLLED_LEASES_MAX);
+        let leases: Vec<_> = next.map(|position| self.cursor.insert(position).1).collect();
+        self.is_complete |= leases.is_empty();
+        if !self.is_complete {
+            let question = LeaseQuestion::Recall { applied: Index(replica.raft().applied_index()) };
+            let ages_ms = vec![u64::MAX; leases.len()];
+            self.page = Some((Poll::begin(polls, question, leases, out), ages_ms));
+        }
+    }
+
+    pub(super) fn on_polled(&mut self, voter: NodeId, number: u64, ages_ms: &[u64]) {
+        if let Some((poll, lowest)) = &mut self.page
+            && poll.number() == number
+            && lowest.len() == ages_ms.len()
+        {
+            poll.on_answer(voter);
+            lowest.iter_mut().zip(ages_ms).for_each(|(lowest, age)| *lowest = *age.min(lowest));
+        }
+    }
+
+    pub(super) fn repeat(&mut self, out: &mut Responder<'_>) {
+        if let Some((poll, _)) = &mut self.page {
+            poll.repeat(out);
+        }
+    }
+
+    /// A deadline of this term stays: its renewal is later than all that former leaders confirmed.
+    fn conclude(&self, id: LeaseId, age: Duration, deadlines: &mut Deadlines, replica: &Replica) {
+        if let (Some(lease), None) = (replica.state().leases.unlogged(id), deadlines.get(id)) {
+            let age = age.min(replica.age_of(id)).saturating_sub(self.outage);
+            let remaining = Duration::from_millis(lease.ttl_ms).saturating_sub(age);
+            deadlines.set(id, replica.now() + remaining);
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The renewals that wait at a leader for a majority, and for the entries before them.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::identity::{LeaseId, NodeId};
+use crate::kv::command::{Command, Origin, Proposal};
+use crate::kv::outcome::{Outcome, Refused};
+use crate::ops::request::Request;
+use crate::raft::Raft;
+use crate::raft_mode::leadership::leases::poll::Poll;
+use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
+use crate::raft_mode::replica::Replica;
+use crate::raft_mode::responder::{Requester, Responder};
+use crate::term::Index;
+
+/// More than three nodes let wait. Further renewals go to the log, which has limits of its own.
+const WAITING_MAX: usize = 65_536;
+
+/// Longer commands are not decoded. A renewal has little more than the names of a user and a node.
+const RENEWAL_BYTES_MAX: usize = 1_024;
+
+/// The renewals in the order of their arrival.
+///
+/// Invariant: `judged` and `unjudged` together have the same renewals, in the same order, as
+/// `remembered`, `polls` and `unpolled`.
+#[derive(Debug, Default)]
+pub(super) struct Renewing {
+    judged: VecDeque<(Requester, Answered)>,
+    unjudged: VecDeque<Renewal>,
+    /// How many a majority remembers.
+    remembered: usize,
+    polls: VecDeque<Poll>,
+    unpolled: Vec<LeaseId>,
+}
+
+#[derive(Debug)]
+struct Renewal {
+    requester: Requester,
+    origin: Origin,
+    lease: LeaseId,
+    /// The last entry of the log at its arrival.
+    after: Index,
+}
+
+impl Renewing {
+    /// Takes a renewal of an unlogged lease, and returns the lease with its TTL. One that would be
+    /// refused is left to the log, where an entry under way may yet grant its lease.
+    pub(super) fn accept(
+        &mut self,
+        replica: &Replica,
+        command: &[u8],
+        requester: Requester,
+    ) -> Option<(LeaseId, Duration)> {
+        let state = replica.state();
+        let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
+        if is_full || command.len() > RENEWAL_BYTES_MAX || !state.leases.has_unlogged() {
+            return None;
+        }
+        let Proposal { origin, command, .. } = Proposal::read(command)?;
+        let Command::Asked(Request::LeaseKeepAlive(it) | Request::LeaseKeepAliveUnlogged(it)) =
+            command
+        else {
+            return None;
+        };
+        // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
+        let ttl_ms = state.renewable(&origin, it.lease).filter(|_| origin.once.is_none())?.ttl_ms;
+        let after = replica.raft().log().last().index;
+        self.unjudged.push_back(Renewal { requester, origin, lease: it.lease, after });
+        self.unpolled.push(it.lease);
+        self.judge(replica);
+        Some((it.lease, Duration::from_millis(ttl_ms)))
+    }
+
+    /// Finds the outcomes of the renewals that follow the last applied entry.
+    pub(super) fn judge(&mut self, replica: &Replica) {
+        let (state, applied) = (replica.state(), Index(replica.raft().applied_index()));
+        let count = self.unjudged.partition_point(|it| it.after <= applied);
+        for Renewal { requester, origin, lease, .. } in self.unjudged.drain(..count) {
+            let outcome = match state.renewable(&origin, lease) {
+                Some(it) => {
+                    Outcome::Leased { lease, ttl_ms: it.ttl_ms, keys: it.keys.len() as u64 }
+                }
+                None => Outcome::Refused(Refused::NoLease),
+            };
+            let answer = Answered::Applied { outcome, duplicate: false, revision: state.revision };
+            self.judged.push_back((requester, answer));
+        }
+    }
+
+    /// Tells the voters of the renewals that have arrived.
+    pub(super) fn poll(&mut self, polls: &mut u64, out: &mut Responder<'_>) {
+        for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
+            self.polls.push_back(Poll::begin(polls, LeaseQuestion::Remember, leases.to_vec(), out));
+        }
+    }
+
+    pub(super) fn repeat(&mut self, out: &mut Responder<'_>) {
+        self.polls.iter_mut().for_each(|poll| poll.repeat(out));
+    }
+
+    pub(super) fn on_polled(&mut self, voter: NodeId, number: u64) {
+        if let Ok(at) = self.polls.binary_search_by_key(&number, Poll::number) {
+            self.polls[at].on_answer(voter);
+        }
+    }
+
+    /// Removes the next renewal that is both remembered and judged. Spec: Confirm.
+    pub(super) fn next_confirmed(&mut self, raft: &Raft) -> Option<(Requester, Answered)> {
+        while let Some(poll) = self.polls.front().filter(|poll| poll.has_majority(raft)) {
+            self.remembered += poll.leases().len();
+            self.polls.pop_front();
+        }
+        let others = self.remembered.checked_sub(1)?;
+        let confirmed = self.judged.pop_front()?;
+        self.remembered = others;
+        Some(confirmed)
+    }
+
+    pub(super) fn into_requesters(self) -> impl Iterator<Item = Requester> {
+        let judged = self.judged.into_iter().map(|(requester, _)| requester);
+        judged.chain(self.unjudged.into_iter().map(|it| it.requester))
+    }
+}

@@ -1,0 +1,264 @@
+//! Unlogged leases, whose renewals the voters keep in memory.
+
+mod random;
+
+use std::sync::Arc;
+
+use super::*;
+use crate::access::{Actor, User};
+use crate::identity::LeaseId;
+use crate::ops::admin::OfMember;
+use crate::ops::failure::ErrorCode;
+use crate::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
+use crate::ops::request::OnceId;
+use crate::raft_mode::message::POLLED_LEASES_MAX;
+use crate::raft_mode::tests::data::grant_of;
+use crate::time::millis;
+
+const LEASE: LeaseId = LeaseId(7);
+const TTL: Duration = Duration::from_secs(10);
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn renewals_through_any_node_write_nothing() {
+    let mut cluster = granted(3);
+    cluster.pass(SECOND);
+    let saved = |cluster: &Cluster| cluster.disks.values().map(|it| it.0.len()).sum::<usize>();
+    let before = saved(&cluster);
+    for seq in 0..9 {
+        cluster.pass(TTL / 3);
+        let id = cluster.ask(1 + seq % 3, renewal(LEASE), Some(seq));
+        cluster.settle();
+        assert_eq!(remaining(&cluster, id), TTL, "no time passes before the answer");
+    }
+    assert_eq!(saved(&cluster), before);
+    assert_lasts(&mut cluster, &[1, 2, 3], TTL);
+}
+
+#[test]
+fn a_new_leader_learns_of_a_renewal_that_it_has_missed() {
+    let mut cluster = renewed_without_3();
+    cluster.elect_among(3, &[2, 3]);
+    assert_lasts(&mut cluster, &[3, 2], TTL);
+}
+
+#[test]
+fn a_voter_that_restarts_counts_all_as_renewed() {
+    let mut cluster = renewed_without_3();
+    cluster.restart(2);
+    cluster.elect_among(3, &[2, 3]);
+    assert_lasts(&mut cluster, &[3, 2], TTL);
+}
+
+#[test]
+fn a_voter_that_installs_a_snapshot_counts_all_as_renewed() {
+    let mut cluster = Cluster::led(3);
+    cluster.pass(TTL);
+    cluster.ask_kv(1, grant(LEASE, TTL), None);
+    cluster.settle_among(&[1, 2]);
+    let (last, state) = (cluster.raft(1).log().last(), cluster.node(1).state().clone());
+    let snapshot = Snapshot { last, configuration: voters_up_to(3), state };
+    cluster.step(3, Input::SnapshotReceived(Box::new(snapshot)));
+    assert_eq!(cluster.node(3).replica.age_of(LEASE), Duration::ZERO);
+}
+
+#[test]
+fn a_renewal_outlasts_the_voters_that_remember_it() {
+    let mut cluster = granted(5);
+    cluster.pass(TTL / 2);
+    renew_among(&mut cluster, &[1, 2, 3]);
+    for member in ["n2", "n3"] {
+        cluster.ask_kv(1, Request::MemberRemove(OfMember::new(member.to_owned())), None);
+        cluster.pass(HEARTBEAT);
+    }
+    cluster.elect_among(4, &[4, 5]);
+    assert_lasts(&mut cluster, &[4, 5], TTL - HEARTBEAT * 2);
+}
+
+/// T1.
+#[test]
+fn elections_keep_no_lease_alive() {
+    let mut cluster = granted(3);
+    let end = cluster.now + TTL + SECOND;
+    while has_lease(&cluster, 1) {
+        assert!(cluster.now < end, "it lasts too long");
+        cluster.ask_kv(1, Request::TransferLeader(TransferLeader::new()), None);
+        cluster.pass(HEARTBEAT * 3);
+    }
+    assert!(cluster.raft(1).term() > 30);
+}
+
+#[test]
+fn the_time_without_a_leader_does_not_count() {
+    let mut cluster = granted(3);
+    cluster.pass(TTL / 2);
+    cluster.now = cluster.now + TTL * 3;
+    cluster.elect_among(2, &[2, 3]);
+    assert_lasts(&mut cluster, &[2, 3], TTL / 2);
+}
+
+/// T4.
+#[test]
+fn a_deposed_leader_confirms_no_renewal() {
+    let mut cluster = granted(3);
+    cluster.elect_among(2, &[2, 3]);
+    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    let leases = vec![LEASE];
+    let poll = LeasePoll { term: Term(2), number: 1, question: LeaseQuestion::Remember, leases };
+    cluster.pool = vec![(1, 3, Message::LeasePoll(poll))];
+    cluster.settle();
+    assert!(cluster.raft(1).leads() && cluster.answer(id).is_none());
+    cluster.pass(SECOND);
+    assert_eq!(remaining(&cluster, id), TTL, "its successor does");
+}
+
+#[test]
+fn no_renewal_is_confirmed_once_the_expiry_is_proposed() {
+    let mut cluster = granted(3);
+    cluster.pass(TTL - HEARTBEAT);
+    await_proposal(&mut cluster);
+    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    cluster.settle();
+    assert_eq!(cluster.failure(id).code, ErrorCode::LeaseLost);
+}
+
+#[test]
+fn a_renewal_in_the_log_voids_the_expiry_behind_it() {
+    let mut cluster = granted(3);
+    cluster.pass(TTL - HEARTBEAT);
+    let id = cluster.call(1, Call { once: OnceId::new("id".into()), ..Call::new(renewal(LEASE)) });
+    await_proposal(&mut cluster);
+    cluster.settle();
+    assert_eq!(remaining(&cluster, id), TTL);
+    assert_lasts(&mut cluster, &[1, 2, 3], TTL);
+}
+
+#[test]
+fn renewals_keep_their_place_among_the_writes_of_a_connection() {
+    let mut cluster = granted(3);
+    let revoke = Request::LeaseRevoke(NamedLease::new(LEASE));
+    let all = [renewal(LEASE), revoke, renewal(LEASE), grant(LEASE, SECOND), renewal(LEASE)];
+    let [before, _, between, _, after] = all.map(|request| cluster.ask(2, request, None));
+    cluster.settle();
+    assert_eq!([before, after].map(|id| remaining(&cluster, id)), [TTL, SECOND]);
+    assert_eq!(cluster.failure(between).code, ErrorCode::LeaseLost);
+}
+
+#[test]
+fn a_lost_poll_is_repeated() {
+    let mut cluster = granted(3);
+    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    cluster.pool.clear();
+    cluster.pass(HEARTBEAT * 3);
+    assert_eq!(remaining(&cluster, id), TTL);
+}
+
+#[test]
+fn every_node_shows_the_remaining_time() {
+    let mut cluster = renewed_without_3();
+    cluster.pass(SECOND * 2);
+    for node in 1..=3 {
+        let show = cluster.ask_kv(node, Request::LeaseShow(LeaseShow::new(LEASE)), None);
+        let list = cluster.ask_kv(node, Request::LeaseList(LeaseList::new()), None);
+        cluster.settle();
+        assert_eq!(remaining(&cluster, show), TTL - SECOND * 2);
+        let Reply::Leases(page) = cluster.kv_reply(list) else { panic!("it is no list") };
+        assert_eq!(page.leases[0].remaining_ms, 8_000);
+    }
+}
+
+#[test]
+fn another_user_renews_nothing() {
+    let mut cluster = granted(3);
+    let allow = br#"{"op":"access_allow","who":"bob","rights":["write"],"yes":true}"#;
+    cluster.call(1, Call::parse(allow).expect("a call"));
+    cluster.pass(TTL / 2);
+    let (actor, names) = (Actor::new(9, "bob", &name(2)), vec!["bob".to_owned()]);
+    let user = Some(Arc::new(User { actor, names, is_privileged: false }));
+    let id = cluster.call(2, Call { user, ..Call::new(renewal(LEASE)) });
+    cluster.settle();
+    assert_eq!(cluster.failure(id).code, ErrorCode::Denied);
+    assert_lasts(&mut cluster, &[1, 2, 3], TTL / 2);
+}
+
+#[test]
+fn a_logged_lease_becomes_unlogged_with_one_entry() {
+    let mut cluster = Cluster::led(3);
+    cluster.ask_kv(1, grant_of(Some(LEASE), TTL), None);
+    let before = cluster.log(1).len();
+    for _ in 0..3 {
+        cluster.ask_kv(2, Request::LeaseKeepAliveUnlogged(NamedLease::new(LEASE)), None);
+        cluster.pass(TTL / 2);
+    }
+    assert_eq!(cluster.log(1).len(), before + 1);
+    assert_lasts(&mut cluster, &[1, 2, 3], TTL / 2);
+}
+
+#[test]
+fn more_leases_than_a_poll_holds_end_in_time_after_a_restart() {
+    let mut cluster = Cluster::of(1);
+    cluster.pass(HEARTBEAT);
+    let count = POLLED_LEASES_MAX + 1;
+    for lease in 1..=count {
+        cluster.ask_kv(1, grant(LeaseId(lease as u64), TTL), None);
+    }
+    cluster.restart(1);
+    cluster.pass(TTL - HEARTBEAT);
+    assert_eq!(cluster.node(1).state().leases.len(), count);
+    cluster.pass(HEARTBEAT * 5);
+    assert_eq!(cluster.node(1).state().leases.len(), 0);
+}
+
+fn grant(lease: LeaseId, ttl: Duration) -> Request {
+    Request::LeaseGrantUnlogged(LeaseGrant { lease: Some(lease), ttl_ms: millis(ttl) })
+}
+
+fn renewal(lease: LeaseId) -> Request {
+    Request::LeaseKeepAlive(NamedLease::new(lease))
+}
+
+fn granted(voters: usize) -> Cluster {
+    let mut cluster = Cluster::led(voters);
+    cluster.ask_kv(1, grant(LEASE, TTL), None);
+    cluster.settle();
+    cluster
+}
+
+fn renewed_without_3() -> Cluster {
+    let mut cluster = granted(3);
+    cluster.pass(TTL / 2);
+    renew_among(&mut cluster, &[1, 2]);
+    cluster
+}
+
+fn renew_among(cluster: &mut Cluster, nodes: &[u64]) {
+    let id = cluster.ask_kv(1, renewal(LEASE), None);
+    cluster.settle_among(nodes);
+    assert_eq!(remaining(cluster, id), TTL);
+}
+
+/// Lets time pass for node 1 alone, until it has proposed an entry.
+fn await_proposal(cluster: &mut Cluster) {
+    let before = cluster.log(1).len();
+    while cluster.log(1).len() == before {
+        assert!(cluster.raft(1).leads(), "it has proposed nothing");
+        cluster.tick(1);
+    }
+}
+
+fn remaining(cluster: &Cluster, id: RequestId) -> Duration {
+    let Reply::Lease(lease) = cluster.kv_reply(id) else { panic!("it is no lease") };
+    Duration::from_millis(lease.remaining_ms)
+}
+
+fn has_lease(cluster: &Cluster, node: u64) -> bool {
+    cluster.node(node).state().leases.get(LEASE).is_some()
+}
+
+/// The lease ends after this time, and within half a second more. The first node leads.
+fn assert_lasts(cluster: &mut Cluster, nodes: &[u64], time: Duration) {
+    cluster.pass_among(nodes, time - HEARTBEAT / 4);
+    assert!(has_lease(cluster, nodes[0]), "it ends too early");
+    cluster.pass_among(nodes, HEARTBEAT * 5);
+    assert!(!has_lease(cluster, nodes[0]), "it lasts too long");
+}
