@@ -78,6 +78,10 @@ prepare() {
     [ "$output" = $'incr\t1\nget\t1' ]
     # As for put, the variable alone fences nothing.
     DISTDB_TOKEN=$old expect 0 ctl txn 'incr n'
+    ctl mode set causal/ causal
+    for text in 'get causal/k' 'delete --prefix causal/'; do
+        expect 65 ctl txn --fence "$new" "$text; incr n"
+    done
     holds node1 n 2
 }
 
@@ -85,6 +89,7 @@ prepare() {
     seq -f 'put p/%g v' 1001 | ctl batch >/dev/null
     for n in 1 2 3 4 5 6; do head -c 900000 /dev/zero | tr '\0' v | ctl put "big/$n" -; done
     warns() { { ctl "$@" 2>&1 >/dev/null || true; } | grep -E 'is cut|omits some keys'; }
+    warns call list '{"prefix":"big/","limit":0}'
     for format in text json raw; do
         ctl -o $format txn 'list p/' >/dev/null
         warns -o $format txn 'list p/'

@@ -8,6 +8,7 @@ use crate::ops::acks::Acks;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Read, Selection};
 use crate::ops::request::Request;
+use crate::ops::span::Span;
 use crate::ops::view::{Action, Keys, Touch};
 
 impl Node {
@@ -185,10 +186,13 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
 
 /// The keys that must be in raft mode. Ranges leave out all others, and so do scans of one key.
 fn named_by(request: &Request) -> Vec<Selection> {
+    // A fence must not turn what a `txn` refuses into an empty result.
+    let is_fenced = matches!(request, Request::TransactFenced(it) if it.fence.is_some());
     let mut named = Vec::new();
     request.view().each(|Touch { keys, action, .. }| {
         let is_named = match keys {
             Keys::One(_) | Keys::Prefix(_) => true,
+            Keys::Span(span) if is_fenced => Span::from(span.cover()) == *span,
             Keys::Span(span) => span.key().is_some() && action != Action::Read,
         };
         named.extend(is_named.then(|| keys.cover()));

@@ -46,8 +46,8 @@ pub(super) fn in_results(results: &[StepDone]) -> Option<String> {
 pub(super) fn in_page(page: &Page) -> Option<String> {
     page.cut.then(|| match page.revision {
         Some(revision) => format!(
-            "the change was applied, but the answer omits some keys of revision {revision}; read \
-             them with list --rev"
+            "the request was executed, but the answer omits some keys of revision {revision}; \
+             read them with list --rev"
         ),
         None => format!(
             "a list of the transaction is cut after {} keys; read all with distdbctl list",

@@ -78,6 +78,9 @@ fn fenced(request: &Request, token: u64) -> Result<Request, Problem> {
 
 /// A daemon that knows only version 1 takes a later condition for a malformed one.
 fn blame_version(request: &Request, problem: Problem) -> Problem {
+    if problem.code == Code::Node(ErrorCode::UnknownOp) {
+        return problem.with_hint("upgrade all members, then run distdbctl upgrade finalize");
+    }
     let is_unread = matches!(request, Request::Txn(_))
         && problem.code == Code::Node(ErrorCode::BadRequest)
         && problem.message.starts_with("field `if[");

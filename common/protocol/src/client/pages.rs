@@ -45,7 +45,8 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
     };
     match request {
         Request::List(range) => {
-            range.limit = range.limit.map(|limit| limit.saturating_sub(count.unwrap_or(0)));
+            let limit = range.limit.filter(|limit| *limit > 0);
+            range.limit = limit.map(|limit| limit.saturating_sub(count.unwrap_or(0)));
             range.start = start;
             if reply.header.mode == Some(Mode::Raft) {
                 range.at = range.at.or(reply.header.revision.map(Moment::Revision));
