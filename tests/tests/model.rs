@@ -216,7 +216,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         6 => any_of_leases().boxed().prop_map(|it| Command::Asked(it.to_unlogged().unwrap_or(it))),
         2 => proptest::collection::vec((any_lease(), 0_u64..40), 0..80).prop_map(Command::Expire),
         2 => (any_name(), 0_u64..40).prop_map(|(name, token)| Command::Withdraw { name, token }),
-        1 => Just(Command::Tick),
+        1 => select(vec![Command::Tick, Command::LogLeases]),
         1 => (0_u64..40, any::<bool>()).prop_map(|(change, has_keys)| {
             Command::Holds { change, node: NodeId(1), has_keys }
         }),

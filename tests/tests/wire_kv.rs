@@ -141,6 +141,7 @@ fn unlogged_leases_keep_their_bytes() {
         "00 22 07",
     );
     assert_command(Command::Expire(vec![(lease, 9)]), "07 01 0709");
+    assert_command(Command::LogLeases, "08");
 }
 
 #[test]

@@ -48,6 +48,8 @@ pub enum Command {
     /// Ends unlogged leases, each only if its last grant or renewal in the log is still at this
     /// index. From version 3 on.
     Expire(Vec<(LeaseId, u64)>),
+    /// Renews all unlogged leases as logged ones, which a tick can end. From version 3 on.
+    LogLeases,
 }
 
 /// A client's number for one of its writes, by which a retry is recognised.

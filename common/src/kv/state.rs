@@ -273,6 +273,7 @@ impl State {
                 self.sessions.forget_values(*bytes, FORGOTTEN_AT_ONCE);
                 Ok(Outcome::Ticked)
             }
+            Command::LogLeases => Ok(self.log_leases()),
             Command::Expire(leases) => Ok(self.expire_unlogged(leases, step)),
             Command::Withdraw { name, token } => Ok(self.withdraw(name, *token, step)),
             Command::Holds { change, node, has_keys } => {

@@ -31,20 +31,25 @@ impl Clock {
         (self.stamped, self.led) = (self.now, Duration::ZERO);
     }
 
-    pub(super) fn on_contact(&mut self, at: Time, term: u64) {
-        let before = self.contact.filter(|(_, its)| *its == term).map_or(at, |(before, _)| before);
-        self.led += at.since(before.max(self.stamped));
+    /// Returns how long this node had no leader, if the term is new or it was longer than
+    /// `patience`: a node that was frozen hears the old heartbeats of a leader that is gone.
+    pub(super) fn on_contact(&mut self, at: Time, term: u64, patience: Duration) -> Duration {
+        let (before, its_term) = self.contact.unwrap_or_default();
         self.contact = Some((at.max(before), term));
+        if its_term != term || at.since(before) > patience {
+            return at.since(before);
+        }
+        self.led += at.since(before.max(self.stamped));
+        Duration::ZERO
+    }
+
+    pub(super) fn had_contact_in(&self, term: u64) -> bool {
+        self.contact.is_some_and(|(_, its)| its == term)
     }
 
     /// How far the log's clock has run at least, since the last applied entry.
     pub(super) fn led_ms(&self) -> u64 {
         millis(self.led)
-    }
-
-    /// How long this node has been without a leader.
-    pub(super) fn outage(&self) -> Duration {
-        self.contact.map_or(Duration::MAX, |(at, _)| self.now.since(at))
     }
 
     /// Continues the log's clock from its last known value. The time without a leader does not

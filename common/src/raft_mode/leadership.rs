@@ -42,6 +42,7 @@ use crate::raft_mode::leadership::trials::{Trial, Trials};
 use crate::raft_mode::message::{Answered, Ask, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
+use crate::storage::MAINTENANCE_BYTES;
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
 
@@ -207,7 +208,7 @@ impl Leading<'_> {
     pub(super) fn maintain(&mut self) {
         self.parts.leases.repeat(&mut Responder::early(self.replica, self.effects));
         let Some(command) = self.parts.maintenance.due(self.replica) else { return };
-        if let Some(index) = self.propose_own(&command) {
+        if let Some(index) = self.propose_own(&command, 0) {
             self.parts.maintenance.on_proposed(index);
         }
     }
@@ -223,7 +224,8 @@ impl Leading<'_> {
     pub(super) fn maintain_leases(&mut self) {
         self.parts.leases.poll(&mut Responder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
-        if let Some(index) = self.propose_own(&command) {
+        let proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
+        if let Some(index) = proposed.or_else(|| self.propose_own(&Command::LogLeases, 0)) {
             self.parts.leases.on_proposed(self.replica.now(), index);
         }
     }
@@ -483,10 +485,10 @@ impl Leading<'_> {
         self.parts.proposals.add(entry, requester, None);
     }
 
-    /// Proposes maintenance, if the disks have space for it.
-    fn propose_own(&mut self, command: &Command) -> Option<Index> {
+    /// Proposes maintenance, if the disks have space for it with `spare` bytes left.
+    fn propose_own(&mut self, command: &Command, spare: u64) -> Option<Index> {
         let command = command.encode(&Origin::default());
-        admission::check_free_space(self.replica, &command, 0).ok()?;
+        admission::check_free_space(self.replica, &command, spare).ok()?;
         self.propose(command, Requester::Itself);
         Some(self.replica.raft().log().last().index)
     }

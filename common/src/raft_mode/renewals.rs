@@ -35,6 +35,12 @@ impl Renewals {
         *self = Self { renewed: BTreeMap::new(), all_renewed: Some(now) };
     }
 
+    /// No lease ages while there is no leader.
+    pub(super) fn on_outage(&mut self, now: Time, outage: Duration) {
+        let all = self.renewed.values_mut().chain(&mut self.all_renewed);
+        all.for_each(|at| *at = (*at + outage).min(now));
+    }
+
     /// A command was applied. A grant covers the renewals that have overtaken its entry.
     pub(super) fn on_applied(&mut self, now: Time, leases: &Leases) {
         for lease in leases.changed() {

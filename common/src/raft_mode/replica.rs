@@ -184,18 +184,21 @@ impl Replica {
     pub(super) fn note_contact(&mut self, now: Time) {
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
-            self.clock.on_contact(Time(now.0.saturating_sub(silence)), self.raft.term());
+            let (at, patience) =
+                (Time(now.0.saturating_sub(silence)), self.config.election_timeout);
+            // A node that has missed the election was cut off while the others had a leader.
+            let was_present =
+                self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
+            let outage = self.clock.on_contact(at, self.raft.term(), patience);
+            if was_present && outage > self.config.heartbeat_interval * 2 {
+                self.renewals.on_outage(now, outage);
+            }
         }
     }
 
     /// The time for a read at any node: the log's clock has at least reached it.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
-    }
-
-    /// How long this node has been without a leader.
-    pub(super) fn outage(&self) -> Duration {
-        self.clock.outage()
     }
 
     pub(super) fn remember_renewal(&mut self, lease: LeaseId) {

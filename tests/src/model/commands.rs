@@ -22,6 +22,7 @@ impl Model {
         match command {
             Command::Asked(request) => self.do_asked(request),
             Command::Withdraw { name, token } => self.withdraw(name, *token),
+            Command::LogLeases => Ok(self.log_leases()),
             Command::Expire(leases) => Ok(self.expire_unlogged(leases)),
             Command::Tick => {
                 self.modes.tick();

@@ -45,6 +45,13 @@ impl Model {
         Ok(Outcome::Revoked { deleted, revision: self.revision() })
     }
 
+    pub(crate) fn log_leases(&mut self) -> Outcome {
+        for lease in self.leases.values_mut().filter(|lease| lease.ends_ms >= NEVER_MS) {
+            lease.ends_ms = self.log_ms + lease.ttl_ms;
+        }
+        Outcome::Ticked
+    }
+
     pub(crate) fn expire_unlogged(&mut self, named: &[(LeaseId, u64)]) -> Outcome {
         let is_named = |(id, lease): &(&LeaseId, &ModelLease)| {
             named.iter().any(|(it, index)| it == *id && lease.ends_ms == NEVER_MS + index)
@@ -54,10 +61,9 @@ impl Model {
         Outcome::Ticked
     }
 
-    pub(crate) fn keep_alive(&mut self, id: LeaseId, becomes_unlogged: bool) -> Done {
+    pub(crate) fn keep_alive(&mut self, id: LeaseId, is_unlogged: bool) -> Done {
         let now = self.log_ms;
         let lease = self.leases.get_mut(&id).ok_or(Refused::NoLease)?;
-        let is_unlogged = becomes_unlogged || lease.ends_ms >= NEVER_MS;
         lease.ends_ms = if is_unlogged { NEVER_MS + self.index } else { now + lease.ttl_ms };
         let ttl_ms = lease.ttl_ms;
         let keys = self.keys.values().filter(|item| item.lease == Some(id)).count() as u64;

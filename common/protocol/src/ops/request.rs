@@ -291,7 +291,7 @@ operations! {
     /// TTL. A renewal that is repeated with the same `request` renews it again.
     /// `{"op":"lease_grant_unlogged","ttl_ms":600000,"lease":"3c"}`
     "lease_grant_unlogged" LeaseGrantUnlogged(LeaseGrant) -> reply::Lease: Write needs Lease,
-    /// Renews a lease, and makes it unlogged if it is not.
+    /// Renews a lease, and makes it unlogged if it is not. `lease_keep_alive` may make it logged.
     /// `{"op":"lease_keep_alive_unlogged","lease":"1a"}`
     "lease_keep_alive_unlogged" LeaseKeepAliveUnlogged(NamedLease) -> reply::Lease: Write needs Lease,
     // The operations below are never in logs or sent to peers.

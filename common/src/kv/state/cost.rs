@@ -46,6 +46,8 @@ impl State {
         if let Some(Command::Expire(leases)) = command {
             let ending = leases.iter().filter_map(|(id, _)| self.leases.get(*id));
             cost += ending.map(|lease| self.cost_of_end(lease)).sum::<u64>();
+        } else if let Some(Command::LogLeases) = command {
+            cost += 2 * WRITE * self.leases.len() as u64;
         }
         let Some(Command::Asked(request)) = command else { return cost };
         cost + if let Request::LeaseRevoke(it) = request {

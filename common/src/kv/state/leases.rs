@@ -71,13 +71,15 @@ impl State {
         self.leases.unlogged(lease).filter(|_| may_renew)
     }
 
+    /// A plain renewal makes its lease logged, as at a member of an earlier version that has
+    /// restored it from a backup.
     pub(super) fn keep_alive(
         &mut self,
         lease: LeaseId,
         becomes_unlogged: bool,
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
-        let renewed = if becomes_unlogged || self.leases.unlogged(lease).is_some() {
+        let renewed = if becomes_unlogged {
             self.leases.keep_unlogged(lease, step.index)
         } else {
             self.leases.keep_alive(lease, self.log_ms)
@@ -108,6 +110,13 @@ impl State {
             all.push((id, ended));
         }
         self.end_claims(&all, turns);
+    }
+
+    pub(super) fn log_leases(&mut self) -> Outcome {
+        for (_, id) in self.leases.unlogged_after(None).collect::<Vec<_>>() {
+            self.leases.keep_alive(id, self.log_ms);
+        }
+        Outcome::Ticked
     }
 
     /// Makes the leases due that no entry has renewed or replaced since the leader has decided.

@@ -7,11 +7,12 @@
 //! 2. A renewal takes its place after the last entry of the leader's log, and is judged when that
 //!    is applied. So none is confirmed once the expiry is proposed, by this leader or a former one.
 //! 3. A new leader applies its log, and asks a majority for the age of each lease. The youngest
-//!    counts. The time in which it had no leader does not, because nobody could renew then.
+//!    counts. The voters leave out the time without a leader, because nobody could renew then.
 //! 4. A node counts all leases as just renewed when it starts, installs a snapshot, or applies a
 //!    change of the voters: the majority that remembers a renewal may be gone.
 //! 5. A renewal may always go through the log instead. Every node remembers it then, and it voids
 //!    an expiry that was decided before it was applied.
+//! 6. If a full disk has no space to name the leases that end, one short entry makes all logged.
 //!
 //! ```text
 //!  client        leader                     voter                 next leader
@@ -24,8 +25,8 @@
 //! # Invariants
 //!
 //! - A lease lasts for its TTL after a confirmed renewal was sent. Spec: NoEarlyExpiry.
-//! - An election changes no node's memory, so elections alone keep no lease alive. Spec:
-//!   ElectionsRenewNothing.
+//! - An election adds only the time without a leader, so elections alone keep no lease alive.
+//!   Spec: ElectionsRenewNothing.
 //!
 //! # Not done
 //!
@@ -53,7 +54,7 @@ use crate::raft_mode::responder::{Requester, Responder};
 use crate::term::{Index, Term};
 use crate::time::{Time, millis};
 
-/// The most leases that one entry ends. It must fit into the reserve of a full disk.
+/// The most leases that one entry ends. It then has about 3 KB.
 const EXPIRED_MAX: usize = 256;
 
 /// The unlogged leases during one term of a leader.

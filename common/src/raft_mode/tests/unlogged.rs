@@ -94,7 +94,46 @@ fn the_time_without_a_leader_does_not_count() {
     cluster.pass(TTL / 2);
     cluster.now = cluster.now + TTL * 3;
     cluster.elect_among(2, &[2, 3]);
+    cluster.pass_among(&[2, 3], SECOND);
+    cluster.ask_kv(2, Request::TransferLeader(TransferLeader::new()), None);
+    assert_lasts(&mut cluster, &[3, 2], TTL / 2 - SECOND);
+    assert!(cluster.raft(3).leads());
+}
+
+#[test]
+fn old_heartbeats_after_a_freeze_do_not_make_it_count() {
+    let mut cluster = granted(3);
+    cluster.pass(TTL / 2);
+    cluster.now = cluster.now + HEARTBEAT;
+    cluster.live(1);
+    cluster.now = cluster.now + TTL * 3;
+    for node in [2, 3] {
+        cluster.take(1, node).into_iter().for_each(|it| cluster.receive(1, node, it));
+    }
+    cluster.elect_among(2, &[2, 3]);
     assert_lasts(&mut cluster, &[2, 3], TTL / 2);
+}
+
+#[test]
+fn leases_end_although_a_full_disk_has_no_space_to_name_them() {
+    let mut cluster = Cluster::of(1);
+    cluster.pass(HEARTBEAT);
+    for lease in 0..1_000 {
+        cluster.ask_kv(1, grant(LeaseId(u64::MAX - lease), SECOND), None);
+    }
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(2_000)));
+    cluster.pass(TTL);
+    assert_eq!(cluster.node(1).state().leases.len(), 0);
+}
+
+#[test]
+fn a_renewal_of_a_lease_that_has_become_logged_may_be_repeated() {
+    let mut cluster = granted(3);
+    let all =
+        [Request::LeaseRevoke(NamedLease::new(LEASE)), grant_of(Some(LEASE), TTL), renewal(LEASE)];
+    let [.., id] = all.map(|request| cluster.ask(1, request, None));
+    cluster.settle();
+    assert_eq!(cluster.failure(id).code, ErrorCode::Overloaded);
 }
 
 /// T4.
@@ -126,7 +165,8 @@ fn no_renewal_is_confirmed_once_the_expiry_is_proposed() {
 fn a_renewal_in_the_log_voids_the_expiry_behind_it() {
     let mut cluster = granted(3);
     cluster.pass(TTL - HEARTBEAT);
-    let id = cluster.call(1, Call { once: OnceId::new("id".into()), ..Call::new(renewal(LEASE)) });
+    let call = Call::new(Request::LeaseKeepAliveUnlogged(NamedLease::new(LEASE)));
+    let id = cluster.call(1, Call { once: OnceId::new("id".into()), ..call });
     await_proposal(&mut cluster);
     cluster.settle();
     assert_eq!(remaining(&cluster, id), TTL);

@@ -19,8 +19,6 @@ const PATIENCE: u32 = 2;
 /// The progress of a leader's recall.
 #[derive(Debug, Default)]
 pub(super) struct Recall {
-    /// How long this node had no leader before its election.
-    outage: Duration,
     awaited_until: Time,
     /// The position of the last lease that was asked for.
     cursor: Option<(u64, LeaseId)>,
@@ -32,7 +30,7 @@ pub(super) struct Recall {
 impl Recall {
     pub(super) fn new(replica: &Replica) -> Self {
         let awaited_until = replica.now() + replica.config().election_timeout * PATIENCE;
-        Self { outage: replica.outage(), awaited_until, ..Self::default() }
+        Self { awaited_until, ..Self::default() }
     }
 
     pub(super) fn is_awaited(&self, now: Time) -> bool {
@@ -44,6 +42,7 @@ impl Recall {
     pub(super) fn may_advance(&self, raft: &Raft) -> bool {
         let is_applied = |index: Index| index.0 <= raft.applied_index();
         !self.is_complete
+            && raft.version() >= 3
             && raft.leads_since().is_some_and(is_applied)
             && is_applied(raft.configuration_id().index)
             && self.page.as_ref().is_none_or(|(poll, _)| poll.has_majority(raft))
@@ -96,7 +95,7 @@ impl Recall {
     /// A deadline of this term stays: its renewal is later than all that former leaders confirmed.
     fn conclude(&self, id: LeaseId, age: Duration, deadlines: &mut Deadlines, replica: &Replica) {
         if let (Some(lease), None) = (replica.state().leases.unlogged(id), deadlines.get(id)) {
-            let age = age.min(replica.age_of(id)).saturating_sub(self.outage);
+            let age = age.min(replica.age_of(id));
             let remaining = Duration::from_millis(lease.ttl_ms).saturating_sub(age);
             deadlines.set(id, replica.now() + remaining);
         }

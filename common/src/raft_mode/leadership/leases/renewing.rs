@@ -6,8 +6,10 @@ use std::time::Duration;
 use crate::identity::{LeaseId, NodeId};
 use crate::kv::command::{Command, Origin, Proposal};
 use crate::kv::outcome::{Outcome, Refused};
+use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::raft::Raft;
+use crate::raft_mode::answer::RETRY_AFTER_MS;
 use crate::raft_mode::leadership::leases::poll::Poll;
 use crate::raft_mode::message::{Answered, LeaseQuestion, POLLED_LEASES_MAX};
 use crate::raft_mode::replica::Replica;
@@ -54,7 +56,9 @@ impl Renewing {
     ) -> Option<(LeaseId, Duration)> {
         let state = replica.state();
         let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
-        if is_full || command.len() > RENEWAL_BYTES_MAX || !state.leases.has_unlogged() {
+        // An earlier release may have restored unlogged leases from a backup.
+        let is_in_use = replica.raft().version() >= 3 && state.leases.has_unlogged();
+        if is_full || command.len() > RENEWAL_BYTES_MAX || !is_in_use {
             return None;
         }
         let Proposal { origin, command, .. } = Proposal::read(command)?;
@@ -80,6 +84,12 @@ impl Renewing {
             let outcome = match state.renewable(&origin, lease) {
                 Some(it) => {
                     Outcome::Leased { lease, ttl_ms: it.ttl_ms, keys: it.keys.len() as u64 }
+                }
+                None if state.leases.get(lease).is_some() => {
+                    let failure = Failure::new(ErrorCode::Overloaded, "the lease has just changed");
+                    let answer = Answered::refused(failure.retry_after_ms(RETRY_AFTER_MS));
+                    self.judged.push_back((requester, answer));
+                    continue;
                 }
                 None => Outcome::Refused(Refused::NoLease),
             };
