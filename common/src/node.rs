@@ -225,7 +225,7 @@ impl Protocol for Node {
             // The node's identity must precede its log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
             if let Some(raft_mode) = &mut self.raft_mode {
-                raft_mode.release_history(now, |revisions| self.watches.lags_within(revisions));
+                raft_mode.release_history(now, &self.watches);
             }
             self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
             self.tell_members();

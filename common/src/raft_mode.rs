@@ -57,7 +57,6 @@ pub(crate) use replay::Replay;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::ops::Range;
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -70,6 +69,7 @@ use crate::key::Key;
 use crate::kv::command::{Command, Origin};
 use crate::kv::journal::Journal;
 use crate::kv::state::{Applied, State};
+use crate::kv::watch::Watches;
 use crate::modes::change::ModeChange;
 use crate::observe::Event;
 use crate::ops::Id;
@@ -79,7 +79,7 @@ use crate::raft::record::Record;
 use crate::raft::{self, Raft, RecoverError, Standing, Way};
 use crate::raft_mode::clients::Clients;
 use crate::raft_mode::contribution::Form;
-use crate::raft_mode::leadership::{Leadership, Leading, holds_writes};
+use crate::raft_mode::leadership::{Leadership, Leading, holds_all_writes};
 use crate::raft_mode::message::{Answered, LeasePoll, LeaseQuestion, Message, Newcomer};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{Requester, Responder};
@@ -258,9 +258,13 @@ impl RaftMode {
     }
 
     /// Drops the compacted history at whose revisions no watch and no list continues.
-    pub(crate) fn release_history(&mut self, now: Time, is_watched: impl Fn(&Range<u64>) -> bool) {
+    pub(crate) fn release_history(&mut self, now: Time, watches: &Watches) {
+        if watches.may_pause() {
+            self.replica.retention().on_watched(now, |it| watches.lags_within(it));
+        }
         let reading = &self.clients.reading;
-        self.replica.release_history(now, |it| reading.continues_within(it) || is_watched(it));
+        self.replica
+            .release_history(now, |it| reading.continues_within(it) || watches.lags_within(it));
     }
 
     /// See `Node::take_jobs`.
@@ -506,9 +510,7 @@ impl RaftMode {
         while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
             let result = applied.map(|Applied { outcome, duplicate, turns }| {
                 self.clients.on_decided(turns);
-                outcome
-                    .cut_at()
-                    .for_each(|revision| self.clients.reading.expect_rest(now, revision));
+                outcome.cut_at().for_each(|rest| self.clients.reading.expect_rest(now, rest));
                 (outcome, duplicate)
             });
             self.leading(effects).on_applied(id, result, way);
@@ -558,7 +560,7 @@ impl RaftMode {
         for id in self.clients.take_waiting() {
             let raft = self.raft();
             let is_proposed =
-                raft.leads() && !raft.free_space().is_full() && !holds_writes(&self.replica);
+                raft.leads() && !raft.free_space().is_full() && !holds_all_writes(raft);
             if is_proposed && !effects.may_add(self.clients.log_bytes(id)) {
                 self.clients.defer(id);
                 self.timers.set_by(Timer::Rest, now);
@@ -570,7 +572,7 @@ impl RaftMode {
 
     fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
         let out = &mut Responder::early(&self.replica, effects);
-        if let Some(duty) = self.clients.route(id, holds_writes(&self.replica), out) {
+        if let Some(duty) = self.clients.route(id, holds_all_writes(self.replica.raft()), out) {
             self.leading(effects).on_duty(now, id, duty);
         }
     }

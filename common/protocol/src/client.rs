@@ -28,6 +28,7 @@ pub mod retry;
 pub mod session;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)] // Only for distdb's own clients.
 pub mod txn;
 pub mod watch;
 

@@ -226,12 +226,17 @@ impl Outcome {
         })
     }
 
-    /// The revisions at which its client reads the rest of the pages that were cut.
-    pub(crate) fn cut_at(&self) -> impl Iterator<Item = u64> {
+    /// The revisions at which its client reads the rest of the pages that were cut, and whether
+    /// those are empty.
+    pub(crate) fn cut_at(&self) -> impl Iterator<Item = (u64, bool)> {
         let steps = if let Self::Transacted { results, .. } = self { &results[..] } else { &[] };
         let own =
             if let Self::RangeDeleted { previous, .. } = self { previous.as_ref() } else { None };
-        steps.iter().filter_map(StepOutcome::rows).chain(own).filter_map(|rows| rows.revision)
+        steps
+            .iter()
+            .filter_map(StepOutcome::rows)
+            .chain(own)
+            .filter_map(|rows| Some((rows.revision?, rows.items.is_empty())))
     }
 
     /// Whether only the fact of its execution is still known.

@@ -79,6 +79,8 @@ pub struct Watches {
     asking: BTreeSet<RequestId>,
     /// When their next progress line is due.
     progress: Timers<RequestId>,
+    /// The number of watches of ranges.
+    ranges: usize,
     /// Those that begin in the future, with their first revision.
     future: BTreeSet<(u64, RequestId)>,
     /// The revision of raft mode up to which live watches were sent everything.
@@ -107,6 +109,7 @@ impl Watches {
         if let Some(id) = &watch.id {
             self.names.insert((request.connection, id.clone()), request);
         }
+        self.ranges += usize::from(span.is_some());
         let shape = Shape { previous: watch.previous, kinds, span };
         let follower =
             Follower { watch, shape, next: None, route: None, unread: Unread::default() };
@@ -145,6 +148,7 @@ impl Watches {
     /// Removes a watch, if it exists.
     pub fn forget(&mut self, request: RequestId) {
         let Some(follower) = self.all.remove(&request) else { return };
+        self.ranges -= usize::from(follower.shape.span.is_some());
         let Follower { watch, next, .. } = &follower;
         for mode in &watch.modes {
             self.live.entry(*mode).or_default().remove(request, &follower);
@@ -178,6 +182,11 @@ impl Watches {
     /// Whether there are no watches.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
+    }
+
+    /// Whether there is a watch that its client may end, and continue soon after.
+    pub(crate) fn may_pause(&self) -> bool {
+        self.ranges > 0
     }
 
     /// All watches.

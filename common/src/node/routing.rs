@@ -268,8 +268,12 @@ impl Node {
             NodeOp::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
             }
-            NodeOp::Watch(watch) => self.watch(now, id, call.id, watch, (EventKinds::ALL, None)),
-            NodeOp::FilteredWatch(it) => self.watch(now, id, call.id, it.watch, (it.events, None)),
+            NodeOp::Watch(watch) => {
+                self.watch(now, id, call.id, watch, (EventKinds::ALL, None), false)
+            }
+            NodeOp::FilteredWatch(it) => {
+                self.watch(now, id, call.id, it.watch, (it.events, None), false)
+            }
             NodeOp::WatchRange(it) => self.watch_range(now, id, call.id, it),
             NodeOp::Progress(it) => self.progress(now, id.connection, &it),
             NodeOp::Wait(condition) => {

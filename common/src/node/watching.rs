@@ -26,6 +26,7 @@ impl Node {
         id: Option<Id>,
         asked: admin::Watch,
         (kinds, span): (EventKinds, Option<Span>),
+        continues: bool,
     ) -> Result<Reply, Failure> {
         let admin::Watch { selection, from, previous, progress } = asked;
         let modes = if span.is_some() { vec![Mode::Raft] } else { self.modes_watched(&selection)? };
@@ -48,7 +49,8 @@ impl Node {
         let from = match &self.raft_mode {
             Some(raft_mode) if modes[0] == Mode::Raft => {
                 let from = from.unwrap_or(next);
-                raft_mode.state().check_kept(from).map_err(refused)?;
+                let state = if continues { raft_mode.state_with(from) } else { raft_mode.state() };
+                state.check_kept(from).map_err(refused)?;
                 self.watches.begin_filtered(now, request, watch, kinds, span);
                 self.watches.move_to(request, from);
                 from
@@ -69,11 +71,12 @@ impl Node {
         now: Time,
         request: RequestId,
         id: Option<Id>,
-        WatchRange { span, from, previous, progress, events, .. }: WatchRange,
+        WatchRange { span, from, previous, progress, events, continues, .. }: WatchRange,
     ) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
         let asked = admin::Watch { selection: span.cover(), from, previous, progress };
-        self.watch(now, request, id, asked, (events.unwrap_or(EventKinds::ALL), Some(span)))
+        let filters = (events.unwrap_or(EventKinds::ALL), Some(span));
+        self.watch(now, request, id, asked, filters, continues)
     }
 
     /// The answer to `progress`. Answers to a connection keep their order, so it follows the events.

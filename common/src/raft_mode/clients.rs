@@ -161,8 +161,9 @@ impl Clients {
         let (replica, pending) = (out.replica(), self.requests.get(id)?);
         let (term, own) = (replica.raft().term(), replica.config().node);
         let is_write = matches!(pending.work, Work::Write { .. });
+        let is_held = || holds_writes || replica.copies_much() && pending.copies();
         let may_go = |leader: &NodeId| {
-            !is_write || self.requests.follows(id, term) && !(*leader == own && holds_writes)
+            !is_write || self.requests.follows(id, term) && !(*leader == own && is_held())
         };
         let Some(leader) = replica.raft().leader().filter(may_go) else {
             self.requests.wait(id);

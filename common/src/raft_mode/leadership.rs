@@ -110,8 +110,12 @@ impl Leadership {
 
 /// Whether a leader lets new writes wait: for the next leader (R27), its disk, or its memory.
 pub(super) fn holds_writes(replica: &Replica) -> bool {
-    let raft = replica.raft();
-    replica.copies_much() || raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
+    replica.copies_much() || holds_all_writes(replica.raft())
+}
+
+/// The same for writes of its own clients that copy no values.
+pub(super) fn holds_all_writes(raft: &Raft) -> bool {
+    raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
 
 /// A leader during one step.

@@ -20,7 +20,7 @@ use crate::raft_mode::jobs::Promise;
 use crate::raft_mode::look_up::{as_scan, look_up};
 use crate::raft_mode::outcome::refused;
 use crate::raft_mode::query::Query;
-use crate::raft_mode::reading::pages::{Pages, is_cut, is_later_page};
+use crate::raft_mode::reading::pages::{Pages, is_cut};
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::Responder;
 use crate::term::Stamp;
@@ -81,7 +81,8 @@ impl Reading {
         };
         let scan = as_scan(replica.state(), asked);
         let revision = scan.as_ref().and_then(|it| it.revision).unwrap_or(replica.state().revision);
-        let is_under_way = is_later_page(asked) && self.pages.expects(revision..=revision);
+        let is_under_way =
+            revision < replica.state().history.floor() && self.pages.is_rest(asked, revision);
         let state = if is_under_way { replica.state_with(revision) } else { replica.state() };
         let sorted = self.pages.sorted_for(asked);
         let cost = match &scan {
@@ -120,9 +121,9 @@ impl Reading {
         self.pages.expire(replica.now(), replica.jobs());
     }
 
-    /// A client will ask for the rest of a page at this revision.
-    pub(super) fn expect_rest(&mut self, now: Time, revision: u64) {
-        self.pages.expect(now, revision);
+    /// A client will ask for the rest of a page at this revision, which may have been empty.
+    pub(super) fn expect_rest(&mut self, now: Time, rest: (u64, bool)) {
+        self.pages.expect(now, rest);
     }
 
     /// Whether a list may continue at one of these revisions.
@@ -178,7 +179,7 @@ impl Reading {
         if let Ok(Reply::Transacted(done)) = &outcome {
             self.pages.expect_rests(now, &done.results);
         } else if outcome.as_ref().is_ok_and(|reply| is_cut(asked, reply)) {
-            self.pages.expect(now, revision);
+            self.pages.expect(now, (revision, false));
         }
         sorted.into_iter().for_each(|sorted| self.pages.keep(now, sorted));
         let content = match (form, asked, outcome) {

@@ -121,6 +121,10 @@ impl Replica {
         self.retention.release(now, bytes / 2, is_needed, &mut self.jobs);
     }
 
+    pub(super) fn retention(&mut self) -> &mut Retention {
+        &mut self.retention
+    }
+
     pub(super) fn jobs(&mut self) -> &mut Jobs {
         &mut self.jobs
     }

@@ -14,7 +14,10 @@ use crate::time::Time;
 /// A reader that is further behind a compaction does not keep up.
 const AGE_MAX: Duration = Duration::from_mins(5);
 
-/// The same in compactions. Each clone keeps some nodes of the trees to itself.
+/// A reader may pause for this long: between two pages, or before it continues a watch.
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The most compactions that a reader may be behind. Each clone keeps some nodes of the trees.
 const COMPACTIONS_MAX: usize = 1_024;
 
 /// Invariant: the revisions of `all` ascend, and do not overlap.
@@ -23,6 +26,9 @@ pub(super) struct Retention {
     all: VecDeque<Retained>,
     /// The bytes of history that were ever removed from the replicated state.
     swept: u64,
+    /// When there last was a watch that may pause, and when one last needed any of `all`.
+    watched: Option<Time>,
+    needed: Time,
 }
 
 #[derive(Debug)]
@@ -49,6 +55,17 @@ impl Retention {
         self.swept += bytes;
     }
 
+    /// There are watches whose clients may drop the events that they can't take yet, and continue
+    /// at their revision. So history stays for a while, even if all its events were sent.
+    pub(super) fn on_watched(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
+        self.watched = Some(now);
+        let ends = self.all.front().zip(self.all.back());
+        if ends.is_some_and(|(first, last)| is_needed(&(first.revisions.start..last.revisions.end)))
+        {
+            self.needed = now;
+        }
+    }
+
     /// A state whose history has a compacted revision.
     pub(super) fn with(&self, revision: u64) -> Option<&State> {
         let found = self.all.get(self.all.partition_point(|it| it.revisions.end <= revision))?;
@@ -67,10 +84,12 @@ impl Retention {
         let mut garbage = Vec::new();
         while let Some(first) = self.all.front() {
             let bytes = self.swept - first.swept_before;
+            let used = self.watched.map(|watched| watched.min(first.since.max(self.needed)));
+            let may_be_paused = used.is_some_and(|used| now.since(used) < PAUSE_MAX);
             if self.all.len() <= COMPACTIONS_MAX
                 && now.since(first.since) < AGE_MAX
                 && bytes <= first.state.history.bytes().saturating_add(extra_bytes)
-                && is_needed(&first.revisions)
+                && (may_be_paused || is_needed(&first.revisions))
             {
                 break;
             }

@@ -226,6 +226,7 @@ fn settings(
     Settings {
         config: if daemon.has_frames { config.frames() } else { config },
         client_urls,
+        may_continue: daemon.has_frames,
         watches_max: limit(daemon.is_trusting() || daemon.has_frames),
         waiters_max: limit(daemon.is_trusting()),
         progress_interval: args.progress_interval,

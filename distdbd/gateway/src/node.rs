@@ -42,6 +42,8 @@ pub(crate) struct Settings {
     /// How many of them may be for locks and elections, which have a connection each.
     pub(crate) waiters_max: usize,
     pub(crate) progress_interval: Duration,
+    /// Whether the daemon lets a paused watch continue after a compaction.
+    pub(crate) may_continue: bool,
 }
 
 /// Invariant: term and revision only grow. They are the latest that any answer has shown.

@@ -244,6 +244,10 @@ impl Clients {
                 client.bytes += if tells { bytes_of_reply(&outcome) } else { 0 };
                 client.reply(id, header, outcome);
             }
+            // It was sent all its changes before this revision, however old its last line is.
+            Answer::Watch(WatchLine::Events { revision, mode: None, .. }) if is_slow => {
+                client.send_watch(too_slow(id, revision));
+            }
             Answer::Watch(_) if is_slow => client.send_watch(too_slow(id, resume)),
             Answer::Watch(line) => client.send_watch(line),
         }

@@ -23,6 +23,9 @@ members! {
         progress as "progress_ms": Option<Duration> = None,
         #[serde(skip)]
         events: Option<EventKinds> = None,
+        /// It continues a watch that has just ended, so `from` may be recently compacted.
+        #[serde(skip)]
+        continues: bool = false,
     }
 }
 

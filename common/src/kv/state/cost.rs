@@ -95,7 +95,9 @@ impl State {
         }
         let span = match touch.keys {
             _ if touch.copies() => return RAFT_VALUE_BYTES_MAX as u64 / BYTES_PER_LOOK,
-            _ if touch.keys.key().is_some() && !touch.is_numeric => return 0,
+            _ if touch.keys.key().is_some() && !touch.is_numeric => {
+                return if touch.writes() { WRITE } else { 0 };
+            }
             Keys::Span(span) => span,
             Keys::One(_) | Keys::Prefix(_) => &Span::from(touch.keys.cover()),
         };

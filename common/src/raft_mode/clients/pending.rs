@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::identity::LeaseId;
 use crate::key::Key;
-use crate::kv::command::{Command, Origin};
+use crate::kv::command::{Command, Origin, Proposal};
 use crate::ops::Id;
 use crate::ops::version::Feature;
 use crate::protocol::RequestId;
@@ -95,6 +95,13 @@ impl Pending {
             judged_at: 0,
             is_uncertain: false,
         }
+    }
+
+    /// Whether it is a write that stores copies of values.
+    pub(super) fn copies(&self) -> bool {
+        let Work::Write { command, .. } = &self.work else { return false };
+        let command = Proposal::read(command).map(|it| it.command);
+        matches!(command, Some(Command::Asked(it)) if it.view().any(|touch| touch.copies()))
     }
 
     pub(super) fn may_be_applied(&self) -> bool {

@@ -3,7 +3,6 @@
 use std::collections::VecDeque;
 use std::ops::RangeBounds;
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::kv::state::Sorted;
 use crate::ops::keys::{Diff, Range, at_most};
@@ -12,10 +11,8 @@ use crate::ops::request::Request;
 use crate::ops::scan::Scan;
 use crate::ops::transaction::StepDone;
 use crate::raft_mode::jobs::Jobs;
+use crate::raft_mode::retention::PAUSE_MAX;
 use crate::time::Time;
-
-/// A client that asks for no page for this long has given up.
-const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// The most revisions that are remembered.
 const REVISIONS_MAX: usize = 1_024;
@@ -26,14 +23,15 @@ const SORTED_MAX: usize = 4;
 /// Invariant: both are in the order of their last use.
 #[derive(Debug, Default)]
 pub(super) struct Pages {
-    revisions: VecDeque<(Time, u64)>,
+    /// Each with whether its page was empty: the rest of such a list looks like a new one.
+    revisions: VecDeque<(Time, (u64, bool))>,
     sorted: VecDeque<(Time, Arc<Sorted>)>,
 }
 
 impl Pages {
-    pub(super) fn expect(&mut self, now: Time, revision: u64) {
-        self.revisions.retain(|(_, other)| *other != revision);
-        self.revisions.push_back((now, revision));
+    pub(super) fn expect(&mut self, now: Time, rest: (u64, bool)) {
+        self.revisions.retain(|(_, other)| *other != rest);
+        self.revisions.push_back((now, rest));
     }
 
     /// The same for each page of a transaction that was cut.
@@ -41,7 +39,9 @@ impl Pages {
         for result in results {
             match result {
                 StepDone::Scan(page) => {
-                    page.revision.into_iter().for_each(|it| self.expect(now, it));
+                    page.revision
+                        .into_iter()
+                        .for_each(|it| self.expect(now, (it, page.items.is_empty())));
                 }
                 StepDone::Transact { results, .. } => self.expect_rests(now, results),
                 StepDone::Put { .. } | StepDone::DeleteRange { .. } | StepDone::Incr { .. } => {}
@@ -50,7 +50,15 @@ impl Pages {
     }
 
     pub(super) fn expects(&self, revisions: impl RangeBounds<u64>) -> bool {
-        self.revisions.iter().any(|(_, revision)| revisions.contains(revision))
+        self.revisions.iter().any(|(_, (revision, _))| revisions.contains(revision))
+    }
+
+    /// Whether a request at this revision may be for the rest of a list.
+    pub(super) fn is_rest(&self, request: &Request, revision: u64) -> bool {
+        let mut its = self.revisions.iter().filter(|(_, (its, _))| *its == revision);
+        its.any(|(_, (_, was_empty))| {
+            is_later_page(request) || *was_empty && matches!(request, Request::Scan(_))
+        })
     }
 
     pub(super) fn keep(&mut self, now: Time, sorted: Arc<Sorted>) {
@@ -77,12 +85,12 @@ fn take_unused<T>(all: &mut VecDeque<(Time, T)>, now: Time, most: usize) -> Opti
 }
 
 /// Whether a request has the form of one for the rest of a list.
-pub(super) fn is_later_page(request: &Request) -> bool {
+fn is_later_page(request: &Request) -> bool {
     matches!(
         request,
         Request::Scan(Scan { after: Some(_), .. })
             | Request::List(Range { start: Some(_), .. })
-            | Request::Diff(Diff { start: Some(_), .. })
+            | Request::Diff(Diff { start: Some(_), to: Some(_), .. })
     )
 }
 

@@ -285,6 +285,20 @@ fn touches_of_a_long_value_do_not_outrun_the_compaction() {
 }
 
 #[test]
+fn touches_that_wait_hold_up_no_other_client() {
+    let mut cluster = cluster(Keeping::default());
+    cluster.ask(1, Request::UpgradeFinalize, None);
+    cluster.put(1, &"v".repeat(1 << 20), None);
+    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    let id = |connection, sequence| RequestId { connection, sequence };
+    let input =
+        |id, line: &str| Input::Request { id, call: Call::parse(line.as_bytes()).expect(line) };
+    let put = input(id(3, 0), r#"{"op":"put","key":"other","value":""}"#);
+    cluster.step_all(1, (0..20).map(|it| input(id(2, it), touch)).chain([put]).collect());
+    assert!(has_succeeded(&cluster, id(3, 0)) && !has_succeeded(&cluster, id(2, 19)));
+}
+
+#[test]
 fn many_puts_do_not_outrun_the_sweep() {
     let puts = [r#"{"key":"k","value":""}"#; 500].join(",");
     let cluster = cluster(Keeping { events: 100, ..Keeping::default() });

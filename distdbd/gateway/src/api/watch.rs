@@ -243,7 +243,7 @@ impl Stream {
     fn on_begun(&mut self, id: i64, revision: u64) {
         self.node.note_revision(revision);
         let revision = self.confirm(id, revision).unwrap_or(revision);
-        self.watchers.entry(id).and_modify(|watcher| watcher.on_begun(revision));
+        self.watchers.entry(id).and_modify(|watcher| watcher.on_begun(revision, &self.node));
     }
 
     /// Answers the create of a watch, if that is due. Returns the revision of the answer.

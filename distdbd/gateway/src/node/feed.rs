@@ -162,6 +162,7 @@ struct Line<'a> {
     more: bool,
     #[serde(default)]
     end: bool,
+    resume: Option<u64>,
 }
 
 impl Router {
@@ -204,12 +205,16 @@ impl Router {
 
     /// Returns whether the line answers a request.
     fn on_line(&self, bytes: &[u8]) -> serde_json::Result<bool> {
-        let Line { id, result, error, events, revision, more, end } =
+        let Line { id, result, error, events, revision, more, end, resume } =
             frame::read(bytes, serde_json::from_slice).map_err(serde_json::Error::custom)??;
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
         let Some(route) = state.routes.get(&id) else { return Ok(true) };
         let ticket = Ticket { feed: self.id, id };
         let has_one_line = matches!(route, Route::Progress(_) | Route::Tick { .. });
+        let is_slow = error.as_ref().is_some_and(|it| it.code == ErrorCode::SlowConsumer);
+        if let (Route::Subscription(inbox), Some(resume), true) = (route, resume, is_slow) {
+            inbox.push(ticket, News::Missed(resume), 0);
+        }
         error.iter().for_each(|failure| self.end(id, route, failure));
         match (route, result, events) {
             (Route::Subscription(inbox), Some(result), _) => {

@@ -108,6 +108,24 @@ fn a_watch_under_way_outlasts_a_compaction_for_a_limited_time() {
 }
 
 #[test]
+fn a_paused_watch_continues_after_a_compaction_but_a_new_one_does_not_begin() {
+    for (continues, pause, expected) in [(true, 1, "p:a"), (false, 1, ""), (true, 31, "")] {
+        let mut served = Served::by(Mode::Raft);
+        served.ask(r#"{"op":"watch_range","id":1,"key":"a"}"#);
+        served.put("a");
+        served.ask(r#"{"op":"cancel","target":1}"#);
+        served.compact_all();
+        served.now = served.now + Duration::from_secs(pause);
+        served.step(Input::Tick);
+        served.ask(&format!(
+            r#"{{"op":"watch_range","id":2,"key":"a","from":2,"continues":{continues}}}"#
+        ));
+        served.read();
+        assert_eq!(got(&served, 2), expected);
+    }
+}
+
+#[test]
 fn a_list_under_way_outlasts_a_compaction_until_it_pauses() {
     let mut served = Served::by(Mode::Raft);
     ["k1", "k2", "k3"].iter().for_each(|it| served.fill(it, 1, &"v".repeat(900_000)));

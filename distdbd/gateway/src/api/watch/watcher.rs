@@ -110,7 +110,8 @@ impl Watcher {
     }
 
     /// The subscription is confirmed. A watch without a start begins after `revision`.
-    pub(super) fn on_begun(&mut self, revision: u64) {
+    pub(super) fn on_begun(&mut self, revision: u64, node: &Node) {
+        self.request.continues = node.settings.may_continue;
         self.is_running = true;
         if self.request.from.is_none() {
             (self.request.from, self.told.0) = (Some(revision + 1), revision);
