@@ -100,7 +100,7 @@ impl UnloggedLeases {
         for id in leases.changed().take_while(|_| has_command) {
             match leases.unlogged(id) {
                 Some(it) => {
-                    self.deadlines.set(id, replica.now() + Duration::from_millis(it.ttl_ms))
+                    self.deadlines.set(id, replica.now() + Duration::from_millis(it.ttl_ms));
                 }
                 None => self.deadlines.remove(id),
             }

@@ -89,7 +89,7 @@ pub(super) fn call(
         let all = [vec![value.clone()], python::all_defined(state, arguments)?].concat();
         match (name, &*all) {
             ("format" | "join", [_, added @ ..]) | ("replace", [_, _, added @ ..]) => {
-                markup::check_added(value, added)?
+                markup::check_added(value, added)?;
             }
             _ => {}
         }
