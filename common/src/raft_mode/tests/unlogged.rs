@@ -46,6 +46,7 @@ fn a_new_leader_learns_of_a_renewal_that_it_has_missed() {
 fn a_voter_that_restarts_counts_all_as_renewed() {
     let mut cluster = renewed_without_3();
     cluster.restart(2);
+    assert_eq!(cluster.node(2).replica.age_of(LEASE), Duration::ZERO);
     cluster.elect_among(3, &[2, 3]);
     assert_lasts(&mut cluster, &[3, 2], TTL);
 }
