@@ -149,6 +149,8 @@ impl<'a> Reader<'a> {
     fn by_hand(&self, name: &str) -> Option<String> {
         let head = |of| self.source.split_once(&format!("\nimpl {of} for {name} {{"));
         let (before, reader) = head("Member").or(head("Group"))?;
+        // The two kinds of conditions share a part of their readers.
+        let reader = reader.replace("read_target(", self.body("fn read_target(", "\n}")?);
         let comment = before.rsplit_once("\n\n")?.1.replace("\n///  ", "");
         let rows = comment.lines().map(|line| {
             let (field, rest) = line.strip_prefix("/// - `")?.split_once("` (")?;

@@ -220,7 +220,7 @@ mod tests {
         for row in [
             format!("| key | 1 to {KEY_BYTES_MAX} bytes"),
             format!("| value | {} MiB", (RAFT_VALUE_BYTES_MAX >> 10) as f64 / 1_024.0),
-            format!("| protocol line | {} MiB", LINE_BYTES_MAX >> 20),
+            format!("| protocol line or frame | {} MiB", LINE_BYTES_MAX >> 20),
             format!("| open requests | {} ", common::ops::OUTSTANDING_MAX),
             format!("| access rules | {} ", common::access::RULES_MAX),
             format!("| prefixes with a mode | {} ", common::modes::MODES_MAX),
