@@ -111,15 +111,15 @@ keeps_its_version_until_finalized() {
         fi
         [ "$(of $node status raft.cluster_version)" = "$version" ]
     done
-    seq -f K%g=1 512 | ctl --node node1 import --prefix many/
-    expect 76 ctl --node node1 apply - --from env --prefix many/ --dry-run <<<K1=2
+    seq -f KEY%g=1 512 | ctl --node node1 import --prefix many/
+    expect 76 ctl --node node1 apply - --from env --prefix many/ --dry-run <<<KEY1=2
     [[ -z $output && $stderr == *'512 keys'*'distdbctl upgrade finalize'* ]]
-    expect 76 ctl --node node1 apply - --from env --prefix many/ <<<K1=2
-    [[ $stderr == *'distdbctl upgrade finalize'* && $(ctl --node node1 get many/K1) == 1 ]]
+    expect 76 ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
+    [[ $stderr == *'distdbctl upgrade finalize'* && $(ctl --node node1 get many/KEY1) == 1 ]]
     expect 0 ctl --node node1 upgrade finalize
     [[ $output == 'the cluster is now at version 3' && $stderr == *history*'30 days'* ]]
     for node in node1 node2; do ctl --node $node txn "$txn"; done
-    ctl --node node1 apply - --from env --prefix many/ <<<K1=2
+    ctl --node node1 apply - --from env --prefix many/ <<<KEY1=2
 }
 
 @test "the released data directories open with the same content, and take writes" {
