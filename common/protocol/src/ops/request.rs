@@ -285,7 +285,7 @@ operations! {
     /// `{"op":"put_many","puts":[{"key":"a","value":"1"}]}`
     "put_many" PutMany(PutMany) -> reply::Written: Write needs Write,
     /// Runs a `transact` under a fencing token, or only if ranges have a given number of keys.
-    /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}],"then":[]}`
+    /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}]}`
     "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
     /// Creates an unlogged lease: the voters keep its renewals in memory, and a restart can add one
     /// TTL. A renewal that is repeated with the same `request` renews it again.
