@@ -9,7 +9,7 @@
 //! enough for a group commit.
 //!
 //! Both shrink only while another user waits for an answer. Until then, root and the daemon's user
-//! have neither.
+//! have no window, and a longer time slice.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -30,6 +30,10 @@ const RAW_BYTES: usize = 4 * 1024;
 
 /// While others wait, a request counts so many times; less so for root.
 const CROWDED_COST: u32 = 8;
+
+/// While root is alone, its time slice is so many times as long, and short requests are free. Long
+/// ones would fill the loop's queue with seconds of work, ahead of every probe.
+const ROOT_TIME_SLICES: usize = 4;
 
 /// A request leaves its window after this time. It may wait for a majority that others don't need.
 pub(super) const WINDOW_TIME_MAX: Duration = Duration::from_millis(50);
@@ -113,7 +117,9 @@ impl Throttle {
 
     /// Waits until the time slice has space for a request.
     pub(super) async fn time_slice(&self, cost: Cost) -> Option<OwnedSemaphorePermit> {
-        let permits = self.permits(cost.time_slice)?.min(TIME_SLICE);
+        let of_root =
+            || u32::try_from(cost.time_slice / ROOT_TIME_SLICES).ok().filter(|it| *it > 0);
+        let permits = self.permits(cost.time_slice).or_else(of_root)?.min(TIME_SLICE);
         Arc::clone(&self.time_slice).acquire_many_owned(permits).await.ok()
     }
 
@@ -192,6 +198,15 @@ mod tests {
         assert!(at_once(user.window(Cost::HIGH, false)).is_some());
         assert!(at_once(user.time_slice(Cost::HIGH)).is_some());
         assert!(at_once(other.window(Cost::HIGH, true)).is_some());
+    }
+
+    #[tokio::test]
+    async fn few_long_requests_of_root_are_ahead_of_its_short_one() {
+        let root = Throttle::new(&Arc::default(), 0, true);
+        let long = || at_once(root.time_slice(Cost::of(&[b' '; 15_000])));
+        let queued: Vec<_> = std::iter::from_fn(long).take(1_000).collect();
+        assert_eq!(queued.len(), 32);
+        assert!(at_once(root.time_slice(Cost::of(b"{}"))).is_some());
     }
 
     fn users() -> [Throttle; 2] {
