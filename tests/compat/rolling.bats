@@ -265,6 +265,22 @@ gateways_write() {
     holds node1 services/old/node1 up
 }
 
+@test "both versions agree on an unlogged lease that the release has restored" {
+    [ -e "$released/distdb-etcd" ] || skip 'the release has no gateway'
+    start_node source --bootstrap
+    ctl --node source call lease_grant_unlogged '{"lease":"b","ttl_ms":3600000}'
+    ctl --node source put k v --lease b
+    ctl --node source backup copy
+    bin=$released start_node node1 --restore copy
+    start_node node2 --join "$(ctl --node node1 member invite)"
+    wait_for node2 members=2
+    ctl --node node2 lease renew b
+    agree() { [ "$(of node1 status state_hash)" = "$(of node2 status state_hash)" ]; }
+    [[ $(of node1 status state_hash) =~ [0-9] ]]
+    eventually agree
+    holds node2 k v
+}
+
 @test "at version 1, the gateway refuses writes until the upgrade is finalized" {
     bin=$released start_single
     wait_for node1 synced
