@@ -130,7 +130,9 @@ fn included(root: &Command, part: &str) -> Option<Vec<Block>> {
         "generated/distdbd-flags.md" => files!["generated/distdbd-flags"],
         "generated/operations.md" => files!["generated/operations"],
         "commands" => return Some(groups(root)),
-        "../src/term/flags.rs" => return Some(vec![usage::common_flags(root)]),
+        "generated/distdbctl-flags.md#global-flags" => {
+            return Some(vec![usage::common_flags(root)]);
+        }
         _ => return None,
     };
     Some(markdown::parse(file, &|_| None))
@@ -139,12 +141,12 @@ fn included(root: &Command, part: &str) -> Option<Vec<Block>> {
 /// The title of a group, and its commands with their texts.
 fn group<'a>(root: &'a Command, file: &'a str) -> (&'a str, Vec<(&'a Command, &'a str)>) {
     let mut sections = file.split("\n## ");
-    let title = sections.next().unwrap_or_default().trim_start_matches("# ").trim();
+    let title = sections.next().and_then(|it| it.lines().next()?.strip_prefix("# "));
     let commands = sections.map(|section| {
         let (name, text) = section.split_once('\n').unwrap_or((section, ""));
         (root.find_subcommand(name).expect("each section is about a command"), text)
     });
-    (title, commands.collect())
+    (title.expect("a group begins with its title"), commands.collect())
 }
 
 fn groups(root: &Command) -> Vec<Block> {
@@ -191,6 +193,20 @@ mod tests {
     }
 
     #[test]
+    fn generated_flags_are_up_to_date() {
+        let root = definition();
+        let mut page = "<!-- `make manual` writes this from distdbctl's command line. -->\n\n\
+                        # The flags of distdbctl\n\n## Global flags\n"
+            .to_owned();
+        page += &table(usage::common_flags(&root));
+        for (title, commands) in GROUPS.iter().map(|file| group(&root, file)) {
+            page += &format!("\n## {title}\n");
+            commands.into_iter().for_each(|(command, _)| describe(command, &mut page));
+        }
+        expect_test::expect_file!["../../../manual/generated/distdbctl-flags.md"].assert_eq(&page);
+    }
+
+    #[test]
     fn no_line_of_a_page_passes_the_width() {
         for (page, width) in pages().iter().flat_map(|page| [(page, 80), (page, 93), (page, 200)]) {
             let text = render::Terminal { width, is_styled: false }.page(page);
@@ -227,5 +243,21 @@ mod tests {
         ] {
             assert!(text.contains(&row), "{row}");
         }
+    }
+
+    fn describe(command: &Command, page: &mut String) {
+        let name = command.get_bin_name().expect("the definition is built");
+        *page += &format!("\n### {name}\n\n{}.\n", usage::about(command));
+        *page += &table(usage::arguments(command, true));
+        command.get_subcommands().filter(|it| !it.is_hide_set()).for_each(|it| describe(it, page));
+    }
+
+    fn table(list: Block) -> String {
+        let Block::List(rows) = list else { unreachable!("flags are a list") };
+        let cell = |text: &str| text.replace('|', "\\|").replace('<', "\\<").replace('\n', ". ");
+        let head = if rows.is_empty() { "" } else { "\n| argument | meaning |\n|---|---|\n" };
+        rows.iter().fold(head.to_owned(), |table, (label, text)| {
+            format!("{table}| {} | {} |\n", cell(label), cell(text))
+        })
     }
 }
