@@ -129,7 +129,7 @@ impl State {
             }
         }
         // A step is refused before it writes.
-        let may_undo = steps_of(&run.path).skip_while(|step| !step.writes()).nth(1).is_some();
+        let may_undo = steps_of(&run.path).skip_while(|step| !step.writes()).skip(1).any(may_fail);
         Ok((succeeded, self.do_path(run, may_undo, |_, outcome| Ok(outcome))?))
     }
 
@@ -212,7 +212,7 @@ impl State {
         match (&results, before) {
             (Ok(_), _) => self.revision += u64::from(run.has_written),
             (Err(_), Some(before)) => (self.store, self.history, self.leases) = before,
-            (Err(_), None) => assert!(!run.has_written, "only the last step has written"),
+            (Err(_), None) => assert!(!run.has_written, "no step after a write can fail"),
         }
         results
     }
@@ -295,6 +295,13 @@ impl State {
 
 fn steps_of<'a>(path: &'a [Chosen<'a>]) -> impl Iterator<Item = &'a Step> {
     path.iter().filter_map(|it| if let Chosen::Step(step) = it { Some(*step) } else { None })
+}
+
+/// Whether a step may be refused even though all puts were checked before the first step.
+/// An earlier step may end the lease of a put, if that was made for a single key.
+fn may_fail(step: &Step) -> bool {
+    let Step::Put(put) = step else { return true };
+    put.previous || put.keep_value || put.keep_lease || put.lease.is_some()
 }
 
 fn writes_to(path: &[Chosen<'_>], span: &Span) -> bool {

@@ -50,6 +50,19 @@ fn what_is_cut_from_a_transaction_is_found_at_the_revision_that_it_names() {
 }
 
 #[test]
+fn a_put_whose_lease_an_earlier_step_has_ended_undoes_that_step() {
+    let mut state = filled(1, 1);
+    ask(&mut state, r#"{"op":"put","key":"a","value":"","ttl_ms":60000}"#);
+    let (before, (lease, _)) = (state.clone(), state.leases.since(None).next().expect("its own"));
+    let line = format!(
+        r#"{{"op":"transact","then":[{{"op":"put","key":"a","value":""}},
+            {{"op":"put","key":"b","value":"","lease":"{lease}"}}]}}"#
+    );
+    assert_eq!(ask(&mut state, &line), Outcome::Refused(Refused::NoLease));
+    assert_eq!(state.hash(), before.hash());
+}
+
+#[test]
 fn a_long_result_that_no_revision_has_is_refused() {
     let mut state = filled(3, RAFT_VALUE_BYTES_MAX);
     let before = state.clone();
