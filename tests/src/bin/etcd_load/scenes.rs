@@ -10,8 +10,11 @@ use crate::grpc::Grpc;
 use crate::protobuf::{below, field, fields, number, number_in, revision_and_term, then_put};
 use crate::servers::{Servers, pause_until};
 
-/// How long a rate is measured, or an idle store.
-const PERIOD: Duration = Duration::from_secs(5);
+/// How long a rate is measured at a time.
+const RUN: Duration = Duration::from_millis(1_500);
+
+/// How long an idle store is measured.
+const IDLE: Duration = Duration::from_secs(10);
 
 /// The keys of a transaction that fills the store.
 const BATCH: usize = 50;
@@ -69,9 +72,15 @@ pub(crate) fn run(words: &[String]) -> Result<Vec<f64>> {
 impl Scene<'_> {
     /// The updates per second of `count` clients.
     fn writes(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
-        let begun = Instant::now();
-        let done = self.compare_and_put(grpc, "pods", self.count, |_| begun.elapsed() < PERIOD)?;
-        Ok(vec![done as f64 / begun.elapsed().as_secs_f64()])
+        let mut folder = "pods".to_owned();
+        let rate = median(|| {
+            folder.push('+');
+            let begun = Instant::now();
+            let done =
+                self.compare_and_put(grpc, &folder, self.count, |_| begun.elapsed() < RUN)?;
+            Ok(done as f64 / begun.elapsed().as_secs_f64())
+        });
+        Ok(vec![rate?])
     }
 
     /// The CPU microseconds for each of `count` updates, with writers and a watcher at each member.
@@ -111,10 +120,8 @@ impl Scene<'_> {
         self.fill(grpc, "busy", BATCH, self.count)?;
         let ([_, term], request) =
             (position(grpc)?, [below("busy"), number(REVISION, then)].concat());
-        let time = |_| Ok(self.servers.measure(|| list(grpc, &request, BATCH))?.seconds);
-        let mut times = (0..5).map(time).collect::<Result<Vec<_>>>()?;
-        times.sort_by(f64::total_cmp);
-        Ok(vec![times[2] * 1e3, (position(grpc)?[1] - term) as f64])
+        let seconds = median(|| Ok(self.servers.measure(|| list(grpc, &request, BATCH))?.seconds))?;
+        Ok(vec![seconds * 1e3, (position(grpc)?[1] - term) as f64])
     }
 
     /// The seconds until `count` watches have passed ten times as many changes of other keys.
@@ -135,18 +142,21 @@ impl Scene<'_> {
         const DESCEND: usize = 2;
         const BY_KEY_AND_BY_REVISION: [usize; 2] = [0, 3];
         let mut figures = Vec::new();
-        for (folder, keys, times) in [("few", self.count.div_ceil(10), 10), ("many", self.count, 1)]
-        {
+        for (folder, keys) in [("few", self.count.div_ceil(10)), ("many", self.count)] {
             self.fill(grpc, folder, keys, keys)?;
             for target in BY_KEY_AND_BY_REVISION {
                 let request =
                     [below(folder), number(SORT_ORDER, DESCEND), number(SORT_TARGET, target)];
-                let work = || (0..times).try_for_each(|_| list(grpc, &request.concat(), keys));
-                figures.push(self.servers.measure(work)?.cpu_seconds * 1e6 / (keys * times) as f64);
+                // After a write, no store can reuse what it has sorted before.
+                let cpu_seconds = median(|| {
+                    self.fill(grpc, folder, keys, 1)?;
+                    Ok(self.servers.measure(|| list(grpc, &request.concat(), keys))?.cpu_seconds)
+                });
+                figures.push(cpu_seconds? * 1e6 / keys as f64);
             }
         }
-        let whole = || list(grpc, &below("many"), self.count);
-        figures.push(self.beside("KV/Range", whole)?.1.as_secs_f64() * 1e3);
+        let mut whole = || list(grpc, &below("many"), self.count);
+        figures.push(median(|| Ok(self.beside("KV/Range", &mut whole)?.1.as_secs_f64() * 1e3))?);
         Ok(figures)
     }
 
@@ -217,7 +227,7 @@ impl Scene<'_> {
             connections.push(grpc);
         }
         let usage = self.servers.measure(|| {
-            pause_until(Instant::now() + 2 * PERIOD);
+            pause_until(Instant::now() + IDLE);
             Ok(())
         })?;
         connections.iter_mut().try_for_each(|grpc| position(grpc).map(drop))?;
@@ -280,6 +290,13 @@ impl Scene<'_> {
     fn value(&self, number: usize) -> &[u8] {
         &self.noise[number * (self.value_bytes + 1) % NOISE_BYTES..][..self.value_bytes]
     }
+}
+
+/// The median of five runs.
+fn median(run: impl FnMut() -> Result<f64>) -> Result<f64> {
+    let mut figures = std::iter::repeat_with(run).take(5).collect::<Result<Vec<_>>>()?;
+    figures.sort_by(f64::total_cmp);
+    Ok(figures[2])
 }
 
 /// Keys don't sort in the order in which they are written.
