@@ -2,6 +2,9 @@
 //! applies them in order, so a crash leaves what it would leave without a queue. Queries are
 //! answered from the writer's last listing.
 //!
+//! The handover costs a single client a tenth of its puts, but a slow disk never blocks the loop.
+//! A sync does not wait for a larger group, because that lowers the rate.
+//!
 //! If writes outrun the allocation of the next segment, the loop waits briefly for its space; see
 //! [`super::spare`].
 
