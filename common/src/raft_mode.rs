@@ -105,6 +105,8 @@ pub struct RaftMode {
     led: (u64, Option<NodeId>),
     /// When this node last reported whether it holds keys that change their mode.
     holds_told: Option<Time>,
+    /// The connection that has last used up the budget for copies. Its turn comes last.
+    copier: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -239,6 +241,7 @@ impl RaftMode {
             timers: Timers::default(),
             led: (0, None),
             holds_told: None,
+            copier: u64::MAX,
         }
     }
 
@@ -557,7 +560,9 @@ impl RaftMode {
         if self.raft().leader().is_none() {
             return;
         }
-        for id in self.clients.take_waiting() {
+        let mut last = self.clients.take_waiting();
+        let first = last.split_off(&RequestId { connection: self.copier, sequence: u64::MAX });
+        for id in first.into_iter().chain(last) {
             let raft = self.raft();
             let is_proposed =
                 raft.leads() && !raft.free_space().is_full() && !holds_all_writes(raft);
@@ -573,7 +578,11 @@ impl RaftMode {
     fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
         let out = &mut Responder::early(&self.replica, effects);
         if let Some(duty) = self.clients.route(id, holds_all_writes(self.replica.raft()), out) {
+            let had_budget = !self.replica.copies_much();
             self.leading(effects).on_duty(now, id, duty);
+            if had_budget && self.replica.copies_much() {
+                self.copier = id.connection;
+            }
         }
     }
 

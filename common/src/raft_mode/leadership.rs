@@ -113,7 +113,7 @@ pub(super) fn holds_writes(replica: &Replica) -> bool {
     replica.copies_much() || holds_all_writes(replica.raft())
 }
 
-/// The same for writes of its own clients that copy no values.
+/// The same for writes that copy no values.
 pub(super) fn holds_all_writes(raft: &Raft) -> bool {
     raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
@@ -183,8 +183,14 @@ impl Leading<'_> {
 
     /// A write that is not from a client of this node. It may have to wait, like theirs.
     pub(super) fn on_write(&mut self, command: Bytes, requester: Requester) {
-        let is_held = holds_writes(self.replica);
-        if !is_held && self.parts.leases.renew(self.replica, &command, requester) {
+        let holds_all = holds_all_writes(self.replica.raft());
+        let copies =
+            || admission::may_copy(&command).is_some_and(|it| it.view().any(|it| it.copies()));
+        let is_held = holds_all
+            || self.parts.handover.holds_user_of(&command)
+            || self.replica.copies_much() && copies();
+        // A renewal passes even its own user's copies, which may take longer than its lease.
+        if !holds_all && self.parts.leases.renew(self.replica, &command, requester) {
             return;
         }
         if let Err(failure) = self.admit(&command) {
@@ -228,8 +234,12 @@ impl Leading<'_> {
     pub(super) fn maintain_leases(&mut self) {
         self.parts.leases.poll(&mut Responder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
-        let proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
-        if let Some(index) = proposed.or_else(|| self.propose_own(&Command::LogLeases, 0)) {
+        let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
+        // A live lease would end, too: the disk has no space for logged renewals.
+        if proposed.is_none() && self.parts.leases.are_all_due(self.replica) {
+            proposed = self.propose_own(&Command::LogLeases, 0);
+        }
+        if let Some(index) = proposed {
             self.parts.leases.on_proposed(self.replica.now(), index);
         }
     }

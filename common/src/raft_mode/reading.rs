@@ -83,7 +83,9 @@ impl Reading {
         let revision = scan.as_ref().and_then(|it| it.revision).unwrap_or(replica.state().revision);
         let is_under_way =
             revision < replica.state().history.floor() && self.pages.is_rest(asked, revision);
-        let state = if is_under_way { replica.state_with(revision) } else { replica.state() };
+        let newest = if let Request::Diff(it) = asked { it.to.max(Some(it.from)) } else { None };
+        let retained = is_under_way.then(|| replica.state_with(revision));
+        let state = retained.filter(|it| newest <= Some(it.revision)).unwrap_or(replica.state());
         let sorted = self.pages.sorted_for(asked);
         let cost = match &scan {
             Some(_) if sorted.is_some() => 0,

@@ -59,7 +59,7 @@ pub(crate) struct Node {
     was_refused: AtomicBool,
     /// The daemon stops reading a connection while many long answers are due on it. So each kind of
     /// request has its own: see [`lane_of`].
-    lanes: [Client; 5],
+    lanes: [Client; 6],
     puts: Batches<PlainPut>,
     reads: Batches<Scan>,
     pub(crate) hub: Hub,
@@ -224,8 +224,9 @@ fn lane_of(request: &Request) -> usize {
         _ if request.is_local() => 0,
         _ if request.lists() => 1,
         Request::LeaseKeepAlive(_) | Request::LeaseKeepAliveUnlogged(_) => 2,
-        _ if request.may_change() => 3,
-        _ => 4,
+        _ if !request.may_change() => 3,
+        _ if request.view().any(|touch| touch.copies()) => 4,
+        _ => 5,
     }
 }
 

@@ -18,6 +18,10 @@ pub(super) fn late(replica: &Replica, pending: &Pending, awaits_holder: bool) ->
     if awaits_holder {
         return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
     }
+    if pending.work.changes() && replica.raft().leads() && replica.copies_much() {
+        let message = "too many writes that copy long values are waiting";
+        return Failure::new(ErrorCode::Overloaded, message);
+    }
     let has_reason =
         replica.raft().free_space().is_full() || replica.raft().is_disk_stalled(replica.now());
     if pending.index.is_some() && replica.raft().leader().is_some() && !has_reason {

@@ -3,6 +3,8 @@
 
 use bytes::Bytes;
 
+use crate::access::Actor;
+use crate::kv::command::Origin;
 use crate::raft_mode::responder::Requester;
 
 /// Invariant: `held_bytes` is the size of the commands in `held`.
@@ -13,6 +15,8 @@ pub(super) struct Handover {
     /// Writes forwarded by other nodes meanwhile, or while the leader's backlog is full.
     held: Vec<(Bytes, Requester)>,
     held_bytes: u64,
+    /// The authors of `held`.
+    users: Vec<Option<Actor>>,
     /// Requests that wait for the name of the next leader.
     successor_awaited: Vec<Requester>,
 }
@@ -25,11 +29,20 @@ impl Handover {
 
     pub(super) fn hold(&mut self, command: Bytes, requester: Requester) {
         self.held_bytes += command.len() as u64;
+        if !self.holds_user_of(&command) {
+            self.users.push(user_of(&command));
+        }
         self.held.push((command, requester));
+    }
+
+    /// Whether a write may be behind a held one of its connection.
+    pub(super) fn holds_user_of(&self, command: &[u8]) -> bool {
+        !self.users.is_empty() && self.users.contains(&user_of(command))
     }
 
     pub(super) fn take_held(&mut self) -> Vec<(Bytes, Requester)> {
         self.held_bytes = 0;
+        self.users.clear();
         std::mem::take(&mut self.held)
     }
 
@@ -56,4 +69,8 @@ impl Handover {
     pub(super) fn on_successor(&mut self) -> Vec<Requester> {
         std::mem::take(&mut self.successor_awaited)
     }
+}
+
+fn user_of(command: &[u8]) -> Option<Actor> {
+    postcard::take_from_bytes::<Origin>(command).ok()?.0.actor
 }

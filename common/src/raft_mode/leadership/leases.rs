@@ -12,7 +12,8 @@
 //!    change of the voters: the majority that remembers a renewal may be gone.
 //! 5. A renewal may always go through the log instead. Every node remembers it then, and it voids
 //!    an expiry that was decided before it was applied.
-//! 6. If a full disk has no space to name the leases that end, one short entry makes all logged.
+//! 6. If a full disk has no space to name the leases that end, and all are due, one short entry
+//!    makes them logged.
 //!
 //! ```text
 //!  client        leader                     voter                 next leader
@@ -105,7 +106,17 @@ impl UnloggedLeases {
                 None => self.deadlines.remove(id),
             }
         }
+        self.prolong_waiting(replica, Index(replica.raft().applied_index()));
         self.renewing.judge(replica);
+    }
+
+    /// A client sends no further renewal while one waits for the entries up to `last`.
+    fn prolong_waiting(&mut self, replica: &Replica, last: Index) {
+        for id in self.renewing.waiting_for(last) {
+            if let Some(lease) = replica.state().leases.unlogged(id) {
+                self.deadlines.set(id, replica.now() + Duration::from_millis(lease.ttl_ms));
+            }
+        }
     }
 
     pub(super) fn on_polled(&mut self, voter: NodeId, term: Term, number: u64, ages_ms: &[u64]) {
@@ -152,6 +163,8 @@ impl UnloggedLeases {
         if !self.may_expire(now, replica.raft()) {
             return None;
         }
+        self.prolong_waiting(replica, replica.raft().log().last().index);
+        self.deadlines.due(now).next()?;
         let named = |id| Some((id, replica.state().leases.get(id)?.logged_at()?));
         self.expires_from = now + expiry_pause(replica);
         Some(Command::Expire(self.deadlines.due(now).take(EXPIRED_MAX).filter_map(named).collect()))
@@ -163,6 +176,11 @@ impl UnloggedLeases {
         if self.deadlines.due(now).nth(EXPIRED_MAX).is_some() {
             self.expires_from = now;
         }
+    }
+
+    pub(super) fn are_all_due(&self, replica: &Replica) -> bool {
+        let mut all = replica.state().leases.unlogged_after(None);
+        all.all(|(_, id)| self.deadlines.get(id).is_some_and(|at| at <= replica.now()))
     }
 
     /// Ends the term. Returns all who wait for an answer.

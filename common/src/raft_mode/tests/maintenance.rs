@@ -1,6 +1,7 @@
 //! The leader's own proposals.
 
 use super::*;
+use crate::access::{Actor, User};
 use crate::identity::LeaseId;
 use crate::kv::session::REMEMBERED;
 use crate::ops::failure::ErrorCode;
@@ -296,6 +297,29 @@ fn touches_that_wait_hold_up_no_other_client() {
     let put = input(id(3, 0), r#"{"op":"put","key":"other","value":""}"#);
     cluster.step_all(1, (0..20).map(|it| input(id(2, it), touch)).chain([put]).collect());
     assert!(has_succeeded(&cluster, id(3, 0)) && !has_succeeded(&cluster, id(2, 19)));
+}
+
+#[test]
+fn others_pass_a_flood_of_touches_at_the_leader_and_through_a_follower() {
+    let touch = r#"{"op":"transact","then":[{"op":"put","key":"k","keep_value":true}]}"#;
+    for (node, other) in [(1, touch), (2, r#"{"op":"put","key":"other","value":""}"#)] {
+        let mut cluster = Cluster::led(3);
+        cluster.put(1, &"v".repeat(1 << 20), None);
+        cluster.settle();
+        let id = |uid: u32, sequence| RequestId { connection: uid.into(), sequence };
+        let input = |uid, sequence, line: &str| {
+            let actor = Actor::new(uid, "app", &name(node));
+            let user = Some(User { actor, names: Vec::new(), is_privileged: true }.into());
+            let call = Call { user, ..Call::parse(line.as_bytes()).expect(line) };
+            Input::Request { id: id(uid, sequence), call }
+        };
+        let flood = (0..20).map(|it| input(2, it, touch));
+        cluster.step_all(node, flood.chain([input(3, 0, other)]).collect());
+        cluster.pass(HEARTBEAT * 10);
+        assert!(has_succeeded(&cluster, id(3, 0)) && has_succeeded(&cluster, id(2, 19)));
+        let position = |id| cluster.answers.iter().position(|it| it.0 == id);
+        assert!(position(id(3, 0)) < position(id(2, 10)), "through node {node}");
+    }
 }
 
 #[test]

@@ -128,6 +128,35 @@ fn leases_end_although_a_full_disk_has_no_space_to_name_them() {
 }
 
 #[test]
+fn dead_leases_on_a_full_disk_leave_a_live_one_unlogged() {
+    let mut cluster = Cluster::of(1);
+    cluster.pass(HEARTBEAT);
+    cluster.ask_kv(1, grant(LEASE, TTL * 2), None);
+    for lease in 0..1_000 {
+        cluster.ask_kv(1, grant(LeaseId(u64::MAX - lease), SECOND), None);
+    }
+    cluster.step(1, Input::Disk(FreeSpace::Reserve(2_000)));
+    cluster.pass(TTL);
+    assert!(cluster.node(1).state().leases.unlogged(LEASE).is_some());
+}
+
+#[test]
+fn a_lease_lasts_while_its_renewal_waits_for_a_long_entry() {
+    let mut cluster = granted(3);
+    let jobs = |cluster: &mut Cluster, cost_max| {
+        cluster.nodes.get_mut(&1).expect("it is up").take_jobs(cost_max)
+    };
+    jobs(&mut cluster, 0);
+    cluster.put(1, "long", None);
+    let id = cluster.call(1, Call { timeout: Some(TTL * 3), ..Call::new(renewal(LEASE)) });
+    cluster.pass(TTL * 2);
+    assert!(cluster.answer(id).is_none());
+    jobs(&mut cluster, u64::MAX).into_iter().for_each(crate::raft_mode::Job::run);
+    cluster.pass(TTL / 2);
+    assert!(remaining(&cluster, id) == TTL && has_lease(&cluster, 1));
+}
+
+#[test]
 fn a_renewal_of_a_lease_that_has_become_logged_may_be_repeated() {
     let mut cluster = granted(3);
     let all =

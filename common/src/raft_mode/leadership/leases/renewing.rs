@@ -76,6 +76,11 @@ impl Renewing {
         Some((it.lease, Duration::from_millis(ttl_ms)))
     }
 
+    /// The leases whose renewals wait for no entry after this one.
+    pub(super) fn waiting_for(&self, last: Index) -> impl Iterator<Item = LeaseId> {
+        self.unjudged.iter().take_while(move |it| it.after <= last).map(|it| it.lease)
+    }
+
     /// Finds the outcomes of the renewals that follow the last applied entry.
     pub(super) fn judge(&mut self, replica: &Replica) {
         let (state, applied) = (replica.state(), Index(replica.raft().applied_index()));
