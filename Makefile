@@ -83,7 +83,7 @@ build: ## build the fully optimized binaries in target/release (the default)
 	@distdbd/licenses.sh "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age rclone
 	$(BUILD_COMMON)
 	$(BUILD_DEV) --tests
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" TEST_PART=$(PART) \

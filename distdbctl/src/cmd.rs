@@ -9,6 +9,7 @@ mod batch;
 mod bridge;
 mod bundle;
 mod call;
+mod changed;
 mod changes;
 mod cluster;
 mod command;

@@ -74,6 +74,7 @@ pub(crate) struct Args {
     /// Create a new cluster from a backup, if the data directory is empty. PATH is a file, or a
     /// directory written by 'distdbctl backup --follow'
     #[arg(long, env = "DISTDB_RESTORE", value_name = "PATH")]
+    #[arg(value_parser = distdb_input::path::backup())]
     pub(crate) restore: Option<PathBuf>,
 
     /// The point in time to restore: a revision, '10 min ago', '2026-01-31 12:00 local',
@@ -182,7 +183,7 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_SLOW_REQUEST", value_name = "DURATION", default_value = "250ms", value_parser = duration)]
     pub(crate) slow_request: Duration,
 
-    /// Serve metrics for Prometheus at /metrics; only on 127.0.0.1, unless an IP address is given
+    /// Serve /metrics, /livez and /readyz over HTTP; only on 127.0.0.1, unless an IP address is given
     #[arg(long, env = "DISTDB_METRICS", value_name = "[IP:]PORT", value_parser = address::local)]
     pub(crate) metrics: Option<SocketAddr>,
 

@@ -28,6 +28,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::request::Call;
 use common::protocol::RequestId;
+use distdb_process::probes::Probe;
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
@@ -53,8 +54,8 @@ pub(crate) enum ClientInput {
     Request { id: RequestId, call: Box<Call>, taken: Taken },
     /// A request that was worked on beside the loop has its answer.
     Answered { id: RequestId, outcome: Result<Reply, Failure> },
-    /// The metrics are asked for over HTTP.
-    Scraped(oneshot::Sender<String>),
+    /// A request on the metrics port.
+    Scraped(Probe, oneshot::Sender<Result<String, String>>),
     /// A client has disconnected.
     Closed { connection: u64 },
 }
@@ -66,7 +67,7 @@ impl ClientInput {
             Self::Request { taken, .. } => taken.bytes,
             Self::Opened { .. }
             | Self::Answered { .. }
-            | Self::Scraped(_)
+            | Self::Scraped(..)
             | Self::Closed { .. } => 0,
         }
     }

@@ -344,7 +344,7 @@ impl Driver {
             ClientInput::Answered { id, outcome } => {
                 effects.answer(id, Answer::Reply(self.node.header(), outcome));
             }
-            ClientInput::Scraped(answer) => drop(answer.send(self.metrics())),
+            ClientInput::Scraped(probe, answer) => drop(answer.send(self.answer_probe(probe))),
             ClientInput::Closed { connection } => {
                 self.backups.on_closed(connection);
                 self.node.keep_changes_after(self.backups.oldest_revision());

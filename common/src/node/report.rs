@@ -76,7 +76,8 @@ impl Node {
     }
 
     /// A stalled node may still serve its clients, but should get no new ones.
-    pub(super) fn ready(&self, now: Time) -> Reply {
+    #[doc(hidden)]
+    pub fn ready(&self, now: Time) -> Reply {
         let mut check = self.readiness();
         let is_stalled = self.progress_of(self.config.node) == Some(MemberProgress::Stalled);
         if check.ok && is_stalled && self.uses_raft_mode() {

@@ -277,6 +277,10 @@ impl Clients {
     /// The leader, which may be this node, has dealt with a request.
     pub(super) fn on_outcome(&mut self, id: RequestId, outcome: Answered, out: &mut Responder<'_>) {
         match outcome {
+            Answered::Applied { outcome: Outcome::ModeSet, duplicate: false, revision } => {
+                self.requests.on_applied(id, revision);
+                self.show(id, Query::ModeSetAt(revision), &mut out.late());
+            }
             Answered::Applied { outcome, duplicate, revision } => {
                 self.requests.on_applied(id, revision);
                 self.complete(id, outcome, duplicate, out);

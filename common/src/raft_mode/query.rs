@@ -22,8 +22,10 @@ pub(super) enum Query {
     Asked(Request),
     /// The same about leases, with their remaining milliseconds by the leader's clock.
     Timed(Request, Vec<(LeaseId, u64)>),
-    /// The mode table after a row was set, or after this change was decided.
+    /// The mode table after a request that was sent twice, or after this change was decided.
     ModesSet(Option<u64>),
+    /// The mode table after a row was set at this revision.
+    ModeSetAt(u64),
     /// The access rules after a change.
     RulesSet,
 }
@@ -36,6 +38,10 @@ impl Query {
             Self::RulesSet => look_up(replica.state(), replica.read_stamp(), &Request::AccessList),
             Self::Timed(request, times) => {
                 look_up(replica.state(), replica.read_stamp(), request).map(|it| timed(it, times))
+            }
+            Self::ModeSetAt(revision) => {
+                let changed = Some(!replica.has_repeated_mode(*revision));
+                Ok(Reply::Modes(Modes { modes: replica.state().modes.to_rows(), changed }))
             }
             Self::ModesSet(change) => {
                 check_changed(replica, *change)?;

@@ -1,6 +1,6 @@
 //! This node's copy of the replicated state, and the consensus that feeds it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +60,13 @@ pub(super) struct Replica {
     changes: usize,
     /// The size of the values that this leader's entries up to an index will copy.
     copying: (Index, u64),
+    /// The revisions of the latest `mode_set`s that left the table as it was. Outcomes are stored
+    /// and sent, so a new one would work only after an upgrade is finalized.
+    repeated_modes: VecDeque<u64>,
 }
+
+/// As many as one connection can have in flight.
+const REPEATED_MODES_MAX: usize = 1_024;
 
 /// So many changes are removed from memory in one commit, and two for each that it has added.
 const SWEEP_MIN: usize = 2_000;
@@ -91,6 +97,7 @@ impl Replica {
             retention,
             changes,
             copying,
+            repeated_modes: VecDeque::new(),
         }
     }
 
@@ -258,7 +265,7 @@ impl Replica {
     /// applies none while a job has the entry, or once the step has `spent` enough.
     pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Option<Applied>)> {
         let (id, entry) = self.raft.next_committed()?;
-        let floor = self.state.history.floor();
+        let (floor, modes) = (self.state.history.floor(), self.state.modes.digest());
         let applied = match entry.payload.command() {
             Some((stamp, command)) => Some(self.try_execute(id.index, stamp, command, spent)?),
             None => None,
@@ -271,9 +278,20 @@ impl Replica {
         {
             self.raft.save_commit();
         }
+        if let Some(Applied { outcome: Outcome::ModeSet, duplicate: false, .. }) = applied
+            && self.state.modes.digest() == modes
+        {
+            self.repeated_modes.push_front(self.state.revision);
+            self.repeated_modes.truncate(REPEATED_MODES_MAX);
+        }
         self.count_as_applied(id.index, &entry.payload);
         self.note_applied(id.index, &entry.payload);
         Some((id, applied))
+    }
+
+    /// Whether the `mode_set` of this revision is known to have left the table as it was.
+    pub(super) fn has_repeated_mode(&self, revision: u64) -> bool {
+        self.repeated_modes.contains(&revision)
     }
 
     fn try_execute(

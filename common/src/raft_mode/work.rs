@@ -71,7 +71,9 @@ impl Work {
     /// Whether it may change the state.
     pub(super) fn changes(&self) -> bool {
         match self {
-            Self::Read(query) => matches!(query, Query::ModesSet(_) | Query::RulesSet),
+            Self::Read(query) => {
+                matches!(query, Query::ModesSet(_) | Query::ModeSetAt(_) | Query::RulesSet)
+            }
             Self::Write { .. } | Self::Lead(_) | Self::Await(_) => true,
         }
     }

@@ -6,6 +6,7 @@ use common::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
 use common::ops::request::Request;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::changed::IfExists;
 use crate::term::answer::{Said, Text};
 use crate::term::exit::Exit;
 use crate::term::flags::words;
@@ -44,6 +45,8 @@ pub(crate) enum Access {
         /// Confirm removing the last rule, which lets everyone do everything
         #[arg(long)]
         yes: bool,
+        #[command(flatten)]
+        if_exists: IfExists,
     },
     /// Print the rule that grants a permission on this node; exit 77 if none does
     Check {
@@ -85,8 +88,9 @@ pub(super) fn access(access: Access) -> Result<Ask, Problem> {
             prefix: prefix.unwrap_or_default(),
             yes,
         }),
-        Access::Remove { who, rights, prefix, yes } => {
-            Request::AccessRemove(Disallow { who, rights: rights.map(all), prefix, yes })
+        Access::Remove { who, rights, prefix, yes, if_exists } => {
+            let disallow = Disallow { who, rights: rights.map(all), prefix, yes };
+            return Ok(printing_rules(Request::AccessRemove(disallow)).if_exists(if_exists));
         }
         Access::List => Request::AccessList,
         Access::Check { who, right, key } => {
@@ -98,11 +102,15 @@ pub(super) fn access(access: Access) -> Result<Ask, Problem> {
             }));
         }
     };
-    Ok(Ask::new(request, |AccessRules { rules }| {
+    Ok(printing_rules(request))
+}
+
+fn printing_rules(request: Request) -> Ask {
+    Ask::new(request, |AccessRules { rules }| {
         let rows = rules.iter().map(|rule| {
             let rights: Vec<_> = rule.rights.iter().map(Right::to_string).collect();
             vec![rule.who.clone(), rights.join(","), rule.prefix.clone()]
         });
         Said::each(Text::Table(&["who", "rights", "prefix"], rows.collect()), rules)
-    }))
+    })
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use common::ops::request::{OnceId, Request};
 use serde::de::DeserializeOwned;
 
+use crate::cmd::changed::{self, Changed, IfExists};
 use crate::cmd::flags::Once;
 use crate::term::answer::Answer;
 use crate::term::client::{Client, decode};
@@ -28,6 +29,7 @@ pub(crate) struct Ask {
     pub(crate) explain: Explain,
     /// What is doubtful about its input.
     pub(crate) warnings: Vec<String>,
+    pub(crate) if_exists: bool,
 }
 
 impl Ask {
@@ -55,6 +57,7 @@ impl Ask {
             view,
             explain: Arc::new(|problem| problem),
             warnings: Vec::new(),
+            if_exists: false,
         }
     }
 
@@ -73,13 +76,34 @@ impl Ask {
         Self { once: once.once, ..self }
     }
 
+    /// With that flag, it succeeds if its object does not exist.
+    pub(crate) fn if_exists(self, IfExists { if_exists }: IfExists) -> Self {
+        let inner = self.view;
+        let view: View = Box::new(move |line| match inner(line) {
+            Err(it) if if_exists && changed::is_absent(&it) => Ok(Box::new(Changed::ABSENT)),
+            outcome => outcome,
+        });
+        Self { view, if_exists, ..self }
+    }
+
     /// Sends the request and prints the answer. Each page is printed before the next is fetched.
     pub(crate) fn run(mut self, client: &mut Client, output: &mut Output) -> Result<Exit, Problem> {
         self.warnings.iter().for_each(|warning| output.note(warning));
         let mut exit = Exit::DONE;
+        let judge = output.is_json().then(|| changed::judge(client, &self.request)).flatten();
         loop {
-            let line = self.ask(client)?;
-            let answered = output.answer(&*(self.view)(&line)?)?;
+            let line = match self.ask(client) {
+                Err(problem) if self.if_exists && changed::is_absent(&problem) => {
+                    return output.answer(&Changed::ABSENT);
+                }
+                line => line?,
+            };
+            let mut answer = (self.view)(&line)?;
+            if let Some(changed) = judge.as_ref().and_then(|judge| judge(&line)) {
+                let stands_alone = self.if_exists;
+                answer = Box::new(Changed { changed, answer: Some(answer), stands_alone });
+            }
+            let answered = output.answer(&*answer)?;
             exit = if exit == Exit::DONE { answered } else { exit };
             if !decode::next_page(&mut self.request, &line)? {
                 return Ok(exit);

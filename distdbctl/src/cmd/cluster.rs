@@ -26,11 +26,13 @@ use crate::term::client::Client;
 use crate::term::problem::{Code, OwnCode, Problem};
 
 pub(super) fn member(member: Member) -> Result<Ask, Problem> {
-    let change = |request: fn(OfMember) -> Request, Change { member, dry_run }: Change| {
+    let change = |request: fn(OfMember) -> Request, change: Change| {
+        let Change { member, dry_run, if_exists } = change;
         Ask::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
             let is_well = !dry_run || reply.safe;
             Said::new(Text::plain(&reply.summary), reply).if_well(is_well)
         })
+        .if_exists(if_exists)
     };
     Ok(match member {
         Member::Invite { name, uses, ttl, observer } => {
@@ -41,7 +43,9 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
             Ask::new(Request::MemberSeats(Seats { seats: seats.map(Into::into) }), see)
         }
         Member::Invitations => trust::invitations(),
-        Member::Withdraw { invitation } => trust::withdraw(&invitation)?,
+        Member::Withdraw { invitation, if_exists } => {
+            trust::withdraw(&invitation)?.if_exists(if_exists)
+        }
         Member::RotateKey { .. } => {
             return Err(Problem::usage("rotate-key is not allowed in a batch"));
         }

@@ -226,7 +226,9 @@ impl Command {
             Self::Lease(Lease::Show { id }) => Ok(lease::show(id)),
             Self::Lease(Lease::List) => Ok(lease::list()),
             Self::Lease(Lease::Renew { id }) => Ok(lease::renew(id)),
-            Self::Lease(Lease::Revoke { id, once }) => Ok(lease::revoke(id).once(once)),
+            Self::Lease(Lease::Revoke { id, once, if_exists }) => {
+                Ok(lease::revoke(id).once(once).if_exists(if_exists))
+            }
             Self::Leader(leader) => leader::leader(&leader),
             Self::Wait(wait) => cluster::wait(&wait),
             Self::Status(status) if !status.all => Ok(status::status()),

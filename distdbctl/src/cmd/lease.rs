@@ -12,6 +12,7 @@ use common::ops::status::Hello;
 use common::time::millis;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::changed::IfExists;
 use crate::cmd::flags::Once;
 use crate::term::answer::{Said, Text};
 use crate::term::arguments::duration;
@@ -60,6 +61,8 @@ pub(crate) enum Lease {
         id: LeaseId,
         #[command(flatten)]
         once: Once,
+        #[command(flatten)]
+        if_exists: IfExists,
     },
 }
 

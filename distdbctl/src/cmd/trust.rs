@@ -11,6 +11,7 @@ use common::ops::trust::{
 };
 
 use crate::cmd::ask::Ask;
+use crate::cmd::changed::Changed;
 use crate::term::answer::{Said, Text, or_dash};
 use crate::term::client::Client;
 use crate::term::exit::Exit;
@@ -101,5 +102,6 @@ pub(super) fn rotate_keys(
         vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
     };
     let text = Text::Cells(changed.iter().map(line).collect());
-    output.answer(&Said::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty()))
+    let said = Said::each(text, changed).if_well(!all || down.is_empty() && absent.is_empty());
+    output.answer(&Changed { changed: true, answer: Some(Box::new(said)), stands_alone: false })
 }

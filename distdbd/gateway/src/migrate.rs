@@ -56,6 +56,7 @@ pub struct Migrate {
     #[arg(long, value_name = "USER", default_value = "distdb-etcd", value_parser = user_name)]
     lease_owner: String,
     /// The backup, for distdbd --restore; '-' is stdout
+    #[arg(value_parser = distdb_input::path::backup())]
     file: PathBuf,
 }
 

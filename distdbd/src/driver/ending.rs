@@ -235,8 +235,9 @@ async fn dismiss(mut clients: Clients, mut inputs: mpsc::Receiver<ClientInput>, 
                 }
                 until = Instant::now() + LAST_REQUEST_TIME_MAX;
             }
-            ClientInput::Scraped(_) | ClientInput::Answered { .. } | ClientInput::Closed { .. } => {
-            }
+            ClientInput::Scraped(..)
+            | ClientInput::Answered { .. }
+            | ClientInput::Closed { .. } => {}
         }
     }
     clients.finish(&header, &refusal());

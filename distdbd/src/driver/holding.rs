@@ -167,7 +167,9 @@ impl Driver {
                 (id.connection, gate_of(&self.node, &call.request, input.bytes()))
             }
             ClientInput::Closed { connection } => (*connection, Gate::Open),
-            ClientInput::Opened { .. } | ClientInput::Answered { .. } | ClientInput::Scraped(_) => {
+            ClientInput::Opened { .. }
+            | ClientInput::Answered { .. }
+            | ClientInput::Scraped(..) => {
                 return Some(input);
             }
         };

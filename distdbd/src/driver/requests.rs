@@ -5,9 +5,10 @@ use common::ops::failure::Failure;
 use common::ops::frame;
 use common::ops::metrics::Metrics;
 use common::ops::reply::Reply;
-use common::ops::request::Call;
+use common::ops::request::{Call, Request};
 use common::ops::served::DaemonOp;
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
+use distdb_process::probes::{self, Probe};
 
 use crate::driver::{Driver, audit};
 
@@ -31,6 +32,23 @@ impl Driver {
         let outcome = self.node.permit(&mut call).and_then(|()| self.serve(id, &call));
         if let Some(outcome) = outcome.transpose() {
             effects.answer(id, Answer::Reply(self.node.header(), outcome));
+        }
+    }
+
+    /// `/readyz` is `ready`. `/livez` needs only the loop: a restart does not help a hung disk.
+    pub(super) fn answer_probe(&self, probe: Probe) -> Result<String, String> {
+        let outcome = match probe {
+            Probe::Metrics => return Ok(self.metrics()),
+            Probe::Live => return Ok(probes::OK.to_owned()),
+            Probe::Ready => self
+                .answer_while_ending(&Request::Ready)
+                .or_else(|| self.answer_after_loss(&Request::Ready))
+                .unwrap_or_else(|| Ok(self.node.ready(self.now()))),
+        };
+        match outcome {
+            Ok(Reply::Check(check)) if !check.ok => Err(check.reason),
+            Ok(_) => Ok(probes::OK.to_owned()),
+            Err(failure) => Err(failure.message),
         }
     }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args as ClapArgs, Subcommand};
 use common::backup::directory::Keep;
-use distdb_input::duration;
+use distdb_input::{duration, path};
 
 use crate::cmd::flags::Point;
 use crate::term::flags::Freshness;
@@ -15,9 +15,10 @@ pub(crate) struct Backup {
     #[command(subcommand)]
     pub(crate) look: Option<Look>,
     /// Where to write it; default, or '-': stdout
+    #[arg(value_parser = path::backup())]
     pub(crate) file: Option<PathBuf>,
     /// Keep running, and add all changes to this directory
-    #[arg(long, value_name = "DIR", conflicts_with = "file")]
+    #[arg(long, value_name = "DIR", conflicts_with = "file", value_parser = path::backup())]
     pub(crate) follow: Option<PathBuf>,
     /// With --follow: the retention policy; keep one state per STEP until it is AGE old
     #[arg(long, value_name = "AGE:STEP,...", default_value = "24h:1h,30d:1d", requires = "follow", value_parser = keep)]
@@ -55,6 +56,7 @@ pub(crate) enum Look {
     /// Describe a backup, or list the times that a directory can restore; exit 7 if it is damaged
     Show {
         /// A file, a directory of --follow, or '-' for stdin
+        #[arg(value_parser = path::backup())]
         path: PathBuf,
         /// List time spans and gaps, as on a terminal, instead of the full backups
         #[arg(long)]
@@ -63,6 +65,7 @@ pub(crate) enum Look {
     /// Print the keys of a backup as export does; it needs no daemon
     Export {
         /// A file, a directory of --follow, or '-' for stdin
+        #[arg(value_parser = path::backup())]
         path: PathBuf,
         /// A time or a revision; default: the end of the backup
         #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = Point::read)]
@@ -74,6 +77,7 @@ pub(crate) enum Look {
     /// Restore a backup in memory, and check its hash; exit 7 if it is damaged
     Verify {
         /// A file, a directory of --follow, or '-' for stdin
+        #[arg(value_parser = path::backup())]
         path: PathBuf,
     },
 }

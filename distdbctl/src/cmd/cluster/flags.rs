@@ -8,6 +8,7 @@ use common::identity::NodeName;
 use common::modes;
 use common::ops::admin::Purpose;
 
+use crate::cmd::changed::IfExists;
 use crate::term::arguments::duration;
 use crate::term::flags::words;
 
@@ -39,6 +40,8 @@ pub(crate) enum Member {
     Withdraw {
         /// Its id, or its token
         invitation: String,
+        #[command(flatten)]
+        if_exists: IfExists,
     },
     /// Rotate the TLS keys of members, and print the new public keys
     RotateKey {
@@ -76,6 +79,8 @@ pub(crate) struct Change {
     /// Only print what would happen; exit 7 if writes would stop
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) if_exists: IfExists,
 }
 
 /// `upgrade`.

@@ -1,0 +1,25 @@
+//! The paths of backups. Other backup tools take URLs, which would become local directories here.
+
+use std::path::{Path, PathBuf};
+
+use clap::builder::{PathBufValueParser, TypedValueParser};
+
+/// These are refused even without `//`, as restic and rclone write them.
+const STORES: [&str; 9] = ["s3", "gs", "gcs", "b2", "azure", "swift", "sftp", "rest", "rclone"];
+
+/// The parser of a backup's path.
+#[must_use]
+pub fn backup() -> impl TypedValueParser<Value = PathBuf> {
+    let refusal = "expected a local path, not a URL; for off-site backups, see distdbctl help \
+                   restore. If it is a local path, put ./ before it";
+    PathBufValueParser::new().try_map(move |it| if is_url(&it) { Err(refusal) } else { Ok(it) })
+}
+
+fn is_url(path: &Path) -> bool {
+    let text = path.to_string_lossy().to_ascii_lowercase();
+    let Some((scheme, rest)) = text.trim_start().split_once(':') else { return false };
+    // RFC 3986 §3.1. Some programs reduce the two slashes to one.
+    let is_scheme = scheme.starts_with(|it: char| it.is_ascii_alphabetic())
+        && scheme.chars().all(|it| it.is_ascii_alphanumeric() || "+-.".contains(it));
+    is_scheme && rest.starts_with('/') || STORES.contains(&scheme)
+}
