@@ -1,13 +1,46 @@
 //! Behaviour that all command-line flags share: case-insensitive values, and warnings.
 
 use std::any::TypeId;
+use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgMatches, Command, Parser};
 
 use crate::duration;
 use crate::variables::Variables;
+
+/// Reads the command line of a server on a node's socket, and the variables of the flags that it
+/// lacks. Also returns the doubts. `unset_socket` lets `--node` override the variable of `--socket`.
+#[doc(hidden)]
+pub fn read<A: Parser>(
+    words: &[OsString],
+    unset_socket: fn(&mut A),
+) -> (Result<A, clap::Error>, Vec<String>, Variables) {
+    let command = A::command();
+    let variables = Variables::read(&command, words, &[]);
+    let mut command = ignoring_case(command).mut_args(|arg| arg.hide_env_values(true));
+    // The help names all variables.
+    if !words.iter().any(|word| word == "-h" || word == "--help") {
+        command = variables.apply(command);
+    }
+    if !io::stdout().is_terminal() && std::env::var_os("COLUMNS").is_none() {
+        command = command.term_width(80);
+    }
+    let mut found = variables.doubts();
+    let matches = command.try_get_matches_from_mut(words).map_err(|it| variables.blame(it));
+    let args = matches.and_then(|matches| {
+        found.extend(doubts(&command, &matches, &variables, &|_, _| Vec::new()));
+        let mut args = A::from_arg_matches(&matches)?;
+        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        if is_typed("node") && !is_typed("socket") {
+            unset_socket(&mut args);
+        }
+        Ok(args)
+    });
+    (args, found, variables)
+}
 
 /// Lets the enumerations of a command and of its subcommands ignore case. Subcommands whose flags
 /// are deferred must have been built.

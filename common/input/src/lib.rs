@@ -5,12 +5,15 @@
 //! produces a *doubt*: a warning that says how it was read and what to type instead. Errors and
 //! doubts are full sentences for users.
 //!
-//! - [`time`], [`duration`], [`path`] and [`size`] read one kind of value each.
+//! - [`time`], [`duration`] and [`size`] read one kind of value each.
 //! - [`variables`] cleans the `DISTDB_*` variables, names them in messages, and finds typos.
 //! - [`flags`] lets enumerations ignore case, and collects the doubts of a command line.
 
+#[doc(hidden)]
+pub mod address;
 pub mod duration;
 pub mod flags;
+#[doc(hidden)]
 pub mod path;
 pub mod size;
 pub mod time;

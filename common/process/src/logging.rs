@@ -27,6 +27,16 @@ static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     ours.is_ok_and(|ours| std::env::var("JOURNAL_STREAM") == Ok(ours))
 });
 
+/// Reads the value of `--log-level`.
+pub fn level(text: &str) -> Result<Level, String> {
+    // The first two are the names of syslog and journalctl.
+    match text.to_ascii_lowercase().as_str() {
+        "warning" => Ok(Level::WARN),
+        "err" => Ok(Level::ERROR),
+        name => name.parse().map_err(|_| "expected error, warn, info, debug or trace".to_owned()),
+    }
+}
+
 /// Starts the log.
 pub fn start(format: LogFormat, level: Level) {
     start_with_copy(format, level, io::sink);

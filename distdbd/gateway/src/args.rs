@@ -1,23 +1,21 @@
 //! The command line.
 
-use std::env;
-use std::error::Error;
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
-use clap::parser::ValueSource;
-use clap::{CommandFactory, FromArgMatches, Parser};
+use anyhow::ensure;
+use clap::Parser;
 use common::identity::NodeName;
 use common::ops::urls::{URL_BYTES_MAX, URLS_MAX};
 use distdb_client::Config;
-use distdb_client::raw::discovery::{self, SOCKET, SYSTEM};
+use distdb_client::raw::discovery;
+use distdb_input::address::{self, Unresolved};
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags};
+use distdb_process::logging::level;
 use hyper::Uri;
 
 use crate::logging::LogFormat;
@@ -57,7 +55,7 @@ pub struct Args {
     /// The address to listen on for clients. A non-loopback address needs --cert, --key and
     /// --client-ca, or --insecure
     #[arg(long, env = "DISTDB_ETCD_LISTEN", value_name = "HOST:PORT")]
-    #[arg(default_value = "127.0.0.1:2379", value_parser = address)]
+    #[arg(default_value = "127.0.0.1:2379", value_parser = address::read)]
     pub listen: SocketAddr,
 
     /// Where clients reach this gateway, for the list of members; by default it follows from
@@ -86,7 +84,8 @@ pub struct Args {
 
     /// Also serve /metrics, /health, /readyz and /livez here, without TLS, even while the daemon is
     /// down; only on 127.0.0.1, unless an IP address is given
-    #[arg(long, env = "DISTDB_ETCD_METRICS", value_name = "[IP:]PORT", value_parser = local)]
+    #[arg(long, env = "DISTDB_ETCD_METRICS", value_name = "[IP:]PORT")]
+    #[arg(value_parser = address::local)]
     pub metrics: Option<SocketAddr>,
 
     /// The interval of progress notifications on an idle watch with progress_notify
@@ -128,36 +127,10 @@ pub struct Reading {
     pub is_unresolved: bool,
 }
 
-/// A host name that could not be looked up.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Unresolved(io::Error);
-
 /// Reads a command line, and the variables of the flags that it lacks.
 pub fn read(words: &[OsString]) -> Reading {
-    let command = Args::command();
-    let variables = Variables::read(&command, words, &[]);
-    let mut command = flags::ignoring_case(command).mut_args(|arg| arg.hide_env_values(true));
-    // The help names all variables.
-    if !words.iter().any(|word| word == "-h" || word == "--help") {
-        command = variables.apply(command);
-    }
-    if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
-        command = command.term_width(80);
-    }
-    let mut doubts = variables.doubts();
-    let matches = command.try_get_matches_from_mut(words);
-    let cause = matches.as_ref().err().and_then(Error::source);
-    let is_unresolved = cause.is_some_and(<dyn Error>::is::<Unresolved>);
-    let matches = matches.map_err(|it| variables.blame(it));
-    let args = matches.and_then(|matches| {
-        doubts.extend(flags::doubts(&command, &matches, &variables, &|_, _| Vec::new()));
-        let mut args = Args::from_arg_matches(&matches)?;
-        // The flag --node overrides the variable of --socket.
-        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        args.socket.take_if(|_| is_typed("node") && !is_typed("socket"));
-        Ok(args)
-    });
+    let (args, doubts, variables) = flags::read::<Args>(words, |args| args.socket = None);
+    let is_unresolved = args.as_ref().is_err_and(Unresolved::has_caused);
     Reading { args, doubts, variables, is_unresolved }
 }
 
@@ -196,46 +169,10 @@ impl Args {
 
     /// The way to the daemon.
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
-        let config = Config::new([self.socket_path()?]);
+        let find = || discovery::socket_of(self.node.as_ref(), self.runtime_dir.clone());
+        let config = Config::new([self.socket.clone().map_or_else(find, Ok)?]);
         Ok(self.daemon_user.iter().fold(config, |config, name| config.daemon_user(name)))
     }
-
-    fn socket_path(&self) -> anyhow::Result<PathBuf> {
-        if let Some(socket) = &self.socket {
-            return Ok(socket.clone());
-        }
-        let is_root = nix::unistd::geteuid().is_root();
-        let own = || discovery::runtime_dir(None, is_root, env::var_os("XDG_RUNTIME_DIR"));
-        let dir = self.runtime_dir.clone().or_else(|| own().filter(|dir| dir.exists()));
-        let dir = dir.unwrap_or_else(|| SYSTEM.into());
-        match (&self.node, discovery::sockets_in(&dir).as_slice()) {
-            (Some(node), _) => Ok(dir.join(node.as_str()).join(SOCKET)),
-            (None, [(_, only)]) => Ok(only.clone()),
-            (None, all) => {
-                bail!("{} has {} sockets; add --node or --socket", dir.display(), all.len())
-            }
-        }
-    }
-}
-
-fn address(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
-    if let Some((_, rest)) = text.split_once("://") {
-        let rest = rest.trim_end_matches('/');
-        return Err(format!("expected HOST:PORT, not a URL: try {rest}").into());
-    }
-    match text.trim().to_socket_addrs() {
-        // Most clients of `localhost` try IPv4.
-        Ok(found) => Ok(found.min_by_key(SocketAddr::is_ipv6).ok_or("the name has no address")?),
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            Err(format!("{error}; expected HOST:PORT, such as 127.0.0.1:2379").into())
-        }
-        Err(error) => Err(Unresolved(error).into()),
-    }
-}
-
-fn local(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
-    let port = text.trim().trim_start_matches(':').parse::<u16>();
-    port.map_or_else(|_| address(text), |port| Ok(([127, 0, 0, 1], port).into()))
 }
 
 fn url(text: &str) -> Result<String, String> {
@@ -262,15 +199,6 @@ fn switch(text: &str) -> Result<bool, String> {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
         _ => Err("expected 1 or 0, true or false, yes or no, on or off".to_owned()),
-    }
-}
-
-fn level(text: &str) -> Result<tracing::Level, String> {
-    // The first two are the names of syslog and journalctl.
-    match text.to_ascii_lowercase().as_str() {
-        "warning" => Ok(tracing::Level::WARN),
-        "err" => Ok(tracing::Level::ERROR),
-        name => name.parse().map_err(|_| "expected error, warn, info, debug or trace".to_owned()),
     }
 }
 

@@ -1,8 +1,8 @@
 //! Finds the sockets of the nodes on this machine.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{env, fs, io};
 
 use distdb_protocol::identity::NodeName;
 
@@ -37,4 +37,20 @@ pub fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
         .collect();
     found.sort();
     found
+}
+
+/// The socket of this node, or else the only one, for a server that runs beside the daemon.
+pub fn socket_of(node: Option<&NodeName>, given_dir: Option<PathBuf>) -> io::Result<PathBuf> {
+    let is_root = nix::unistd::geteuid().is_root();
+    let own = || runtime_dir(None, is_root, env::var_os("XDG_RUNTIME_DIR"));
+    let dir = given_dir.or_else(|| own().filter(|dir| dir.exists()));
+    let dir = dir.unwrap_or_else(|| SYSTEM.into());
+    match (node, sockets_in(&dir).as_slice()) {
+        (Some(node), _) => Ok(dir.join(node.as_str()).join(SOCKET)),
+        (None, [(_, only)]) => Ok(only.clone()),
+        (None, all) => {
+            let (dir, count) = (dir.display(), all.len());
+            Err(io::Error::other(format!("{dir} has {count} sockets; add --node or --socket")))
+        }
+    }
 }

@@ -1,0 +1,46 @@
+//! The addresses that the gateway and the DNS server listen on.
+
+use std::error::Error;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::{fmt, io};
+
+/// Reads `HOST:PORT`, and looks the host up.
+pub fn read(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
+    if let Some((_, rest)) = text.split_once("://") {
+        let rest = rest.trim_end_matches('/');
+        return Err(format!("expected HOST:PORT, not a URL: try {rest}").into());
+    }
+    match text.trim().to_socket_addrs() {
+        // Most clients of `localhost` try IPv4.
+        Ok(found) => Ok(found.min_by_key(SocketAddr::is_ipv6).ok_or("the name has no address")?),
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            Err(format!("{error}; expected HOST:PORT, such as 127.0.0.1:2379").into())
+        }
+        Err(error) => Err(Unresolved(error).into()),
+    }
+}
+
+/// The same, or a port of 127.0.0.1.
+pub fn local(text: &str) -> Result<SocketAddr, Box<dyn Error + Send + Sync>> {
+    let port = text.trim().trim_start_matches(':').parse::<u16>();
+    port.map_or_else(|_| read(text), |port| Ok(([127, 0, 0, 1], port).into()))
+}
+
+/// A host name that could not be looked up. That may work later.
+#[derive(Debug)]
+pub struct Unresolved(io::Error);
+
+impl Unresolved {
+    /// Whether a command line was refused for this reason.
+    pub fn has_caused(error: &clap::Error) -> bool {
+        error.source().is_some_and(<dyn Error>::is::<Self>)
+    }
+}
+
+impl fmt::Display for Unresolved {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}
+
+impl Error for Unresolved {}
