@@ -30,7 +30,8 @@ export MALLOC_CONF ?= thp:always,metadata_thp:always
 BUILT := $(shell realpath -ms "$(or $(CARGO_TARGET_DIR),target)")
 RELEASE := $(BUILT)/release
 CORE := -p distdbd -p distdbctl
-PROGRAMS := $(CORE) -p distdb-etcd
+PROGRAMS := $(CORE) -p distdb-etcd -p distdb-dns
+BINARIES := {distdbd,distdbctl,distdb-etcd,distdb-dns}
 # `make cluster ETCD=1` starts a gateway for etcd's clients beside each node.
 GATEWAY := $(filter 1 yes true,$(ETCD))
 KIT := $(BUILT)/$(patsubst dev,debug,$(PROFILE))
@@ -73,7 +74,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
+    check-all compat soak upgrade nginx haproxy bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
 
 ##@ Everyday
 
@@ -83,7 +84,7 @@ build: ## build the fully optimized binaries in target/release (the default)
 	@distdbd/licenses.sh "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age rclone
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age rclone dig
 	$(BUILD_COMMON)
 	$(BUILD_DEV) --tests
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" TEST_PART=$(PART) \
@@ -132,7 +133,7 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	    $(DESTDIR)$(PREFIX)/share/bash-completion/completions \
 	    $(DESTDIR)$(PREFIX)/share/zsh/site-functions \
 	    $(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d
-	install -m 0755 $(RELEASE)/{distdbd,distdbctl,distdb-etcd} $(DESTDIR)$(PREFIX)/bin
+	install -m 0755 $(RELEASE)/$(BINARIES) $(DESTDIR)$(PREFIX)/bin
 	for unit in distdbd/systemd/*@.*; do \
 	    sed 's|/usr/local/|$(PREFIX)/|' $$unit >$(DESTDIR)$(PREFIX)/$(UNITS)/$${unit##*/}; \
 	done
@@ -153,7 +154,7 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 
 build-quick: ## build slower binaries in much less time, also in target/release
 	@.ci/tools cargo cc
-	cargo build --profile quick --locked $(if $(GATEWAY),$(PROGRAMS),$(CORE))
+	cargo build --profile quick --locked $(CORE)$(if $(GATEWAY), -p distdb-etcd)
 	@mkdir -p "$(RELEASE)" && rm -f "$(RELEASE)/distdbd.d"
 	ln -f "$(BUILT)"/quick/{distdbd,distdbctl$(if $(GATEWAY),$(COMMA)distdb-etcd)} "$(RELEASE)"
 
@@ -259,6 +260,11 @@ nginx: ## let a real nginx, configured by register and render, serve through a r
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats
 
+haproxy: ## let real dig, dnsmasq and HAProxy follow a restart of backends through distdb-dns
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl dig dnsmasq haproxy
+	$(if $(DISTDB_BIN),,$(BUILD_DEV))
+	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/haproxy.bats
+
 compare-etcd: ## send the same OPS=20000 random requests, from SEED=1 on, to a real etcd and to the gateway and the socket of distdb, and show the differences
 	@.ci/tools cargo cc
 	cargo build --release --locked $(PROGRAMS) --bins --example compare
@@ -297,6 +303,10 @@ bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 work
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/queue.sh
 
+bench-dns: $(if $(DISTDB_BIN),,build) ## measure the CPU time of a DNS query, compared with Consul; 1 minute
+	@.ci/tools dig dnsperf ip
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/dns.sh
+
 bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40 members, compared with the binaries in BASE=DIR, and run 100; 4 minutes; ONLY=cost|crowd
 	@.ci/tools jq
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/members.sh $(ONLY)
@@ -316,7 +326,7 @@ deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb
 	distdbd/debian/build.sh $(BUILT)
 
 deb-check: $(if $(DEB),,deb) ## as root: install, upgrade and purge it, or DEB=FILE, in a booted Debian container
-	@.ci/tools bats curl debootstrap systemd-nspawn
+	@.ci/tools bats curl dig debootstrap systemd-nspawn
 	mkdir -p $(BUILT)
 	DISTDB_DEB=$(PACKAGE) DISTDB_BIN=$(BUILT) bats tests/package.bats
 
@@ -328,9 +338,9 @@ static: ## build the programs in target/static, where they need no library
 	@.ci/tools cargo cc
 	host=$$(rustc --print host-tuple); \
 	RUSTFLAGS='$(STATIC)' cargo build --release --locked --target $$host $(PROGRAMS); \
-	install -Dt $(BUILT)/static $(BUILT)/$$host/release/{distdbd,distdbctl,distdb-etcd}
+	install -Dt $(BUILT)/static $(BUILT)/$$host/release/$(BINARIES)
 	install -m 0644 -t $(BUILT)/static distdbd/LICENSE-* distdbd/NOTICE
 	distdbd/licenses.sh $(BUILT)/static
 	printf '\nThese binaries contain %s.\n' "$$(ldd --version | sed -n '1s/^ldd/glibc/p')" >>$(BUILT)/static/NOTICE
 	[ ! -e $(LGPL) ] || install -m 0644 $(LGPL) $(BUILT)/static/LICENSE-glibc
-	! readelf --dynamic $(BUILT)/static/{distdbd,distdbctl,distdb-etcd} | grep NEEDED
+	! readelf --dynamic $(BUILT)/static/$(BINARIES) | grep NEEDED

@@ -12,8 +12,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Those of the workspace have a path in parentheses.
 crates() {
-    cargo tree --locked -p distdbd -p distdbctl -p distdb-etcd --edges normal,no-proc-macro --prefix none \
-        --format '{p}: {l}' | sed -E '/^$|\(\//d; s/ \(\*\)$//' | sort -u
+    cargo tree --locked -p distdbd -p distdbctl -p distdb-etcd -p distdb-dns --edges normal,no-proc-macro \
+        --prefix none --format '{p}: {l}' | sed -E '/^$|\(\//d; s/ \(\*\)$//' | sort -u
 }
 
 # Lines of "NAME vVERSION", a tab, and the directory of its source. Building must not need jq.
@@ -49,7 +49,7 @@ done <<<"$listed"
 
 rule=$(printf '=%.0s' {1..78})
 {
-    echo 'The licences and notices of the crates in distdbd, distdbctl and distdb-etcd.'
+    echo 'The licences and notices of the crates in distdbd, distdbctl, distdb-etcd and distdb-dns.'
     for text in "${texts[@]}"; do
         printf '\n%s\n%s%s\n\n' "$rule" "${users_of[${text%% *}]}" "$rule"
         cat "${text#* }"

@@ -108,6 +108,22 @@ END
     [ "$(pid_of distdb-etcd@node1)" != "$pid" ]
 }
 
+@test "the DNS server answers as a user of its own, and is back after an upgrade" {
+    resolves() {
+        nsenter --net --target "$init" dig -r @127.0.0.1 -p 8600 +short web.service.distdb | grep -x 192.0.2.1
+    }
+    one_member
+    inside 'distdbctl access allow --yes distdb-dns read services/
+        distdbctl put services/web/a 192.0.2.1:80
+        systemctl enable --now distdb-dns@node1'
+    eventually resolves
+    pid=$(pid_of distdb-dns@node1)
+    [ "$(inside "stat -c %U /proc/$pid")" = distdb-dns ]
+    upgrade
+    eventually resolves
+    [ "$(pid_of distdb-dns@node1)" != "$pid" ]
+}
+
 @test "a stopped daemon stays stopped, and a mount of its directory works again after its start" {
     one_member
     inside 'systemctl start distdb-etcd@node1

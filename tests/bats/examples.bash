@@ -100,7 +100,7 @@ squeezed() {
 # The Makefile's own recipes, with the binaries under test instead of a new build.
 make() {
     mkdir -p target/release
-    ln -sf "$bin"/{distdbd,distdbctl,distdb-etcd} target/release
+    ln -sf "$bin"/{distdbd,distdbctl,distdb-etcd,distdb-dns} target/release
     touch target/release/{crates,licenses}.txt
     MAKEFLAGS='' command make -s -C "$root" -o build MAKE=true RELEASE="$PWD/target/release" "$@"
 }

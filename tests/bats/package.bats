@@ -14,7 +14,7 @@ tree=$built/tree
 setup_file() {
     command -v dpkg-shlibdeps >/dev/null || return 0
     mkdir "$built/release"
-    ln -s "$bin"/{distdbd,distdbctl,distdb-etcd} "$built/release"
+    ln -s "$bin"/{distdbd,distdbctl,distdb-etcd,distdb-dns} "$built/release"
     # With MAKE=true, nothing is compiled.
     DEBFULLNAME='R&D / Packaging' DEBEMAIL=packaging@distdb.test MAKEFLAGS='' \
         DPKG_DEB_COMPRESSOR_TYPE=gzip DPKG_DEB_COMPRESSOR_LEVEL=1 \
@@ -38,7 +38,7 @@ END
         ln -s systemctl "stand-ins/$name"
     done
     echo 'db_get() { RET=$answer; }' >machine/usr/share/debconf/confmodule
-    export active='distdb-backup@a distdb-etcd@a distdbd@a distdbd@b'
+    export active='distdb-backup@a distdb-dns@a distdb-etcd@a distdbd@a distdbd@b'
 }
 
 needs() {
@@ -61,9 +61,9 @@ maintain() {
     [[ $(dpkg-deb --field "${deb[0]}" Depends) == *libc6* ]]
     [ "$(dpkg-deb --contents "${deb[0]}" | cut -d ' ' -f 2 | sort -u)" = root/root ]
     cd "$tree/usr"
-    [[ $(readelf --sections bin/distdb{d,ctl,-etcd}) != *.symtab* ]]
+    [[ $(readelf --sections bin/distdb{d,ctl,-etcd,-dns}) != *.symtab* ]]
     ls lib/{sysusers,tmpfiles}.d/distdb.conf share/distdb/{alerts.yml,node.env.example} \
-        share/man/{man1/distdbctl-put.1,man8/distdb{d,-etcd}.8}.gz share/zsh/vendor-completions/_distdbctl \
+        share/man/{man1/distdbctl-put.1,man8/distdb{d,-etcd,-dns}.8}.gz share/zsh/vendor-completions/_distdbctl \
         share/bash-completion/completions/distdbctl share/fish/vendor_completions.d/distdbctl.fish
     grep -q '^ExecStart=/usr/bin/distdbd ' lib/systemd/system/distdbd@.service
     refute grep -r /usr/local lib
@@ -110,6 +110,7 @@ maintain() {
     [[ $output$stderr != *distdb* ]]
     systemd-analyze security --offline=true --threshold=16 ./distdbd@.service
     systemd-analyze security --offline=true --threshold=16 ./distdb-etcd@.service
+    systemd-analyze security --offline=true --threshold=16 ./distdb-dns@.service
     # It would hide who asks at the socket.
     refute grep ^PrivateUsers distdbd@.service
 }
@@ -141,6 +142,7 @@ distdbctl --socket machine/run/distdb/a/control.sock wait synced --timeout 1m
 deb-systemd-invoke restart distdbd@b.service
 distdbctl --socket machine/run/distdb/b/control.sock wait synced --timeout 1m
 deb-systemd-invoke restart distdb-backup@a.service
+deb-systemd-invoke restart distdb-dns@a.service
 deb-systemd-invoke restart distdb-etcd@a.service
 END
 }
@@ -174,7 +176,7 @@ END
 @test "a removal stops the instances, and keeps settings and data" {
     touch machine/etc/distdb/a.env machine/var/lib/distdb/a
     maintain prerm remove
-    grep -F 'stop distdb-etcd@* distdb-backup-check@* distdb-backup@* distdbd@*' calls
+    grep -F 'stop distdb-etcd@* distdb-backup-check@* distdb-backup@* distdbd@* distdb-dns@*' calls
     answer=true maintain postrm remove
     ls machine/etc/distdb/a.env machine/var/lib/distdb/a
 }

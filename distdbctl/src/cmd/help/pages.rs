@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 16] = files![
+const TOPICS: [&str; 17] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -29,6 +29,7 @@ const TOPICS: [&str; 16] = files![
     "glossary",
     "jinja",
     "protocol",
+    "dns",
     "etcd",
     "etcdctl"
 ];

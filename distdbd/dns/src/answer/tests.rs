@@ -1,0 +1,74 @@
+//! What `dig` can't send. `tests/bats/dns.bats` has the rest.
+
+use super::*;
+use crate::catalog::Catalog;
+
+#[test]
+fn a_query_with_any_wrong_byte_gets_a_readable_response_or_none() {
+    let (server, sound) = (server(1), query(Rtype::SRV, 512));
+    for (at, byte) in (0..sound.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+        let mut query = sound.clone();
+        query[at] = byte;
+        let response = ask(&server, &query, Route::Udp);
+        assert_eq!(response.is_none(), at == 2 && byte >= 0x80, "{byte} at {at}");
+        assert!(response.is_none_or(|it| it.iter().all(|record| record.is_ok())), "{byte} at {at}");
+    }
+}
+
+#[test]
+fn a_malformed_query_gets_formerr_if_it_has_a_header() {
+    let (server, sound) = (server(1), query(Rtype::A, 512));
+    let mut two_opts = [&sound, &sound[sound.len() - OPT_BYTES..]].concat();
+    two_opts[11] = 2;
+    let looping_name = [&sound[..12], b"\x01a\xc0\x0c\0\x01\0\x01"].concat();
+    let cut = (0..sound.len()).map(|length| sound[..length].to_vec());
+    for query in cut.chain([two_opts, looping_name]) {
+        let code = ask(&server, &query, Route::Udp).map(|it| it.header().rcode());
+        assert_eq!(code, (query.len() >= 12).then_some(Rcode::FORMERR), "{query:?}");
+    }
+}
+
+#[test]
+fn a_response_is_truncated_only_if_it_exceeds_the_offered_size() {
+    let server = server(40);
+    let of = |size| ask(&server, &query(Rtype::A, size), Route::Udp).expect("a response");
+    let exact = u16::try_from(of(1_232).as_slice().len()).expect("a datagram");
+    let outline = |it: Message<_>| (it.header().tc(), it.header_counts().ancount());
+    assert_eq!([of(exact), of(exact - 1)].map(outline), [(false, 40), (true, 39)]);
+}
+
+#[test]
+fn a_large_service_fills_what_its_route_takes() {
+    let server = server(5_000);
+    for (route, offered, limit) in [
+        (Route::Udp, 0, 512),
+        (Route::Udp, u16::MAX, 1_232),
+        (Route::LocalUdp, u16::MAX, 8_192),
+        (Route::Tcp, 512, 65_535),
+    ] {
+        let response = ask(&server, &query(Rtype::SRV, offered), route).expect("a response");
+        assert!((limit - 40..=limit).contains(&response.as_slice().len()), "{route:?}");
+        assert_eq!((response.header().tc(), response.opt().is_some()), (route != Route::Tcp, true));
+    }
+}
+
+fn server(instances: u16) -> Server {
+    let mut catalog = Catalog::default();
+    for [high, low] in (0..instances).map(u16::to_be_bytes) {
+        let address = format!("10.0.{high}.{low}:80");
+        catalog.set(&format!("services/web/{address}"), Some(address.as_bytes()));
+    }
+    let server = Server::new(vec![Zone::new("distdb").expect("a domain")], Ttl::SECOND);
+    *server.catalog_mut() = Some(catalog);
+    server
+}
+
+/// For web.service.distdb, with EDNS.
+fn query(kind: Rtype, size: u16) -> Vec<u8> {
+    let start = &b"\0\x07\0\0\0\x01\0\0\0\0\0\x01\x03web\x07service\x06distdb\0"[..];
+    [start, &kind.to_int().to_be_bytes(), b"\0\x01\0\0\x29", &size.to_be_bytes(), &[0; 6]].concat()
+}
+
+fn ask(server: &Server, query: &[u8], route: Route) -> Option<Message<bytes::Bytes>> {
+    respond(server, query, route).map(|it| Message::from_octets(it.freeze()).expect("a header"))
+}

@@ -1,0 +1,82 @@
+//! The registered services, by their names in the DNS.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::ops::Bound;
+
+/// `register` writes `services/NAME/INSTANCE`.
+pub(crate) const PREFIX: &str = "services/";
+
+/// The instances of all services. An instance without a port has port 0.
+///
+/// Invariant: no service is empty.
+#[derive(Debug, Default)]
+pub(crate) struct Catalog {
+    /// For the [`path`] of each service, its keys and their addresses.
+    services: BTreeMap<Vec<u8>, BTreeMap<String, SocketAddr>>,
+    /// The keys that are no instances.
+    skipped: BTreeSet<String>,
+}
+
+impl Catalog {
+    /// Stores or removes a key. Returns why it is skipped, unless it was skipped before.
+    pub(crate) fn set(&mut self, key: &str, value: Option<&[u8]>) -> Option<&'static str> {
+        let (service, was_skipped) = (service_of(key), self.skipped.remove(key));
+        if let Some(service) = &service
+            && let Some(instances) = self.services.get_mut(service)
+            && instances.remove(key).is_some()
+            && instances.is_empty()
+        {
+            self.services.remove(service);
+        }
+        let reason = match (service, address_of(value?)) {
+            (Some(service), Some(address)) => {
+                self.services.entry(service).or_default().insert(key.to_owned(), address);
+                return None;
+            }
+            (None, _) => "it is not services/NAME/INSTANCE, with a NAME that is valid in the DNS",
+            (_, None) => "its value is not an address such as 192.0.2.1:80 or [2001:db8::1]:80",
+        };
+        self.skipped.insert(key.to_owned());
+        (!was_skipped).then_some(reason)
+    }
+
+    /// The addresses of a service. The list is empty if only names below it exist.
+    pub(crate) fn find(&self, path: &[u8]) -> Option<Vec<SocketAddr>> {
+        let onwards = (Bound::Included(path), Bound::Unbounded);
+        let (next, instances) = self.services.range::<[u8], _>(onwards).next()?;
+        let is_exact = next.strip_prefix(path)?.is_empty();
+        Some(if is_exact { instances.values().copied().collect() } else { Vec::new() })
+    }
+
+    /// The numbers of services, instances and skipped keys.
+    pub(crate) fn counts(&self) -> [usize; 3] {
+        [self.services.len(), self.services.values().map(BTreeMap::len).sum(), self.skipped.len()]
+    }
+}
+
+/// A name's labels from right to left, in lower case, each after its length. So a domain is a
+/// prefix of the names below it. `None` if a label is empty or too long (RFC 1035 §2.3.4).
+pub(crate) fn path<'a>(labels: impl DoubleEndedIterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
+    let mut path = Vec::with_capacity(64);
+    for label in labels.rev() {
+        path.push(u8::try_from(label.len()).ok().filter(|it| (1..=63).contains(it))?);
+        path.extend(label.iter().map(u8::to_ascii_lowercase));
+    }
+    Some(path)
+}
+
+fn service_of(key: &str) -> Option<Vec<u8>> {
+    let (name, instance) = key.strip_prefix(PREFIX)?.split_once('/')?;
+    path(name.split('.').map(str::as_bytes)).filter(|_| !instance.contains('/'))
+}
+
+fn address_of(value: &[u8]) -> Option<SocketAddr> {
+    let text = str::from_utf8(value).ok()?.trim();
+    let alone = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
+    let without_port = |_| alone.parse().map(|ip: IpAddr| SocketAddr::new(ip, 0));
+    let address: SocketAddr = text.parse().or_else(without_port).ok()?;
+    // A service may listen on 0.0.0.0, but a client would connect to its own machine.
+    let ip = Some(address.ip().to_canonical()).filter(|it| !it.is_unspecified())?;
+    Some(SocketAddr::new(ip, address.port()))
+}

@@ -1,0 +1,81 @@
+//! Keeps the catalog up to date. After a failure, the last state stays.
+
+use std::convert::Infallible;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Duration;
+
+use distdb_client::{Client, Error, Event, Range, Watch};
+
+use crate::catalog::{Catalog, PREFIX};
+use crate::server::Server;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// How often a quiet watch is asked whether it is current.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) fn run(client: &Client, server: &Server) {
+    let mut reported = None;
+    loop {
+        let Err(error) = follow(client, server);
+        let was_current = server.is_current.swap(false, Relaxed);
+        if reported.replace(error.kind()) != Some(error.kind()) || was_current {
+            tracing::warn!("can't follow {PREFIX}, retrying: {error}");
+        }
+        thread::sleep(RETRY_PAUSE);
+    }
+}
+
+/// The watch outlasts restarts of the daemon. It fails after a compaction or a restore.
+fn follow(client: &Client, server: &Server) -> Result<Infallible, Error> {
+    let revision = load(client, server)?;
+    let mut watcher = client.watch(Watch::prefix(PREFIX).from(revision + 1))?;
+    loop {
+        if let Some(changes) = watcher.next_within(CHECK_INTERVAL) {
+            apply(server, &changes?.events);
+        }
+        match (server.is_current.swap(watcher.is_current(), Relaxed), watcher.is_current()) {
+            (true, false) => tracing::warn!("the node is down or cut off; keeping the last state"),
+            (false, true) => tracing::info!("following changes"),
+            (true, true) | (false, false) => {}
+        }
+    }
+}
+
+/// Replaces the catalog, and returns its revision.
+fn load(client: &Client, server: &Server) -> Result<u64, Error> {
+    let list = match client.list(PREFIX) {
+        // The node's own copy is better than nothing, but may be older than our last state.
+        Err(error) if error.code().is_some() && server.catalog().is_none() => {
+            client.list(Range::prefix(PREFIX).stale())?
+        }
+        list => list?,
+    };
+    let (revision, mut catalog) = (list.revision(), Catalog::default());
+    for entry in list {
+        let entry = entry?;
+        report(&entry.key, catalog.set(&entry.key, Some(&entry.value)));
+    }
+    let [services, instances, _] = catalog.counts();
+    *server.catalog_mut() = Some(catalog);
+    tracing::info!(services, instances, revision, "loaded the services");
+    Ok(revision)
+}
+
+/// Queries see all changes of a revision at once, and don't wait for the log.
+fn apply(server: &Server, events: &[Event]) {
+    let mut guard = server.catalog_mut();
+    let catalog = guard.as_mut().expect("it is loaded before it is watched");
+    let reasons: Vec<_> =
+        events.iter().map(|it| catalog.set(&it.key, it.value.as_deref())).collect();
+    drop(guard);
+    events.iter().zip(reasons).for_each(|(event, reason)| report(&event.key, reason));
+}
+
+/// The value may be a secret, and is not logged.
+fn report(key: &str, reason: Option<&str>) {
+    if let Some(reason) = reason {
+        tracing::warn!("skipping {key}: {reason}");
+    }
+}

@@ -1,0 +1,105 @@
+//! `distdb-dns`: an authoritative DNS server for the keys of `distdbctl register`.
+//!
+//! ```text
+//!  distdbd ──▶ follow ──▶ Catalog ◀── zone ◀── answer ◀── transport ◀── resolvers
+//! ```
+//!
+//! A query is answered from memory, and never reaches the daemon.
+
+mod answer;
+mod args;
+mod catalog;
+mod follow;
+mod server;
+mod transport;
+mod zone;
+
+use std::future::ready;
+use std::io;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::Context;
+use distdb_client::Client;
+use distdb_input::address::Unresolved;
+use distdb_input::flags;
+use distdb_process::server::{EndSignals, notify};
+use distdb_process::{logging, probes};
+use sd_notify::NotifyState;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use crate::args::Args;
+use crate::server::Server;
+
+/// The exit codes are those of `distdbd`. After this one, systemd tries again.
+const UNREADY: u8 = 71;
+const MISCONFIGURED: u8 = 78;
+
+/// The most connections to the metrics port.
+const SCRAPES_MAX: usize = 8;
+
+fn main() -> ExitCode {
+    distdb_process::server::run(start)
+}
+
+fn start() -> ExitCode {
+    let words: Vec<_> = std::env::args_os().collect();
+    let (args, doubts, variables) = flags::read::<Args>(&words, |args| args.socket = None);
+    doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
+    let args = match args {
+        Ok(args) => args,
+        Err(error) if error.use_stderr() => {
+            logging::last_words(&error.to_string());
+            return if Unresolved::has_caused(&error) { UNREADY } else { MISCONFIGURED }.into();
+        }
+        Err(help) => help.exit(),
+    };
+    logging::start(args.log, args.log_level);
+    let Err(error) = run(&args) else { return ExitCode::SUCCESS };
+    let message = format!("{error:#}");
+    let sources = variables.sources(&message).map(|it| format!(" ({it})")).unwrap_or_default();
+    logging::last_words(&format!("distdb-dns: {message}{sources}\n"));
+    // An interface may get its address later.
+    let is_early = |it: &io::Error| it.kind() == io::ErrorKind::AddrNotAvailable;
+    if error.downcast_ref().is_some_and(is_early) { UNREADY } else { MISCONFIGURED }.into()
+}
+
+fn run(args: &Args) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let outcome = runtime.block_on(serve(args));
+    // The blocking tasks never end, and have nothing to save.
+    runtime.shutdown_background();
+    outcome
+}
+
+async fn serve(args: &Args) -> anyhow::Result<()> {
+    let mut signals = EndSignals::listen().context("can't handle signals")?;
+    let client = Client::new(args.config()?);
+    let server = Arc::new(Server::new(args.domain.clone(), args.ttl));
+    let mut tasks = JoinSet::new();
+    if let Some(address) = args.metrics {
+        let listener = TcpListener::bind(address).await;
+        let listener = listener.with_context(|| format!("can't serve metrics on {address}"))?;
+        tracing::info!(metrics = %listener.local_addr()?, "serving metrics");
+        let server = Arc::clone(&server);
+        tasks.spawn(probes::serve(listener, SCRAPES_MAX, move |it| ready(server.probe(it))));
+    }
+    for address in &args.listen {
+        let bound = transport::listen(*address, &server, &mut tasks).await;
+        let bound = bound.with_context(|| format!("can't listen on {address}"))?;
+        tracing::info!(listen = %bound, "serving DNS");
+        if !bound.ip().to_canonical().is_loopback() {
+            tracing::warn!("anyone who can reach {bound} can look up the addresses of services");
+        }
+    }
+    tasks.spawn_blocking(move || follow::run(&client, &server));
+    notify(&[NotifyState::Ready]);
+    tokio::select! {
+        signal = signals.next() => tracing::info!(signal, "stopping"),
+        // Only a panic ends a task. The others must not go on with a frozen catalog.
+        _ = tasks.join_next() => std::process::abort(),
+    }
+    notify(&[NotifyState::Stopping]);
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! Receives queries over UDP and TCP.
+
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use distdb_process::tcp;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::answer::{self, Route};
+use crate::server::Server;
+
+/// For each address; well below the usual limit of 1,024 descriptors.
+const CONNECTIONS_MAX: usize = 256;
+
+/// For a whole query and its response, so that single bytes keep no connection (RFC 7766 §6.2.3).
+const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// A free TCP port may be taken for UDP.
+const FREE_PORT_TRIES: usize = 16;
+
+/// Adds the tasks for one address, and returns it with its actual port.
+pub(crate) async fn listen(
+    address: SocketAddr,
+    server: &Arc<Server>,
+    tasks: &mut JoinSet<()>,
+) -> io::Result<SocketAddr> {
+    let (listener, socket) = bind(address).await?;
+    let (bound, of_udp, of_tcp) = (socket.local_addr()?, Arc::clone(server), Arc::clone(server));
+    tasks.spawn_blocking(move || serve_datagrams(&socket, &of_udp));
+    let handle = move |stream| serve_stream(stream, Arc::clone(&of_tcp));
+    tasks.spawn(tcp::serve(listener, CONNECTIONS_MAX, None, handle));
+    Ok(bound)
+}
+
+async fn bind(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
+    let mut tries = 1..FREE_PORT_TRIES;
+    loop {
+        let listener = TcpListener::bind(address).await?;
+        match UdpSocket::bind(listener.local_addr()?) {
+            Err(_) if address.port() == 0 && tries.next().is_some() => {}
+            socket => return Ok((listener, socket?)),
+        }
+    }
+}
+
+/// With a blocking socket, a query takes only two system calls.
+fn serve_datagrams(socket: &UdpSocket, server: &Server) {
+    let mut query = [0; answer::QUERY_BYTES_MAX];
+    loop {
+        let Ok((length, peer)) = socket.recv_from(&mut query) else { continue };
+        let is_local = peer.ip().to_canonical().is_loopback();
+        let route = if is_local { Route::LocalUdp } else { Route::Udp };
+        if let Some(response) = answer::respond(server, &query[..length], route) {
+            // The resolver asks again.
+            let _ = socket.send_to(&response, peer);
+        }
+    }
+}
+
+async fn serve_stream(mut stream: TcpStream, server: Arc<Server>) -> Option<()> {
+    stream.set_nodelay(true).ok()?;
+    loop {
+        tokio::time::timeout(EXCHANGE_TIME_MAX, exchange(&mut stream, &server)).await.ok()??;
+    }
+}
+
+/// `None` ends the connection.
+async fn exchange(stream: &mut TcpStream, server: &Server) -> Option<()> {
+    let length = usize::from(stream.read_u16().await.ok()?);
+    let mut query = (length <= answer::QUERY_BYTES_MAX).then(|| vec![0; length])?;
+    stream.read_exact(&mut query).await.ok()?;
+    let response = answer::respond(server, &query, Route::Tcp)?;
+    let length = u16::try_from(response.len()).expect("the route limits it").to_be_bytes();
+    stream.write_all(&[&length, &response[..]].concat()).await.ok()
+}

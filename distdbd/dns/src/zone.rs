@@ -1,0 +1,81 @@
+//! The names below a domain. They have the forms that Consul's users know.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use bytes::Bytes;
+use domain::base::{Name, NameBuilder};
+
+use crate::catalog::{self, Catalog};
+
+/// This leaves space for the target of an IPv6 address within the 255 bytes of a name.
+const DOMAIN_BYTES_MAX: usize = 200;
+
+/// A domain that the server answers for.
+#[derive(Debug, Clone)]
+pub(crate) struct Zone {
+    pub(crate) name: Name<Bytes>,
+    /// See [`catalog::path`].
+    pub(crate) path: Vec<u8>,
+}
+
+impl Zone {
+    pub(crate) fn new(text: &str) -> Result<Self, &'static str> {
+        let wrong = "expected a domain name of up to 200 bytes, such as consul or db.example.org";
+        let text = text.trim().trim_matches('.');
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+        let path = catalog::path(text.split('.').map(str::as_bytes));
+        let path = path.filter(|_| text.len() <= DOMAIN_BYTES_MAX && text.chars().all(is_plain));
+        Ok(Self { path: path.ok_or(wrong)?, name: text.parse().map_err(|_| wrong)? })
+    }
+
+    /// The target of an SRV record. It contains the address, so it resolves for as long as a
+    /// resolver keeps that record.
+    pub(crate) fn target(&self, ip: IpAddr) -> Name<Bytes> {
+        let digits = match ip {
+            IpAddr::V4(ip) => format!("{:08x}", ip.to_bits()),
+            IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
+        };
+        let mut name = NameBuilder::bytes_with_capacity(64);
+        for label in [digits.as_bytes(), b"addr"] {
+            name.append_label(label).expect("the labels are short");
+        }
+        name.append_origin(&self.name).expect("the domain's length is limited")
+    }
+}
+
+/// The addresses at a path below the domain; `None` if the name does not exist. One that has only
+/// names below it does exist, or resolvers would not ask for those (RFC 8020 §2).
+pub(crate) fn find(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
+    match split(path) {
+        None | Some((b"service" | b"addr", [])) => Some(Vec::new()),
+        Some((b"service", rest)) => find_by_protocol(catalog, rest).or_else(|| catalog.find(rest)),
+        Some((b"addr", rest)) => Some(vec![SocketAddr::new(address_in(rest)?, 0)]),
+        Some(_) => find_by_protocol(catalog, path),
+    }
+}
+
+/// `_NAME._tcp` (RFC 2782). A registration has no protocol, so both match.
+fn find_by_protocol(catalog: &Catalog, path: &[u8]) -> Option<Vec<SocketAddr>> {
+    let (b"_tcp" | b"_udp", rest) = split(path)? else { return None };
+    match split(rest) {
+        None => Some(Vec::new()),
+        Some(([b'_', name @ ..], [])) => catalog.find(&catalog::path([name].into_iter())?),
+        Some(_) => None,
+    }
+}
+
+fn address_in(path: &[u8]) -> Option<IpAddr> {
+    let (label, []) = split(path)? else { return None };
+    let digits = str::from_utf8(label).ok().filter(|it| !it.starts_with('+'))?;
+    match digits.len() {
+        8 => Some(Ipv4Addr::from_bits(u32::from_str_radix(digits, 16).ok()?).into()),
+        32 => Some(Ipv6Addr::from_bits(u128::from_str_radix(digits, 16).ok()?).into()),
+        _ => None,
+    }
+}
+
+/// The first label of a path, and the rest.
+fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = path.split_first()?;
+    rest.split_at_checked(usize::from(*length))
+}
