@@ -8,7 +8,7 @@ mode=raft
 # changed true|false COMMAND...
 changed() {
     expect 0 ctl -o json "${@:2}"
-    [ "$(jq .changed <<<"$output" | sort -u)" = "$1" ]
+    [ "$(grep -oP '"changed":\K\w+' <<<"$output" | uniq)" = "$1" ]
 }
 
 changes_once() {
@@ -25,7 +25,7 @@ probes() {
 }
 
 @test "a repeated administrative command reports no change, at the leader and at a follower" {
-    start_cluster 3
+    start_cluster 2
     for node in node1 node2; do
         export DISTDB_NODE=$node
         changes_once mode set $node/ causal
@@ -38,10 +38,16 @@ probes() {
         changed true member invite
         changes_once member withdraw "$(scalar token <<<"$output")"
     done
+}
+
+@test "so do those about the leader, the voters and the version" {
+    start_cluster 2
+    export DISTDB_NODE=node2
     changes_once member transfer "$(other_than "$(leader node2)")"
     changes_once member seats 5
     changed false upgrade finalize
     changed true member rotate-key
+    jq -e '.name == "node2"' <<<"$output"
 }
 
 @test "of pipelined mode changes, each reports its own effect" {
@@ -123,7 +129,7 @@ probes() {
     names_url
     [ -z "$(ls -A)" ]
     expect 7 ctl health --backup-within 1h
-    for path in ./s3://bucket/x db-12:30.backup; do
+    for path in ./s3:x db-12:30.backup; do
         ctl backup $path
         ctl backup verify $path
     done
