@@ -11,6 +11,9 @@
 //! growing.
 //!
 //! In its frame, the head is followed by details. Version 0.2.0 wrote none, and ignores them.
+//!
+//! In a file from `etcdctl snapshot save`, the section is followed by zeros up to a multiple of 512
+//! bytes, and the SHA-256 of all that. The hash is for etcd's tools; a reader relies on the CRCs.
 
 use std::io::{self, Read, Write};
 
@@ -47,6 +50,16 @@ const TORN_ZEROS_MIN: u64 = 4;
 
 /// What can't be compressed grows a little.
 const FRAME_BYTES_MAX: usize = 2 * PLAIN_BYTES_MAX;
+
+const ETCD_BLOCK_BYTES: u16 = 512;
+const ETCD_HASH_BYTES: usize = 32;
+
+/// What stands between a section of this length and the hash, in a snapshot for etcd's clients.
+#[doc(hidden)]
+pub fn etcd_padding(length: u64) -> &'static [u8] {
+    let missing = length.next_multiple_of(ETCD_BLOCK_BYTES.into()) - length;
+    &[0; ETCD_BLOCK_BYTES as usize][..usize::try_from(missing).expect("it is less than a block")]
+}
 
 /// Why a backup can't be read.
 #[derive(Debug, thiserror::Error)]
@@ -329,14 +342,18 @@ impl<R: Read> Reader<R> {
         self.offset - self.zeros > offset
     }
 
-    /// Checks that nothing follows.
+    /// Checks that nothing follows, except the end of a snapshot for etcd's clients.
     ///
     /// # Errors
     ///
     /// [`BackupError`]
     pub fn end(&mut self) -> Result<(), BackupError> {
-        let rest = self.read(1)?;
-        if rest.is_empty() { Ok(()) } else { Err(BackupError::Damaged("it has trailing data")) }
+        let padding = etcd_padding(self.offset);
+        let rest = self.read(padding.len() + ETCD_HASH_BYTES + 1)?;
+        let is_snapshot = rest.strip_prefix(padding).is_some_and(|it| it.len() == ETCD_HASH_BYTES);
+        (rest.is_empty() || is_snapshot)
+            .then_some(())
+            .ok_or(BackupError::Damaged("it has trailing data"))
     }
 
     /// Begins the next section; `None` at the end of the file.
