@@ -166,3 +166,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup is {{ $value | humanizeDuration }} old. Check the job that makes them."
+
+      # From distdb-etcd, in any job.
+      - alert: DistdbCertificateExpires
+        expr: distdb_etcd_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate in --{{ $labels.flag }} of {{ $labels.instance }} has expired, or will within 14 days. Replace the file."

@@ -22,7 +22,7 @@ long_put() {
             {"request_txn":{"success":[{"request_delete_range":{"key":"YQ==","range_end":"Yf8="}}]}}]}'
     answers_with "*\"name\":\"node1\",\"peerURLs\":\[\"http://$(address node1)\"],\"clientURLs\":\[\"$url\"]*" \
         post cluster/member/list ''
-    answers_with '{"etcdserver":"3.5.*","etcdcluster":"3.5.0"}' fetch version
+    answers_with '{"etcdserver":"3.6.*","etcdcluster":"3.6.0","storage":"3.6.0"}' fetch version
     answers_with '{"health":"true","reason":""}' fetch health
     has_metric 'calls_total{method="Put",code="Ok"} 1'
 }
@@ -77,7 +77,7 @@ long_put() {
     answers_with '*"ID":"9","TTL":"-1"}' post kv/lease/timetolive '{"ID":9}'
     answers_with '*"ID":"8","TTL":"600"}}?{"result":*"ID":"9"}}' post lease/keepalive '{"ID":8} {"ID":9}'
     fails auth/authenticate '{}' 400 9 'etcdserver: authentication is not enabled'
-    fails maintenance/snapshot '{}' 501 12 '*distdbctl backup'
+    fails cluster/member/add '{}' 501 12 '*distdbctl member invite'
     fails nothing '{}' 404 5 'Not Found'
     answers_with '*"code":7*web pages*' post kv/put '{"key":"aw=="}' --header 'Origin: http://page.invalid'
 }

@@ -36,6 +36,7 @@ as_packaged() {
         [ "$(together $path "{\"key\":\""{"$(b64 app/k)","$(b64 secret)"}'"}' | jq .code | xargs)" = 'null 7' ]
     done
     holds node1 secret 1
+    answers_with '{"error":{"code":7,*' post maintenance/snapshot ''
     fails kv/compaction '{"revision":2}' 403 7 'etcdserver: permission denied'
     answers_with '*"count":"1"}' post kv/range '{"key":"AA==","range_end":"AA=="}'
     follow denied watch "{\"create_request\":{\"key\":\"$(b64 secret)\"}}"

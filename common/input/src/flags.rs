@@ -12,11 +12,11 @@ use crate::duration;
 use crate::variables::Variables;
 
 /// Reads the command line of a server on a node's socket, and the variables of the flags that it
-/// lacks. Also returns the doubts. `unset_socket` lets `--node` override the variable of `--socket`.
+/// lacks. Also returns the doubts. `finish` sets what depends on how the values were given.
 #[doc(hidden)]
 pub fn read<A: Parser>(
     words: &[OsString],
-    unset_socket: fn(&mut A),
+    finish: fn(&mut A, &ArgMatches),
 ) -> (Result<A, clap::Error>, Vec<String>, Variables) {
     let command = A::command();
     let variables = Variables::read(&command, words, &[]);
@@ -33,13 +33,17 @@ pub fn read<A: Parser>(
     let args = matches.and_then(|matches| {
         found.extend(doubts(&command, &matches, &variables, &|_, _| Vec::new()));
         let mut args = A::from_arg_matches(&matches)?;
-        let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
-        if is_typed("node") && !is_typed("socket") {
-            unset_socket(&mut args);
-        }
+        finish(&mut args, &matches);
         Ok(args)
     });
     (args, found, variables)
+}
+
+/// Whether the flag `--node` overrides the variable of `--socket`.
+#[doc(hidden)]
+pub fn is_socket_overridden(matches: &ArgMatches) -> bool {
+    let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+    is_typed("node") && !is_typed("socket")
 }
 
 /// Lets the enumerations of a command and of its subcommands ignore case. Subcommands whose flags

@@ -45,7 +45,9 @@ fn main() -> ExitCode {
 
 fn start() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
-    let (args, doubts, variables) = flags::read::<Args>(&words, |args| args.socket = None);
+    let (args, doubts, variables) = flags::read::<Args>(&words, |args, matches| {
+        args.socket.take_if(|_| flags::is_socket_overridden(matches));
+    });
     doubts.iter().for_each(|doubt| logging::last_words(&format!("warning: {doubt}\n")));
     let args = match args {
         Ok(args) => args,

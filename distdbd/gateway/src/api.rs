@@ -2,6 +2,8 @@
 
 pub(crate) mod cluster;
 pub(crate) mod election;
+pub(crate) mod hash;
+pub(crate) mod health;
 mod keys;
 pub(crate) mod kv;
 pub(crate) mod lease;
@@ -9,6 +11,8 @@ pub(crate) mod lock;
 mod queue;
 mod range;
 mod reader;
+pub(crate) mod snapshot;
 pub(crate) mod txn;
 mod validation;
+pub(crate) mod version;
 pub(crate) mod watch;

@@ -58,6 +58,10 @@ pub struct Args {
     #[arg(default_value = "127.0.0.1:2379", value_parser = address::read)]
     pub listen: SocketAddr,
 
+    /// The host of --listen, if it is a name. A certificate may be valid only for that.
+    #[arg(skip)]
+    pub(crate) listen_name: Option<String>,
+
     /// Where clients reach this gateway, for the list of members; by default it follows from
     /// --listen. Separate several URLs with commas. If a node has several gateways, give all but
     /// one 'none'
@@ -65,7 +69,7 @@ pub struct Args {
     #[arg(value_delimiter = ',', value_parser = url)]
     pub advertise: Vec<String>,
 
-    /// Serve TLS with this certificate chain, in PEM. All three files are reloaded when they change
+    /// Serve TLS with this certificate chain, in PEM. All TLS files are reloaded when they change
     #[arg(long, env = "DISTDB_ETCD_CERT", value_name = "FILE")]
     pub cert: Option<PathBuf>,
 
@@ -76,6 +80,10 @@ pub struct Args {
     /// Accept only clients with a certificate from one of these authorities, in PEM
     #[arg(long, env = "DISTDB_ETCD_CLIENT_CA", value_name = "FILE")]
     pub client_ca: Option<PathBuf>,
+
+    /// Refuse the client certificates in this revocation list, in PEM or DER
+    #[arg(long, env = "DISTDB_ETCD_CLIENT_CRL", value_name = "FILE", alias = "client-crl-file")]
+    pub client_crl: Option<PathBuf>,
 
     /// Listen on a non-loopback address without client certificates: anyone who reaches the port
     /// has access
@@ -129,7 +137,11 @@ pub struct Reading {
 
 /// Reads a command line, and the variables of the flags that it lacks.
 pub fn read(words: &[OsString]) -> Reading {
-    let (args, doubts, variables) = flags::read::<Args>(words, |args| args.socket = None);
+    let (args, doubts, variables) = flags::read::<Args>(words, |args, matches| {
+        args.socket.take_if(|_| flags::is_socket_overridden(matches));
+        let listen = matches.get_raw("listen").and_then(|mut values| values.next()?.to_str());
+        args.listen_name = listen.and_then(host_name).map(str::to_owned);
+    });
     let is_unresolved = args.as_ref().is_err_and(Unresolved::has_caused);
     Reading { args, doubts, variables, is_unresolved }
 }
@@ -141,6 +153,10 @@ impl Args {
         ensure!(
             self.cert.is_some() || self.client_ca.is_none(),
             "--client-ca needs --cert and --key"
+        );
+        ensure!(
+            self.client_ca.is_some() || self.client_crl.is_none(),
+            "--client-crl needs --client-ca"
         );
         ensure!(
             self.insecure || !self.is_exposed(),
@@ -164,7 +180,12 @@ impl Args {
 
     pub(crate) fn tls_files(&self) -> Option<Files> {
         let (cert, key) = self.cert.clone().zip(self.key.clone())?;
-        Some(Files { cert, key, client_ca: self.client_ca.clone() })
+        Some(Files {
+            cert,
+            key,
+            client_ca: self.client_ca.clone(),
+            client_crl: self.client_crl.clone(),
+        })
     }
 
     /// The way to the daemon.
@@ -173,6 +194,11 @@ impl Args {
         let config = Config::new([self.socket.clone().map_or_else(find, Ok)?]);
         Ok(self.daemon_user.iter().fold(config, |config, name| config.daemon_user(name)))
     }
+}
+
+fn host_name(address: &str) -> Option<&str> {
+    let (host, _) = address.trim().rsplit_once(':')?;
+    Some(host).filter(|host| !host.contains(':') && host.contains(char::is_alphabetic))
 }
 
 fn url(text: &str) -> Result<String, String> {

@@ -1,27 +1,24 @@
 //! A small gRPC client of etcd, for `migrate` and for the comparison with etcd.
 
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+mod dial;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
-use hyper::http::{HeaderMap, Request, Uri};
-use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use hyper::http::{HeaderMap, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 
+use crate::client::dial::Endpoint;
+pub(crate) use crate::client::dial::Security;
 use crate::proto::{AuthenticateRequest, AuthenticateResponse, Message};
 
 /// The longest wait for a connection, and for the next bytes of an answer.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// etcd's own limit for what it sends.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
@@ -31,10 +28,6 @@ const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// A flag and a length stand before each message.
 const PREFIX_BYTES: usize = 5;
-
-/// Where Debian and Fedora keep the certificates of public authorities.
-const SYSTEM_ROOTS: [&str; 2] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
 
 /// The files for TLS. With any of them, an address without a scheme means `https`.
 #[derive(Debug, Clone, Default)]
@@ -57,32 +50,22 @@ pub struct Refusal {
 pub struct Client {
     sender: SendRequest<Bytes>,
     origin: String,
+    patience: Duration,
     token: Option<String>,
 }
 
 impl Client {
     /// Connects to `http://HOST:PORT` or `https://HOST:PORT`. The default port is 2379.
     pub async fn connect(url: &str, files: &TlsFiles) -> Result<Self> {
-        let uri: Uri =
-            url.trim().parse().context("expected http://HOST:PORT or https://HOST:PORT")?;
-        let is_secure = match uri.scheme_str() {
-            Some("https") => true,
-            Some("http") => false,
-            None => files.authority.is_some() || files.identity.is_some(),
-            Some(other) => bail!("the scheme is {other}; expected http or https"),
-        };
-        let (host, port) =
-            (uri.host().context("there is no host")?, uri.port_u16().unwrap_or(2379));
-        let origin = format!("http{}://{host}:{port}", if is_secure { "s" } else { "" });
-        let (host, tls) =
-            (host.trim_matches(['[', ']']), is_secure.then(|| tls(files)).transpose()?);
-        let connect = async {
-            let stream = TcpStream::connect((host, port)).await?;
-            stream.set_nodelay(true)?;
-            let Some(tls) = tls else { return handshake(stream).await };
-            handshake(tls.connect(ServerName::try_from(host.to_owned())?, stream).await?).await
-        };
-        Ok(Self { sender: in_time(connect).await??, origin, token: None })
+        let security = Security { files: files.clone(), ..Security::default() };
+        in_time(SILENCE_MAX, Self::dial(url, &security, SILENCE_MAX)).await?
+    }
+
+    /// The same without a time limit. Its calls fail if the server is silent for `patience`.
+    pub(crate) async fn dial(url: &str, security: &Security, patience: Duration) -> Result<Self> {
+        let endpoint = Endpoint::parse(url.trim(), security)?;
+        let sender = handshake(endpoint.open(security).await?).await?;
+        Ok(Self { sender, origin: endpoint.origin(), token: None, patience })
     }
 
     /// Logs in. A server without authentication accepts any user.
@@ -118,9 +101,9 @@ impl Client {
         if let Some(token) = &self.token {
             request = request.header("token", token);
         }
-        let mut sender = in_time(self.sender.clone().ready()).await??;
+        let mut sender = in_time(self.patience, self.sender.clone().ready()).await??;
         let (head, requests) = sender.send_request(request.body(())?, false)?;
-        Ok(Call { requests, head, body: None, buffer: BytesMut::new() })
+        Ok(Call { requests, head, body: None, buffer: BytesMut::new(), patience: self.patience })
     }
 }
 
@@ -132,6 +115,7 @@ pub struct Call {
     /// `None` until the head has come.
     body: Option<RecvStream>,
     buffer: BytesMut,
+    patience: Duration,
 }
 
 impl Call {
@@ -149,7 +133,7 @@ impl Call {
         let body = match &mut self.body {
             Some(body) => body,
             None => {
-                let (head, body) = in_time(&mut self.head).await??.into_parts();
+                let (head, body) = in_time(self.patience, &mut self.head).await??.into_parts();
                 ensure!(head.status.is_success(), "the server answered with HTTP {}", head.status);
                 if head.headers.contains_key("grpc-status") {
                     return outcome(&head.headers).map(|()| None);
@@ -166,9 +150,11 @@ impl Call {
                     return Ok(Some(R::decode(self.buffer.split_to(length).freeze())?));
                 }
             }
-            let Some(data) = in_time(body.data()).await?.transpose()? else {
-                return outcome(&in_time(body.trailers()).await??.unwrap_or_default())
-                    .map(|()| None);
+            let Some(data) = in_time(self.patience, body.data()).await?.transpose()? else {
+                return outcome(
+                    &in_time(self.patience, body.trailers()).await??.unwrap_or_default(),
+                )
+                .map(|()| None);
             };
             body.flow_control().release_capacity(data.len())?;
             self.buffer.put(data);
@@ -184,9 +170,9 @@ fn outcome(trailers: &HeaderMap) -> Result<()> {
     }
 }
 
-async fn in_time<T>(future: impl Future<Output = T>) -> Result<T> {
-    let late = |_| anyhow!("no answer within {} s", SILENCE_MAX.as_secs());
-    timeout(SILENCE_MAX, future).await.map_err(late)
+async fn in_time<T>(patience: Duration, future: impl Future<Output = T>) -> Result<T> {
+    let late = |_| anyhow!("no answer within {} s", patience.as_secs());
+    timeout(patience, future).await.map_err(late)
 }
 
 async fn handshake(
@@ -197,32 +183,4 @@ async fn handshake(
     let (sender, connection) = builder.handshake(stream).await?;
     tokio::spawn(connection); // Its error reaches the calls.
     Ok(sender)
-}
-
-fn tls(files: &TlsFiles) -> Result<TlsConnector> {
-    let system = || SYSTEM_ROOTS.into_iter().map(Path::new).find(|path| path.exists());
-    let authority = files.authority.as_deref().or_else(system);
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates(authority.context("https needs --cacert")?)?);
-    #[expect(deprecated, reason = "for lack of post-quantum key exchange, as between peers")]
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
-    let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
-    let mut config = match &files.identity {
-        Some((chain, key)) => {
-            let secret = PrivateKeyDer::from_pem_file(key);
-            let secret =
-                secret.with_context(|| format!("can't read a key from {}", key.display()))?;
-            builder.with_client_auth_cert(certificates(chain)?, secret)?
-        }
-        None => builder.with_no_client_auth(),
-    };
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Arc::new(config).into())
-}
-
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let all = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let all = all.with_context(|| format!("can't read {}", path.display()))?;
-    ensure!(!all.is_empty(), "{} has no certificate in PEM format", path.display());
-    Ok(all)
 }

@@ -29,6 +29,7 @@ mod node;
 pub mod proto;
 mod server;
 pub mod status;
+mod throttle;
 mod tls;
 mod wire;
 

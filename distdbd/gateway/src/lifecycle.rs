@@ -152,6 +152,9 @@ async fn serve_node(
         () = async { daemon.ended(node).await; sleep(LOSS_GRACE).await } => {}
         () = sleep(grace) => {}
     }
+    if !connections.is_empty() {
+        tracing::info!(count = connections.len(), "closing the connections that have not finished");
+    }
     connections.shutdown().await;
 }
 
@@ -213,8 +216,8 @@ fn settings(
         let scheme = if args.cert.is_some() { "https" } else { "http" };
         // Nobody can connect to a wildcard. Where peers reach the machine, clients probably do.
         let of_peers = status.address.rsplit_once(':').filter(|_| address.ip().is_unspecified());
-        client_urls.push(match of_peers {
-            Some((host, _)) => format!("{scheme}://{host}:{}", address.port()),
+        client_urls.push(match of_peers.map(|(host, _)| host).or(args.listen_name.as_deref()) {
+            Some(host) => format!("{scheme}://{host}:{}", address.port()),
             None => format!("{scheme}://{address}"),
         });
     }

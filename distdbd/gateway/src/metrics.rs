@@ -1,14 +1,14 @@
 //! The gateway's counters, for Prometheus and for enforcing its limits.
 
-use std::collections::BTreeMap;
-use std::fmt::{self, Write};
+mod calls;
+mod page;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use common::ops::metrics::{BUCKETS_US, Histogram};
-
-use crate::status::Code;
+pub(crate) use calls::{begin_call, count_call};
+pub(crate) use page::Page;
 
 /// A gauge or a counter.
 #[derive(Debug, Default)]
@@ -58,85 +58,70 @@ macro_rules! numbers {
 }
 
 numbers! {
-    CONNECTIONS gauge "connections" "Open connections of clients.",
-    CALLS gauge "calls" "Calls and streams in progress.",
-    WATCHES gauge "watches" "Watches, including those of waiting locks and observed elections.",
-    REQUEST_BYTES gauge "request_bytes" "Memory for long requests in progress.",
-    STREAM_BYTES gauge "unsent_stream_bytes" "Messages of streams that clients have not read.",
-    QUEUED_BYTES gauge "queued_event_bytes" "Events that wait behind those messages.",
-    ANSWER_BYTES gauge "unsent_answer_bytes" "Long answers that clients have not read.",
-    EVENTS counter "watch_events_total" "Events sent to watchers.",
-    PAUSES counter "watch_pauses_total" "Watches that were paused because they were not read.",
-    EVICTED counter "connections_evicted_total" "Connections closed to free unread messages.",
-    REFUSED counter "connections_refused_total" "Connections above the limit.",
-    HANDSHAKES_FAILED counter "tls_handshakes_failed_total" "TLS handshakes that failed.",
-    DAEMON_LOSSES counter "daemon_losses_total" "How often the daemon has stopped serving.",
+    CONNECTIONS gauge "distdb_etcd_connections"
+        "Open connections of clients.",
+    CALLS gauge "distdb_etcd_calls"
+        "Calls and streams in progress.",
+    WATCHES gauge "distdb_etcd_watches"
+        "Watches, including those of waiting locks and observed elections.",
+    REQUEST_BYTES gauge "distdb_etcd_request_bytes"
+        "Memory for long requests in progress.",
+    STREAM_BYTES gauge "distdb_etcd_unsent_stream_bytes"
+        "Messages of streams that clients have not read.",
+    QUEUED_BYTES gauge "distdb_etcd_queued_event_bytes"
+        "Events that wait behind those messages.",
+    ANSWER_BYTES gauge "distdb_etcd_unsent_answer_bytes"
+        "Long answers that clients have not read.",
+    EVENTS counter "distdb_etcd_watch_events_total"
+        "Events sent to watchers.",
+    PAUSES counter "distdb_etcd_watch_pauses_total"
+        "Watches that were paused because they were not read.",
+    EVICTED counter "distdb_etcd_connections_evicted_total"
+        "Connections closed to free unread messages.",
+    REFUSED counter "distdb_etcd_connections_refused_total"
+        "Connections above the limit.",
+    HANDSHAKES_FAILED counter "distdb_etcd_tls_handshakes_failed_total"
+        "TLS handshakes that failed.",
+    DAEMON_LOSSES counter "distdb_etcd_daemon_losses_total"
+        "How often the daemon has stopped serving.",
+    WRITES gauge "etcd_server_proposals_pending"
+        "Writes of this gateway that the daemon has not answered.",
+    WRITES_FAILED counter "etcd_server_proposals_failed_total"
+        "Writes of this gateway that have timed out, or found no leader.",
+    GRPC_RECEIVED counter "etcd_network_client_grpc_received_bytes_total"
+        "The size of gRPC messages from clients.",
+    GRPC_SENT counter "etcd_network_client_grpc_sent_bytes_total"
+        "The size of gRPC messages to clients.",
 }
 
-/// The calls of one method that have ended.
-#[derive(Debug, Default)]
-struct Calls {
-    codes: BTreeMap<Code, u64>,
-    /// Without streams.
-    histogram: Histogram,
+static EXPIRIES: Mutex<Vec<(&str, Duration)>> = Mutex::new(Vec::new());
+
+/// Takes the flags with certificates, each with the Unix time at which the first of those expires.
+pub(crate) fn note_expiries(expiries: Vec<(&'static str, Duration)>) {
+    *EXPIRIES.lock().unwrap_or_else(PoisonError::into_inner) = expiries;
 }
 
-static METHODS: Mutex<BTreeMap<&str, Calls>> = Mutex::new(BTreeMap::new());
-
-/// Counts a call that has ended.
-pub(crate) fn count_call(method: &'static str, code: Code, took: Option<Duration>) {
-    let mut methods = METHODS.lock().unwrap_or_else(PoisonError::into_inner);
-    let Calls { codes, histogram } = methods.entry(method).or_default();
-    *codes.entry(code).or_default() += 1;
-    took.into_iter().for_each(|took| histogram.add(took));
-}
-
-/// All metrics, in Prometheus' text format.
-pub(crate) fn render(is_serving: bool, has_leader: bool) -> String {
-    let states = [
-        (usize::from(is_serving), "gauge", "serving", "Whether the daemon serves."),
-        (usize::from(has_leader), "gauge", "has_leader", "Whether the daemon knows a leader."),
-    ];
-    let numbers = NUMBERS.iter().map(|&(it, kind, family, help)| (it.get(), kind, family, help));
-    let mut text = String::new();
-    for (value, kind, family, help) in states.into_iter().chain(numbers) {
-        text += &format!("{}distdb_etcd_{family} {value}\n", heading(family, kind, help));
+/// All that the gateway measures itself.
+pub(crate) fn render(is_serving: bool, has_leader: bool) -> Page {
+    let mut page = Page::default();
+    page.gauge("distdb_etcd_serving", "Whether the daemon serves.", u8::from(is_serving));
+    page.gauge(
+        "distdb_etcd_has_leader",
+        "Whether the daemon knows a leader.",
+        u8::from(has_leader),
+    );
+    for (number, kind, family, help) in NUMBERS {
+        page.family(family, kind, help).sample("", number.get());
     }
-    write_methods(&mut text).expect("a string takes any text");
-    text
-}
-
-fn heading(family: &str, kind: &str, help: &str) -> String {
-    format!("# HELP distdb_etcd_{family} {help}\n# TYPE distdb_etcd_{family} {kind}\n")
-}
-
-fn write_methods(to: &mut String) -> fmt::Result {
-    let methods = METHODS.lock().unwrap_or_else(PoisonError::into_inner);
-    *to += &heading("calls_total", "counter", "Calls and streams that have ended.");
-    for (method, Calls { codes, .. }) in methods.iter() {
-        for (code, count) in codes {
-            writeln!(
-                to,
-                r#"distdb_etcd_calls_total{{method="{method}",code="{code:?}"}} {count}"#
-            )?;
-        }
+    page.gauge("etcd_debugging_mvcc_watcher_total", "Watches of this gateway.", WATCHES.get());
+    let help = "When the first certificate in the file of a flag expires, in Unix time.";
+    page.family("distdb_etcd_certificate_expiry_timestamp_seconds", "gauge", help);
+    for (flag, time) in EXPIRIES.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        page.sample(format_args!(r#"{{flag="{flag}"}}"#), time.as_secs());
     }
-    *to += &heading("call_seconds", "histogram", "How long calls took, except streams.");
-    let family = "distdb_etcd_call_seconds";
-    let seconds = |us| Duration::from_micros(us).as_secs_f64().to_string();
-    for (method, Calls { histogram, .. }) in
-        methods.iter().filter(|(_, it)| it.histogram.count() > 0)
-    {
-        let bounds = BUCKETS_US.into_iter().map(seconds).chain(["+Inf".to_owned()]);
-        let mut within = 0;
-        for (bound, count) in bounds.zip(histogram.counts) {
-            within += count;
-            writeln!(to, r#"{family}_bucket{{method="{method}",le="{bound}"}} {within}"#)?;
-        }
-        writeln!(to, r#"{family}_sum{{method="{method}"}} {}"#, seconds(histogram.sum_us))?;
-        writeln!(to, r#"{family}_count{{method="{method}"}} {within}"#)?;
-    }
-    Ok(())
+    calls::write_own(&mut page);
+    calls::write_grpc(&mut page);
+    page
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stderr, reason = "a command for a terminal")]
 
+mod endpoints;
 mod source;
 
 use std::fs::File;
@@ -13,7 +14,8 @@ use anyhow::{Context, Result};
 use common::backup::Contents;
 use tempfile::NamedTempFile;
 
-use crate::client::{Client, Refusal, TlsFiles};
+use crate::client::Refusal;
+use crate::migrate::endpoints::Endpoints;
 use crate::migrate::source::Copy;
 
 /// The exit codes, from the table in the manual.
@@ -28,24 +30,8 @@ const NOT_PERMITTED: u8 = 77;
 #[derive(Debug, clap::Parser)]
 #[command(name = "distdb-etcd migrate", bin_name = "distdb-etcd migrate")]
 pub struct Migrate {
-    /// The URL of an etcd member; with a comma-separated list, the first reachable one is used
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "ETCDCTL_ENDPOINTS",
-        required = true,
-        value_delimiter = ','
-    )]
-    from: Vec<String>,
-    /// The CA of etcd's certificate; default: the system's CAs
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CACERT", alias = "ca")]
-    cacert: Option<PathBuf>,
-    /// The client certificate
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT", requires = "key")]
-    cert: Option<PathBuf>,
-    /// Its private key
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY", requires = "cert")]
-    key: Option<PathBuf>,
+    #[command(flatten)]
+    endpoints: Endpoints,
     /// A user of etcd who can read all keys
     #[arg(long, value_name = "NAME[:PASSWORD]", env = "ETCDCTL_USER", hide_env_values = true)]
     user: Option<String>,
@@ -81,6 +67,7 @@ impl Migrate {
         if self.user.is_some() && self.credentials().is_none() {
             return Err((USAGE, anyhow::anyhow!("--user needs NAME:PASSWORD, or --password")));
         }
+        self.endpoints.check().map_err(|error| (USAGE, error))?;
         let unwritable = |error: io::Error| {
             (
                 NO_OUTPUT,
@@ -89,11 +76,13 @@ impl Migrate {
         };
         let target = Target::open(&self.file).map_err(unwritable)?;
         let copy = self.read().await.map_err(|error| (code_of(&error), error))?;
-        let Copy { builder, revision, latest, keys, leases, refused } = copy;
+        let Copy { builder, revision, latest, keys, leases, shortened, refused } = copy;
         refused.report().map_err(|error| (BAD_DATA, error))?;
         let contents = builder.finish().map_err(|error| (BAD_DATA, error.into()))?;
         target.write(&contents).map_err(unwritable)?;
         eprintln!("distdb-etcd: wrote {keys} keys and {leases} leases as of revision {revision}");
+        eprintln!("distdb-etcd: not copied: history, members, alarms, and keys of the v2 API");
+        source::report_shortened(&shortened);
         if latest > revision {
             eprintln!(
                 "distdb-etcd: warning: etcd has changed meanwhile, and the backup lacks revisions \
@@ -105,7 +94,7 @@ impl Migrate {
     }
 
     async fn read(&self) -> Result<Copy> {
-        let (url, mut client) = self.connect().await?;
+        let (url, mut client) = self.endpoints.connect().await?;
         if let Some((name, password)) = self.credentials() {
             let login = client.authenticate(name.to_owned(), password.to_owned()).await;
             login.with_context(|| format!("can't log in at {url}"))?;
@@ -113,8 +102,7 @@ impl Migrate {
         source::copy(&client, &self.lease_owner).await.map_err(|error| {
             let hint = match error.downcast_ref::<Refusal>() {
                 Some(it) if it.message.contains("compacted") => " (stop etcd's clients first)",
-                Some(_) => "",
-                None => " (is it etcd's client port, and does it need https or --cert?)",
+                Some(_) | None => "",
             };
             error.context(format!("can't read {url}{hint}"))
         })
@@ -123,18 +111,6 @@ impl Migrate {
     fn credentials(&self) -> Option<(&str, &str)> {
         let user = self.user.as_deref()?;
         self.password.as_deref().map(|password| (user, password)).or_else(|| user.split_once(':'))
-    }
-
-    async fn connect(&self) -> Result<(&str, Client)> {
-        let identity = self.cert.clone().zip(self.key.clone());
-        let (files, mut last) = (TlsFiles { authority: self.cacert.clone(), identity }, None);
-        for url in &self.from {
-            match Client::connect(url, &files).await {
-                Ok(client) => return Ok((url, client)),
-                Err(error) => last = Some(error.context(format!("can't connect to {url}"))),
-            }
-        }
-        Err(last.expect("--from is required"))
     }
 }
 

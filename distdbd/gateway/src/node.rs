@@ -27,7 +27,7 @@ use crate::metrics::{self, Held};
 use crate::node::batching::Batches;
 use crate::node::feed::Hub;
 use crate::proto::ResponseHeader;
-use crate::status::Status;
+use crate::status::{Code, Status};
 use crate::wire::budget::ReadBudget;
 
 /// How long a request is retried if its client names no deadline. It is etcd's default.
@@ -122,9 +122,13 @@ impl Node {
         self.cluster_version.store(version_of(status), Ordering::Relaxed);
     }
 
+    pub(crate) fn cluster_version(&self) -> u32 {
+        self.cluster_version.load(Ordering::Relaxed)
+    }
+
     /// Whether the cluster's version allows a request.
     pub(crate) fn supports(&self, request: &Request) -> bool {
-        request.version() <= self.cluster_version.load(Ordering::Relaxed)
+        request.version() <= self.cluster_version()
     }
 
     /// The header of an answer at this revision.
@@ -204,7 +208,11 @@ impl Context {
         }
         let client = self.node.lanes[lane_of(&request)].with_timeout(self.timeout);
         let stores = request.stores();
+        let write = request.may_change().then(|| metrics::WRITES.hold(1, usize::MAX));
         let outcome = client.request(Call::new(request)).await;
+        if write.is_some() && outcome.as_ref().is_err_and(is_unavailable) {
+            metrics::WRITES_FAILED.add(1);
+        }
         if stores {
             let is_refused = outcome.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::Quota));
             self.node.was_refused.store(is_refused, Ordering::Relaxed);
@@ -230,7 +238,11 @@ fn lane_of(request: &Request) -> usize {
     }
 }
 
-fn version_of(status: &NodeStatus) -> u32 {
+fn is_unavailable(error: &Error) -> bool {
+    Status::from(error.clone()).code == Code::Unavailable
+}
+
+pub(crate) fn version_of(status: &NodeStatus) -> u32 {
     status.raft.as_ref().map_or(0, |raft| raft.cluster_version)
 }
 

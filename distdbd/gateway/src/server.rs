@@ -5,10 +5,14 @@
 mod call;
 mod methods;
 mod probes;
+mod repair;
+mod scrape;
 mod transport;
 
 use std::convert::Infallible;
+use std::error::Error;
 use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,7 +34,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics;
 use crate::node::Node;
+use crate::server::repair::Repaired;
 use crate::server::transport::Transport;
+use crate::throttle::Warning;
 use crate::tls::Tls;
 use crate::wire::backlog::Backlog;
 use crate::wire::budget::ReadBudget;
@@ -44,6 +50,13 @@ const FILES_KEPT: u64 = 64;
 
 /// The most calls and streams at a time, of one connection and of all.
 const CALLS_MAX: u16 = 16_384;
+
+/// A client waits when one of its streams has this much that the gateway has not read.
+const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
+
+/// h2 closes a connection with more than one short unread frame for each 512 bytes of this. In a
+/// burst, the stream's window must fill first: it holds 35,000 renewals, or 105,000 empty messages.
+const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
 
 /// Above this, no stream gets further messages, and those that are not read lose their connection.
 const STREAM_BYTES_MAX: usize = 128 * 1024 * 1024;
@@ -70,10 +83,14 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const PROBES_MAX: usize = 32;
 const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 
+static REFUSED: Warning = Warning::new("refusing a connection");
+static HANDSHAKE_FAILED: Warning = Warning::new("a TLS handshake has failed");
+static CLOSED: Warning = Warning::new("closing a connection");
+
 /// What all connections share.
 pub(crate) struct Server {
     http: Builder<TokioExecutor>,
-    tls: Option<Tls>,
+    tls: Option<Arc<Tls>>,
     connections_max: usize,
     streams: Arc<Backlog>,
     answers: Arc<Backlog>,
@@ -84,14 +101,14 @@ struct Connection {
     server: Arc<Server>,
     node: Arc<Node>,
     /// Closes it at once.
-    evicted: CancellationToken,
+    evicted: Arc<CancellationToken>,
     /// Notified by each request of HTTP/2.
     uses_http2: Notify,
 }
 
 impl Server {
     /// For a process that may open so many files.
-    pub(crate) fn new(tls: Option<Tls>, files_max: u64) -> Self {
+    pub(crate) fn new(tls: Option<Arc<Tls>>, files_max: u64) -> Self {
         let mut http = Builder::new(TokioExecutor::new());
         // Without `writev`, hyper would copy answers out of the backlog's sight.
         http.http1().writev(true).max_buf_size(64 * 1024);
@@ -100,11 +117,8 @@ impl Server {
             .max_concurrent_streams(u32::from(CALLS_MAX))
             .max_pending_accept_reset_streams(usize::from(CALLS_MAX))
             .max_send_buf_size(64 * 1024)
-            // A stream that is not read must leave most of the connection's window to the others.
-            .initial_stream_window_size(512 * 1024)
-            // h2 closes a connection with more than one short unread frame for each 512 bytes of
-            // this. A client may renew thousands of leases at once, or begin `CALLS_MAX` calls.
-            .initial_connection_window_size(16 * 1024 * 1024);
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         // A client that waits for a lock takes a connection to the daemon, too.
         let pairs = usize::try_from(files_max.saturating_sub(FILES_KEPT) / 2);
         Self {
@@ -158,10 +172,12 @@ impl Server {
         while connections.try_join_next().is_some() {}
         let Some(counted) = metrics::CONNECTIONS.hold(1, self.connections_max) else {
             metrics::REFUSED.add(1);
-            return;
+            let max = self.connections_max;
+            let advice =
+                if max < CONNECTIONS_MAX { "; raise LimitNOFILE or ulimit -n" } else { "" };
+            return REFUSED.log(client, format_args!("the limit of {max} is reached{advice}"));
         };
-        let (server, node, evicted) =
-            (Arc::clone(self), Arc::clone(node), CancellationToken::new());
+        let (server, node, evicted) = (Arc::clone(self), Arc::clone(node), Arc::default());
         let connection = Connection { server, node, evicted, uses_http2: Notify::new() };
         connections.spawn(async move {
             Arc::new(connection).serve(stream, client).await;
@@ -169,22 +185,22 @@ impl Server {
         });
     }
 
-    async fn secure(&self, stream: TcpStream) -> std::io::Result<Transport> {
+    async fn secure(&self, stream: TcpStream, client: SocketAddr) -> io::Result<Transport> {
         stream.set_nodelay(true)?;
         SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
         let Some(tls) = &self.tls else { return Ok(Transport::new(stream)) };
-        Ok(Transport::new(timeout(HANDSHAKE_TIME_MAX, tls.acceptor().accept(stream)).await??))
+        Ok(Transport::new(timeout(HANDSHAKE_TIME_MAX, tls.accept(stream, client)).await??))
     }
 }
 
 impl Connection {
     async fn serve(self: Arc<Self>, stream: TcpStream, client: SocketAddr) {
-        let transport = match self.server.secure(stream).await {
+        let transport = match self.server.secure(stream, client).await {
             Ok(transport) => transport,
             Err(error) => return report_handshake(client, &error),
         };
         let service = service_fn(|request| self.respond(request));
-        let io = TokioIo::new(transport.clone());
+        let io = TokioIo::new(tokio::io::join(Repaired::new(transport.clone()), transport.clone()));
         let mut http = pin!(self.server.http.serve_connection(io, service));
         let outcome = tokio::select! {
             biased;
@@ -199,9 +215,9 @@ impl Connection {
             }
         };
         if let Err(error) = outcome {
+            report_end(client, &*error);
             // After an error, hyper does not shut the connection down, which would flush it.
             let _ = timeout(ANSWER_PATIENCE, transport.flushed()).await;
-            tracing::debug!(%client, %error, "a connection has failed");
         }
     }
 
@@ -230,19 +246,31 @@ impl Connection {
     }
 }
 
-/// Warns of the first failures, and then of ever fewer: anybody can cause them.
-fn report_handshake(client: SocketAddr, error: &std::io::Error) {
+fn report_handshake(client: SocketAddr, error: &io::Error) {
     // Load balancers connect and leave.
-    if error.kind() == std::io::ErrorKind::UnexpectedEof {
-        return;
+    if !has_left(error) {
+        metrics::HANDSHAKES_FAILED.add(1);
+        HANDSHAKE_FAILED.log(client, error);
     }
-    metrics::HANDSHAKES_FAILED.add(1);
-    match metrics::HANDSHAKES_FAILED.get() {
-        count if count < 16 || count.is_power_of_two() => {
-            tracing::warn!(%client, %error, count, "a TLS handshake has failed");
-        }
-        _ => tracing::debug!(%client, %error, "a TLS handshake has failed"),
+}
+
+fn report_end(client: SocketAddr, error: &(dyn Error + 'static)) {
+    let causes = || std::iter::successors(Some(error), |error| (*error).source());
+    let reason = causes().map(ToString::to_string).collect::<Vec<_>>().join(": ");
+    if causes().any(has_left) {
+        tracing::debug!(%client, reason, "a client has left");
+    } else {
+        CLOSED.log(client, reason);
     }
+}
+
+/// Whether the error says only that the connection has ended.
+fn has_left(error: &(dyn Error + 'static)) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, Interrupted, NotConnected, UnexpectedEof};
+    let kind = error.downcast_ref().map(io::Error::kind);
+    matches!(kind, Some(BrokenPipe | ConnectionReset | Interrupted | NotConnected | UnexpectedEof))
+        || error.downcast_ref().is_some_and(hyper::Error::is_incomplete_message)
+        || error.downcast_ref().is_some_and(h2::Error::is_remote)
 }
 
 async fn next_client(listener: &TcpListener) -> (TcpStream, SocketAddr) {
@@ -266,9 +294,10 @@ pub(crate) async fn serve_probes(
 ) {
     let mut connections = JoinSet::new();
     loop {
-        let (stream, _) = next_client(&listener).await;
+        let (stream, client) = next_client(&listener).await;
         while connections.try_join_next().is_some() {}
         if connections.len() >= PROBES_MAX {
+            REFUSED.log(client, format_args!("--metrics serves {PROBES_MAX} at a time"));
             continue;
         }
         let (daemon, node) = (daemon.clone(), node.clone());

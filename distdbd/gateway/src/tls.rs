@@ -1,102 +1,191 @@
 //! TLS 1.2 and 1.3 for the port. The files are read for each connection, so a change takes effect
 //! at once.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+pub(crate) mod certificate;
+pub(crate) mod defects;
+mod presented;
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Result, anyhow};
+use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
 
-/// The files of `--cert`, `--key` and `--client-ca`.
-#[derive(Debug)]
-pub(crate) struct Files {
-    pub(crate) cert: PathBuf,
-    pub(crate) key: PathBuf,
-    pub(crate) client_ca: Option<PathBuf>,
-}
+use crate::metrics;
+use crate::throttle::Warning;
+use crate::tls::certificate::{File, Summary, identity, provider};
+use crate::tls::defects::NEW_KEY;
+use crate::tls::presented::Noting;
 
-#[derive(PartialEq, Eq)]
-struct Contents {
-    cert: Vec<u8>,
-    key: Vec<u8>,
-    client_ca: Option<Vec<u8>>,
+/// How often the files are read without a connection, so that the metrics follow a renewal.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often the log repeats that a certificate expires.
+const REMINDER_INTERVAL: Duration = Duration::from_hours(24);
+
+static EXPIRING: Warning = Warning::new("a client will soon be refused");
+
+/// The files of `--cert`, `--key`, `--client-ca` and `--client-crl`: their paths, or contents.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Files<F = PathBuf> {
+    pub(crate) cert: F,
+    pub(crate) key: F,
+    pub(crate) client_ca: Option<F>,
+    pub(crate) client_crl: Option<F>,
 }
 
 /// The last configuration that was valid.
 pub(crate) struct Tls {
     files: Files,
     /// With what the files held when they were last read; `None` if that failed.
-    current: Mutex<(Arc<ServerConfig>, Option<Contents>)>,
+    current: Mutex<(Loaded, Option<Files<File>>)>,
+}
+
+struct Loaded {
+    config: Arc<ServerConfig>,
+    /// For each flag: its file, and the certificate there that expires first.
+    expiries: Vec<(&'static str, String, Summary)>,
+    reported_at: Option<Instant>,
 }
 
 impl Tls {
-    pub(crate) fn load(files: Files) -> anyhow::Result<Self> {
+    /// Also starts the task that reloads the files.
+    pub(crate) fn load(files: Files) -> Result<Arc<Self>> {
         let contents = files.read()?;
-        let current = Mutex::new((files.configure(&contents)?, Some(contents)));
-        Ok(Self { files, current })
+        let mut loaded = contents.load()?;
+        loaded.report_expiries();
+        let tls = Arc::new(Self { files, current: Mutex::new((loaded, Some(contents))) });
+        let reloaded = Arc::clone(&tls);
+        tokio::spawn(async move {
+            loop {
+                tokio::time::sleep(RELOAD_INTERVAL).await;
+                reloaded.reload();
+            }
+        });
+        Ok(tls)
     }
 
-    /// The acceptor for a new connection.
-    pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        let (config, known) = &mut *self.current.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Runs the handshake. An error names the client's certificate, the defect and its fix.
+    pub(crate) async fn accept(
+        &self,
+        stream: TcpStream,
+        client: SocketAddr,
+    ) -> io::Result<TlsStream<TcpStream>> {
+        let handshake = TlsAcceptor::from(self.reload()).accept(stream);
+        let (outcome, presented) = presented::during(handshake).await;
+        let stream = outcome.map_err(|error| {
+            let Some(defect) = defects::of(&error) else { return error };
+            let name = presented.as_ref().map(|it| format!("{:?}: ", it.subject));
+            io::Error::other(name.unwrap_or_default() + &defects::explain(defect, "--client-ca"))
+        })?;
+        if let Some(warning) = presented.and_then(|it| it.expiry_warning()) {
+            EXPIRING.log(client, warning);
+        }
+        Ok(stream)
+    }
+
+    fn reload(&self) -> Arc<ServerConfig> {
+        let (loaded, known) = &mut *self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let read = self.files.read();
         if read.as_ref().ok() != known.as_ref() {
             *known = None;
-            match read.and_then(|contents| self.files.configure(known.insert(contents))) {
+            match read.and_then(|contents| known.insert(contents).load()) {
                 Ok(new) => {
                     tracing::info!("reloaded the certificates");
-                    *config = new;
+                    *loaded = new;
                 }
                 // A renewal replaces one file after the other.
                 Err(error) => tracing::warn!("keeping the previous certificates: {error:#}"),
             }
         }
-        Arc::clone(config).into()
+        loaded.report_expiries();
+        Arc::clone(&loaded.config)
+    }
+}
+
+impl Loaded {
+    fn report_expiries(&mut self) {
+        if self.reported_at.is_some_and(|at| at.elapsed() < REMINDER_INTERVAL) {
+            return;
+        }
+        self.reported_at = Some(Instant::now());
+        let times = self.expiries.iter().map(|(flag, _, it)| (*flag, it.expiry.to_unix_duration()));
+        metrics::note_expiries(times.collect());
+        for (_, file, certificate) in &self.expiries {
+            if let Some(warning) = certificate.expiry_warning() {
+                tracing::warn!("{file}: {warning}");
+            }
+        }
     }
 }
 
 impl Files {
-    fn read(&self) -> anyhow::Result<Contents> {
-        let read = |path: &Path| fs::read(path).with_context(|| format!("read {}", path.display()));
-        let client_ca = self.client_ca.as_deref().map(read).transpose()?;
-        Ok(Contents { cert: read(&self.cert)?, key: read(&self.key)?, client_ca })
-    }
-
-    fn configure(&self, contents: &Contents) -> anyhow::Result<Arc<ServerConfig>> {
-        #[expect(deprecated, reason = "for lack of post-quantum key exchange, as between peers")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = match self.client_ca.as_ref().zip(contents.client_ca.as_ref()) {
-            Some((path, pem)) => {
-                let mut roots = RootCertStore::empty();
-                for certificate in certificates(path, pem)? {
-                    roots.add(certificate).with_context(|| format!("use {}", path.display()))?;
-                }
-                WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider))
-                    .build()?
-            }
-            None => WebPkiClientVerifier::no_client_auth(),
-        };
-        let (cert_name, key_name) = (self.cert.display(), self.key.display());
-        let key = PrivateKeyDer::from_pem_slice(&contents.key)
-            .with_context(|| format!("{key_name} has no unencrypted private key in PEM"))?;
-        let mut config = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(verifier)
-            .with_single_cert(certificates(&self.cert, &contents.cert)?, key)
-            .with_context(|| format!("use {cert_name} with the key {key_name}"))?;
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Arc::new(config))
+    fn read(&self) -> Result<Files<File>> {
+        Ok(Files {
+            cert: File::read(&self.cert)?,
+            key: File::read(&self.key)?,
+            client_ca: self.client_ca.as_deref().map(File::read).transpose()?,
+            client_crl: self.client_crl.as_deref().map(File::read).transpose()?,
+        })
     }
 }
 
-fn certificates(path: &Path, pem: &[u8]) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let all = all.with_context(|| format!("parse {}", path.display()))?;
-    ensure!(!all.is_empty(), "{} has no certificate in PEM", path.display());
-    Ok(all)
+impl Files<File> {
+    fn load(&self) -> Result<Loaded> {
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()?
+            .with_client_cert_verifier(self.verifier()?)
+            .with_cert_resolver(identity(&self.cert, &self.key)?);
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let files = [("cert", Some(&self.cert)), ("client-ca", self.client_ca.as_ref())];
+        let expiries = files.into_iter().filter_map(|(flag, file)| {
+            let all = file?.certificates().ok()?;
+            let all = all.iter().filter_map(Summary::of);
+            Some((flag, file?.name.clone(), all.min_by_key(|it| it.expiry.to_unix_duration())?))
+        });
+        Ok(Loaded { config: Arc::new(config), expiries: expiries.collect(), reported_at: None })
+    }
+
+    fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>> {
+        let Some(ca) = &self.client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
+        let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?.into(), provider());
+        let Some(File { name, bytes }) = &self.client_crl else {
+            return Ok(Arc::new(Noting(builder.build()?)));
+        };
+        let pem: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(bytes).collect();
+        let lists = pem.ok().filter(|it| !it.is_empty());
+        let builder = builder.with_crls(lists.unwrap_or_else(|| vec![bytes.clone().into()]));
+        // As in etcd, an authority needs no list, and an outdated list still applies.
+        let verifier = builder.allow_unknown_revocation_status().build().map_err(|_| {
+            anyhow!(
+                "{name} is no complete revocation list of version 2, in PEM or DER; make one with \
+                 'openssl ca -gencrl', with crlnumber in its configuration"
+            )
+        })?;
+        Ok(Arc::new(Noting(verifier)))
+    }
+}
+
+fn roots(file: &File) -> Result<RootCertStore> {
+    let (mut roots, name) = (RootCertStore::empty(), &file.name);
+    for certificate in file.certificates()? {
+        if let Some(Summary { subject, is_p521: true, .. }) = Summary::of(&certificate) {
+            tracing::warn!(
+                "{name}: the authority {subject:?} has the unsupported curve P-521, so its clients \
+                 will be refused; {NEW_KEY}"
+            );
+        }
+        roots.add(certificate).map_err(|_| anyhow!("{name} has a malformed certificate"))?;
+    }
+    Ok(roots)
 }

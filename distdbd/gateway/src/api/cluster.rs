@@ -7,15 +7,12 @@ use common::ops::status::Status as NodeStatus;
 use common::ops::urls::{ListedMember, MemberList};
 
 use crate::api::kv;
+use crate::api::version::Version;
 use crate::node::Context;
 use crate::proto::{AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use crate::proto::{DefragmentRequest, DefragmentResponse, MoveLeaderRequest, MoveLeaderResponse};
 use crate::proto::{Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse};
 use crate::status::{Code, Status};
-
-/// The etcd whose behaviour the gateway has. Kubernetes trusts progress requests from 3.5.13 on.
-pub(crate) const VERSION: &str = "3.5.30";
-pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 
 /// etcd's file is never empty, and clients divide by its size.
 const DB_BYTES_MIN: u64 = 4_096;
@@ -52,11 +49,12 @@ pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusR
     let mut errors = Vec::from_iter(leader.is_none().then(|| Status::NO_LEADER.to_string()));
     let alarm = || format!("memberID:{} alarm:NOSPACE ", context.node.id);
     errors.extend(context.node.lacks_space(&status).then(alarm));
-    let used = status.raft.as_ref().map_or(0, |raft| raft.quota_used_bytes);
-    let db_size = used.max(DB_BYTES_MIN).cast_signed();
+    let (db_size, raft) = (db_bytes(&status).cast_signed(), status.raft.as_ref());
+    let version = Version::of(context.node.cluster_version());
+    let quota = raft.and_then(|raft| raft.quota_bytes?.try_into().ok()).unwrap_or(i64::MAX);
     Ok(StatusResponse {
         header: context.node.latest_header(),
-        version: VERSION.to_owned(),
+        version: version.server.to_owned(),
         db_size,
         leader: leader.map_or(0, |leader| leader.member.id.0),
         raft_index: status.commit_index,
@@ -65,7 +63,15 @@ pub(crate) async fn status(context: Context, _: StatusRequest) -> Result<StatusR
         errors,
         db_size_in_use: db_size,
         is_learner: !votes(&status.role),
+        storage_version: version.storage.unwrap_or_default().to_owned(),
+        db_size_quota: if version == Version::V3_6 { quota } else { 0 },
+        downgrade_info: (version == Version::V3_6).then(Default::default),
     })
+}
+
+/// What stands for the size of etcd's file.
+pub(crate) fn db_bytes(status: &NodeStatus) -> u64 {
+    status.raft.as_ref().map_or(0, |raft| raft.quota_used_bytes).max(DB_BYTES_MIN)
 }
 
 /// The only alarm is NOSPACE. It ends with its cause, so there is no need to disarm it.
@@ -120,6 +126,7 @@ pub(crate) async fn move_leader(
 pub(crate) async fn node_status(context: &Context) -> Result<NodeStatus, Status> {
     let status: NodeStatus = context.ask(Request::Status).await?;
     context.node.note_term(status.term, status.ready);
+    context.node.note_version(&status);
     context.node.note_revision(status.revision);
     Ok(status)
 }
@@ -128,6 +135,6 @@ async fn members(context: &Context) -> Result<Vec<ListedMember>, Status> {
     Ok(context.ask::<MemberList>(Request::Members).await?.members)
 }
 
-fn votes(role: &str) -> bool {
+pub(crate) fn votes(role: &str) -> bool {
     !matches!(role, "learner" | "observer")
 }

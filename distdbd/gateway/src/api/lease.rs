@@ -7,6 +7,7 @@ use common::identity::LeaseId;
 use common::ops::locks::{LeaseGrant, LeaseList, LeaseShow, NamedLease};
 use common::ops::reply::{Lease, Leases, Revoked};
 use common::ops::request::Request;
+use tokio::task::JoinHandle;
 
 use crate::api::keys;
 use crate::node::{Context, TIMEOUT};
@@ -76,7 +77,11 @@ pub(crate) async fn keep_alive(
             },
             Some(renewed) = async { Some(renewals.front_mut()?.await) } => {
                 renewals.pop_front();
-                sink.send(&renewed.map_err(|error| Status::own(Code::Internal, error))??).await;
+                sink.push(&renewed.map_err(|error| Status::own(Code::Internal, error))??);
+                if !renewals.front().is_some_and(JoinHandle::is_finished) {
+                    sink.flush();
+                }
+                sink.account.capacity().await;
             }
         }
     }

@@ -32,7 +32,7 @@ const LEASES_AT_ONCE: usize = 64;
 /// The longest lease of distdb, in seconds.
 const TTL_MAX: i64 = 366 * 24 * 3_600;
 
-/// The most keys that are named if they can't be copied.
+/// The most keys or leases that are named if they can't be copied as they are.
 const NAMED_MAX: usize = 1_000;
 
 /// What etcd has at one revision.
@@ -43,6 +43,8 @@ pub(super) struct Copy {
     pub(super) latest: i64,
     pub(super) keys: usize,
     pub(super) leases: usize,
+    /// The leases that are longer than distdb allows, with their TTLs.
+    pub(super) shortened: Vec<(i64, i64)>,
     pub(super) refused: Refused,
 }
 
@@ -87,7 +89,15 @@ pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<Copy> {
     source.lease_owner = Some(Actor::new(uid, lease_owner, &source.node));
     source.revision = header.revision.try_into()?;
     let (builder, revision, refused) = (Builder::new(source), header.revision, Refused::default());
-    let mut copy = Copy { builder, revision, latest: revision, keys: 0, leases: 0, refused };
+    let mut copy = Copy {
+        builder,
+        revision,
+        latest: revision,
+        keys: 0,
+        leases: 0,
+        shortened: Vec::new(),
+        refused,
+    };
     let listed: LeaseLeasesResponse =
         client.unary("Lease/LeaseLeases", &LeaseLeasesRequest {}).await?;
     let mut leases = listed.leases.iter().map(|lease| lease.id).collect();
@@ -136,9 +146,13 @@ impl Copy {
     async fn add_leases(&mut self, client: &Client, ids: BTreeSet<i64>) -> Result<()> {
         self.leases = ids.len();
         for ids in Vec::from_iter(ids).chunks(LEASES_AT_ONCE) {
-            let ask = |id: &i64| lease(client.clone(), *id);
-            for item in ids.iter().map(ask).collect::<JoinSet<_>>().join_all().await {
-                self.builder.add(item?);
+            let ask = |id: &i64| time_to_live(client.clone(), *id);
+            for found in ids.iter().map(ask).collect::<JoinSet<_>>().join_all().await {
+                let found = found?;
+                if found.granted_ttl > TTL_MAX {
+                    self.shortened.push((found.id, found.granted_ttl));
+                }
+                self.builder.add(lease(&found));
             }
         }
         Ok(())
@@ -155,16 +169,28 @@ fn entry(kv: &KeyValue) -> Result<Entry> {
     Ok(entry)
 }
 
+async fn time_to_live(client: Client, id: i64) -> Result<LeaseTimeToLiveResponse> {
+    let request = LeaseTimeToLiveRequest { id, keys: false };
+    Ok(LeaseTimeToLiveResponse { id, ..client.unary("Lease/LeaseTimeToLive", &request).await? })
+}
+
+pub(super) fn report_shortened(leases: &[(i64, i64)]) {
+    for (id, ttl) in leases.iter().take(NAMED_MAX) {
+        eprintln!(
+            "distdb-etcd: warning: lease {id:016x} is shortened from {ttl} s to one year, the \
+             longest in distdb; renew it in time, or put its keys again without a lease"
+        );
+    }
+    if leases.len() > NAMED_MAX {
+        eprintln!("distdb-etcd: warning: {} leases are shortened in all", leases.len());
+    }
+}
+
 /// A lease keeps the time that it has left, which etcd rounds down to seconds. One that has ended
 /// since the revision ends a second after the restore.
-async fn lease(client: Client, id: i64) -> Result<Item> {
-    let request = LeaseTimeToLiveRequest { id, keys: false };
-    let found: LeaseTimeToLiveResponse = client.unary("Lease/LeaseTimeToLive", &request).await?;
+fn lease(found: &LeaseTimeToLiveResponse) -> Item {
     let ms = |seconds: i64| seconds.clamp(1, TTL_MAX).cast_unsigned() * 1_000;
     let (ttl_ms, remaining_ms) = (ms(found.granted_ttl), ms(found.ttl.saturating_add(1)));
-    Ok(Item::Lease {
-        id: LeaseId(id.cast_unsigned()),
-        ttl_ms,
-        remaining_ms: remaining_ms.min(ttl_ms),
-    })
+    let id = LeaseId(found.id.cast_unsigned());
+    Item::Lease { id, ttl_ms, remaining_ms: remaining_ms.min(ttl_ms) }
 }

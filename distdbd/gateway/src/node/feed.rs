@@ -25,7 +25,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, yield_now};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::node::inbox::{FeedId, Inbox, News, Ticket};
 
@@ -37,9 +37,6 @@ const SHARED_MAX: usize = 128;
 
 /// After so many bytes, the streams get time to send them.
 const SLICE_BYTES: usize = 64 * 1024;
-
-/// How often a tick also wakes the streams that have not asked for progress.
-const WAKE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The id of each `cancel`, whose answer nobody needs.
 const CANCEL_ID: u64 = 0;
@@ -144,7 +141,7 @@ struct State {
 enum Route {
     Subscription(Arc<Inbox>),
     Progress(Arc<Inbox>),
-    Tick { wakes_all: bool },
+    Tick,
     Cancelled,
 }
 
@@ -210,7 +207,7 @@ impl Router {
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
         let Some(route) = state.routes.get(&id) else { return Ok(true) };
         let ticket = Ticket { feed: self.id, id };
-        let has_one_line = matches!(route, Route::Progress(_) | Route::Tick { .. });
+        let has_one_line = matches!(route, Route::Progress(_) | Route::Tick);
         let is_slow = error.as_ref().is_some_and(|it| it.code == ErrorCode::SlowConsumer);
         if let (Route::Subscription(inbox), Some(resume), true) = (route, resume, is_slow) {
             inbox.push(ticket, News::Missed(resume), 0);
@@ -230,8 +227,8 @@ impl Router {
             (Route::Progress(inbox), Some(result), _) => {
                 inbox.push(ticket, News::Progress(serde_json::from_str(result.get())?), 0);
             }
-            (Route::Tick { wakes_all }, Some(result), _) => {
-                state.on_tick(ticket, &serde_json::from_str(result.get())?, *wakes_all);
+            (Route::Tick, Some(result), _) => {
+                state.on_tick(ticket, &serde_json::from_str(result.get())?);
             }
             (Route::Cancelled, ..) | (_, None, _) => {}
         }
@@ -257,15 +254,13 @@ impl Router {
     }
 
     async fn keep_time(&self, interval: Duration) -> Infallible {
-        let (mut last, mut woken_at) = (CANCEL_ID, Instant::now());
+        let mut last = CANCEL_ID;
         loop {
             sleep(interval).await;
             let mut state = self.state();
             if !state.routes.contains_key(&last) {
-                let wakes_all = woken_at.elapsed() >= WAKE_INTERVAL;
-                woken_at = if wakes_all { Instant::now() } else { woken_at };
                 let request = Request::Progress(Progress::new());
-                last = self.ask(&mut state, request, Route::Tick { wakes_all }).id;
+                last = self.ask(&mut state, request, Route::Tick).id;
             }
         }
     }
@@ -301,9 +296,9 @@ impl Router {
 }
 
 impl State {
-    fn on_tick(&self, ticket: Ticket, progress: &Progressed, wakes_all: bool) {
+    fn on_tick(&self, ticket: Ticket, progress: &Progressed) {
         // While a watch catches up, the other streams must ask how far they are.
-        let wakes_all = wakes_all || progress.revision < progress.latest;
+        let wakes_all = progress.revision < progress.latest;
         let mut told = BTreeSet::new();
         for route in self.routes.values() {
             if let Route::Subscription(inbox) = route

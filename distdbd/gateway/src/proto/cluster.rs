@@ -1,5 +1,7 @@
 //! The messages of the services `etcdserverpb.Cluster` and `etcdserverpb.Maintenance`.
 
+use bytes::Bytes;
+
 use crate::proto::ResponseHeader;
 
 enumerations! {
@@ -38,6 +40,41 @@ messages! {
         8 errors: Vec<String>,
         9 db_size_in_use as "dbSizeInUse": i64,
         10 is_learner as "isLearner": bool,
+        11 storage_version as "storageVersion": String,
+        12 db_size_quota as "dbSizeQuota": i64,
+        13 downgrade_info as "downgradeInfo": Option<DowngradeInfo>,
+    }
+
+    DowngradeInfo {
+        1 enabled: bool,
+        2 target_version as "targetVersion": String,
+    }
+
+    HashRequest {}
+
+    HashResponse {
+        1 header: Option<ResponseHeader>,
+        2 hash: u32,
+    }
+
+    HashKvRequest {
+        1 revision: i64,
+    }
+
+    HashKvResponse {
+        1 header: Option<ResponseHeader>,
+        2 hash: u32,
+        3 compact_revision: i64,
+        4 hash_revision: i64,
+    }
+
+    SnapshotRequest {}
+
+    SnapshotResponse {
+        1 header: Option<ResponseHeader>,
+        2 remaining_bytes: u64,
+        3 blob: Bytes,
+        4 version: String,
     }
 
     AlarmRequest {

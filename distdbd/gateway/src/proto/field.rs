@@ -27,6 +27,7 @@ pub(super) trait Element: Default + PartialEq + Json + Split {
 
 element!(bool: bool);
 element!(int64: i64);
+element!(uint32: u32);
 element!(uint64: u64);
 element!(bytes: Bytes);
 element!(string: String);

@@ -107,6 +107,16 @@ macro_rules! quoted_integers {
 
 quoted_integers!(i64, u64);
 
+impl Json for u32 {
+    fn write_json(&self, to: &mut Vec<u8>) {
+        append(self, to);
+    }
+
+    fn from_json(value: &Value) -> Result<Self, String> {
+        integer(value)
+    }
+}
+
 impl Json for bool {
     fn write_json(&self, to: &mut Vec<u8>) {
         append(self, to);

@@ -29,6 +29,7 @@ pub(crate) trait Split: Sized + Send + 'static {
 
 impl Split for bool {}
 impl Split for i64 {}
+impl Split for u32 {}
 impl Split for u64 {}
 impl Split for Bytes {}
 impl Split for String {}

@@ -93,7 +93,7 @@ impl Call {
             }
             vec![bytes]
         };
-        let account = connection.server.answers.open(connection.evicted.clone());
+        let account = connection.server.answers.open(Arc::clone(&connection.evicted));
         format.answer(pieces.into_iter().map(|piece| account.charge(piece)).collect())
     }
 
@@ -104,7 +104,7 @@ impl Call {
     {
         let Self { connection, context, format, requests, needs_leader, mut record } = self;
         let (sender, mut pieces) = mpsc::unbounded_channel();
-        let account = connection.server.streams.open(connection.evicted.clone());
+        let account = connection.server.streams.open(Arc::clone(&connection.evicted));
         let handling = handler(context, requests, Sink::new(format, sender.clone(), account));
         // In JSON, clients renew a lease with a single request, which may finish like any other.
         let is_short = format == Format::Json && record.method == "LeaseKeepAlive";

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, ORIGIN};
 
-use crate::api::{cluster, election, kv, lease, lock, txn, watch};
+use crate::api::{cluster, election, hash, health, kv, lease, lock, snapshot, txn, watch};
 use crate::metrics;
 use crate::server::call::Call;
 use crate::server::{Connection, probes};
@@ -53,6 +53,11 @@ methods! {
     "/etcdserverpb.Maintenance/Defragment" ["maintenance/defragment"] unary cluster::defragment,
     "/etcdserverpb.Maintenance/MoveLeader" ["maintenance/transfer-leadership"]
         unary cluster::move_leader,
+    "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"] stream snapshot::snapshot,
+    "/etcdserverpb.Maintenance/Hash" ["maintenance/hash"] unary hash::hash,
+    "/etcdserverpb.Maintenance/HashKV" ["maintenance/hashkv"] unary hash::hash_kv,
+    "/grpc.health.v1.Health/Check" [] unary health::check,
+    "/grpc.health.v1.Health/Watch" [] stream health::watch,
     "/v3lockpb.Lock/Lock" ["lock/lock"] unary lock::lock,
     "/v3lockpb.Lock/Unlock" ["lock/unlock"] unary lock::unlock,
     "/v3electionpb.Election/Campaign" ["election/campaign"] unary election::campaign,
@@ -63,7 +68,7 @@ methods! {
 }
 
 /// What distdb does in another way: how its paths begin in gRPC and in JSON, and what to do.
-const ELSEWHERE: [(&str, &str, &str); 8] = [
+const ELSEWHERE: [(&str, &str, &str); 6] = [
     (
         "Auth/",
         "auth/",
@@ -77,8 +82,6 @@ const ELSEWHERE: [(&str, &str, &str); 8] = [
         "cluster/member/update",
         "restart distdbd with the new --advertise; distdbctl member list shows the addresses",
     ),
-    ("Maintenance/Snapshot", "maintenance/snapshot", "make a backup with distdbctl backup"),
-    ("Maintenance/Hash", "maintenance/hash", "distdbctl status shows the hash of the state"),
     ("Maintenance/Downgrade", "maintenance/downgrade", "see distdbctl upgrade"),
 ];
 
@@ -96,10 +99,10 @@ pub(super) fn route(connection: &Arc<Connection>, request: hyper::Request<Incomi
     let format = if is_grpc { Format::Grpc } else { Format::Json };
     let (name, begun) = match find(format, &request) {
         Ok(method) => {
-            let name = method.path.rsplit_once('/').map_or(method.path, |(_, name)| name);
+            let name = metrics::begin_call(method.path);
             (name, Call::admit(connection, name, format, request).map(method.handler))
         }
-        Err(status) => ("other", Err(status)),
+        Err(status) => (metrics::begin_call("other"), Err(status)),
     };
     begun.unwrap_or_else(|status| {
         metrics::count_call(name, status.code, None);

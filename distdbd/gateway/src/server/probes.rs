@@ -12,11 +12,11 @@ use hyper::{Method, StatusCode};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use crate::api::cluster::{self, CLUSTER_VERSION, VERSION};
-use crate::api::kv;
+use crate::api::version::Version;
+use crate::api::{cluster, kv};
 use crate::daemon::{check_version, is_unfit};
-use crate::metrics;
-use crate::node::{Context, Leadership, Node};
+use crate::node::{Context, Leadership, Node, version_of};
+use crate::server::scrape::{ask, scrape};
 use crate::wire::response::{Response, plain};
 
 /// How long a probe waits for a majority. An election takes less.
@@ -33,36 +33,92 @@ pub(super) async fn answer(
 ) -> Result<Response, Infallible> {
     let node = node.filter(|node| !node.stopping.is_cancelled());
     let context = node.map(|node| Context::new(&node, TIMEOUT));
-    let has = |pair| head.uri.query().unwrap_or_default().split('&').any(|it| it == pair);
+    let query = || head.uri.query().unwrap_or_default().split('&');
+    let has = |pair: &str| query().any(|it| it == pair);
     let is_get = matches!(head.method, Method::GET | Method::HEAD);
     Ok(match if is_get { head.uri.path() } else { "" } {
         "/version" => {
-            let text = format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"{CLUSTER_VERSION}"}}"#);
+            let version = match &context {
+                Some(context) => context.node.cluster_version(),
+                None => ask(&daemon, Request::Status).await.as_ref().map_or(0, version_of),
+            };
+            let text = serde_json::to_string(&Version::of(version)).expect("it has only strings");
             plain(StatusCode::OK, JSON, text)
         }
         "/metrics" => {
-            let is_led = |it: &Context| *it.node.leadership.borrow() == Leadership::Known;
-            let text = metrics::render(context.is_some(), context.as_ref().is_some_and(is_led));
+            let text = scrape(&daemon, context.as_ref().map(|it| &*it.node)).await;
             plain(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
         }
         "/health" => {
-            let needs =
-                Needs { majority: !has("serializable=true"), space: !has("exclude=NOSPACE") };
-            let (code, reason) = check(context, needs).await;
+            let needs = Needs {
+                majority: !has("serializable=true"),
+                space: !has("exclude=NOSPACE"),
+                vote: false,
+            };
+            let (code, reason) = match check(context.as_ref(), needs).await {
+                Ok(()) => (StatusCode::OK, String::new()),
+                Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason),
+            };
             let text = json!({ "health": code.is_success().to_string(), "reason": reason });
             plain(code, JSON, text.to_string())
         }
-        "/livez" => match check_alive(&daemon).await {
-            Ok(()) => plain(StatusCode::OK, TEXT, "ok\n".to_owned()),
-            Err(reason) => plain(StatusCode::SERVICE_UNAVAILABLE, TEXT, reason + "\n"),
-        },
-        "/readyz" => {
-            let majority = !has("exclude=linearizable_read");
-            let (code, reason) = check(context, Needs { majority, space: false }).await;
-            plain(code, TEXT, if code.is_success() { "ok\n".to_owned() } else { reason + "\n" })
+        path => {
+            let is_meant =
+                |(probe, name, check): &(&str, &str, Check)| match path.strip_prefix(probe) {
+                    // An observer serves all calls, so unlike etcd's learners it is ready.
+                    Some("") => *check != Check::Voter && !has(&format!("exclude={name}")),
+                    rest => rest.and_then(|rest| rest.strip_prefix('/')) == Some(name),
+                };
+            let checks: Vec<_> = CHECKS.into_iter().filter(is_meant).collect();
+            if checks.is_empty() && !matches!(path, "/livez" | "/readyz") {
+                return Ok(plain(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned()));
+            }
+            let is_verbose = query().any(|pair| pair.split('=').next() == Some("verbose"));
+            run_checks(&checks, is_verbose, &daemon, context).await
         }
-        _ => plain(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned()),
     })
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Check {
+    Alive,
+    Serving,
+    Majority,
+    Voter,
+}
+
+/// etcd's probes with their checks. A node whose data differs from its peers' does not serve.
+const CHECKS: [(&str, &str, Check); 5] = [
+    ("/livez", "serializable_read", Check::Alive),
+    ("/readyz", "serializable_read", Check::Serving),
+    ("/readyz", "data_corruption", Check::Serving),
+    ("/readyz", "linearizable_read", Check::Majority),
+    ("/readyz", "non_learner", Check::Voter),
+];
+
+/// Runs them up to the first that fails.
+async fn run_checks(
+    checks: &[(&str, &str, Check)],
+    is_verbose: bool,
+    daemon: &Client,
+    context: Option<Context>,
+) -> Response {
+    let mut lines = String::new();
+    for (_, name, kind) in checks {
+        let needs =
+            Needs { majority: *kind == Check::Majority, space: false, vote: *kind == Check::Voter };
+        let outcome = match kind {
+            Check::Alive => check_alive(daemon).await,
+            Check::Serving | Check::Majority | Check::Voter => check(context.as_ref(), needs).await,
+        };
+        if let Err(reason) = outcome {
+            let text =
+                if is_verbose { format!("{lines}[-]{name} failed: {reason}") } else { reason };
+            return plain(StatusCode::SERVICE_UNAVAILABLE, TEXT, text + "\n");
+        }
+        lines.extend(is_verbose.then(|| format!("[+]{name} ok\n")));
+    }
+    plain(StatusCode::OK, TEXT, lines + "ok\n")
 }
 
 /// Any answer will do: a restart does not help a node that is catching up, or busy.
@@ -79,32 +135,29 @@ async fn check_alive(daemon: &Client) -> Result<(), String> {
 struct Needs {
     majority: bool,
     space: bool,
+    vote: bool,
 }
 
-/// The status of HTTP, and the reason for a failure.
-async fn check(context: Option<Context>, needs: Needs) -> (StatusCode, String) {
-    let checked = async {
-        let context = context.ok_or("the daemon is not serving")?;
-        let status = cluster::node_status(&context).await.map_err(|it| it.to_string())?;
-        if is_unfit(&status) {
-            return Err(status.reason);
-        }
-        if needs.majority {
-            check_version(&status)?;
-        }
-        if needs.space && context.node.lacks_space(&status) {
-            return Err("ALARM NOSPACE".to_owned());
-        }
-        if needs.majority && *context.node.leadership.borrow() == Leadership::Lost {
-            return Err("RAFT NO LEADER".to_owned());
-        }
-        if needs.majority {
-            kv::catch_up(&context).await.map_err(|status| format!("RANGE ERROR:{status}"))?;
-        }
-        Ok(())
-    };
-    match checked.await {
-        Ok(()) => (StatusCode::OK, String::new()),
-        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason),
+async fn check(context: Option<&Context>, needs: Needs) -> Result<(), String> {
+    let context = context.ok_or("the daemon is not serving")?;
+    let status = cluster::node_status(context).await.map_err(|it| it.to_string())?;
+    if is_unfit(&status) {
+        return Err(status.reason);
     }
+    if needs.majority {
+        check_version(&status)?;
+    }
+    if needs.vote && !cluster::votes(&status.role) {
+        return Err("the member has no vote".to_owned());
+    }
+    if needs.space && context.node.lacks_space(&status) {
+        return Err("ALARM NOSPACE".to_owned());
+    }
+    if needs.majority && *context.node.leadership.borrow() == Leadership::Lost {
+        return Err("RAFT NO LEADER".to_owned());
+    }
+    if needs.majority {
+        kv::catch_up(context).await.map_err(|status| format!("RANGE ERROR:{status}"))?;
+    }
+    Ok(())
 }

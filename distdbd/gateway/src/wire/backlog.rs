@@ -27,8 +27,20 @@ const SHARE_BYTES: usize = 32 * 1024 * 1024;
 /// A client that reads nothing for this long is stalled.
 const STALL: Duration = Duration::from_secs(1);
 
-/// A client that reads this much within the backlog's patience is never disconnected.
+/// A connection that reads this much within the backlog's patience stays open.
 const READ_BYTES_MIN: usize = 1024 * 1024;
+
+/// Short reads don't wait for the backlog, so a client can ask faster than it reads. From this
+/// multiple of the budget on, each of its responses must make that progress.
+const OVERRUN_FACTOR: usize = 8;
+
+/// Responses whose progress is judged together, with their sums at one moment.
+#[derive(Default)]
+struct Group {
+    accounts: Vec<Arc<Account>>,
+    unsent: usize,
+    sent: usize,
+}
 
 /// What all responses of one kind have not sent.
 #[derive(Debug)]
@@ -60,7 +72,7 @@ impl Backlog {
     }
 
     /// An account for a response. Cancelling `evicted` closes its connection.
-    pub(crate) fn open(self: &Arc<Self>, evicted: CancellationToken) -> Arc<Account> {
+    pub(crate) fn open(self: &Arc<Self>, evicted: Arc<CancellationToken>) -> Arc<Account> {
         let account = Arc::new(Account {
             backlog: Arc::clone(self),
             id: self.last_id.fetch_add(1, Ordering::Relaxed),
@@ -79,20 +91,38 @@ impl Backlog {
             while !self.is_full() {
                 self.filled.notified().await;
             }
-            let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
-            let mut all: Vec<_> =
-                all.into_iter().map(|it| (it.unsent.get(), it.sent.get(), it)).collect();
-            all.sort_by_key(|(unsent, ..)| std::cmp::Reverse(*unsent));
+            let groups = self.groups();
             sleep(patience).await;
-            let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
-            for (unsent, sent, account) in all {
-                let has_read = account.sent.get() - sent >= unsent.min(READ_BYTES_MIN);
-                // A chunk that is partly sent still counts as a whole.
-                let is_done = account.unsent.get() == 0;
-                if excess > 0 && !has_read && !is_done {
-                    account.evicted.cancel();
-                    excess = excess.saturating_sub(account.unsent.get());
-                }
+            self.evict_among(groups);
+        }
+    }
+
+    /// The responses of each connection, since one may wait for the others; the longest first.
+    fn groups(&self) -> Vec<Group> {
+        let is_overrun = self.bytes.get() >= OVERRUN_FACTOR * self.bytes_max;
+        let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
+        let mut groups = BTreeMap::<_, Group>::new();
+        for account in all {
+            let connection = Arc::as_ptr(&account.evicted);
+            let group = groups.entry((connection, is_overrun.then_some(account.id))).or_default();
+            group.unsent += account.unsent.get();
+            group.sent += account.sent.get();
+            group.accounts.push(account);
+        }
+        let mut groups: Vec<_> = groups.into_values().collect();
+        groups.sort_by_key(|group| std::cmp::Reverse(group.unsent));
+        groups
+    }
+
+    fn evict_among(&self, groups: Vec<Group>) {
+        let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
+        for Group { accounts, unsent, sent } in groups {
+            let read = accounts.iter().map(|it| it.sent.get()).sum::<usize>() - sent;
+            // A chunk that is partly sent still counts as a whole.
+            let left: usize = accounts.iter().map(|it| it.unsent.get()).sum();
+            if excess > 0 && read < unsent.min(READ_BYTES_MIN) && left > 0 {
+                accounts.iter().for_each(|account| account.evicted.cancel());
+                excess = excess.saturating_sub(left);
             }
         }
     }
@@ -131,7 +161,7 @@ pub(crate) struct Account {
     /// From a wait in vain until the client reads again.
     is_stalled: AtomicBool,
     freed: Notify,
-    evicted: CancellationToken,
+    evicted: Arc<CancellationToken>,
 }
 
 impl Account {
@@ -249,7 +279,7 @@ mod tests {
     async fn one_long_message_holds_up_no_other_stream() {
         static BYTES: Number = Number::new();
         let backlog = Backlog::spawn(&BYTES, 2 * SHARE_BYTES, Duration::from_hours(1));
-        let [first, second, quick] = [(); 3].map(|()| backlog.open(CancellationToken::new()));
+        let [first, second, quick] = [(); 3].map(|()| backlog.open(Arc::default()));
         let unread = [(); 3].map(|()| first.charge(vec![0; SHARE_BYTES - 1]));
         assert!(backlog.is_full() && quick.has_capacity());
         let _unread = second.charge(vec![0; SHARE_BYTES]);
@@ -259,10 +289,25 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn responses_may_wait_for_others_of_their_connection_up_to_a_limit() {
+        static BYTES: Number = Number::new();
+        let backlog = Backlog::spawn(&BYTES, READ_BYTES_MIN, Duration::from_hours(1));
+        for (count, is_evicted) in [(OVERRUN_FACTOR - 1, false), (OVERRUN_FACTOR, true)] {
+            let evicted = Arc::<CancellationToken>::default();
+            let respond = |_| backlog.open(Arc::clone(&evicted)).charge(vec![0; READ_BYTES_MIN]);
+            let mut responses: Vec<_> = (0..count).map(respond).collect();
+            let groups = backlog.groups();
+            responses[..2].iter_mut().for_each(|it| it.advance(READ_BYTES_MIN / 2));
+            backlog.evict_among(groups);
+            assert_eq!(evicted.is_cancelled(), is_evicted);
+        }
+    }
+
+    #[tokio::test]
     async fn a_full_backlog_disconnects_the_client_that_does_not_read_and_no_other() {
         static BYTES: Number = Number::new();
         let backlog = Backlog::spawn(&BYTES, 1_000, Duration::from_millis(1));
-        let [slow, quick] = [(); 2].map(|()| backlog.open(CancellationToken::new()));
+        let [slow, quick] = [(); 2].map(|()| backlog.open(Arc::default()));
         let unread = slow.charge(vec![0; 1_000]);
         assert!(!quick.has_capacity());
 

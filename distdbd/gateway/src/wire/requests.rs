@@ -127,6 +127,7 @@ fn split_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
     if buffer.len() < PREFIX_BYTES + length {
         return Ok(None);
     }
+    metrics::GRPC_RECEIVED.add(length);
     buffer.advance(PREFIX_BYTES);
     Ok(Some(buffer.split_to(length).freeze()))
 }

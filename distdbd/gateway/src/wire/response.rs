@@ -12,6 +12,7 @@ use hyper::{HeaderMap, StatusCode};
 use serde_json::json;
 use tokio::sync::mpsc;
 
+use crate::metrics;
 use crate::proto::pieces::{Pieces, Split};
 use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
@@ -93,7 +94,9 @@ impl Format {
     }
 }
 
+/// Begins a message of gRPC, and counts it.
 fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
+    metrics::GRPC_SENT.add(length);
     let [a, b, c, d] = u32::try_from(length).expect("handlers limit their answers").to_be_bytes();
     [0, a, b, c, d]
 }

@@ -1,7 +1,5 @@
 //! One watch of a client: its parameters and its position.
 
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use common::ops::range_watch::{KeyMeta, RangeEvent, WatchRange};
 use common::ops::watching::{EventKind, WatchEvent};
@@ -15,10 +13,6 @@ use crate::proto::{Event, EventType, FilterType, KeyValue, Message};
 use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};
 use crate::wire::response::Sink;
-
-/// A quiet watch gets progress this often without asking. Its client would resume at a revision
-/// that the daemon has compacted by itself otherwise.
-const UNASKED_PROGRESS: Duration = Duration::from_mins(10);
 
 /// With `fragment`, a message has at most so many bytes, or one event.
 const FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024 - 1024;
@@ -38,8 +32,8 @@ pub(super) struct Watcher {
     pending: (Vec<Event>, usize),
     may_fragment: bool,
     wants_progress: bool,
-    /// The revision after which its client would resume, and the time of its last message.
-    told: (u64, Instant),
+    /// The revision after which its client would resume.
+    told: u64,
     /// The ticks since its last events.
     quiet_ticks: u32,
     is_due: bool,
@@ -73,7 +67,7 @@ impl Watcher {
             pending: Default::default(),
             may_fragment: asked.fragment,
             wants_progress: asked.progress_notify,
-            told: (start.saturating_sub(1), Instant::now()),
+            told: start.saturating_sub(1),
             quiet_ticks: 1,
             is_due: false,
             _counted: node.admit_watch().map_err(|it| reason(&it))?,
@@ -96,7 +90,7 @@ impl Watcher {
 
     /// Whether progress at this revision would not move its client back.
     pub(super) fn may_hear_of(&self, revision: u64) -> bool {
-        self.told.0 <= revision
+        self.told <= revision
     }
 
     /// Whether it continues right after this revision.
@@ -114,7 +108,7 @@ impl Watcher {
         self.request.continues = node.settings.may_continue;
         self.is_running = true;
         if self.request.from.is_none() {
-            (self.request.from, self.told.0) = (Some(revision + 1), revision);
+            (self.request.from, self.told) = (Some(revision + 1), revision);
         }
     }
 
@@ -135,9 +129,8 @@ impl Watcher {
     }
 
     pub(super) fn on_tick(&mut self) {
-        let (revision, at) = self.told;
-        let is_forgotten = at.elapsed() >= UNASKED_PROGRESS && !self.is_at(revision);
-        self.is_due = self.wants_progress && self.quiet_ticks > 0 || is_forgotten;
+        // Other clients take any response for an event.
+        self.is_due = self.wants_progress && self.quiet_ticks > 0;
         self.quiet_ticks = self.quiet_ticks.saturating_add(1);
     }
 
@@ -193,7 +186,7 @@ impl Watcher {
     /// The next message, with the revision before the position.
     fn response(&mut self, node: &Node) -> WatchResponse {
         let revision = self.request.from.map_or(0, |next| next - 1);
-        (self.told, self.is_due) = ((revision, Instant::now()), false);
+        (self.told, self.is_due) = (revision, false);
         WatchResponse { header: node.header(revision), watch_id: self.id, ..Default::default() }
     }
 }

@@ -1,0 +1,39 @@
+//! gRPC's health service. As in etcd, it knows only the server as a whole, and needs no majority.
+
+use crate::node::Context;
+use crate::proto::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+use crate::status::{Code, Status};
+use crate::wire::requests::Requests;
+use crate::wire::response::Sink;
+
+pub(crate) async fn check(
+    context: Context,
+    request: HealthCheckRequest,
+) -> Result<HealthCheckResponse, Status> {
+    let known = request.service.is_empty().then(|| response(&context, &request));
+    known.ok_or(Status::new(Code::NotFound, "unknown service"))
+}
+
+pub(crate) async fn watch(
+    context: Context,
+    mut requests: Requests,
+    mut sink: Sink,
+) -> Result<(), Status> {
+    let request = requests.only().await?;
+    let first = response(&context, &request);
+    sink.send(&first).await;
+    context.node.stopping.cancelled().await;
+    if first.status == ServingStatus::SERVING {
+        sink.push(&response(&context, &request));
+    }
+    Err(Status::STOPPED)
+}
+
+fn response(context: &Context, request: &HealthCheckRequest) -> HealthCheckResponse {
+    let status = match (request.service.is_empty(), context.node.stopping.is_cancelled()) {
+        (false, _) => ServingStatus::SERVICE_UNKNOWN,
+        (true, false) => ServingStatus::SERVING,
+        (true, true) => ServingStatus::NOT_SERVING,
+    };
+    HealthCheckResponse { status }
+}

@@ -1,0 +1,104 @@
+//! etcd's Snapshot call. It streams a distdb backup, which ends as etcd's clients expect.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use common::backup::format::etcd_padding;
+use common::client::decode;
+use common::ops::backup::{BackedUp, Backup, BackupMore, BackupPiece};
+use common::ops::keys::Read;
+use common::ops::request::{Call, Request};
+use distdb_client::tokio::Lines;
+use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::OwnedWriteHalf;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::api::version::Version;
+use crate::node::Context;
+use crate::proto::{SnapshotRequest, SnapshotResponse};
+use crate::status::{Code, Status};
+use crate::wire::requests::Requests;
+use crate::wire::response::Sink;
+
+/// The daemon makes four backups at a time, and a continuous backup must not wait for ours.
+static RUNNING: Semaphore = Semaphore::const_new(2);
+
+/// How long the daemon may take to make a piece, and the client to read it.
+const PIECE_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// How long to wait for a majority. An election takes less.
+const MAJORITY_TIME_MAX: Duration = Duration::from_secs(2);
+
+pub(crate) async fn snapshot(
+    context: Context,
+    mut requests: Requests,
+    mut sink: Sink,
+) -> Result<(), Status> {
+    let SnapshotRequest {} = requests.only().await?;
+    let _running = RUNNING.acquire().await.expect("it is never closed");
+    let (lines, writer) = Lines::open(&context.node.settings.config, &mut 0)?;
+    let mut source = Source { lines, writer };
+    let (mut piece, is_current) = source.begin().await?;
+    let header = context.node.header(piece.revision);
+    let version = Version::of(context.node.cluster_version()).storage.unwrap_or_default();
+    // The length is not known in advance. Clients stop at 0, so this is a lower bound.
+    let response = |blob: &[u8], remaining_bytes: usize| SnapshotResponse {
+        header: header.clone(),
+        remaining_bytes: remaining_bytes as u64,
+        blob: Bytes::copy_from_slice(blob),
+        version: version.to_owned(),
+    };
+    let (mut hash, mut length) = (digest::Context::new(&SHA256), 0);
+    loop {
+        let bytes = piece.data_b64.as_bytes();
+        hash.update(bytes);
+        length += bytes.len() as u64;
+        let sent = timeout(PIECE_TIME_MAX, sink.send(&response(bytes, SHA256_OUTPUT_LEN))).await;
+        sent.map_err(|_| Status::own(Code::DeadlineExceeded, "the snapshot is not being read"))?;
+        if !piece.more {
+            break;
+        }
+        piece = source.ask(Call::new(Request::BackupMore(BackupMore::new()))).await?;
+    }
+    let padding = etcd_padding(length);
+    hash.update(padding);
+    if is_current {
+        // This only resets the age of the last backup.
+        let context = Context::new(&context.node, MAJORITY_TIME_MAX);
+        let _ = context.ask::<BackedUp>(Request::BackupDone).await;
+    }
+    sink.push(&response(&[padding, hash.finish().as_ref()].concat(), 0));
+    Ok(())
+}
+
+/// A backup belongs to one connection. Nothing is retried, because that could skip a piece.
+struct Source {
+    lines: Lines,
+    writer: OwnedWriteHalf,
+}
+
+impl Source {
+    /// The first piece, and whether the backup has all that is committed. As in etcd, the last
+    /// member of a cluster still gives what it has.
+    async fn begin(&mut self) -> Result<(BackupPiece, bool), Status> {
+        let backup = |read| Call::new(Request::Backup(Backup { read, ..Backup::new() }));
+        match self.ask(Call { timeout: Some(MAJORITY_TIME_MAX), ..backup(None) }).await {
+            Err(status) if status.code == Code::Unavailable => {
+                let piece = self.ask(backup(Some(Read::Stale))).await?;
+                tracing::warn!("no majority answers, so a snapshot may lack the latest writes");
+                Ok((piece, false))
+            }
+            outcome => Ok((outcome?, true)),
+        }
+    }
+
+    async fn ask(&mut self, call: Call) -> Result<BackupPiece, Status> {
+        // If this fails, there may still be a line that says why.
+        let _ = self.writer.write_all(&call.to_line()).await;
+        let hangs = |_| Status::own(Code::DeadlineExceeded, "the daemon is not responding");
+        let line = timeout(PIECE_TIME_MAX, self.lines.next()).await.map_err(hangs)?;
+        Ok(decode::result(&line.map_err(|_| Status::STOPPED)?)?)
+    }
+}

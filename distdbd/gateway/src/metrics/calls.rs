@@ -1,0 +1,97 @@
+//! Counts calls by method, under the gateway's names and under those of Go's gRPC.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use common::ops::metrics::Histogram;
+
+use crate::metrics::page::Page;
+use crate::status::Code;
+
+/// The calls of one method.
+#[derive(Debug)]
+struct Calls {
+    /// The labels of gRPC; `None` for unknown methods.
+    labels: Option<String>,
+    started: u64,
+    ended: BTreeMap<Code, u64>,
+    /// Without streams.
+    histogram: Histogram,
+}
+
+fn methods() -> MutexGuard<'static, BTreeMap<&'static str, Calls>> {
+    static METHODS: Mutex<BTreeMap<&str, Calls>> = Mutex::new(BTreeMap::new());
+    METHODS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Counts a call that begins, by its path in gRPC. Returns the name for [`count_call`].
+pub(crate) fn begin_call(path: &'static str) -> &'static str {
+    let parts = path.trim_start_matches('/').rsplit_once('/');
+    let name = match parts {
+        Some(("grpc.health.v1.Health", "Check")) => "HealthCheck",
+        Some(("grpc.health.v1.Health", "Watch")) => "HealthWatch",
+        Some((_, method)) => method,
+        None => path,
+    };
+    let labels = |(service, method)| {
+        let kind = match name {
+            "Watch" | "LeaseKeepAlive" => "bidi_stream",
+            "Snapshot" | "Observe" | "HealthWatch" => "server_stream",
+            _ => "unary",
+        };
+        format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#)
+    };
+    // Dashboards subtract the ended streams from the started ones, so both series must exist.
+    let first = || Calls {
+        labels: parts.map(labels),
+        started: 0,
+        ended: [(Code::Ok, 0)].into(),
+        histogram: Histogram::default(),
+    };
+    methods().entry(name).or_insert_with(first).started += 1;
+    name
+}
+
+/// Counts a call that has ended.
+pub(crate) fn count_call(method: &'static str, code: Code, took: Option<Duration>) {
+    methods().entry(method).and_modify(|Calls { ended, histogram, .. }| {
+        *ended.entry(code).or_default() += 1;
+        took.into_iter().for_each(|took| histogram.add(took));
+    });
+}
+
+pub(super) fn write_own(page: &mut Page) {
+    let methods = methods();
+    page.family("distdb_etcd_calls_total", "counter", "Calls and streams that have ended.");
+    for (method, calls) in methods.iter() {
+        for (code, count) in calls.ended.iter().filter(|(_, count)| **count > 0) {
+            page.sample(format_args!(r#"{{method="{method}",code="{code:?}"}}"#), count);
+        }
+    }
+    page.family("distdb_etcd_call_seconds", "histogram", "How long calls took, except streams.");
+    for (method, calls) in methods.iter().filter(|(_, it)| it.histogram.count() > 0) {
+        page.histogram(&format!(r#"method="{method}""#), &calls.histogram);
+    }
+}
+
+pub(super) fn write_grpc(page: &mut Page) {
+    let methods = methods();
+    let known = || methods.iter().filter_map(|(name, it)| Some((*name, it.labels.as_ref()?, it)));
+    page.family("grpc_server_started_total", "counter", "Calls and streams that have begun.");
+    known().for_each(|(_, labels, it)| page.sample(format_args!("{{{labels}}}"), it.started));
+    page.family("grpc_server_handled_total", "counter", "Calls and streams that have ended.");
+    for (_, labels, calls) in known() {
+        for (code, count) in &calls.ended {
+            let code = if *code == Code::Ok { "OK".to_owned() } else { format!("{code:?}") };
+            page.sample(format_args!(r#"{{grpc_code="{code}",{labels}}}"#), count);
+        }
+    }
+    let help = "How long calls took, except streams and those that wait for other clients.";
+    page.family("grpc_server_handling_seconds", "histogram", help);
+    for (name, labels, calls) in known() {
+        if calls.histogram.count() > 0 && !matches!(name, "Lock" | "Campaign") {
+            page.histogram(labels, &calls.histogram);
+        }
+    }
+}

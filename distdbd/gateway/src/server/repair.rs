@@ -1,0 +1,183 @@
+//! Repairs what a client sends, where etcd accepts it and hyper would not.
+//!
+//! - hyper takes a connection for HTTP/1 if the preface of HTTP/2 arrives in pieces. So the preface
+//!   is held back until it is complete.
+//! - `h2` resets a stream whose `:authority` is no host, such as the list of endpoints that gRPC's
+//!   C core sends. If a connection's first request has one, all its requests lose that header. They
+//!   share a compression table (RFC 7541 §2.3.2), so each is decoded and encoded again.
+//!
+//! Any other connection passes unchanged, and is not looked at after its first request.
+
+use std::io::{self, Cursor};
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::{Buf, Bytes, BytesMut};
+use futures_core::Stream;
+use h2::frame::{Frame, Headers};
+use http::uri::Authority;
+use tokio::io::{AsyncRead, Join, ReadBuf};
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+
+/// A frame begins with its length, type, flags and stream (RFC 9113 §4.1).
+const HEAD_BYTES: usize = 9;
+const TYPE_HEADERS: u8 = 1;
+const FLAG_END_HEADERS: u8 = 4;
+
+/// The most headers of a request, encoded or not. hyper refuses more than a quarter of this.
+const BLOCK_BYTES_MAX: usize = 64 * 1024;
+
+/// The bytes of a client. It holds at most one read, and the headers of one request.
+pub(super) struct Repaired<R> {
+    client: R,
+    phase: Phase,
+    input: BytesMut,
+    output: Bytes,
+    /// What is left of a frame that passes unchanged.
+    passing: usize,
+    /// The length of the complete frames with headers at the start of `input`.
+    block: usize,
+}
+
+enum Phase {
+    Preface,
+    FirstRequest,
+    Repairing(Box<HeaderCodec>),
+    Unchanged,
+}
+
+impl<R> Repaired<R> {
+    pub(super) fn new(client: R) -> Self {
+        let (input, output) = Default::default();
+        Self { client, phase: Phase::Preface, input, output, passing: 0, block: 0 }
+    }
+
+    /// Takes the next piece of output from the input. It is empty if that needs more input.
+    fn next_piece(&mut self) -> io::Result<Bytes> {
+        match self.phase {
+            Phase::Preface if self.input.starts_with(PREFACE) => {
+                self.phase = Phase::FirstRequest;
+                Ok(self.input.split_to(PREFACE.len()).freeze())
+            }
+            Phase::Preface if PREFACE.starts_with(&self.input) => Ok(Bytes::new()),
+            Phase::Preface | Phase::Unchanged => Ok(self.become_unchanged()),
+            Phase::FirstRequest | Phase::Repairing(_) => self.next_frames(),
+        }
+    }
+
+    fn become_unchanged(&mut self) -> Bytes {
+        self.phase = Phase::Unchanged;
+        std::mem::take(&mut self.input).freeze()
+    }
+
+    fn next_frames(&mut self) -> io::Result<Bytes> {
+        while self.passing == 0
+            && let Some(&[a, b, c, kind, flags]) = self.input[self.block..].first_chunk()
+        {
+            let end = self.block + HEAD_BYTES + u32::from_be_bytes([0, a, b, c]) as usize;
+            if self.block == 0 && kind != TYPE_HEADERS {
+                self.passing = end;
+            } else if end > BLOCK_BYTES_MAX {
+                return Err(invalid("a request's headers are too long"));
+            } else if end > self.input.len() {
+                break;
+            } else if flags & FLAG_END_HEADERS == 0 {
+                self.block = end;
+            } else {
+                self.block = 0;
+                return self.next_headers(end);
+            }
+        }
+        let piece = self.input.split_to(self.passing.min(self.input.len()));
+        self.passing -= piece.len();
+        Ok(piece.freeze())
+    }
+
+    fn next_headers(&mut self, length: usize) -> io::Result<Bytes> {
+        if let Phase::Repairing(codec) = &mut self.phase {
+            let headers = codec.decode(&self.input.split_to(length))?;
+            return codec.encode_without_authority(headers);
+        }
+        let mut codec = Box::new(HeaderCodec::new());
+        let mut headers = codec.decode(&self.input[..length]).ok();
+        let Some(headers) = headers.take_if(has_invalid_authority) else {
+            return Ok(self.become_unchanged());
+        };
+        self.input.advance(length);
+        let encoded = codec.encode_without_authority(headers);
+        self.phase = Phase::Repairing(codec);
+        encoded
+    }
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for Repaired<R> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.output.is_empty() {
+            if matches!(self.phase, Phase::Unchanged) {
+                return Pin::new(&mut self.client).poll_read(context, buffer);
+            }
+            self.output = self.next_piece()?;
+            if self.output.is_empty() {
+                let start = buffer.filled().len();
+                ready!(Pin::new(&mut self.client).poll_read(context, buffer))?;
+                if buffer.filled().len() == start {
+                    break;
+                }
+                self.input.extend_from_slice(&buffer.filled()[start..]);
+                buffer.set_filled(start);
+            }
+        }
+        let length = self.output.len().min(buffer.remaining());
+        buffer.put_slice(&self.output.split_to(length));
+        Poll::Ready(Ok(()))
+    }
+}
+
+fn has_invalid_authority(headers: &mut Headers) -> bool {
+    headers.pseudo_mut().authority.as_deref().is_some_and(|it| it.parse::<Authority>().is_err())
+}
+
+/// The codec of `h2`, on buffers in memory, which are always ready.
+struct HeaderCodec(h2::Codec<Buffers, Bytes>);
+
+type Buffers = Join<Cursor<Vec<u8>>, Vec<u8>>;
+
+impl HeaderCodec {
+    fn new() -> Self {
+        let mut codec = h2::Codec::new(tokio::io::join(Cursor::default(), Vec::new()));
+        codec.set_max_recv_header_list_size(BLOCK_BYTES_MAX);
+        Self(codec)
+    }
+
+    fn decode(&mut self, frames: &[u8]) -> io::Result<Headers> {
+        *self.0.get_mut().reader_mut() = Cursor::new(frames.to_vec());
+        match Pin::new(&mut self.0).poll_next(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(Some(Ok(Frame::Headers(it)))) if !it.is_over_size() => Ok(it),
+            Poll::Ready(_) | Poll::Pending => Err(invalid("a request's headers are malformed")),
+        }
+    }
+
+    fn encode_without_authority(&mut self, headers: Headers) -> io::Result<Bytes> {
+        let (stream, is_last) = (headers.stream_id(), headers.is_end_stream());
+        let (mut pseudo, fields) = headers.into_parts();
+        pseudo.authority = None;
+        // A new frame, because the codec writes neither padding nor priorities.
+        let mut headers = Headers::new(stream, pseudo, fields);
+        if is_last {
+            headers.set_end_stream();
+        }
+        self.0.buffer(headers.into()).map_err(io::Error::other)?;
+        let flushed = self.0.flush(&mut Context::from_waker(Waker::noop()))?;
+        assert!(flushed.is_ready(), "memory takes every write");
+        Ok(std::mem::take(self.0.get_mut().writer_mut()).into())
+    }
+}
+
+fn invalid(reason: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, reason)
+}

@@ -1,0 +1,33 @@
+//! Limits the warnings that any client can cause.
+
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The most warnings of one kind in a period. Further ones are logged at the level `debug`.
+const LINES_MAX: u64 = 16;
+const PERIOD: Duration = Duration::from_mins(10);
+
+/// One kind of warning, with the start of its period and its count since then.
+pub(crate) struct Warning(&'static str, Mutex<Option<(Instant, u64)>>);
+
+impl Warning {
+    pub(crate) const fn new(text: &'static str) -> Self {
+        Self(text, Mutex::new(None))
+    }
+
+    pub(crate) fn log(&self, client: SocketAddr, reason: impl Display) {
+        let mut period = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        period.take_if(|(start, _)| start.elapsed() >= PERIOD);
+        let (_, count) = period.get_or_insert_with(|| (Instant::now(), 0));
+        *count += 1;
+        // The reason may quote the client.
+        let line = || format!("{}: {reason}", self.0).replace(char::is_control, " ");
+        if *count <= LINES_MAX {
+            tracing::warn!(%client, "{}", line());
+        } else {
+            tracing::debug!(%client, "{}", line());
+        }
+    }
+}

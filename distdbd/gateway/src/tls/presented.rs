@@ -1,0 +1,62 @@
+//! Finds out which certificate a client has presented. rustls drops one that it refuses.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+
+use crate::tls::certificate::Summary;
+
+tokio::task_local! {
+    static PRESENTED: Cell<Option<Summary>>;
+}
+
+/// Runs a handshake whose verifier is [`Noting`].
+pub(super) async fn during<T>(handshake: impl Future<Output = T>) -> (T, Option<Summary>) {
+    PRESENTED.scope(Cell::new(None), async { (handshake.await, PRESENTED.with(Cell::take)) }).await
+}
+
+/// Requires a certificate, and leaves every decision about it to the inner verifier.
+#[derive(Debug)]
+pub(super) struct Noting(pub(super) Arc<dyn ClientCertVerifier>);
+
+impl ClientCertVerifier for Noting {
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        PRESENTED.with(|presented| presented.set(Summary::of(certificate)));
+        self.0.verify_client_cert(certificate, chain, now)
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.0.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.0.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
+    }
+}
