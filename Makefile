@@ -216,7 +216,7 @@ trace-quick: ## the same of simulated clusters and recorded traces only; OBSERVE
 	"$(KIT)/traces" --lab $(LAB) --recorded spec/traces
 	"$(KIT)/traces" --lab $(LAB) --seed $(or $(SEED),4) --corrupted
 
-fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_step|wal|snapshot|txn|all
+fuzz: ## fuzz for TIME=600 seconds each: TARGET=control_line|peer_frame|node_step|wal|snapshot|txn|http2|all
 	@.ci/tools cargo cc c++
 	tests/fuzz.sh $(TIME) $(filter-out all,$(TARGET))
 

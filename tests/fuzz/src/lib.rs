@@ -15,9 +15,12 @@
 //!   node accepts it.
 //! - [`txn`] takes the text of a transaction. A parsed transaction survives a round trip, as text
 //!   and as JSON.
+//! - [`http2`] takes bytes from a client of the gateway. Their repair does not depend on how they
+//!   are split, and a second repair changes nothing.
 
 mod allocation;
 pub mod control_line;
+pub mod http2;
 /// Two modules of the test kit, without the rest of it, which takes longer to build.
 #[path = "../../src"]
 mod kit {
