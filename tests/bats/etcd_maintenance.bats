@@ -21,8 +21,8 @@ save() {
     head -c -32 saved | openssl sha256 -binary | cmp - <(tail -c 32 saved)
     answers_with '*"raft_keys":2*' ctl backup verify saved -o json
     answers_with '*distdb_backup_age_seconds*' ctl metrics
-    expect 65 ctl backup verify <(head -c -1 saved)
-    expect 65 ctl backup verify <(cat saved && echo)
+    expect 7 ctl backup verify <(head -c -1 saved)
+    expect 7 ctl backup verify <(cat saved && echo)
     start_node node2 --restore saved
     eventually holds node2 k v
 }

@@ -9,8 +9,9 @@ root=$(cd "$here/../.." && pwd)
 
 # The set of programs that each scenario needs besides etcd's.
 declare -A NEEDS=([etcdctl]=etcd [apiserver]=kubernetes [migrate]=kubernetes [rolled]=kubernetes
-    [patroni]=patroni [traefik]=traefik [aetcd]=libraries [etcd3gw]=libraries)
-declare -A SELECTIONS=([all]='etcdctl etcd3gw traefik apiserver migrate rolled patroni aetcd'
+    [patroni]=patroni [traefik]=traefik [aetcd]=libraries [etcd3gw]=libraries
+    [backup]=etcd [prometheus]=etcd)
+declare -A SELECTIONS=([all]='etcdctl backup prometheus etcd3gw traefik apiserver migrate rolled patroni aetcd'
     [quick]='etcdctl etcd3gw' [kubernetes]='apiserver migrate rolled' [libraries]='etcd3gw aetcd')
 # A scenario that takes longer hangs; the slowest takes a minute and a half.
 SCENARIO_SECONDS_MAX=480
@@ -51,6 +52,7 @@ for program in distdbd distdbctl distdb-etcd; do
 done
 
 "$root/.ci/tools" curl jq openssl
+[[ " ${scenarios[*]} " != *' prometheus '* ]] || "$root/.ci/tools" prometheus
 declare -A programs=()
 for scenario in etcdctl "${scenarios[@]}"; do
     programs[${NEEDS[$scenario]}]=$("$here/install.sh" "${NEEDS[$scenario]}")

@@ -7,8 +7,6 @@ source "$here/pytest.bash"
 # The files beside tests/integration are left out as well: they use no server.
 EXCLUDED=(
     test_auth.py                                           # The gateway has no Auth service.
-    test_maintenance.py::test_snapshot                     # distdbctl makes the backups.
-    test_maintenance.py::test_hash                         # The hash is that of etcd's own files.
     test_maintenance.py::test_create_alarm_all_members     # Clients can't raise an alarm.
     test_maintenance.py::test_create_alarm_specific_member # It raises an alarm.
     test_maintenance.py::test_list_alarms                  # It raises the alarms that it lists.
@@ -29,6 +27,18 @@ run_tests() {
         "${EXCLUDED[@]/#/--deselect=tests/integration/}" "${@:2}"
     await_tests "$1"
 }
+
+# test_snapshot ends with `etcdctl snapshot status`, which reads only etcd's own file format.
+if [ "$store" = distdb ]; then
+    mkdir wrapper
+    cat >wrapper/etcdctl <<SCRIPT
+#!/usr/bin/env bash
+[[ \$* != *' snapshot status '* ]] || exec "$bin/distdbctl" -o json backup verify "\${*: -1}"
+exec "$(command -v etcdctl)" "\$@"
+SCRIPT
+    chmod +x wrapper/etcdctl
+    PATH=$PWD/wrapper:$PATH
+fi
 
 # test_member_list expects the names that its authors' tool gives.
 member_name=pifpaf
