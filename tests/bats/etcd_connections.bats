@@ -128,6 +128,13 @@ issue() {
         -extfile extensions -out "$1.crt" 2>/dev/null
 }
 
+as_authority() {
+    printf '%s\n' '[own]' database=index crlnumber=number default_md=sha256 policy=any \
+        rand_serial=yes '[any]' commonName=supplied >config
+    [ -e index ] || { : >index && echo 01 >number; }
+    openssl ca -batch -config config -name own -cert ca.crt -keyfile ca.key "$@"
+}
+
 start_with_tls() {
     start_single
     scheme=https tls=(--cacert ca.crt)
@@ -147,15 +154,20 @@ is_refused() {
 @test "a refused client is logged with its name, the defect and the fix" {
     self_sign ca && self_sign itself
     cat ca.crt itself.crt >authorities
-    issue server 100 && issue soon 2 && issue late -1 && issue web 100 extendedKeyUsage=serverAuth
+    issue server 100 && issue brief 2 && issue late -1 && issue web 100 extendedKeyUsage=serverAuth
     curve=P-521 issue wide 100
+    request soon -out soon.csr
+    as_authority -in soon.csr -out soon.crt -outdir . -extfile extensions \
+        -startdate 200101000000Z -days 2
     start_with_tls --client-ca authorities
     is_refused itself '"CN=itself": .*(CA:TRUE); .*openssl req'
     is_refused late '"CN=late": .*expired'
     is_refused web '"CN=web": .*client authentication; .*openssl x509'
     is_refused wide '.*P-521.*openssl genpkey'
+    answers_with ok as brief
     answers_with ok as soon
     eventually grep -q 'will soon be refused: .*"CN=soon" expires at' gateway.log
+    refute grep CN=brief gateway.log
     request itself -x509 -out itself.crt -addext basicConstraints=critical,CA:FALSE
     cp itself.crt authorities
     answers_with ok as itself
@@ -186,16 +198,16 @@ is_refused() {
 
 @test "a revocation takes effect without a restart" {
     self_sign ca && issue server 100 && issue one 100 && issue two 100
-    printf '%s\n' '[list]' database=index crlnumber=number default_md=sha256 >config
-    : >index && echo 01 >number
-    ca=(openssl ca -config config -name list -cert ca.crt -keyfile ca.key)
-    "${ca[@]}" -gencrl -crldays 1 -out revoked
+    as_authority -gencrl -crldays 1 -out revoked
     start_with_tls --client-ca ca.crt --client-crl revoked
     answers_with ok as one
-    "${ca[@]}" -revoke one.crt
-    "${ca[@]}" -gencrl -crldays 1 | openssl crl -outform DER -out revoked
+    as_authority -revoke one.crt
+    as_authority -gencrl -crldays 1 >>revoked
     is_refused one '"CN=one": .*revoked'
     answers_with ok as two
+    as_authority -revoke two.crt
+    as_authority -gencrl -crldays 1 | openssl crl -outform DER -out revoked
+    is_refused two '"CN=two": .*revoked'
 }
 
 # alerts_are SAMPLES: runs the rules on the gateway's metric. promtool's clock begins at 0.

@@ -12,8 +12,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use rustls::pki_types::CertificateRevocationListDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{RootCertStore, ServerConfig};
@@ -88,7 +86,9 @@ impl Tls {
             let name = presented.as_ref().map(|it| format!("{:?}: ", it.subject));
             io::Error::other(name.unwrap_or_default() + &defects::explain(defect, "--client-ca"))
         })?;
-        if let Some(warning) = presented.and_then(|it| it.expiry_warning()) {
+        if let Some(warning) =
+            presented.filter(Summary::is_due_for_renewal).and_then(|it| it.expiry_warning())
+        {
             EXPIRING.log(client, warning);
         }
         Ok(stream)
@@ -148,23 +148,17 @@ impl Files<File> {
             .with_cert_resolver(identity(&self.cert, &self.key)?);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let files = [("cert", Some(&self.cert)), ("client-ca", self.client_ca.as_ref())];
-        let expiries = files.into_iter().filter_map(|(flag, file)| {
-            let all = file?.certificates().ok()?;
-            let all = all.iter().filter_map(Summary::of);
-            Some((flag, file?.name.clone(), all.min_by_key(|it| it.expiry.to_unix_duration())?))
-        });
+        let expiries = files
+            .into_iter()
+            .filter_map(|(flag, file)| Some((flag, file?.name.clone(), file?.first_to_expire()?)));
         Ok(Loaded { config: Arc::new(config), expiries: expiries.collect(), reported_at: None })
     }
 
     fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>> {
         let Some(ca) = &self.client_ca else { return Ok(WebPkiClientVerifier::no_client_auth()) };
         let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?.into(), provider());
-        let Some(File { name, bytes }) = &self.client_crl else {
-            return Ok(Arc::new(Noting(builder.build()?)));
-        };
-        let pem: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(bytes).collect();
-        let lists = pem.ok().filter(|it| !it.is_empty());
-        let builder = builder.with_crls(lists.unwrap_or_else(|| vec![bytes.clone().into()]));
+        let Some(crl) = &self.client_crl else { return Ok(Arc::new(Noting(builder.build()?))) };
+        let (builder, name) = (builder.with_crls(crl.revocation_lists(ca)), &crl.name);
         // As in etcd, an authority needs no list, and an outdated list still applies.
         let verifier = builder.allow_unknown_revocation_status().build().map_err(|_| {
             anyhow!(

@@ -1,5 +1,6 @@
 //! Reads certificates and keys. Only rustls verifies them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -7,11 +8,13 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, anyhow, ensure};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use x509_cert::Certificate;
+use x509_cert::crl::CertificateList;
 use x509_cert::der::oid::db::rfc5912::SECP_521_R_1;
 use x509_cert::der::{Decode, Encode};
+use x509_cert::name::Name;
 use x509_cert::time::Time;
 
 use crate::tls::defects::NEW_KEY;
@@ -26,6 +29,7 @@ const SUBJECT_CHARS_MAX: usize = 200;
 #[derive(Debug)]
 pub(super) struct Summary {
     pub(super) subject: String,
+    start: Time,
     pub(super) expiry: Time,
     pub(super) is_p521: bool,
 }
@@ -36,10 +40,17 @@ impl Summary {
         let content = certificate.tbs_certificate();
         let curve = content.subject_public_key_info().algorithm.parameters.as_ref();
         Some(Self {
-            subject: content.subject().to_string().chars().take(SUBJECT_CHARS_MAX).collect(),
+            subject: shown(content.subject()),
+            start: content.validity().not_before,
             expiry: content.validity().not_after,
             is_p521: curve.is_some_and(|it| it.value() == SECP_521_R_1.as_bytes()),
         })
+    }
+
+    /// Whether it is in the last quarter of its life. Short-lived ones always expire soon.
+    pub(super) fn is_due_for_renewal(&self) -> bool {
+        let [start, end] = [self.start, self.expiry].map(Time::to_unix_duration);
+        SystemTime::now() >= SystemTime::UNIX_EPOCH + end - end.saturating_sub(start) / 4
     }
 
     /// A sentence, if it has expired or soon will.
@@ -53,6 +64,10 @@ impl Summary {
         };
         Some(format!("the certificate {subject:?} {verb} at {expiry}; renew it"))
     }
+}
+
+fn shown(name: &Name) -> String {
+    name.to_string().chars().take(SUBJECT_CHARS_MAX).collect()
 }
 
 /// A file that was read.
@@ -75,6 +90,41 @@ impl File {
         let all = all.map_err(|_| anyhow!("{} has damaged or incomplete PEM", self.name))?;
         ensure!(!all.is_empty(), "{} has no certificate in PEM", self.name);
         Ok(all)
+    }
+
+    fn summaries(&self) -> Vec<Summary> {
+        self.certificates().iter().flatten().filter_map(Summary::of).collect()
+    }
+
+    /// An authority that was renewed under its name counts only with its latest certificate.
+    pub(super) fn first_to_expire(&self) -> Option<Summary> {
+        let mut all = self.summaries();
+        all.sort_by_key(|it| it.expiry.to_unix_duration());
+        let latest: BTreeMap<_, _> = all.into_iter().map(|it| (it.subject.clone(), it)).collect();
+        latest.into_values().min_by_key(|it| it.expiry.to_unix_duration())
+    }
+
+    /// The lists in PEM or DER, newest first: rustls uses only the first of each authority.
+    pub(super) fn revocation_lists(&self, ca: &Self) -> Vec<CertificateRevocationListDer<'static>> {
+        let pem: Result<Vec<_>, _> =
+            CertificateRevocationListDer::pem_slice_iter(&self.bytes).collect();
+        let mut lists =
+            pem.ok().filter(|it| !it.is_empty()).unwrap_or_else(|| vec![self.bytes.clone().into()]);
+        let parse = |list: &[u8]| Some(<CertificateList>::from_der(list).ok()?.tbs_cert_list);
+        lists.sort_by_cached_key(|list| parse(list).map(|it| it.this_update.to_unix_duration()));
+        lists.reverse();
+        let authorities = ca.summaries();
+        for issuer in lists.iter().filter_map(|list| Some(shown(&parse(list)?.issuer))) {
+            if authorities.iter().all(|it| it.subject != issuer) {
+                tracing::warn!(
+                    "{}: {issuer:?} is not in {}, so its list applies only if it is an \
+                     intermediate authority",
+                    self.name,
+                    ca.name
+                );
+            }
+        }
+        lists
     }
 }
 
