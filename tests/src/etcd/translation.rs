@@ -95,7 +95,8 @@ fn bounds(op: &Value) -> (String, String) {
 
 /// What etcd has answered, or one of the things that it tells of a watch.
 pub(super) fn answer(request: &Value, answer: &Value) -> Value {
-    if let Some(error) = answer["error"].as_str() {
+    // Debian's build of etcd does not repeat the message as "error".
+    if let Some(error) = answer["message"].as_str() {
         return json!({"error": code(error)});
     }
     // A stream's answers are wrapped.
