@@ -126,7 +126,7 @@ struct AtRevision {
 
 pub(super) fn judge(ledger: &Ledger, said: &[Said]) -> Result<(), String> {
     let mut stamped = Vec::new();
-    let mut stale = Vec::new();
+    let mut stale: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for one in said {
         match &one.heard {
             Heard::Nothing => {}
@@ -146,7 +146,10 @@ pub(super) fn judge(ledger: &Ledger, said: &[Said]) -> Result<(), String> {
                     continue; // It may tell what was done long before.
                 }
                 if is_stale(&one.ask) {
-                    stale.push((returned, *server, revision));
+                    // A long list is read as a job, so later reads may be answered before it.
+                    let invoked = if let Ask::List { .. } = one.ask { invoked } else { returned };
+                    let read = AtRevision { invoked, returned, revision, is_write };
+                    stale.entry(*server).or_default().push(read);
                 } else {
                     stamped.push(AtRevision { invoked, returned, revision, is_write });
                 }
@@ -154,7 +157,7 @@ pub(super) fn judge(ledger: &Ledger, said: &[Said]) -> Result<(), String> {
         }
     }
     judge_order(stamped)?;
-    judge_stale(stale)
+    stale.into_values().try_for_each(judge_order)
 }
 
 fn is_stale(ask: &Ask) -> bool {
@@ -275,18 +278,6 @@ fn judge_order(stamped: Vec<AtRevision>) -> Result<(), String> {
             one.revision < floor.revision || one.is_write && one.revision == floor.revision;
         if is_behind {
             return Err(format!("{one:?} begins after {floor:?} has returned"));
-        }
-    }
-    Ok(())
-}
-
-fn judge_stale(mut stale: Vec<(Duration, (usize, u64), u64)>) -> Result<(), String> {
-    stale.sort_by_key(|(returned, ..)| *returned);
-    let mut seen: BTreeMap<(usize, u64), u64> = BTreeMap::new();
-    for (returned, server, revision) in stale {
-        let before = seen.insert(server, revision).unwrap_or(0);
-        if revision < before {
-            return Err(format!("{server:?} goes from {before} to {revision} at {returned:?}"));
         }
     }
     Ok(())
