@@ -28,7 +28,7 @@ teardown() {
     stop_nodes
 }
 
-# The README's steps, with addresses of the loopback for its machines.
+# A cluster without a secret, with addresses of the loopback for its machines.
 one_member() {
     inside <<'END'
 printf '%s\n' DISTDB_LISTEN=127.0.0.1:7101 DISTDB_BOOTSTRAP=true > /etc/distdb/node1.env

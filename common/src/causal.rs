@@ -263,6 +263,7 @@ impl Protocol for Causal {
             | Input::Newcomer(..)
             | Input::Knocked(_)
             | Input::KeyMade(_)
+            | Input::Forming(_)
             | Input::Reception(_)
             | Input::Removed
             | Input::Room { .. }

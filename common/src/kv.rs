@@ -11,6 +11,7 @@ pub mod lock;
 pub mod once;
 pub mod outcome;
 pub mod page;
+pub(crate) mod secrets;
 pub mod session;
 pub mod state;
 pub mod store;

@@ -14,6 +14,7 @@ mod backup;
 mod delegation;
 mod explain;
 pub mod files;
+mod forming;
 mod free_space;
 mod gathering;
 mod guard;
@@ -36,6 +37,8 @@ pub use advice::Findings;
 pub use host::HostFacts;
 pub use replay::ReplayError;
 pub use syncing::Submitted;
+
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -169,6 +172,8 @@ pub enum RecoverError {
 pub struct Node {
     config: Config,
     founder: bool,
+    /// How long a member must be absent before a node with a secret may take its name.
+    replace_after: Duration,
     membership: Membership,
     /// `None` while all pairs exchange heartbeats.
     probing: Option<Probing>,
@@ -257,6 +262,7 @@ impl Node {
             Input::PeerUp(hello) => self.on_peer_up(now, hello, effects),
             Input::Newcomer(hello, ticket) => self.on_newcomer(now, *hello, ticket, effects),
             Input::Reception(reception) => self.on_reception(now, reception, effects),
+            Input::Forming(step) => self.on_forming(now, step, effects),
             Input::Removed => self.on_removed(now, effects),
             Input::Room { connection } => self.on_writable(connection, effects),
             Input::Stop => self.on_stop(now, effects),
@@ -336,6 +342,7 @@ impl Node {
         let mut node = Self {
             config,
             founder,
+            replace_after: cluster::forming::REPLACE_AFTER,
             membership,
             probing: None,
             broadcast,

@@ -291,6 +291,7 @@ impl Protocol for Raft {
             | Input::Newcomer(..)
             | Input::Knocked(_)
             | Input::KeyMade(_)
+            | Input::Forming(_)
             | Input::Verified { .. }
             | Input::Reception(_)
             | Input::Stop => {}

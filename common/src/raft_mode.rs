@@ -343,7 +343,12 @@ impl RaftMode {
     pub fn tell_holds(&mut self, change: u64, has_keys: bool, effects: &mut Effects) {
         self.holds_told = Some(self.replica.now());
         let holds = Command::Holds { change, node: self.replica.config().node, has_keys };
-        let command = holds.encode(&Origin::default());
+        self.submit_own(&holds, effects);
+    }
+
+    /// Sends a command of this node to the leader, once. Nobody waits for its outcome.
+    pub(crate) fn submit_own(&mut self, command: &Command, effects: &mut Effects) {
+        let command = command.encode(&Origin::default());
         if self.raft().leads() {
             self.leading(effects).on_write(command, Requester::Itself);
         } else if let Some(leader) = self.raft().leader() {

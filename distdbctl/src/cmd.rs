@@ -24,6 +24,7 @@ mod exec;
 mod export;
 mod fault;
 mod flags;
+mod forming;
 pub(crate) mod guess;
 pub(crate) mod help;
 mod history;
@@ -135,6 +136,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Completion { shell } => complete::script(shell, output),
         Command::Complete { words } => complete::complete(words, output),
         Command::Bridge => bridge::bridge(globals, output),
+        Command::Secret(forming::Secret { action: None }) => forming::generate(output),
         Command::Version => help::version(output),
         Command::Help(topic) => help::help(&topic, output),
         Command::Man { directory } => help::man(&directory),

@@ -1,7 +1,9 @@
 //! The command line, and the settings that follow from it.
 
 pub(crate) mod address;
+pub(crate) mod defaults;
 
+use std::collections::BTreeSet;
 use std::env;
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -21,7 +23,8 @@ use distdb_input::{duration, flags, size};
 use distdb_process::logging::LogFormat;
 
 /// The flags that `-h` shows.
-const EVERYDAY: [&str; 6] = ["node", "listen", "bootstrap", "join", "advertise", "data_dir"];
+const EVERYDAY: [&str; 7] =
+    ["node", "listen", "secret_file", "bootstrap", "join", "advertise", "data_dir"];
 
 const AFTER_HELP: &str = "\
 --help shows all flags; 'distdbctl help distdbd' is the manual.
@@ -50,21 +53,37 @@ host name or disk space is not available yet; 78 invalid configuration or data d
 #[command(after_help = AFTER_HELP, after_long_help = AFTER_LONG_HELP)]
 pub(crate) struct Args {
     /// The node's name: up to 63 letters, digits, '.', '_' or '-', starting with a letter or digit
+    /// [default with --secret-file: the host name]
     #[arg(long, env = "DISTDB_NODE", value_name = "NAME")]
     pub(crate) node: NodeName,
 
     /// The address to listen on for peers; port 0 reuses the previous port or picks a free one, and
-    /// writes it to RUNTIME/NAME/peer.addr
+    /// writes it to RUNTIME/NAME/peer.addr [default with --secret-file: all addresses, at the port of
+    /// --join]
     #[arg(long, env = "DISTDB_LISTEN", value_name = "HOST:PORT", value_parser = address::listen)]
     pub(crate) listen: String,
+
+    /// The file with the cluster's secret, from 'distdbctl secret'. An empty node then joins the
+    /// cluster at --join, or waits for 'distdbctl init'
+    #[arg(long, env = "DISTDB_SECRET_FILE", value_name = "FILE")]
+    pub(crate) secret_file: Option<PathBuf>,
+
+    /// Create the cluster without 'distdbctl init', once all of these nodes are up and empty
+    #[arg(long, env = "DISTDB_INITIAL_MEMBERS", value_name = "NAME,...", value_parser = names)]
+    pub(crate) initial_members: Option<BTreeSet<NodeName>>,
+
+    /// An empty node with the secret replaces a member of its name that has been absent for this
+    /// long. Use the same value on all members
+    #[arg(long, env = "DISTDB_REPLACE_AFTER", value_name = "DURATION", default_value = "30s", value_parser = age)]
+    pub(crate) replace_after: Duration,
 
     /// Create a new cluster of one node, if the data directory is empty
     #[arg(long, env = "DISTDB_BOOTSTRAP", value_parser = switch)]
     pub(crate) bootstrap: bool,
 
-    /// Join a cluster, if the data directory is empty; 'distdbctl member invite' prints the token.
-    /// TOKEN,HOST:PORT adds an address of a member
-    #[arg(long, env = "DISTDB_JOIN", value_name = "TOKEN")]
+    /// Join a cluster, if the data directory is empty: HOST:PORT,... with --secret-file, or else a
+    /// token from 'distdbctl member invite'. TOKEN,HOST:PORT adds an address of a member
+    #[arg(long, env = "DISTDB_JOIN", value_name = "SEEDS")]
     pub(crate) join: Vec<String>,
 
     /// Read the token from this file, where other users can't see it
@@ -86,7 +105,8 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_RESTORE_ONLY", value_parser = switch)]
     pub(crate) restore_only: bool,
 
-    /// The address that peers connect to, if it differs from --listen
+    /// The address that peers connect to, if it differs from --listen [default with --secret-file
+    /// and a wildcard address: the one that routes to --join]
     #[arg(long, env = "DISTDB_ADVERTISE", value_name = "HOST:PORT", value_parser = address::reachable)]
     pub(crate) advertise: Option<String>,
 
@@ -242,6 +262,16 @@ fn switch(text: &str) -> Result<bool, String> {
     }
 }
 
+fn names(text: &str) -> Result<BTreeSet<NodeName>, String> {
+    let mut names = BTreeSet::new();
+    for word in text.split(',').map(str::trim) {
+        if !names.insert(word.parse::<NodeName>().map_err(|error| error.to_string())?) {
+            return Err(format!("{word} is listed twice"));
+        }
+    }
+    Ok(names)
+}
+
 fn level(text: &str) -> Result<tracing::Level, String> {
     // These are the names of syslog and journalctl.
     match text.to_ascii_lowercase().as_str() {
@@ -338,11 +368,15 @@ impl Args {
             humantime::format_duration(self.election_timeout),
             humantime::format_duration(self.heartbeat_interval),
         );
+        anyhow::ensure!(
+            self.initial_members.is_none() || self.secret_file.is_some(),
+            "--initial-members needs --secret-file FILE"
+        );
         // An address that can't be resolved yet may be when it is needed.
         let bound: Vec<_> = self.listen.to_socket_addrs().into_iter().flatten().collect();
         let is_every = bound.iter().any(|it| it.ip().is_unspecified());
         anyhow::ensure!(
-            self.advertise.is_some() || !is_every,
+            self.advertise.is_some() || self.secret_file.is_some() || !is_every,
             "--listen {} is a wildcard address; add --advertise HOST:PORT with one that \
              peers can reach",
             self.listen,
@@ -381,7 +415,7 @@ pub(crate) fn read<A: FromArgMatches>(command: clap::Command, words: &[OsString]
     });
     // The help names all variables.
     if !words.iter().any(|word| word == "-h" || word == "--help") {
-        command = variables.apply(command);
+        command = defaults::apply(variables.apply(command), words);
     }
     if !std::io::stdout().is_terminal() && env::var_os("COLUMNS").is_none() {
         command = command.term_width(80);

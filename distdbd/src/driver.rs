@@ -11,6 +11,7 @@ mod delivery;
 mod ending;
 mod explaining;
 mod findings;
+mod forming;
 mod holding;
 mod inviting;
 mod loss;
@@ -48,6 +49,7 @@ use crate::driver::explaining::Explaining;
 use crate::driver::waiting::{Waiting, Wake};
 use crate::event_sink::EventSink;
 use crate::fault::Faults;
+use crate::peers::forming::seeker::InitRequest;
 use crate::peers::{Newcomer, PeerInput, Peers, View};
 use crate::process::Supervisor;
 use crate::snapshotter::{Snapshotter, Written};
@@ -109,6 +111,8 @@ pub(crate) struct Driver {
     pub(crate) newcomers: VecDeque<Newcomer>,
     /// The secrets of the invitations that are being made.
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
+    /// Where `init` goes, if an empty node would join with a cluster secret.
+    pub(crate) seeker: Option<mpsc::Sender<InitRequest>>,
     pub(crate) drained: Arc<Notify>,
     pub(crate) view: watch::Sender<View>,
     /// Whether the view has an older hello than the node, whose own is not durable yet.
@@ -308,6 +312,7 @@ impl Driver {
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
             PeerInput::Asked(answer) => drop(answer.send(self.node.knowledge().into_report())),
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
+            PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {

@@ -28,6 +28,7 @@ mod event_sink;
 mod fault;
 mod memory;
 mod meter;
+mod own_address;
 mod peers;
 mod preflight;
 mod process;
@@ -78,6 +79,7 @@ use crate::fault::Faults;
 use crate::meter::Meter;
 use crate::peers::accept::rebind::Rebinder;
 use crate::peers::dial::Dialler;
+use crate::peers::forming::{Formation, seeker};
 use crate::peers::join::Seeds;
 use crate::peers::{Peers, Shared, View, accept, address};
 use crate::process::{Failure, Supervisor};
@@ -176,6 +178,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     if args.restore_only {
         return Ok(());
     }
+    let args = &own_address::complete(args, &seeds.addresses, start.found.identity.as_ref())?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -218,7 +221,10 @@ impl PeerPort {
         if let Some(warning) = address::warning(&args.listen, advertise, Some(bound)) {
             tracing::warn!("{warning}");
         }
-        let address = args.advertise.clone();
+        let address = advertise.map(|given| match given.strip_suffix(":0") {
+            Some(host) => format!("{host}:{}", bound.port()),
+            None => given.to_owned(),
+        });
         let address = address.unwrap_or_else(|| address::advertised(&args.listen, bound));
         let file = socket_dir.join(directories::PEER_ADDRESS);
         directories::publish(&file, &format!("{bound}\n"))
@@ -292,7 +298,7 @@ fn core(
         )));
     }
     node.delegate_replies();
-    Ok(node)
+    Ok(node.replacing_after(args.replace_after))
 }
 
 async fn serve(
@@ -308,19 +314,18 @@ async fn serve(
     let signals = EndSignals::listen().context("can't handle signals").map_err(Failure::Broken)?;
     let disk_bytes = storage.disk().total_bytes();
     let mut node = core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
-    let event_sink = EventSink::new(args.node.clone(), node.hello().node, args.trace.as_deref())
-        .context("can't open the trace file of --trace")
-        .map_err(Failure::at_start)?;
-    node.hear(event_sink.clock());
+    let event_sink = open_event_sink(args, &mut node)?;
     let faults = Faults::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(View::of(&node, &keyring.used));
     let files = Files { path: Arc::from(storage.disk().path()), sync: args.fsync == Fsync::Always };
     let queued = storage.through(QueuedDisk::start).context("can't start the log writer");
     let (storage, synced) = queued.map_err(Failure::Broken)?;
     let (snapshotter, written) = Snapshotter::start(files.clone());
+    let formation = Formation::new(seeds.secret.as_ref(), args.initial_members.clone());
     let (shared, peer_inputs, dial_events) =
-        Shared::new(view_receiver, faults.clone(), files, descriptors.probes);
+        Shared::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
     tokio::spawn(accept::accept(peer_port.listening, shared.clone(), descriptors.handshakes));
+    let seeker = seeker::start(&seeds, &shared);
     let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
@@ -351,6 +356,7 @@ async fn serve(
         peer_inputs,
         newcomers: VecDeque::new(),
         secrets: BTreeMap::new(),
+        seeker,
         view,
         is_view_behind: false,
         faults,
@@ -362,6 +368,15 @@ async fn serve(
         ending: None,
     };
     drive(driver, dialler, signals).await
+}
+
+/// The node's clock continues after the last event in the trace.
+fn open_event_sink(args: &Args, node: &mut Node) -> Result<EventSink, Failure> {
+    let event_sink = EventSink::new(args.node.clone(), node.hello().node, args.trace.as_deref())
+        .context("can't open the trace file of --trace")
+        .map_err(Failure::at_start)?;
+    node.hear(event_sink.clock());
+    Ok(event_sink)
 }
 
 /// Starts to accept clients. Returns the driver's view of them, and the tasks that write to them.

@@ -6,7 +6,8 @@
 //!  accept.rs ┘                              └─◀ outgoing.rs ◀── backlog.rs ◀── Peers::send
 //! ```
 //!
-//! [`join`], [`verify`], [`report`], [`survey`] and [`snapshot`] use separate connections.
+//! [`forming`], [`join`], [`verify`], [`report`], [`survey`] and [`snapshot`] use separate
+//! connections.
 
 pub(crate) mod accept;
 pub(crate) mod address;
@@ -14,6 +15,7 @@ mod arrival;
 pub(crate) mod backlog;
 mod busy;
 pub(crate) mod dial;
+pub(crate) mod forming;
 mod handshake;
 mod incoming;
 pub(crate) mod join;
@@ -31,6 +33,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use common::cluster::forming::Step;
 use common::cluster::generation::Generation;
 use common::cluster::greeting::{Greeting, ProcessId};
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
@@ -57,6 +60,7 @@ use crate::disk::twin_mark;
 use crate::fault::Faults;
 use crate::peers::backlog::Lane;
 use crate::peers::dial::DialEvent;
+use crate::peers::forming::Formation;
 use crate::peers::link::{Encoded, Link};
 use crate::peers::pulse::Timing;
 use crate::peers::strangers::Strangers;
@@ -95,6 +99,8 @@ pub(crate) enum PeerInput {
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: Newcomer },
     /// A member has answered this node's request to join. All are saved together.
     Receptions(Vec<Reception>),
+    /// A step of a node with a cluster secret.
+    Forming(Step),
     /// The member that was dialled at this address says that this node was removed.
     Removed(String),
     /// A member asks for this node's report.
@@ -137,6 +143,7 @@ impl PeerInput {
             | Self::Down { .. }
             | Self::Newcomer { .. }
             | Self::Receptions(_)
+            | Self::Forming(_)
             | Self::Removed(_)
             | Self::Asked(_)
             | Self::Surveyed(_)
@@ -212,6 +219,12 @@ impl View {
         greeting
     }
 
+    /// Whether this is the address of a connected member, or of this one.
+    fn is_linked_at(&self, address: &str) -> bool {
+        self.hello.cluster.is_some() && self.hello.address == address
+            || self.members.values().any(|it| it.linked_at.as_deref() == Some(address))
+    }
+
     /// Whether `node` is a member, and this is its key.
     fn knows(&self, node: NodeId, key: PublicKey) -> bool {
         self.relations.get(&node).is_some_and(|relation| relation.has_key(key))
@@ -274,6 +287,7 @@ pub(crate) struct Shared {
     pub(crate) dial: mpsc::UnboundedSender<DialEvent>,
     pub(crate) faults: Faults,
     pub(crate) troubles: Troubles,
+    pub(crate) formation: Formation,
     pub(crate) strangers: Strangers,
     /// The strangers from before a recovery.
     pub(crate) left_behind: Strangers,
@@ -303,6 +317,7 @@ impl Shared {
         faults: Faults,
         files: Files,
         probes_max: usize,
+        formation: Formation,
     ) -> (Self, mpsc::Receiver<PeerInput>, mpsc::UnboundedReceiver<DialEvent>) {
         let (inputs, inputs_receiver) = mpsc::channel(INPUTS_MAX);
         let (dial, dial_receiver) = mpsc::unbounded_channel();
@@ -317,6 +332,7 @@ impl Shared {
             dial,
             faults,
             troubles: Troubles::default(),
+            formation,
             strangers: Strangers::default(),
             left_behind: Strangers::default(),
             twins: Strangers::default(),

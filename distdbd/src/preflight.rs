@@ -17,7 +17,7 @@ use crate::peers::address;
 use crate::peers::join::Seeds;
 use crate::process::Failure;
 use crate::trace::Trace;
-use crate::{directories, disk, restore, start};
+use crate::{directories, disk, own_address, restore, start};
 
 /// Every refusal is a [`Failure::Configuration`].
 pub(crate) fn check(
@@ -42,6 +42,13 @@ pub(crate) fn check(
     if args.restore_only {
         return Ok(());
     }
+    let args = &match own_address::complete(args, &seeds.addresses, None) {
+        Err(Failure::Unready(error)) => {
+            tracing::warn!("{error:#}; until this is fixed, distdbd exits with code 71");
+            Args { listen: "127.0.0.1:0".to_owned(), ..args.clone() }
+        }
+        completed => completed?,
+    };
     check_serving(args, data_dir, socket_path, access).map_err(Failure::Configuration)
 }
 

@@ -70,7 +70,9 @@ fn wanted(args: &Args, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, Fa
         if args.restore_only {
             return Err(Failure::Configuration(anyhow!(why)));
         }
-        tracing::warn!("--restore is ignored: {why}");
+        tracing::warn!(
+            "--restore is ignored: {why}. Remove the flag, or a reinstall creates a second cluster"
+        );
         return Ok(None);
     }
     let restored =

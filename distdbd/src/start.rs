@@ -1,11 +1,14 @@
 //! What a node starts with: its files and its key, or the settings to bootstrap or join a cluster.
 
 use std::fs::File;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use common::cluster::hello::is_address;
 use common::identity::{ClusterId, PublicKey};
+use common::invitation::secret::{self, Secret};
 use common::node::Identity;
 use common::node::files::{RECORD, Scanned, Storage};
 use common::sizes::SEGMENT_BYTES_MIN;
@@ -24,29 +27,52 @@ pub(crate) struct Start {
     pub(crate) keyring: Keyring,
 }
 
-/// Reads `--join` and `--join-file`. A node with data starts whatever they say.
+/// Reads `--join`, `--join-file` and `--secret-file`. A node with data starts whatever they say.
 pub(crate) fn seeds(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> {
     if data_dir.join(RECORD).exists() {
         let seeds = read_seeds(args).inspect_err(|error| tracing::info!("ignored: {error:#}"));
-        return Ok(seeds.unwrap_or_default());
+        let secret = read_secret(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
+        return Ok(Seeds { secret: secret.unwrap_or_default(), ..seeds.unwrap_or_default() });
     }
+    let secret = read_secret(args)?;
     let joins = !args.join.is_empty() || args.join_file.is_some();
     ensure!(
         !(joins && args.bootstrap),
         "--bootstrap creates a cluster and --join joins one; use only one of them"
     );
     ensure!(
-        !(joins && args.restore.is_some()),
+        !(joins && args.restore.is_some()) || secret.is_some() && read_seeds(args)?.token.is_none(),
         "--restore creates a cluster and --join joins one; restore on one node, and let the others \
          join it"
     );
-    let seeds = read_seeds(args)?;
+    let seeds = Seeds { secret, ..read_seeds(args)? };
     ensure!(
-        !joins || seeds.token.is_some(),
+        !(args.bootstrap && args.initial_members.is_some()),
+        "--bootstrap creates a cluster without waiting for --initial-members; use only one of them"
+    );
+    ensure!(
+        !joins || seeds.token.is_some() || secret.is_some(),
         "joining takes a token; an address is not enough. Run distdbctl member invite on a member, \
-         and pass what it prints to --join"
+         and pass what it prints to --join. If the cluster has a secret, add --secret-file instead"
     );
     Ok(seeds)
+}
+
+fn read_secret(args: &Args) -> anyhow::Result<Option<Secret>> {
+    let Some(path) = &args.secret_file else { return Ok(None) };
+    let name = format!("--secret-file {}", path.display());
+    ensure!(!name.contains(secret::PREFIX), "--secret-file takes a path, not the secret itself");
+    let text = File::open(path).and_then(|file| text::read_to_string(file, secret::FILE_BYTES_MAX));
+    let text = text.map_err(|error| match error.kind() == ErrorKind::PermissionDenied {
+        true => anyhow!("{error}; the daemon's user needs access to the file and its directory"),
+        false => anyhow!(error),
+    });
+    let secret = text.with_context(|| format!("can't read {name}"))?.parse::<Secret>();
+    let secret = secret.with_context(|| name.clone())?;
+    if path.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0) {
+        tracing::warn!("all users can read {name}, and so join the cluster; run chmod o-r on it");
+    }
+    Ok(Some(secret))
 }
 
 /// Far more than a token and the addresses of all members.
@@ -79,6 +105,11 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
             let wrong = || format!("--join: {word} is not ID.KEY@HOST:PORT");
             seeds.introduced.push(member.with_context(wrong)?);
             seeds.addresses.push(address.to_owned());
+        } else if word.starts_with(secret::PREFIX) {
+            bail!("--join: that is a cluster secret; put it into a file, and use --secret-file");
+        } else if args.secret_file.is_some() && !word.contains("distdb1_") {
+            let seed = address::seed(word).map_err(|why| anyhow!("--join: {word}: {why}"))?;
+            seeds.addresses.push(seed);
         } else if is_address(word) || word.contains("://") {
             address::check(word).map_err(|why| anyhow!("--join: {word}: {why}"))?;
             seeds.addresses.push(word.to_owned());
@@ -94,7 +125,7 @@ fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
 
 /// Checks that a node without data can create a cluster, or join one.
 pub(crate) fn check_way_in(args: &Args, seeds: &Seeds) -> Result<(), Failure> {
-    if args.bootstrap || seeds.token.is_some() {
+    if args.bootstrap || seeds.token.is_some() || seeds.secret.is_some() {
         return Ok(());
     }
     let (node, listen) = (&args.node, &args.listen);
@@ -102,7 +133,8 @@ pub(crate) fn check_way_in(args: &Args, seeds: &Seeds) -> Result<(), Failure> {
         "the data directory is empty; create a cluster, or join one with a token from \
          distdbctl member invite:\n  \
          distdbd --node {node} --listen {listen} --bootstrap\n  \
-         distdbd --node {node} --listen {listen} --join TOKEN"
+         distdbd --node {node} --listen {listen} --join TOKEN\n\
+         With --secret-file, all machines have the same flags; see distdbctl help cluster"
     )))
 }
 

@@ -25,6 +25,8 @@ extract_examples() {
             if (!file) print "# " FILENAME ": " title > (file = sprintf("%s/%03d", folder, ++count))
             gsub(/10\.0\.0\./, net, line)
             gsub(/ \/etc\/distdb/, " $DESTDIR/etc/distdb", line)
+            gsub(/=\/etc\/distdb/, "=$DESTDIR/etc/distdb", line)
+            sub(/^install -o distdb /, "install ", line)
             print line > file
         }
         function end_command() { if (command) emit("PRINTED"); command = 0 }

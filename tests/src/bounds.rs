@@ -91,6 +91,12 @@ impl Bounds<'_> {
                 1 => Request::Wait(Condition::Members(self.dice.below(9))),
                 _ => Request::Wait(Condition::Key(self.key())),
             },
+            _ => self.of_cluster(op),
+        }
+    }
+
+    fn of_cluster(&mut self, op: &str) -> Request {
+        match op {
             // Members stay: the others would be a minority one day.
             "member_remove" => Request::MemberRemove(self.member()),
             "member_promote" => Request::MemberPromote(self.member()),
@@ -107,6 +113,8 @@ impl Bounds<'_> {
                 Request::MemberWithdraw(Withdraw::new(InvitationId(self.number())))
             }
             "member_rotate_key" => Request::MemberRotateKey(RotateKey::new()),
+            "secrets" => Request::Secrets(Default::default()),
+            "init" => Request::Init(Default::default()),
             "invitations" => Request::Invitations,
             "access_allow" => Request::AccessAllow(Allow {
                 who: "w".repeat(WHO_BYTES_MAX),

@@ -94,6 +94,7 @@ impl Names {
             Input::Newcomer(hello, ticket) => {
                 format!("{} wants to join: {ticket:?}", self.of(hello.node))
             }
+            Input::Forming(step) => format!("takes the step {step:?}"),
             Input::KeyMade(key) => format!("has the new key {key}"),
             Input::Reception(Reception::Welcome(welcome)) => {
                 format!("welcome by {}", welcome.host.name)

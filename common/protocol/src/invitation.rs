@@ -4,6 +4,8 @@
 //! [`Verifier`], so a stolen disk or snapshot does not allow a join. The daemon does the
 //! cryptography, and passes the result to the core as a [`Ticket`]. Spec: `Invitation.tla`.
 
+#[doc(hidden)]
+pub mod secret;
 pub mod token;
 
 use std::collections::BTreeMap;
@@ -122,7 +124,7 @@ impl Invitation {
         self.closed(now, Some(node)).map_or(Ok(()), Err)?;
         match &self.name {
             Some(invited) if invited != name => Err(Denial::OtherName(invited.clone())),
-            None if replaces => Err(Denial::Seat(name.clone())),
+            None if replaces && !self.is_secret() => Err(Denial::Seat(name.clone())),
             Some(_) | None => Ok(()),
         }
     }
@@ -190,6 +192,9 @@ impl Invitations {
         if let Some(invitation) =
             Arc::make_mut(&mut self.0).get_mut(&id).filter(|it| !it.used_by.contains(&node))
         {
+            if invitation.is_secret() {
+                invitation.used_by.clear();
+            }
             invitation.used_by.push(node);
         }
     }

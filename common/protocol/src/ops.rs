@@ -41,6 +41,7 @@ mod event;
 pub mod failure;
 pub mod fault;
 pub mod fenced;
+pub mod forming;
 pub mod frame;
 mod item;
 pub mod keys;

@@ -65,6 +65,7 @@ impl Pair<'_> {
             // The state is only in memory, and there is no leader.
             Input::Newcomer(..)
             | Input::Knocked(_)
+            | Input::Forming(_)
             | Input::Reception(_)
             | Input::SnapshotWritten(_)
             | Input::CausalWritten(_)

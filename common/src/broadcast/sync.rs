@@ -357,10 +357,8 @@ impl Replica {
     /// Why the node is not ready yet.
     pub(super) fn sync_reason(&self) -> String {
         if !self.roster.has_joined {
-            return match &self.roster.refusal {
-                Some(reason) => format!("its request to join was refused: {reason}"),
-                None => "it has not reached any member of the cluster to join".to_owned(),
-            };
+            let unreached = || "it has not reached any member of the cluster to join".to_owned();
+            return self.roster.obstacle.clone().unwrap_or_else(unreached);
         }
         if let Some(session) = &self.sync.session {
             let donor = self.links.get(session.donor).map_or("?", |link| link.name.as_str());

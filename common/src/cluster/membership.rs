@@ -57,8 +57,8 @@ impl Record {
 pub(crate) struct Membership {
     config: Config,
     cluster: Option<ClusterId>,
-    /// Why this node was refused as a member.
-    refusal: Option<String>,
+    /// Why this node has no cluster yet.
+    obstacle: Option<String>,
     incarnation: Incarnation,
     members: Members,
     /// Whether there are changes that a restart would lose.
@@ -111,7 +111,7 @@ pub(crate) enum Gossip {
 pub(crate) enum News {
     /// This node has got a cluster.
     Joined,
-    /// A peer has told of members that this node did not know.
+    /// This node has learned of members that it did not know.
     Learned,
     Unlinked(NodeId),
     /// It is time for heartbeats.
@@ -122,8 +122,8 @@ pub(crate) enum News {
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     pub(crate) has_joined: bool,
-    /// Why this node was refused as a member.
-    pub(crate) refusal: Option<String>,
+    /// Why this node has no cluster yet.
+    pub(crate) obstacle: Option<String>,
     pub(crate) is_removed: bool,
     /// Whether heartbeats go only with probes and their answers.
     pub(crate) is_probed: bool,
@@ -143,7 +143,7 @@ impl Membership {
         Self {
             config,
             cluster,
-            refusal: None,
+            obstacle: None,
             incarnation: incarnation.next(),
             members,
             is_unsaved: false,
@@ -164,6 +164,7 @@ impl Membership {
         self.beat_due = Some(now.next_beat(self.config.heartbeat_interval));
         if self.cluster.is_some() {
             self.announce_self();
+            self.note_absent(now);
             self.end_if_removed();
         }
     }
@@ -186,7 +187,7 @@ impl Membership {
     pub(crate) fn roster(&self) -> Roster {
         Roster {
             has_joined: self.cluster.is_some(),
-            refusal: self.refusal.clone(),
+            obstacle: self.obstacle.clone(),
             is_removed: self.is_removed(),
             is_probed: self.is_probed,
             others: self.other_members().map(|it| (it.id, it.name.clone())).collect(),

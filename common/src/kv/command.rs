@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::access::Actor;
 use crate::identity::{InvitationId, LeaseId, NodeId, PublicKey};
+use crate::invitation::Verifier;
 use crate::key::Key;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
@@ -50,6 +51,8 @@ pub enum Command {
     Expire(Vec<(LeaseId, u64)>),
     /// Renews all unlogged leases as logged ones, which a tick can end. From version 3 on.
     LogLeases,
+    /// Makes a member's secret that of the cluster, if it has none. From version 3 on.
+    AdoptSecret(Verifier),
 }
 
 /// A client's number for one of its writes, by which a retry is recognised.

@@ -16,6 +16,7 @@ use crate::kv::store::Item;
 use crate::modes::Mode;
 use crate::ops::backup::BackedUp;
 use crate::ops::bytes;
+use crate::ops::forming::SecretList;
 use crate::ops::reply::{self, Compacted, Lease, OpDone, Reply, Revoked, TxnDone, Written};
 use crate::ops::scan::RangeDeleted;
 use crate::ops::transaction::Transacted;
@@ -134,6 +135,8 @@ pub enum Outcome {
     },
     /// A member's client URLs were set; `true` if they were different before.
     UrlsSet(bool),
+    /// The secrets that the cluster accepts, and whether they have changed.
+    Secrets(Vec<InvitationId>, bool),
 }
 
 /// The outcome of an operation in a transaction.
@@ -196,6 +199,7 @@ impl Outcome {
                     deleted, previous, revision, duplicate,
                 ))
             }
+            Self::Secrets(ids, changed) => Reply::Secrets(SecretList::from_fields(ids, changed)),
             Self::UrlsSet(changed) => Reply::UrlsSet(UrlsSet::from_fields(changed)),
             Self::Compacted { floor } => Reply::Compacted(Compacted { floor }),
             Self::Leased { lease, ttl_ms, keys } => Reply::Lease(Lease {
@@ -426,6 +430,9 @@ pub enum Distrust {
     LastRule,
     NoRule,
     TooManyRules,
+    NoSecret,
+    RemovedSecret,
+    TooManySecrets,
 }
 
 #[cfg(test)]

@@ -284,6 +284,7 @@ impl State {
                 self.invitations.redeem(*invitation, (*node, *key));
                 Ok(Outcome::Ticked)
             }
+            Command::AdoptSecret(secret) => self.adopt_secret(*secret, step),
             Command::Agreed { change } => {
                 self.revision += u64::from(self.modes.finish(*change));
                 Ok(Outcome::Ticked)
@@ -320,6 +321,7 @@ impl State {
             }
             LogOp::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule, step),
             LogOp::MemberInvite(invite) => self.invite(invite, step),
+            LogOp::Secrets(it) => self.change_secrets(it, step),
             LogOp::MemberWithdraw(it) => self.close_invitation(it.invitation),
             LogOp::AccessAllow(allow) => self.allow(allow),
             LogOp::AccessRemove(it) => self.disallow(it),

@@ -7,7 +7,6 @@ use crate::backup::{Contents, REVISION_GAP, Source};
 use crate::causal::Causal;
 use crate::causal::hybrid::SKEW_MS_MAX;
 use crate::cluster::generation::RECOVERY_GAP;
-use crate::invitation::Invitations;
 use crate::kv::journal::Journal;
 use crate::kv::state::State;
 use crate::node::Node;
@@ -79,7 +78,7 @@ impl Node {
         state.revision += RECOVERY_GAP;
         state.history.compact(state.revision);
         // The others may have used or withdrawn them.
-        state.invitations = Invitations::default();
+        state.invitations.keep_only_removed_secrets();
         Some(Snapshot { last, configuration, state })
     }
 

@@ -41,11 +41,7 @@ impl Node {
                 ok: false,
                 verdict: format!("{subject} don't work"),
                 facts: vec![fact("node", &self.broadcast.readiness().reason, false)],
-                next: Some(
-                    "check the firewall and the members' --advertise; the daemon's log has the \
-                     error"
-                        .to_owned(),
-                ),
+                next: Some(self.advice_to_join().to_owned()),
             },
             (Ok(Mode::Raft), Some(raft_mode)) => {
                 explain_raft(now, raft_mode, &status, &advice, &subject, purpose)
@@ -80,6 +76,15 @@ impl Node {
             return findings.host.explanation(false, verdict, facts, next);
         }
         findings.host.explanation(ok, verdict, facts, next)
+    }
+
+    fn advice_to_join(&self) -> &'static str {
+        match self.membership.obstacle() {
+            Some(_) => "this node keeps trying; see distdbctl help cluster",
+            None => {
+                "check the firewall and the members' --advertise; the daemon's log has the error"
+            }
+        }
     }
 
     fn explain_causal(

@@ -74,6 +74,10 @@ impl Node {
         let Some(user) = call.user.as_deref().filter(|user| !user.is_privileged) else {
             return Ok(());
         };
+        if self.cluster().is_none() && matches!(call.request, Request::Init(_)) {
+            let message = "only root and the daemon's user can create a cluster";
+            return Err(Failure::new(ErrorCode::Denied, message));
+        }
         let known = self.check_joined().and_then(|()| self.mode_of(""));
         // A wait is judged when it is answered.
         if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {

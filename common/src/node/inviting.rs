@@ -5,8 +5,10 @@ use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
 use crate::invitation::{Invitation, Invitations, Ticket};
 use crate::kv::outcome::{Distrust, Refused};
+use crate::kv::secrets;
 use crate::node::Node;
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::forming::{SecretList, Secrets};
 use crate::ops::reply::Reply;
 use crate::ops::trust::{Invite, OpenInvitations, Withdraw, Withdrawn};
 use crate::protocol::{Effects, ReplyFacts};
@@ -33,17 +35,39 @@ impl Node {
         invite: &Invite,
         effects: &mut Effects<Self>,
     ) -> Result<ReplyFacts, Failure> {
-        let (now, all) = (self.stamp(now), self.invitations());
-        if let Some(oldest) = all.next_dropped().filter(|it| it.closed(now, None).is_none()) {
-            let hint = format!("distdbctl member withdraw {}", oldest.verifier.id());
-            let message = "too many invitations are stored, and the oldest is still valid";
-            return Err(Failure::new(ErrorCode::Quota, message).with_hint(hint));
-        }
-        let number = all.iter().map(|it| it.number).max().unwrap_or(0).saturating_add(1);
-        let made = invite.made(number, now);
+        self.check_free_slot(now)?;
+        let tokens = self.invitations().iter().filter(|it| !it.is_secret());
+        let number = tokens.map(|it| it.number).max().unwrap_or(0).saturating_add(1);
+        let made = invite.made(number, self.stamp(now));
         self.with_membership(effects, |it| it.spread(made));
         let invitation = invite.verifier.id();
         Ok(ReplyFacts::Invited { invitation, index: 0 })
+    }
+
+    pub(super) fn change_secrets(
+        &mut self,
+        now: Time,
+        asked: &Secrets,
+        effects: &mut Effects<Self>,
+    ) -> Result<Reply, Failure> {
+        let change = secrets::change(self.invitations(), asked);
+        let change = change.map_err(|why| refused(Refused::Trust(why)))?;
+        let changed = change.is_some();
+        if let Some(change) = change {
+            if !change.is_withdrawn {
+                self.check_free_slot(now)?;
+            }
+            self.with_membership(effects, |it| it.spread(change));
+        }
+        Ok(Reply::Secrets(SecretList::from_fields(self.invitations().secrets(), changed)))
+    }
+
+    fn check_free_slot(&self, now: Time) -> Result<(), Failure> {
+        let is_open = |it: &&Invitation| it.closed(self.stamp(now), None).is_none();
+        let Some(oldest) = self.invitations().next_dropped().filter(is_open) else { return Ok(()) };
+        let hint = format!("distdbctl member withdraw {}", oldest.verifier.id());
+        let message = "too many invitations are stored, and the oldest is still valid";
+        Err(Failure::new(ErrorCode::Quota, message).with_hint(hint))
     }
 
     pub(super) fn withdraw(
@@ -51,8 +75,8 @@ impl Node {
         Withdraw { invitation }: Withdraw,
         effects: &mut Effects<Self>,
     ) -> Result<Reply, Failure> {
-        let known =
-            self.invitations().get(invitation).ok_or(Refused::Trust(Distrust::NoInvitation));
+        let known = self.invitations().get(invitation).filter(|it| !it.is_secret());
+        let known = known.ok_or(Refused::Trust(Distrust::NoInvitation));
         let closed = Invitation { is_withdrawn: true, ..known.map_err(refused)?.clone() };
         self.with_membership(effects, |it| it.spread(closed));
         Ok(Reply::Withdrawn(Withdrawn { invitation }))

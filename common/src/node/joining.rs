@@ -112,6 +112,7 @@ impl Node {
             );
             return Err(Refusal { reason, is_final: true });
         }
+        ticket.map_or(Ok(()), |ticket| self.check_namesake(now, (node, &name), ticket))?;
         self.check(&hello).map_err(Refusal::for_now)?;
         if self.is_connected(node) {
             return Err(Refusal::for_now("it is already connected"));
@@ -194,10 +195,10 @@ impl Node {
         }
     }
 
-    fn begin_log(&mut self, now: Time, effects: &mut Effects<Self>) {
-        let raft_mode = RaftMode::recover(self.config.clone(), false, None, Vec::new());
+    pub(super) fn begin_log(&mut self, now: Time, effects: &mut Effects<Self>) {
+        let raft_mode = RaftMode::recover(self.config.clone(), self.founder, None, Vec::new());
         self.raft_mode = Some(raft_mode.expect("nothing was found that could contradict itself"));
-        let causal = Causal::recover(self.config.clone(), false, None, Vec::new());
+        let causal = Causal::recover(self.config.clone(), self.founder, None, Vec::new());
         self.causal = Some(causal.expect("nothing was found that could contradict itself"));
         self.step_raft_mode(now, Input::Start, effects);
         if let Some((at, unix_ms)) = self.wall {

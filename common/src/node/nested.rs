@@ -42,6 +42,9 @@ impl Node {
             Message::Broadcast(message) => {
                 self.step_broadcast(now, Input::Message { from, message }, effects);
             }
+            // The newcomer asks again.
+            Message::Raft(raft_mode::message::Message::Join(it))
+                if self.check_namesake(now, (it.node, &it.name), it.ticket).is_err() => {}
             Message::Raft(message)
                 if message.is_plausible() && message.is_believable(self.raft_term()) =>
             {

@@ -286,6 +286,9 @@ impl Node {
 
     /// The state in one line, for `systemctl status`.
     pub fn summary(&self) -> String {
+        if let Some(obstacle) = self.membership.obstacle() {
+            return format!("not ready yet: {obstacle}");
+        }
         let (up, all) = self.members_up();
         let Some(raft_mode) = &self.raft_mode else {
             let what = if self.is_ready() { "serves" } else { "not ready yet" };

@@ -71,7 +71,7 @@ impl Node {
             // Without a log, gossip tells who is a member, and the version.
             R::MemberRemove(_) | R::UpgradeFinalize if lacks_log => Ok(Mode::Broadcast),
             R::MemberRotateKey(_) => self.check_joined().map(|()| Mode::Broadcast),
-            R::MemberInvite(_) | R::MemberWithdraw(_) | R::Invitations => {
+            R::MemberInvite(_) | R::MemberWithdraw(_) | R::Invitations | R::Secrets(_) => {
                 (!lacks_log).then(|| self.check_joined().map(|()| Mode::Raft))?
             }
             R::Backup(_) | R::BackupDone => has_log.then_some(Ok(Mode::Raft))?,
@@ -89,6 +89,7 @@ impl Node {
             R::Explain(_) | R::AccessCheck(_) | R::Wait(_) | R::Cancel(_) => return None,
             R::Watch(_) | R::FilteredWatch(_) | R::WatchRange(_) | R::Progress(_) => return None,
             // The daemon's.
+            R::Init(_) => return None,
             R::Metrics | R::Fault(_) | R::Trace(_) | R::Inspect(_) | R::BackupMore(_) => {
                 return None;
             }
@@ -182,7 +183,8 @@ impl Node {
         if self.cluster().is_some() {
             return Ok(());
         }
-        let message = format!("{} has not joined a cluster yet", self.config.name);
+        let why = self.membership.obstacle().map(|why| format!(": {why}")).unwrap_or_default();
+        let message = format!("{} has not joined a cluster yet{why}", self.config.name);
         Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100))
     }
 
@@ -260,6 +262,7 @@ impl Node {
                 self.invite(now, &invite, effects).map(|it| self.reply_from(id, it)).transpose()?
             }
             NodeOp::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
+            NodeOp::Secrets(asked) => self.change_secrets(now, &asked, effects),
             NodeOp::Invitations => Ok(self.open_invitations(now)),
             NodeOp::AccessCheck(inquiry) => self.inquire(&inquiry),
             NodeOp::Backup(asked) => Ok(self.reply_from(id, ReplyFacts::BackupAllowed(asked))?),

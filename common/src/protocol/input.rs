@@ -1,5 +1,6 @@
 //! The inputs of a protocol.
 
+use crate::cluster::forming::Step;
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Reception;
 use crate::identity::{NodeId, PublicKey};
@@ -69,6 +70,9 @@ pub enum Input<M, S> {
     Stop,
     /// A peer that counts as connected has dialled again, so its link may have ended unnoticed.
     Knocked(NodeId),
+    /// A step of a node that has a cluster secret.
+    #[doc(hidden)]
+    Forming(Step),
 }
 
 impl<M, S> Input<M, S> {
@@ -96,6 +100,7 @@ impl<M, S> Input<M, S> {
             Self::KeyMade(key) => Input::KeyMade(key),
             Self::Reception(reception) => Input::Reception(reception),
             Self::Removed => Input::Removed,
+            Self::Forming(step) => Input::Forming(step),
             Self::Verified { node, outcome } => Input::Verified { node, outcome },
             Self::Retire => Input::Retire,
             Self::Stop => Input::Stop,

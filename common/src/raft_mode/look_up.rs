@@ -14,6 +14,7 @@ use crate::ops::admin::ModeSet;
 use crate::ops::bytes::{self, ESCAPE_BYTES};
 use crate::ops::cluster::Modes;
 use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::forming::SecretList;
 use crate::ops::keys::{Diff, Get, History, Moment, Range, at_most};
 use crate::ops::locks::{Leader, LeaseList, LeaseShow};
 use crate::ops::reply::{self, Difference, Holder, Item, Lease, Leases, Reply, Version};
@@ -65,6 +66,9 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
             Reply::Modes(Modes { modes: modes.to_rows(), changed: Some(false) })
         }
         QueryOp::Modes => Reply::Modes(Modes { modes: state.modes.to_rows(), changed: None }),
+        QueryOp::Secrets(_) => {
+            Reply::Secrets(SecretList::from_fields(state.invitations.secrets(), false))
+        }
         QueryOp::Invitations => {
             let now = Stamp { log_ms: state.log_ms, ..stamp };
             Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))

@@ -134,6 +134,15 @@ fn distrusted(why: Distrust) -> Failure {
         Distrust::TooManyInvitations => {
             (ErrorCode::Quota, "too many invitations are open", "see distdbctl member withdraw")
         }
+        Distrust::NoSecret => (ErrorCode::NotFound, "no such secret", "see distdbctl secret list"),
+        Distrust::RemovedSecret => (
+            ErrorCode::ConditionFailed,
+            "this secret was removed, and can't be added again",
+            "distdbctl secret prints a new one",
+        ),
+        Distrust::TooManySecrets => {
+            (ErrorCode::Quota, "the cluster has too many secrets", "see distdbctl secret remove")
+        }
         Distrust::NotOwner => (
             ErrorCode::Denied,
             "the lease belongs to another user",

@@ -379,15 +379,20 @@ impl Replica {
     }
 
     /// An entry is being applied. If it removes a voter to free its name, the entry before it has
-    /// counted the successor's use of an invitation for that name.
+    /// counted the successor's use of a secret, or of an invitation for that name.
     fn reserve_seat(&mut self, index: Index, payload: &Payload) {
         let Payload::Configuration(_) = payload else { return };
         let joining_as = |name: &NodeName| {
-            let named = self.state.invitations.iter().filter(|it| it.name.as_ref() == Some(name));
+            let named = self
+                .state
+                .invitations
+                .iter()
+                .filter(|it| it.is_secret() || it.name.as_ref() == Some(name));
             let users = named.filter(|it| !it.is_observer).flat_map(|it| &it.used_by);
             users.map(|(node, _)| *node).collect()
         };
         self.raft.reserve_seat(self.clock.now, index, joining_as);
+        self.state.invitations.forget_users_of_secrets();
     }
 
     /// Tells consensus how the state is now. Returns its hash.

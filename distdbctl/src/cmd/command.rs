@@ -22,6 +22,7 @@ use crate::cmd::edit::Edit;
 use crate::cmd::exec::Exec;
 use crate::cmd::export::Export;
 use crate::cmd::fault::{self, Fault};
+use crate::cmd::forming::{self, Init, Secret};
 use crate::cmd::history::{self, Compact, Diff, History};
 use crate::cmd::hold::flags::{Elect, Lock};
 use crate::cmd::import::flags::Import;
@@ -119,6 +120,10 @@ pub(crate) enum Command {
     Members,
     /// Show this node's links to its peers
     Nodes,
+    /// Print a new cluster secret, or manage the accepted ones
+    Secret(Secret),
+    /// Create the cluster, unless it exists
+    Init(Init),
     /// Invite or remove members, move the leader, rotate keys
     #[command(subcommand)]
     Member(Member),
@@ -234,6 +239,8 @@ impl Command {
             Self::Status(status) if !status.all => Ok(status::status()),
             Self::Members => Ok(status::members()),
             Self::Nodes => Ok(status::nodes()),
+            Self::Secret(Secret { action: Some(action) }) => forming::manage(&action),
+            Self::Init(init) => Ok(forming::init(&init)),
             Self::Member(member) => cluster::member(member),
             Self::Access(it) => access::access(it),
             Self::Mode(mode) => cluster::mode(mode),

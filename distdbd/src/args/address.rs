@@ -5,6 +5,19 @@ use std::net::{Ipv6Addr, SocketAddr};
 
 use common::cluster::hello::is_address;
 
+/// The peer port of a node with `--secret-file`, unless its settings name another.
+pub(crate) const DEFAULT_PORT: u16 = 7101;
+
+/// Parses a seed, whose port is optional.
+pub(crate) fn seed(text: &str) -> Result<String, String> {
+    match text.parse::<Ipv6Addr>() {
+        Ok(_) => Err(format!("write IPv6 in brackets, as in [fd00::1]:{DEFAULT_PORT}")),
+        Err(_) if text.parse::<u64>().is_ok() => Err("expected HOST or HOST:PORT".to_owned()),
+        Err(_) if text.contains(':') && !text.ends_with(']') => reachable(text),
+        Err(_) => reachable(&format!("{text}:{DEFAULT_PORT}")),
+    }
+}
+
 /// Parses an address to listen on.
 pub(super) fn listen(text: &str) -> Result<String, String> {
     check(text.trim()).map(|()| text.trim().to_owned())

@@ -45,6 +45,12 @@ fn details(request: &Request) -> String {
         }
         return shown;
     }
+    // The whole hash is enough to impersonate the cluster.
+    if let Request::Secrets(asked) = request
+        && let Some(added) = asked.added()
+    {
+        return format!("add {}", added.id());
+    }
     let line = Call::new(request.clone()).to_line();
     let line = String::from_utf8_lossy(line.trim_ascii_end());
     if let Request::MemberInvite(invite) = request {

@@ -91,6 +91,7 @@ impl Driver {
         let own = self.node.header().node;
         let mut facts = Vec::from_iter(self.loss.finding(&own));
         facts.extend(self.twins().map(|is| fact("twin", is)));
+        facts.extend(self.forming_facts());
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for Measured { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));

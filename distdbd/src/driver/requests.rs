@@ -73,6 +73,7 @@ impl Driver {
             DaemonOp::Explain(asked) => {
                 Reply::Explain(Box::new(self.node.explain(now, asked, self.host_facts())))
             }
+            DaemonOp::Init(asked) => return self.init(id, asked, call.timeout),
             DaemonOp::Metrics => Reply::Metrics(Metrics { text: self.metrics() }),
             DaemonOp::Fault(fault) => {
                 let is_member =

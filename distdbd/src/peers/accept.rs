@@ -6,10 +6,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::cluster::greeting::Greeting;
 use common::cluster::hello::{Hello, HelloError, Purpose};
 use common::cluster::joining::Application;
-use common::peer::frame::{Frame, Kind};
+use common::peer::frame::{Frame, FrameError, Kind};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::peers::accept::rebind::Rebinder;
 use crate::peers::dial::DialEvent;
+use crate::peers::forming::Question;
 use crate::peers::handshake::{Channel, HandshakeError};
 use crate::peers::{Shared, join, link, member_of, report, snapshot, twin};
 
@@ -90,18 +90,39 @@ fn one_too_many<T>(open: &[(IpAddr, T)], source: IpAddr, open_max: usize) -> Opt
     open.iter().position(|(source, _)| *source == greedy)
 }
 
+/// The first frame of a connection.
+enum Opening {
+    Node(Box<join::Request>),
+    Question(Question),
+}
+
+impl Opening {
+    fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
+        if let Some(question) = Question::of(frame) {
+            return Ok(Self::Question(question));
+        }
+        if frame.kind == Kind::Application {
+            return frame.json().map(Self::Node);
+        }
+        Ok(Self::Node(Box::new(join::Request { hello: frame.json_of(Kind::Hello)?, claim: None })))
+    }
+}
+
 async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeError> {
     let mut channel = Channel::open(stream, shared.key().accept()?).await?;
-    let read = |frame: &Frame<'_>| {
-        if frame.kind == Kind::Application {
-            return frame.json().map(|join::Request { hello, claim }| (hello, claim));
-        }
-        frame.json_of(Kind::Hello).map(|greeting| (greeting, None))
-    };
-    let (greeting, claim): (Greeting, _) = match channel.hear(read).await {
-        Err(HandshakeError::Ended) => return Ok(()), // It only wanted to see this node's key.
-        heard => heard?,
-    };
+    match channel.hear(Opening::read).await {
+        Ok(Opening::Node(request)) => receive_node(channel, *request, shared).await,
+        Ok(Opening::Question(question)) => question.answer(channel, shared).await,
+        Err(HandshakeError::Ended) => Ok(()), // It only wanted to see this node's key.
+        Err(error) => Err(error),
+    }
+}
+
+async fn receive_node(
+    mut channel: Channel,
+    join::Request { hello: greeting, claim }: join::Request,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
     if shared.view().hello.cluster.is_none() && greeting.hello.cluster.is_some() {
         // The member that has admitted this node dials while the node is saving that.
         drop(tokio::time::timeout(JOINED_TIME_MAX, shared.joining.lock()).await);

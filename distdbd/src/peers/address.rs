@@ -131,7 +131,7 @@ pub(super) fn unusable_kind(ip: IpAddr) -> Option<&'static str> {
 }
 
 /// Whether `HOST:PORT` is a loopback address on any machine. A look-up here would not show that.
-pub(super) fn is_loopback(address: &str) -> bool {
+pub(crate) fn is_loopback(address: &str) -> bool {
     let host = split(address).0.trim_matches('.').to_ascii_lowercase();
     literal(address).is_some_and(|ip| ip.to_canonical().is_loopback())
         || host.ends_with(".localhost")
@@ -169,15 +169,25 @@ pub(crate) fn seen_from(own: &str, address: &str) -> String {
     }
 }
 
-/// The addresses of `HOST:PORT`.
+/// The first addresses of `HOST:PORT`, which is one machine.
 pub(crate) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+    Ok(look_up_all(address).await?.into_iter().take(ADDRESSES_MAX).collect())
+}
+
+/// All addresses of a seed, which may be many machines, for a node whose address is `own`.
+pub(super) async fn each_of(own: &str, seed: &str) -> io::Result<Vec<String>> {
+    Ok(look_up_all(&seen_from(own, seed)).await?.iter().map(ToString::to_string).collect())
+}
+
+/// The size of a DNS answer limits their number.
+pub(super) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
     // The standard library reads only numbers after the `%` of a link-local address. The system's
     // resolver also reads the name of an interface, but no brackets.
     let zoned = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
     let looking = async {
         Ok(match zoned.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?))) {
             Some(host_and_port) => lookup_host(host_and_port).await?.collect(),
-            None => lookup_host(address).await?.take(ADDRESSES_MAX).collect(),
+            None => lookup_host(address).await?.collect(),
         })
     };
     let silent = |_| io::Error::new(io::ErrorKind::TimedOut, "no name server answers");

@@ -1,7 +1,7 @@
 //! Dials every member that is not connected. Nodes are identified by their ids, never by their
 //! addresses.
 //!
-//! At the addresses of `--join`, a new node asks to join. A member also tries these addresses, less
+//! At the addresses of `--join`, a new node with a token asks to join. A member also tries them, less
 //! often, while another member is missing: all members may have new addresses (M8).
 
 use std::collections::BTreeMap;
@@ -150,7 +150,8 @@ impl Dialler {
             let members = view.members.into_iter();
             wanted.extend(members.map(|(id, member)| (Target::Member(id), member.address)));
         }
-        if !has_joined || !is_whole {
+        let asks_seeds = if has_joined { !is_whole } else { !self.seeds.joins_by_secret() };
+        if asks_seeds {
             wanted.extend(
                 self.seeds.addresses.iter().map(|seed| (Target::Seed(seed.clone()), seed.clone())),
             );
@@ -275,13 +276,14 @@ impl Dialler {
     fn spawn(&self, target: Target, address: String) {
         let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
         let keeps_failing = self.targets.get(&target).is_some_and(|it| it.pause == PAUSE_MAX);
-        let is_stranded = keeps_failing && self.linked.is_empty() && seeds.token.is_some();
+        let was_invited = seeds.token.is_some() || seeds.secret.is_some();
+        let is_stranded = keeps_failing && self.linked.is_empty() && was_invited;
         tokio::spawn(async move {
             if shared.excluded.is_cancelled() {
                 return;
             }
             let outcome = match target {
-                Target::Seed(_) => join::ask(&address, &seeds, &shared).await,
+                Target::Seed(_) => join::ask_any(&address, &seeds, &shared).await,
                 Target::Member(node) => match attempt(node, &address, &shared).await {
                     // The member that welcomed this node has failed before it told this one.
                     Err(HandshakeError::RefusedBy(refused))

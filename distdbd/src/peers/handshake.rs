@@ -7,13 +7,14 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use common::cluster::greeting::Greeting;
 use common::cluster::hello::{HELLO_BYTES_MAX, HelloError, Refused};
-use common::identity::{NodeId, PublicKey};
+use common::identity::{NodeId, NodeName, PublicKey};
 use common::peer::frame::{self, Frame, FrameError, Kind};
 use serde::{Deserialize, Serialize};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::peers::forming::foreign;
 use crate::peers::{View, address};
 use crate::tls::Tls;
 
@@ -50,6 +51,13 @@ pub(crate) enum HandshakeError {
          time, see distdbctl help trouble"
     )]
     Another,
+    #[error(
+        "a node of that name with an unknown key answers there, and belongs to a second cluster, \
+         probably from --bootstrap after a reinstall; see distdbctl help cluster"
+    )]
+    SecondCluster,
+    #[error("{0} has a secret that this node does not know")]
+    OtherSecret(NodeName),
     #[error("it answers, but can't reach this node at {0}; check --advertise")]
     OneWay(String),
     #[error("this node was removed from its cluster")]
@@ -102,7 +110,11 @@ pub(super) async fn dial(
 ) -> Result<(Channel, Greeting), HandshakeError> {
     let mut channel = Channel::connect(address, ours).await?;
     if !ours.knows(node, channel.peer) {
-        return Err(HandshakeError::Another);
+        let name = ours.members.get(&node).map(|member| &member.name);
+        return Err(match name.is_some() && foreign::is_foreign(channel, ours, name).await {
+            true => HandshakeError::SecondCluster,
+            false => HandshakeError::Another,
+        });
     }
     channel.say(Kind::Hello, &ours.greeting()).await?;
     let theirs: Greeting = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {

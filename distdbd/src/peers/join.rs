@@ -1,6 +1,7 @@
 //! Joining a cluster, on the side of the new node and of the member it asks: see
 //! [`common::cluster::joining`].
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use common::cluster::generation::Generation;
@@ -10,14 +11,16 @@ use common::cluster::joining::{Application, Claim, Decision, Reception, Refusal,
 use common::cluster::members::Member;
 use common::identity::{NodeId, PublicKey};
 use common::invitation::Ticket;
+use common::invitation::secret::Secret;
 use common::invitation::token::Token;
 use common::peer::frame::Kind;
+use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{PeerInput, Shared, View, survey};
+use crate::peers::{PeerInput, Shared, View, address, survey};
 use crate::proof;
 
 /// The pause before asking again. It grows with the wait: members are admitted one at a time, each
@@ -67,12 +70,18 @@ pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Memb
 #[derive(Default)]
 pub(crate) struct Seeds {
     pub(crate) token: Option<Token>,
+    pub(crate) secret: Option<Secret>,
     pub(crate) addresses: Vec<String>,
     /// Members that have joined while this node was away, and their keys, as the operator says.
     pub(crate) introduced: Vec<(NodeId, String)>,
 }
 
 impl Seeds {
+    /// Whether an empty node uses its secret. A token takes precedence.
+    pub(super) fn joins_by_secret(&self) -> bool {
+        self.secret.is_some() && self.token.is_none()
+    }
+
     /// Whether it is a member's key. An introduction counts only until this node knows better.
     fn trust(&self, key: PublicKey, View { relations, .. }: &View) -> bool {
         relations.values().any(|relation| relation.has_key(key))
@@ -80,6 +89,62 @@ impl Seeds {
                 .introduced
                 .iter()
                 .any(|(id, its)| *its == key.to_string() && !relations.contains_key(id))
+    }
+}
+
+/// Asks the machines behind a name, one after the other. They may include this one, empty ones, and
+/// those of another cluster. A member asks only one, and skips those that it is connected to.
+pub(super) async fn ask_any(
+    seed: &str,
+    seeds: &Seeds,
+    shared: &Shared,
+) -> Result<(), HandshakeError> {
+    let ours = shared.view();
+    let mut left = address::look_up_all(&address::seen_from(&ours.hello.address, seed)).await?;
+    if ours.hello.cluster.is_some() {
+        left.retain(|it| !ours.is_linked_at(&it.to_string()));
+        left.shuffle(&mut rand::rng());
+    }
+    let mut outcomes = Vec::new();
+    while !left.is_empty() {
+        outcomes.push(match take_reachable(&mut left, &ours).await {
+            Ok(address) => ask(&address.to_string(), seeds, shared).await,
+            Err(error) => Err(error),
+        });
+        if shared.view.borrow().hello.cluster.is_some() {
+            break;
+        }
+    }
+    outcomes.into_iter().max_by_key(relevance).unwrap_or(Ok(()))
+}
+
+/// Removes the first address that accepts a connection, or all if none does.
+async fn take_reachable(
+    left: &mut Vec<SocketAddr>,
+    ours: &View,
+) -> Result<SocketAddr, HandshakeError> {
+    let all = std::mem::take(left);
+    if let [only] = all[..] {
+        return Ok(only);
+    }
+    let stream = address::race(all.clone()).await?;
+    let reached = stream.peer_addr()?;
+    // The kernel replaces a wildcard address, which must not be tried for ever.
+    left.extend(all.iter().filter(|it| **it != reached && all.contains(&reached)));
+    let is_itself = Channel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
+    if is_itself { Err(HelloError::Itself.into()) } else { Ok(reached) }
+}
+
+/// How much an outcome says about the cluster that this node wants to join.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are troubles of one machine")]
+fn relevance(outcome: &Result<(), HandshakeError>) -> u8 {
+    let Err(error) = outcome else { return 4 };
+    match error {
+        HandshakeError::Denied(_) => 3,
+        HandshakeError::Refused(HelloError::Itself) => 0,
+        HandshakeError::RefusedBy(it) if it.reason == HelloError::NoCluster.to_string() => 0,
+        HandshakeError::RefusedBy(_) | HandshakeError::Undecided => 2,
+        _ => 1,
     }
 }
 

@@ -81,6 +81,7 @@ impl AnsweredOnce {
             | Input::Receiving(_)
             | Input::Knocked(_)
             | Input::SnapshotReceived(_) => {}
+            Input::Forming(_) => {}
             Input::Newcomer(..) | Input::KeyMade(_) | Input::Reception(_) | Input::Removed => {}
             Input::SnapshotSent { .. } | Input::Verified { .. } | Input::Room { .. } => {}
         }

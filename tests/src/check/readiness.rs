@@ -61,6 +61,7 @@ fn is_about_keys(answer: &Answer) -> bool {
         Reply::Hello(_) | Reply::Cancel(_) | Reply::Status(_) | Reply::Members(_) => false,
         Reply::Check(_) | Reply::Fault(_) | Reply::Explain(_) | Reply::Modes(_) => false,
         Reply::MemberChanged(_) | Reply::Transferred(_) | Reply::Trace(_) => false,
+        Reply::Initialized(_) | Reply::Secrets(_) => false,
         Reply::Invited(_) | Reply::Withdrawn(_) | Reply::Invitations(_) => false,
         Reply::Health(_) | Reply::Backup(_) | Reply::BackedUp(_) => false,
         Reply::Settings(_) | Reply::Report(_) | Reply::Metrics(_) => false,

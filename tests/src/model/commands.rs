@@ -32,6 +32,7 @@ impl Model {
                 self.modes.hear(*change, *node, *has_keys);
                 Ok(Outcome::Ticked)
             }
+            Command::AdoptSecret(_) => unreachable!("no modelled node has a secret"),
             Command::ForgetValues(_) | Command::Redeem { .. } => Ok(Outcome::Ticked),
             Command::Agreed { change } => {
                 if self.modes.finish(*change) {

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{ClusterId, InvitationId};
@@ -34,9 +35,7 @@ pub struct TokenError;
 
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut bytes = postcard::to_stdvec(self).expect("a token has no unsized part");
-        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
+        write!(f, "{PREFIX}{}", encode(self))
     }
 }
 
@@ -44,15 +43,21 @@ impl FromStr for Token {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        let text = text.strip_prefix(PREFIX).ok_or(TokenError)?;
-        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| TokenError)?;
-        match bytes.split_last_chunk() {
-            Some((body, crc)) if crc32fast::hash(body).to_le_bytes() == *crc => {
-                postcard::from_bytes(body).map_err(|_| TokenError)
-            }
-            Some(_) | None => Err(TokenError),
-        }
+        text.strip_prefix(PREFIX).and_then(decode).ok_or(TokenError)
     }
+}
+
+/// A value and its checksum, as one word.
+pub(super) fn encode(value: &impl Serialize) -> String {
+    let mut bytes = postcard::to_stdvec(value).expect("it has no unsized part");
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+pub(super) fn decode<T: DeserializeOwned>(word: &str) -> Option<T> {
+    let bytes = URL_SAFE_NO_PAD.decode(word).ok()?;
+    let (body, crc) = bytes.split_last_chunk()?;
+    (crc32fast::hash(body).to_le_bytes() == *crc).then(|| postcard::from_bytes(body).ok())?
 }
 
 #[cfg(test)]

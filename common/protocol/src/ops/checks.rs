@@ -31,6 +31,7 @@ impl Request {
             R::TransactFenced(it) => it.check(),
             R::MemberUrls(it) => it.check(),
             R::PutMany(it) => it.check(),
+            R::Secrets(it) => it.check(),
             R::AccessAllow(allow) => allow.check(),
             R::AccessCheck(inquiry) => check_who(&inquiry.who),
             R::MemberInvite(invite) => invite.check(),
@@ -44,7 +45,7 @@ impl Request {
             R::Incr(_) | R::Add(_) | R::Remove(_) | R::Resolve(_) | R::DeleteRange(_) | R::Get(_)
             | R::List(_) | R::Scan(_) | R::Diff(_) | R::Conflicts(_) | R::History(_)
             | R::Compact(_) | R::LeaseRevoke(_) | R::LeaseKeepAlive(_) | R::LeaseShow(_)
-            | R::LeaseKeepAliveUnlogged(_)
+            | R::LeaseKeepAliveUnlogged(_) | R::Init(_)
             | R::LeaseList(_) | R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_)
             | R::Leader(_) | R::ModeSet(_) | R::MemberRemove(_) | R::MemberPromote(_)
             | R::TransferLeader(_) | R::MemberWithdraw(_) | R::MemberSeats(_)

@@ -20,6 +20,7 @@ const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-0.2.ndjson"),
     include_str!("../../tests/golden/answers-ranges.ndjson"),
     include_str!("../../tests/golden/answers-put-many.ndjson"),
+    include_str!("../../tests/golden/answers-forming.ndjson"),
     include_str!("../../tests/golden/answers-unlogged.ndjson"),
     include_str!("../../tests/golden/answers-fenced.ndjson"),
 ];

@@ -21,6 +21,7 @@ use crate::ops::cluster::{Explain, MemberChanged, Modes, Report, Settings, Trans
 use crate::ops::conflict::{Conflicts, Sibling};
 use crate::ops::failure::Failure;
 use crate::ops::fault::Faults;
+use crate::ops::forming::{Initialized, SecretList};
 pub use crate::ops::item::Item;
 use crate::ops::metrics::Metrics;
 use crate::ops::range_watch::Progressed;
@@ -166,6 +167,9 @@ pub enum Reply {
     Withdrawn(Withdrawn),
     Invitations(OpenInvitations),
     Rotating(Rotating),
+    /// For `init`.
+    Initialized(Initialized),
+    Secrets(SecretList),
     AccessRules(AccessRules),
     Verdict(Verdict),
     Backup(BackupPiece),

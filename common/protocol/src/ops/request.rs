@@ -20,6 +20,7 @@ use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::fault::Fault;
 use crate::ops::fenced::FencedTransaction;
+use crate::ops::forming::{self, Init, Secrets};
 use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
@@ -294,6 +295,9 @@ operations! {
     /// Renews a lease, and makes it unlogged if it is not. `lease_keep_alive` may make it logged.
     /// `{"op":"lease_keep_alive_unlogged","lease":"1a"}`
     "lease_keep_alive_unlogged" LeaseKeepAliveUnlogged(NamedLease) -> reply::Lease: Write needs Lease,
+    /// Lists the cluster's secrets, or adds or removes one.
+    /// `{"op":"secrets"}`
+    "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`
@@ -319,6 +323,10 @@ operations! {
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]
     "member_rotate_key" MemberRotateKey(RotateKey) -> trust::Rotating: Own needs Admin,
+    /// Creates a cluster, unless this node or one of its seeds has one.
+    /// `{"op":"init"}`
+    #[serde(skip)]
+    "init" Init(Init) -> forming::Initialized: Own needs Admin,
     /// Reads and counts a range of keys in raft mode.
     /// `{"op":"scan","prefix":"n","sort":"mod","descending":true,"limit":10}`
     #[serde(skip)]

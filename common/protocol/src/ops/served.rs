@@ -13,6 +13,7 @@ use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
 use crate::ops::fault::Fault;
 use crate::ops::fenced::FencedTransaction;
+use crate::ops::forming::{Init, Secrets};
 use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
@@ -96,6 +97,7 @@ served! {
         ModeSet(&'a ModeSet),
         MemberInvite(&'a Invite),
         MemberWithdraw(&'a Withdraw),
+        Secrets(&'a Secrets),
         AccessAllow(&'a Allow),
         AccessRemove(&'a Disallow),
         BackupDone,
@@ -115,6 +117,7 @@ served! {
         Leader(&'a Leader),
         ModeSet(&'a ModeSet),
         Modes,
+        Secrets(&'a Secrets),
         Invitations,
         AccessList,
         Backup(&'a Backup),
@@ -182,6 +185,7 @@ served! {
         Cancel(Cancel),
         MemberInvite(Invite),
         MemberWithdraw(Withdraw),
+        Secrets(Secrets),
         Invitations,
         Backup(Backup),
         BackupDone,
@@ -195,6 +199,7 @@ served! {
         Health,
         Explain(&'a Explain),
         Metrics,
+        Init(&'a Init),
         Fault(&'a Option<Fault>),
         Trace(&'a Recent),
         Inspect(&'a Inspect),

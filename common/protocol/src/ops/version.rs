@@ -24,6 +24,11 @@ const FEATURES: &[Feature] = &[
     },
     Feature {
         version: 3,
+        name: "a cluster secret",
+        is_used_by: |it| matches!(it, Request::Secrets(it) if it.is_change()),
+    },
+    Feature {
+        version: 3,
         name: "a fenced transaction",
         is_used_by: |it| matches!(it, Request::TransactFenced(_)) && it.is_write(),
     },

@@ -137,6 +137,8 @@ impl Request {
             Self::Sync(it) => View::sync(it.prefix.as_deref()).changing(!it.dry_run),
             Self::MemberRemove(it) | Self::MemberPromote(it) => asks(Long).changing(!it.dry_run),
             Self::MemberSeats(it) => asks(Long).changing(it.seats.is_some()),
+            Self::Secrets(it) => asks(Short).changing(it.is_change()),
+            Self::Init(_) => changes(Long),
             Self::Fault(it) => asks(Long).changing(it.is_some()),
             Self::MemberInvite(_) | Self::MemberWithdraw(_) | Self::BackupDone => changes(Short),
             Self::AccessRemove(_) | Self::TransferLeader(_) | Self::UpgradeFinalize

@@ -1,10 +1,10 @@
 //! How nodes become members, and how the other members learn of them.
 
-use crate::cluster::hello::Hello;
+use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::joining::Welcome;
 use crate::cluster::members::{Member, Members};
 use crate::cluster::membership::{Action, Gossip, Membership, News};
-use crate::identity::Keys;
+use crate::identity::{ClusterId, Keys};
 use crate::invitation::Invitation;
 use crate::observe::Event;
 use crate::time::Time;
@@ -34,11 +34,8 @@ impl Membership {
     pub(crate) fn join(&mut self, now: Time, welcome: Welcome) {
         let Welcome { cluster, mode, mut host } = welcome;
         if self.cluster.is_none() {
-            self.cluster = Some(cluster);
             self.config.mode = mode;
-            self.refusal = None;
-            self.announce_self();
-            self.actions.push(Action::Tell(now, News::Joined));
+            self.enter(now, cluster);
         }
         // It may have replaced a member of its name while this node was away.
         if let Some(holder) = self.members.named(&host.name)
@@ -48,13 +45,38 @@ impl Membership {
             host.epoch = host.epoch.max(holder.epoch + 1);
         }
         self.learn_of(host);
+        self.note_absent(now);
+    }
+
+    /// Makes this node the only member of a new cluster, at the newest version.
+    pub(crate) fn create(&mut self, now: Time, cluster: ClusterId) {
+        if !self.config.mode.has_log() {
+            self.members.raise_version(PROTOCOL);
+        }
+        self.enter(now, cluster);
+        self.actions.push(Action::Tell(now, News::Learned));
+    }
+
+    fn enter(&mut self, now: Time, cluster: ClusterId) {
+        (self.cluster, self.obstacle) = (Some(cluster), None);
+        self.announce_self();
+        self.actions.push(Action::Tell(now, News::Joined));
+    }
+
+    /// Why this node has no cluster yet, if that is known.
+    pub(crate) fn obstacle(&self) -> Option<&str> {
+        self.obstacle.as_deref()
+    }
+
+    pub(crate) fn wait_for(&mut self, obstacle: String) {
+        (self.obstacle, self.is_roster_due) = (Some(obstacle), true);
     }
 
     /// Sets the reason why this node was refused. Returns whether it is new.
     pub(crate) fn set_refusal(&mut self, reason: &str) -> bool {
-        let is_news = self.refusal.as_deref() != Some(reason);
-        self.refusal = Some(reason.to_owned());
-        self.is_roster_due |= is_news;
+        let obstacle = format!("its request to join was refused: {reason}");
+        let is_news = self.obstacle() != Some(&obstacle);
+        self.wait_for(obstacle);
         is_news
     }
 
@@ -91,6 +113,7 @@ impl Membership {
 
     pub(crate) fn on_members(&mut self, now: Time, members: &Members) {
         if self.learn(members) {
+            self.note_absent(now);
             self.actions.push(Action::Tell(now, News::Learned));
         }
     }

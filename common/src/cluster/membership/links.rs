@@ -34,6 +34,8 @@ pub(super) struct Links {
     links: BTreeMap<NodeId, Link>,
     all: Arc<[NodeId]>,
     contact: BTreeMap<NodeId, Time>,
+    /// When the last link to each member ended, or else when this node heard of it.
+    unlinked: BTreeMap<NodeId, Time>,
     /// The number of links that have ended.
     ended: u64,
 }
@@ -75,6 +77,7 @@ impl Links {
     /// Forgets peers that are neither connected nor `known`, to limit the memory they take.
     pub(super) fn forget_all_but(&mut self, known: impl Fn(NodeId) -> bool) {
         self.contact.retain(|peer, _| self.links.contains_key(peer) || known(*peer));
+        self.unlinked.retain(|peer, _| known(*peer));
     }
 }
 
@@ -108,6 +111,18 @@ impl Membership {
         self.links.contact.get(&peer).map(|last| now.since(*last))
     }
 
+    /// For how long this node has been without a link to a member that is not connected.
+    pub(crate) fn absence(&mut self, now: Time, member: NodeId) -> Duration {
+        now.since(*self.links.unlinked.entry(member).or_insert(now))
+    }
+
+    /// Starts the clocks of [`Self::absence`] for new members.
+    pub(super) fn note_absent(&mut self, now: Time) {
+        for member in self.members.iter() {
+            self.links.unlinked.entry(member.id).or_insert(now);
+        }
+    }
+
     /// A peer is connected. First of all it is sent the members: a node that joins must know whom
     /// to connect to before it syncs. Returns whether the link is kept. Spec: Link.
     pub(crate) fn on_peer_up(&mut self, now: Time, hello: &Hello) -> bool {
@@ -134,6 +149,7 @@ impl Membership {
     /// A peer was disconnected. Spec: Unlink.
     pub(crate) fn on_peer_down(&mut self, now: Time, peer: NodeId, reason: &'static str) {
         if self.links.disconnect(peer) {
+            self.links.unlinked.insert(peer, now);
             self.observe(Event::Unlink { peer, reason });
             self.actions.push(Action::Tell(now, News::Unlinked(peer)));
         }

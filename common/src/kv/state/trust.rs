@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use crate::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
 use crate::identity::{InvitationId, LeaseId};
-use crate::invitation::INVITATION_BYTES_MAX;
+use crate::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
 use crate::kv::outcome::{Distrust, Outcome, Refused};
+use crate::kv::secrets;
 use crate::kv::state::{Execution, State};
 use crate::ops::access::{Allow, Disallow};
+use crate::ops::forming::Secrets;
 use crate::ops::request::Request;
 use crate::ops::trust::Invite;
 use crate::ops::urls::MemberUrls;
@@ -29,9 +31,40 @@ impl State {
         Ok(Outcome::Invited(invite.verifier.id(), step.index))
     }
 
+    pub(super) fn change_secrets(
+        &mut self,
+        asked: &Secrets,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        let change = secrets::change(&self.invitations, asked).map_err(Refused::Trust)?;
+        self.merge_secret(change, step)
+    }
+
+    pub(super) fn adopt_secret(
+        &mut self,
+        secret: Verifier,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        let is_adopted = self.invitations.would_adopt(secret.id());
+        self.merge_secret(is_adopted.then(|| Invitation::of_secret(secret)), step)
+    }
+
+    fn merge_secret(
+        &mut self,
+        change: Option<Invitation>,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        let now = Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms };
+        if change.as_ref().is_some_and(|it| !it.is_withdrawn) && !self.invitations.free_slot(now) {
+            return Err(Refused::Trust(Distrust::TooManyInvitations));
+        }
+        let changed = change.is_some_and(|it| self.invitations.merge(it));
+        Ok(Outcome::Secrets(self.invitations.secrets(), changed))
+    }
+
     pub(super) fn close_invitation(&mut self, id: InvitationId) -> Result<Outcome, Refused> {
-        self.invitations
-            .withdraw(id)
+        let is_token = self.invitations.get(id).is_some_and(|it| !it.is_secret());
+        (is_token && self.invitations.withdraw(id))
             .then_some(Outcome::Withdrawn(id))
             .ok_or(Refused::Trust(Distrust::NoInvitation))
     }

@@ -14,10 +14,11 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 17] = files![
+const TOPICS: [&str; 18] = files![
     "distdb",
     "distdbctl",
     "distdbd",
+    "cluster",
     "configuration",
     "scripts",
     "security",

@@ -1,0 +1,159 @@
+//! Cluster secrets. A secret is made offline, and a cluster stores it as an [`Invitation`] that
+//! never expires and counts no uses. From cluster version 3 on.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use crate::identity::InvitationId;
+use crate::invitation::token::{decode, encode};
+use crate::invitation::{Invitation, Invitations, Verifier};
+use crate::term::Stamp;
+
+/// It begins like a token, so the same scanners find it.
+pub const PREFIX: &str = "distdb1_secret_";
+
+/// The most secrets that a cluster accepts at a time. A rotation needs two.
+pub const SECRETS_MAX: usize = 8;
+
+/// Far more than a secret with comments.
+pub const FILE_BYTES_MAX: u64 = 64 * 1024;
+
+/// Marks an invitation as a secret: a token has fewer uses.
+const UNCOUNTED: u32 = u32::MAX;
+
+/// The characters after the prefix: 32 bytes and a checksum, in base64.
+const CHARACTERS: usize = 48;
+
+/// It has no `Debug`, so that it gets into no log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Secret(pub [u8; 32]);
+
+/// Why a text is not a secret. No message repeats the text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SecretError {
+    #[error("it is empty; distdbctl secret prints a new secret")]
+    Empty,
+    #[error("the secret is too short; copy the whole line that distdbctl secret prints")]
+    Short,
+    #[error("the secret is mistyped or damaged; copy the line that distdbctl secret has printed")]
+    Damaged,
+    #[error("it has several lines; a file holds one secret")]
+    Several,
+    #[error("that is not a cluster secret ({PREFIX}...); distdbctl secret prints one")]
+    Other,
+}
+
+impl fmt::Display for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{PREFIX}{}", encode(&self.0))
+    }
+}
+
+/// Reads the text of a file, which may have blank lines, comments and quotes.
+impl FromStr for Secret {
+    type Err = SecretError;
+
+    fn from_str(text: &str) -> Result<Self, SecretError> {
+        let lines = text.lines().filter_map(|line| line.split('#').next());
+        let lines = lines.map(|line| line.trim().trim_matches(['"', '\'']));
+        let mut lines = lines.filter(|line| !line.is_empty());
+        let word = lines.next().ok_or(SecretError::Empty)?;
+        match word.strip_prefix(PREFIX) {
+            _ if lines.next().is_some() => Err(SecretError::Several),
+            Some(rest) if rest.len() < CHARACTERS => Err(SecretError::Short),
+            Some(rest) => decode(rest).map(Self).ok_or(SecretError::Damaged),
+            None if word.len() < size_of::<Self>() => Err(SecretError::Short),
+            None => Err(SecretError::Other),
+        }
+    }
+}
+
+impl Invitation {
+    /// The form in which a cluster stores a secret. With the highest number, it is dropped last, so
+    /// its removal is remembered however many tokens follow.
+    #[doc(hidden)]
+    pub fn of_secret(verifier: Verifier) -> Self {
+        Self {
+            verifier,
+            number: u64::MAX,
+            name: None,
+            expires: Stamp { log_ms: u64::MAX, unix_ms: u64::MAX },
+            uses: UNCOUNTED,
+            used_by: Vec::new(),
+            is_withdrawn: false,
+            is_observer: false,
+        }
+    }
+
+    /// Whether it is a cluster secret, and not a token.
+    #[doc(hidden)]
+    pub fn is_secret(&self) -> bool {
+        self.uses == UNCOUNTED
+    }
+}
+
+impl Invitations {
+    /// The secrets that the cluster accepts.
+    #[doc(hidden)]
+    pub fn secrets(&self) -> Vec<InvitationId> {
+        let accepted = self.iter().filter(|it| it.is_secret() && !it.is_withdrawn);
+        accepted.map(|it| it.verifier.id()).collect()
+    }
+
+    /// Whether the cluster takes over this secret from a member's settings: it has none, and has
+    /// never removed this one.
+    #[doc(hidden)]
+    pub fn would_adopt(&self, secret: InvitationId) -> bool {
+        self.get(secret).is_none() && self.secrets().is_empty()
+    }
+
+    /// A secret remembers its user only until the members change, or it would grow without end.
+    #[doc(hidden)]
+    pub fn forget_users_of_secrets(&mut self) {
+        let is_used = |it: &Invitation| it.is_secret() && !it.used_by.is_empty();
+        if self.iter().any(is_used) {
+            let all = Arc::make_mut(&mut self.0).values_mut();
+            all.filter(|it| is_used(it)).for_each(|it| it.used_by.clear());
+        }
+    }
+
+    /// Forgets everything but the removal of secrets.
+    #[doc(hidden)]
+    pub fn keep_only_removed_secrets(&mut self) {
+        Arc::make_mut(&mut self.0).retain(|_, it| it.is_secret() && it.is_withdrawn);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::trust::Invite;
+
+    #[test]
+    fn every_typo_and_every_missing_end_is_noticed() {
+        let text = Secret([7; 32]).to_string();
+        assert!(format!("# ours\r\n\r\n '{text}' \r\n").parse() == Ok(Secret([7; 32])));
+        for at in 1..text.len() {
+            let other = if text[at..].starts_with('A') { 'B' } else { 'A' };
+            assert!(
+                format!("{}{other}{}", &text[..at], &text[at + 1..]).parse::<Secret>().is_err()
+            );
+            assert_eq!(text[..at].parse::<Secret>().err(), Some(SecretError::Short));
+        }
+    }
+
+    #[test]
+    fn a_removed_secret_outlasts_any_number_of_tokens() {
+        let (mut table, secret) = (Invitations::default(), Verifier([255; 32]));
+        assert!(table.merge(Invitation::of_secret(secret)) && table.withdraw(secret.id()));
+        for number in 0..1_000_u64 {
+            let mut verifier = Verifier::default();
+            verifier.0[..8].copy_from_slice(&number.to_be_bytes());
+            let expired = Invite { verifier, ttl_ms: 0, ..Invite::new() };
+            assert!(table.free_slot(Stamp::default()));
+            assert!(table.merge(expired.made(number, Stamp::default())));
+        }
+        assert!(!table.would_adopt(secret.id()));
+    }
+}

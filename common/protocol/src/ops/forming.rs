@@ -1,0 +1,90 @@
+//! The operations that create a cluster and manage its secrets, with their answers.
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::{ClusterId, InvitationId};
+use crate::invitation::Verifier;
+use crate::ops::failure::Failure;
+use crate::ops::keys::one_of;
+use crate::ops::members::members;
+
+members! {
+    /// Creates a cluster.
+    #[derive(Default)]
+    #[non_exhaustive]
+    Init() {
+        /// Creates it even if seeds are unreachable.
+        force: bool = false,
+    }
+}
+
+/// The cluster exists.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Initialized {
+    pub cluster: ClusterId,
+    /// Whether this request has created it.
+    pub changed: bool,
+}
+
+impl Initialized {
+    /// For the server.
+    #[doc(hidden)]
+    pub fn from_fields(cluster: ClusterId, changed: bool) -> Self {
+        Self { cluster, changed }
+    }
+}
+
+members! {
+    /// Lists, adds or removes cluster secrets.
+    #[derive(Default)]
+    #[non_exhaustive]
+    Secrets() {
+        /// Adds the secret with this SHA-256, in hexadecimal. The first 16 digits are its id.
+        add: Option<String> = None,
+        /// Removes the secret with this id.
+        remove: Option<InvitationId> = None,
+    }
+}
+
+impl Secrets {
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        if self.add.is_some() && self.remove.is_some() {
+            return Err(one_of("add", "remove"));
+        }
+        if self.add.is_some() && self.added().is_none() {
+            return Err(Failure::bad_request("field `add`: expected 64 hexadecimal digits"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_change(&self) -> bool {
+        self.add.is_some() || self.remove.is_some()
+    }
+
+    /// The hash in `add`, if that is valid.
+    #[doc(hidden)]
+    pub fn added(&self) -> Option<Verifier> {
+        let digits = self.add.as_ref()?.chars().map(|it| u8::try_from(it.to_digit(16)?).ok());
+        let digits: [u8; 64] = digits.collect::<Option<Vec<_>>>()?.try_into().ok()?;
+        Some(Verifier(std::array::from_fn(|at| digits[2 * at] * 16 + digits[2 * at + 1])))
+    }
+}
+
+/// The secrets that a cluster accepts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SecretList {
+    /// Their ids, which are not secret.
+    pub secrets: Vec<InvitationId>,
+    /// Whether this request has added or removed one.
+    pub changed: bool,
+}
+
+impl SecretList {
+    /// For the server.
+    #[doc(hidden)]
+    pub fn from_fields(secrets: Vec<InvitationId>, changed: bool) -> Self {
+        Self { secrets, changed }
+    }
+}

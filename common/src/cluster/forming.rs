@@ -1,0 +1,247 @@
+//! How empty nodes with the same secret find their cluster, or agree on who creates it.
+//!
+//! An empty node asks all its seeds for their [`Card`]s, round after round. It joins if they have
+//! one cluster. To create one, for `init` or as the first of the initial members, it follows these
+//! rules. Spec: `Forming.tla`.
+//!
+//! 1. It becomes a *candidate*, and says so on its card from then on.
+//! 2. It begins a new round. Each node that it asks remembers it, and names the earlier candidates,
+//!    which it asks as well.
+//! 3. It creates the cluster only if that round has found no cluster and no other candidate.
+//! 4. Of two candidates that meet, the one with the later name withdraws.
+//!
+//! ```text
+//!  candidate a            seed            candidate b
+//!       ├── a's card ──────▶│                  │
+//!       │◀── empty ─────────┤◀────── b's card ─┤
+//!    creates                ├─ empty; ask a ──▶│
+//!       │◀────────────────────────── b's card ─┤
+//!       ├── candidate, or member ─────────────▶│ waits, or joins
+//! ```
+//!
+//! # Invariants
+//!
+//! - Of two candidates with a common seed, at least one sees the other, as in Dekker's algorithm.
+//! - No decision depends on the time, or on the number of nodes that answer.
+//!
+//! # Not done
+//!
+//! - A seed forgets the candidates when it restarts. That matters only if they are not seeds.
+
+mod obstacle;
+mod round;
+
+pub use obstacle::Obstacle;
+pub use round::{Round, Sighting};
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cluster::capacity::MEMBERS_MAX;
+use crate::cluster::hello::{Hello, is_address};
+use crate::identity::{ClusterId, NodeId, NodeName};
+use crate::invitation::{Invitation, Verifier};
+
+/// How long a member must be absent, by default, before a node with the secret may take its name.
+pub const REPLACE_AFTER: Duration = Duration::from_secs(30);
+
+/// A node's part in the creation of a cluster.
+#[derive(Debug, Default)]
+pub struct Forming {
+    initial: BTreeSet<NodeName>,
+    standing: Standing,
+    /// Whether the last round has found another candidate.
+    has_rival: bool,
+    /// At most [`MEMBERS_MAX`].
+    contacts: BTreeMap<NodeId, Contact>,
+}
+
+/// What a node says about itself to those that know the secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Card {
+    pub node: NodeId,
+    name: NodeName,
+    address: String,
+    /// The hash of its initial members, if it is one of them.
+    initial: Option<u64>,
+    standing: Standing,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Standing {
+    #[default]
+    Empty,
+    Candidate,
+    /// It is empty, but has found a cluster.
+    Joining,
+    Member(ClusterId, Acceptance),
+}
+
+/// What a member knows of the secret that it was asked with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Acceptance {
+    Accepted,
+    Unknown,
+    Removed,
+}
+
+/// A candidate or an initial member that has asked a node. It may be nobody's seed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Contact {
+    node: NodeId,
+    address: String,
+    was_candidate: bool,
+}
+
+/// What the operator has asked of an empty node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Intent {
+    Unattended,
+    Init,
+    ForcedInit,
+}
+
+/// What follows from a round.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// This node creates the cluster, and begins no further round.
+    Create,
+    /// It asks to join at one of these addresses.
+    Join(ClusterId, Vec<String>),
+    /// A candidate is at work, so the next round should begin soon.
+    Repeat,
+    Wait(Obstacle),
+}
+
+/// What the driver of a node tells it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    /// Create a cluster with this random id, unless the node has one.
+    Create(ClusterId),
+    /// The node is empty for this reason.
+    Wait(String),
+    /// Make this the cluster's secret, if it has none. The driver repeats that until it has one.
+    Offer(Verifier),
+}
+
+impl Forming {
+    /// With the names of `--initial-members`, if any.
+    pub fn new(initial: BTreeSet<NodeName>) -> Self {
+        Self { initial, ..Self::default() }
+    }
+
+    /// Begins a round of the empty node with the hello `own`. The caller adds the seeds.
+    pub fn begin(&mut self, own: &Hello, intent: Intent) -> Round {
+        // It would wait twice for the same unreachable seeds.
+        if intent == Intent::ForcedInit && !self.has_rival {
+            self.standing = Standing::Candidate;
+        }
+        Round::new(self.card(own), intent, self.contacts.values())
+    }
+
+    /// Answers a node that has proved a secret, which the cluster has stored as `secret`. `None` if
+    /// it is a candidate that can't be remembered. Spec: Ask.
+    pub fn answer(
+        &mut self,
+        own: &Hello,
+        secret: Option<&Invitation>,
+        caller: &Card,
+    ) -> Option<(Card, Vec<Contact>)> {
+        if let Some(cluster) = own.cluster {
+            let acceptance = secret.map_or(Acceptance::Unknown, |it| match it.is_withdrawn {
+                true => Acceptance::Removed,
+                false => Acceptance::Accepted,
+            });
+            let standing = Standing::Member(cluster, acceptance);
+            return Some((Card { standing, ..self.card(own) }, Vec::new()));
+        }
+        let (node, known) = (caller.node, self.contacts.get(&caller.node));
+        let was_candidate =
+            caller.standing == Standing::Candidate || known.is_some_and(|it| it.was_candidate);
+        let fits = known.is_some() || self.contacts.len() < MEMBERS_MAX;
+        if fits && is_address(&caller.address) && (was_candidate || caller.initial.is_some()) {
+            let address = caller.address.clone();
+            self.contacts.insert(node, Contact { node, address, was_candidate });
+        } else if was_candidate {
+            return None;
+        }
+        Some((self.card(own), self.contacts.values().cloned().collect()))
+    }
+
+    /// Ends the latest round. Spec: Stand, Create, Withdraw.
+    pub fn decide(&mut self, round: &Round) -> Verdict {
+        let own = round.card();
+        let rivals = round.cards().filter(|(_, it)| it.standing == Standing::Candidate);
+        let rival = rivals.map(|(_, it)| (&it.name, it.node)).min();
+        (self.standing, self.has_rival) = (Standing::Empty, rival.is_some());
+        if let Some(verdict) = round.about_clusters() {
+            self.standing = Standing::Joining;
+            return verdict;
+        }
+        let (was_candidate, allowed) = (own.standing == Standing::Candidate, self.check(round));
+        if let Some(rival) = rival {
+            if was_candidate && allowed.is_ok() && (&own.name, own.node) < rival {
+                self.standing = Standing::Candidate;
+            }
+            return Verdict::Repeat;
+        }
+        if let Err(obstacle) = allowed {
+            return Verdict::Wait(obstacle);
+        }
+        self.standing = Standing::Candidate;
+        if was_candidate { Verdict::Create } else { Verdict::Repeat }
+    }
+
+    /// Checks that this node may create a cluster, after a round that has found none.
+    fn check(&self, round: &Round) -> Result<(), Obstacle> {
+        if let Some((_, card)) = round.cards().find(|(_, it)| it.standing == Standing::Joining) {
+            return Err(Obstacle::Joining(card.name.clone()));
+        }
+        match round.intent() {
+            Intent::ForcedInit => Ok(()),
+            Intent::Init => round.silent_seed().map_or(Ok(()), |it| Err(Obstacle::Unreachable(it))),
+            Intent::Unattended => self.check_initial(round),
+        }
+    }
+
+    fn check_initial(&self, round: &Round) -> Result<(), Obstacle> {
+        let first = self.initial.iter().min_by_key(|name| name.as_str().to_ascii_lowercase());
+        let (own, first) =
+            (round.card(), first.ok_or_else(|| Obstacle::Init(round.silent_seed()))?);
+        let cards = || round.cards().map(|(_, card)| card).chain([own]);
+        let hash = Some(self.initial_hash());
+        if let Some(card) = cards().find(|it| self.initial.contains(&it.name) && it.initial != hash)
+        {
+            return Err(Obstacle::OtherList(card.name.clone()));
+        }
+        let missing = self.initial.iter().filter(|name| cards().all(|it| it.name != **name));
+        let missing: Vec<_> = missing.map(NodeName::as_str).collect();
+        if !missing.is_empty() {
+            return Err(Obstacle::Missing(missing.join(", "), round.silent_seed()));
+        }
+        if own.name != *first {
+            return Err(Obstacle::First(first.clone()));
+        }
+        round.silent_candidate().map_or(Ok(()), |it| Err(Obstacle::Unreachable(it)))
+    }
+
+    fn card(&self, own: &Hello) -> Card {
+        Card {
+            node: own.node,
+            name: own.name.clone(),
+            address: own.address.clone(),
+            initial: self.initial.contains(&own.name).then(|| self.initial_hash()),
+            standing: self.standing,
+        }
+    }
+
+    fn initial_hash(&self) -> u64 {
+        let names: Vec<_> = self.initial.iter().map(NodeName::as_str).collect();
+        xxh3_64(names.join(",").as_bytes())
+    }
+}

@@ -1,0 +1,59 @@
+//! What an empty node waits for, in words for the operator.
+
+use crate::identity::{ClusterId, NodeName};
+
+/// Why a node neither joins nor creates a cluster. An optional text is about a seed without a card.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    #[error(
+        "waiting for a cluster at the addresses of --join{}; to create a new one, run distdbctl \
+         init on one machine",
+        aside(.0)
+    )]
+    Init(Option<String>),
+    #[error("waiting for a cluster, or for the initial members {}{}", .0, aside(.1))]
+    Missing(String, Option<String>),
+    #[error("waiting for {0}, the first of the initial members, to create the cluster")]
+    First(NodeName),
+    #[error("{0} has a different --initial-members; give all machines the same list")]
+    OtherList(NodeName),
+    #[error(
+        "{0}; start or repair that node, or run distdbctl init --force if you are sure that no \
+         cluster exists"
+    )]
+    Unreachable(String),
+    #[error("waiting for {0}, which has found an existing cluster; run distdbctl explain there")]
+    Joining(NodeName),
+    #[error(
+        "the addresses of --join lead to two or more different clusters ({0}); stop the wrong \
+         one, or correct --join or its DNS name"
+    )]
+    Clusters(String),
+    #[error(
+        "the cluster at {0} does not accept this node's secret; restart with the right \
+         --secret-file, or run distdbctl secret add on a member"
+    )]
+    WrongSecret(String),
+    #[error(
+        "waiting for the cluster {0} to accept this node's secret; if this persists, run \
+         distdbctl secret add on a member"
+    )]
+    UnknownSecret(ClusterId),
+    #[error(
+        "this node's secret was removed from the cluster; restart with the current one in \
+         --secret-file"
+    )]
+    RemovedSecret,
+}
+
+impl Obstacle {
+    /// Whether it also occurs when correctly configured machines form a cluster.
+    pub fn is_expected(&self) -> bool {
+        use Obstacle::{First, Init, Joining, Missing, UnknownSecret};
+        matches!(self, Init(_) | Missing(..) | First(_) | Joining(_) | UnknownSecret(_))
+    }
+}
+
+fn aside(text: &Option<String>) -> String {
+    text.as_ref().map(|text| format!(" ({text})")).unwrap_or_default()
+}

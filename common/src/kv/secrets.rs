@@ -1,0 +1,22 @@
+//! The rules for adding and removing cluster secrets, with or without a log.
+
+use crate::invitation::secret::SECRETS_MAX;
+use crate::invitation::{Invitation, Invitations};
+use crate::kv::outcome::Distrust;
+use crate::ops::forming::Secrets;
+
+/// What a request merges into the table; `None` if it changes nothing.
+pub(crate) fn change(all: &Invitations, asked: &Secrets) -> Result<Option<Invitation>, Distrust> {
+    if let Some(id) = asked.remove {
+        let known = all.get(id).filter(|it| it.is_secret()).ok_or(Distrust::NoSecret)?;
+        let removed = || Invitation { is_withdrawn: true, ..known.clone() };
+        return Ok((!known.is_withdrawn).then(removed));
+    }
+    let Some(verifier) = asked.added() else { return Ok(None) };
+    match all.get(verifier.id()) {
+        Some(known) if known.is_withdrawn || !known.is_secret() => Err(Distrust::RemovedSecret),
+        Some(_) => Ok(None),
+        None if all.secrets().len() >= SECRETS_MAX => Err(Distrust::TooManySecrets),
+        None => Ok(Some(Invitation::of_secret(verifier))),
+    }
+}
