@@ -252,7 +252,8 @@ impl Host {
             is_traced: self.setup.is_traced,
         };
         let mut node = Node::replay(config, found, &storage)
-            .map_err(|error| StartError::Broken(error.to_string()))?;
+            .map_err(|error| StartError::Broken(error.to_string()))?
+            .replacing_after(pace.election_timeout * 3);
         node.hear(self.clock);
         self.state = State::Up(Box::new(Process { node, storage, jobs: Jobs::new(seed) }));
         Ok(())

@@ -3,7 +3,6 @@
 
 #![expect(clippy::print_stdout, reason = "a test that fails shows its seed and the advice")]
 
-mod fleet;
 mod operator;
 
 use std::collections::BTreeSet;
@@ -19,7 +18,7 @@ use common::raft::Raft;
 use common::term::EntryId;
 use common::value::Value;
 
-use fleet::Fleet;
+use crate::in_memory::Fleet;
 use operator::Operator;
 
 const MACHINES_MAX: usize = 7;

@@ -15,7 +15,7 @@
 //!
 //! `sim N PROPERTY` runs up to N seeds of raft mode in the simulator, and `causal` and `broadcast`
 //! do so for the other modes; one seed must violate the property. `test NAME` runs the unit test
-//! with that name in `common`, or in this crate's `model::`, and `real FILE::NAME` runs a test with
+//! with that name in `common`, or here if it names a module, and `real FILE::NAME` runs a test with
 //! real daemons. `live FLAGS` starts three real daemons, and `distdbctl check FLAGS` must fail in
 //! one of a few runs. `trace LAB N` validates the traces of N seeds with TLC; it may also be given
 //! as an additional line.
@@ -258,7 +258,7 @@ impl Check {
         match self {
             Self::Simulation { lab, seeds, property } => simulate(tree, lab, *seeds, property),
             Self::Trace { lab, seeds } => hold_traces(tree, lab, *seeds),
-            Self::Test(name) if name.starts_with("model::") => {
+            Self::Test(name) if name.contains("::") => {
                 test(tree, &["-p", "tests", "--test", "all"], name)
             }
             Self::Test(name) => test(tree, &["-p", "common", "--lib"], name),

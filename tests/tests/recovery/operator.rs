@@ -8,8 +8,8 @@ use common::cluster::survey::Survey;
 use common::node::Findings;
 use common::ops::admin::Explain;
 
-use super::fleet::Fleet;
 use super::{Write, has};
+use crate::in_memory::Fleet;
 
 /// Each round starts, introduces or stops at least one of at most seven nodes.
 const ROUNDS_MAX: usize = 24;

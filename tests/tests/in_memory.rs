@@ -34,6 +34,8 @@ pub(super) struct Fleet {
     pub(super) hosts: Vec<Host>,
     /// The machines that are cut off from all others.
     pub(super) isolated: BTreeSet<usize>,
+    /// The machines that reach only each other.
+    pub(super) island: BTreeSet<usize>,
     /// The machines whose nodes have stopped because they were removed.
     pub(super) retired: BTreeSet<usize>,
     /// The member that `--join` names on a machine that has data.
@@ -68,6 +70,7 @@ impl Fleet {
             dice: Dice::new(seed),
             hosts: Vec::new(),
             isolated: BTreeSet::new(),
+            island: BTreeSet::new(),
             retired: BTreeSet::new(),
             introduced: BTreeMap::new(),
             setup,
@@ -131,6 +134,22 @@ impl Fleet {
     pub(super) fn isolate(&mut self, machine: usize) {
         self.isolated.insert(machine);
         self.unlink_all(machine);
+    }
+
+    pub(super) fn split(&mut self, island: BTreeSet<usize>) {
+        self.island = island;
+        for (one, other) in self.links.clone() {
+            if !self.can_talk(one, other) {
+                self.unlink(one, other);
+            }
+        }
+    }
+
+    /// Starts an empty machine with a cluster secret.
+    pub(super) fn install(&mut self, machine: usize, secret: Verifier) {
+        self.tickets.insert(machine, Ticket { invitation: secret.id(), index: 0, is_proven: true });
+        self.hosts[machine].wipe();
+        self.start(machine);
     }
 
     /// Starts an empty machine with a token for its name, if the leader makes one.
@@ -220,7 +239,10 @@ impl Fleet {
     }
 
     fn can_talk(&self, one: usize, other: usize) -> bool {
-        one != other && !self.isolated.contains(&one) && !self.isolated.contains(&other)
+        one != other
+            && !self.isolated.contains(&one)
+            && !self.isolated.contains(&other)
+            && self.island.contains(&one) == self.island.contains(&other)
     }
 
     /// The machine on which `node` runs, if `from` can talk to it.
@@ -275,7 +297,7 @@ impl Fleet {
         }
     }
 
-    fn step(&mut self, machine: usize, input: Input) {
+    pub(super) fn step(&mut self, machine: usize, input: Input) {
         let host = &mut self.hosts[machine];
         if host.node().is_none() {
             return;
