@@ -11,6 +11,7 @@ use common::identity::LeaseId;
 use common::key::Key;
 use common::node::Node;
 use common::ops::admin::TransferLeader;
+use common::ops::keys::Selection;
 use common::ops::locks::{LeaseGrant, Lock, NamedLease};
 use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
@@ -115,7 +116,11 @@ impl World {
             raft_mode.map_or(0, |it| it.state().revision)
         };
         let goal = revision(self) + count as u64;
-        self.until("a working majority commits", waiters, |world, _| {
+        self.until("a working majority commits", waiters, |world, waiters| {
+            // An idle leader can't notice its hung disk, and `machine` may have no link to it. This
+            // entry makes no revision.
+            let absent = Key::try_from("z/absent").expect("a short text");
+            world.request(waiters[0].machine, Request::delete(Selection::Key(absent)));
             for _ in 0..count.div_ceil(8) {
                 let value = [world.draw_value().as_bytes(), &vec![b'-'; bytes]].concat();
                 let key = Key::try_from("z/stalled").expect("a short text");
