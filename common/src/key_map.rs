@@ -52,8 +52,8 @@ impl<V: Summarized> KeyMap<V> {
     }
 
     pub(crate) fn get(&self, key: &Key) -> Option<&V> {
-        let (rows, _) = self.leaf(key.as_str());
-        find(rows, key.as_str()).ok().map(|at| &rows[at].1)
+        let (rows, _) = self.leaf(key.as_bytes());
+        find(rows, key.as_bytes()).ok().map(|at| &rows[at].1)
     }
 
     /// Sets the value that `next` makes of the old one; `None` removes the key. Returns the old one.
@@ -82,16 +82,18 @@ impl<V: Summarized> KeyMap<V> {
         prefix: &'a str,
         start: Option<&str>,
     ) -> impl Iterator<Item = (&'a Key, &'a V)> + use<'a, V> {
-        let from = start.map_or(prefix, |start| start.max(prefix));
+        let from = start.map_or(prefix, |start| start.max(prefix)).as_bytes();
         let (rows, next) = self.leaf(from);
         let first = (&rows[find(rows, from).unwrap_or_else(|at| at)..], next);
-        std::iter::successors(Some(first), |(_, next)| next.map(|key| self.leaf(key.as_str())))
+        std::iter::successors(Some(first), |(_, next)| next.map(|key| self.leaf(key.as_bytes())))
             .flat_map(|(rows, _)| rows.iter().map(|(key, value)| (key, value)))
-            .take_while(move |(key, _)| prefix.is_empty() || key.as_str().starts_with(prefix))
+            .take_while(move |(key, _)| {
+                prefix.is_empty() || key.as_bytes().starts_with(prefix.as_bytes())
+            })
     }
 
     /// The rows among which `key` would be, and the key at which the next leaf begins.
-    fn leaf(&self, key: &str) -> (&[(Key, V)], Option<&Key>) {
+    fn leaf(&self, key: &[u8]) -> (&[(Key, V)], Option<&Key>) {
         let (mut node, mut next) = (&*self.root, None);
         loop {
             match &node.rows {
@@ -150,7 +152,7 @@ impl<V: Summarized + Eq> Eq for KeyMap<V> {}
 impl<V: Summarized> Node<V> {
     fn of(rows: Rows<V>) -> Self {
         let summary = match &rows {
-            Rows::Leaf(rows) => rows.iter().map(|(_, value)| value.summary()).sum(),
+            Rows::Leaf(rows) => rows.iter().map(|(key, value)| Summary::of(key, value)).sum(),
             Rows::Branch(rows) => rows.iter().map(|(_, child)| child.summary).sum(),
         };
         Self { summary, rows }
@@ -165,9 +167,9 @@ impl<V: Summarized> Node<V> {
     ) -> Option<V> {
         let before = match &mut self.rows {
             Rows::Leaf(rows) => {
-                let found = find(rows, key.as_str());
+                let found = find(rows, key.as_bytes());
                 let after = next(found.ok().map(|at| &rows[at].1));
-                match (found, after.inspect(|after| *added = after.summary())) {
+                match (found, after.inspect(|after| *added = Summary::of(key, after))) {
                     (Ok(at), Some(after)) => Some(std::mem::replace(&mut rows[at].1, after)),
                     (Ok(at), None) => Some(remove(rows, at)),
                     (Err(at), after) => {
@@ -177,7 +179,7 @@ impl<V: Summarized> Node<V> {
                 }
             }
             Rows::Branch(rows) => {
-                let at = child(rows, key.as_str());
+                let at = child(rows, key.as_bytes());
                 let child = Arc::make_mut(&mut rows[at].1);
                 let before = child.set(key, next, added);
                 if child.summary.len == 0 {
@@ -188,7 +190,7 @@ impl<V: Summarized> Node<V> {
                 before
             }
         };
-        let removed = before.as_ref().map(V::summary).unwrap_or_default();
+        let removed = before.as_ref().map(|it| Summary::of(key, it)).unwrap_or_default();
         self.summary = self.summary.with(*added).without(removed);
         before
     }
@@ -216,8 +218,8 @@ impl<V: Summarized> Node<V> {
 
 /// The position of a key, or where it would be. A binary search needs about as many comparisons,
 /// but waits for each cache miss before the next one begins.
-fn find<T>(rows: &[(Key, T)], key: &str) -> Result<usize, usize> {
-    let order = |(its, _): &(Key, T)| compare(its.as_str().as_bytes(), key.as_bytes());
+fn find<T>(rows: &[(Key, T)], key: &[u8]) -> Result<usize, usize> {
+    let order = |(its, _): &(Key, T)| compare(its.as_bytes(), key);
     let mut first = 0;
     while rows.get(first + SEARCH_STEP).is_some_and(|row| order(row).is_le()) {
         first += SEARCH_STEP;
@@ -232,7 +234,7 @@ fn find<T>(rows: &[(Key, T)], key: &str) -> Result<usize, usize> {
     Err(rows.len())
 }
 
-fn child<T>(rows: &[(Key, T)], key: &str) -> usize {
+fn child<T>(rows: &[(Key, T)], key: &[u8]) -> usize {
     find(&rows[1..], key).map_or_else(|at| at, |at| at + 1)
 }
 
@@ -315,7 +317,7 @@ mod tests {
                 prop_assert!(map.len() == model.len() && map.range("", None).eq(&model));
                 let expected = model.range(start.clone()..).filter(|(it, _)| it.as_str().starts_with("01"));
                 prop_assert!(map.range("01", Some(start.as_str())).eq(expected));
-                let bounds = Bounds { start: Some(start.as_str()), end: Some("025") };
+                let bounds = Bounds { start: Some(start.as_bytes()), end: Some(b"025"), is_text_only: true };
                 let within = || model.range(start.clone()..).filter(|(it, _)| it.as_str() < "025");
                 prop_assert!(map.walk(bounds, true).eq(within().rev()));
                 let newer = map.walk_where(bounds, false, |it| it.modified > 99);

@@ -6,6 +6,7 @@ pub(crate) mod args;
 mod ask;
 mod backup;
 mod batch;
+mod binary;
 mod bridge;
 mod bundle;
 mod call;
@@ -90,22 +91,26 @@ pub(crate) fn is_service(args: &Args) -> bool {
 pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
     let globals = &args.globals;
     let client = || Client::new(globals);
+    if args.command.is_binary() {
+        output.escape_controls();
+    }
     match args.command {
         Command::Delete(delete) => kv::delete_any(&mut client()?, delete, output),
+        Command::List(list) => kv::list_any(globals, &list, output),
         Command::Add(add) => merging::all(&mut client()?, merging::add(&add)?, output),
         Command::Remove(remove) => merging::all(&mut client()?, merging::remove(&remove)?, output),
         Command::Conflicts(Conflicts::Resolve(Resolve { key, take: Some(dot), .. })) => {
             conflicts::take(&mut client()?, (&key, dot), output)
         }
         Command::History(asked) => history::log::print(&mut client()?, &asked, output),
-        Command::Diff(diff) if diff.revisions().is_none() => {
-            history::diff_times(&mut client()?, &diff, output)
-        }
+        Command::Diff(diff) => history::diff_any(globals, &diff, output),
         Command::Revert(revert) => revert::revert(globals, &revert, output),
         Command::Apply(apply) => apply::apply(globals, &apply, output),
         Command::Edit(edit) => edit::edit(globals, &edit, output),
         Command::Exec(exec) => exec::exec(globals, &exec, output),
-        Command::Lease(Lease::Show { id }) => lease::show_all(&mut client()?, id, output),
+        Command::Lease(Lease::Show { id, binary }) => {
+            lease::show_all(&mut client()?, id, binary, output)
+        }
         Command::Lease(Lease::List) => lease::list_all(&mut client()?, output),
         Command::Lease(Lease::Keep { id }) => lease::keep(&mut client()?, id),
         Command::Backup(backup) => backup::run(globals, &backup, output),

@@ -146,7 +146,7 @@ impl Meter {
 /// Up to the second slash, or the only one; without any, all of it.
 fn prefix_of(keys: &Selection) -> &str {
     let text = match keys {
-        Selection::Key(key) => key.as_str(),
+        Selection::Key(key) => common::key::text_prefix(key.as_bytes()),
         Selection::Prefix(prefix) => prefix,
     };
     text.match_indices('/').take(2).last().map_or(text, |(at, _)| &text[..=at])

@@ -68,6 +68,20 @@ allow() {
     expect 3 ctl access remove @$ops
 }
 
+@test "rules apply to binary keys by their bytes, and hidden ones are not counted" {
+    start_single
+    allow $deploy read,write app/
+    for key in 'app\x00' 'app\xff' 'a\x00'; do ctl put --binary "$key" secret; done
+    as $deploy put --binary 'app/\xff' v
+    lacks_right read $deploy get --binary 'app\xff'
+    lacks_right write $deploy delete --binary --start app/ --end 'app0\x00'
+    [ "$(as $deploy list --binary --keys)" = 'app/\xff' ]
+    [ "$(as $deploy watch --binary --from 1 --count 1)" = $'put\tapp/\\xff\tv' ]
+    expect 0 as $deploy list
+    [[ $stderr == *'left out: 1;'* ]]
+    [ "$(as $deploy delete --binary --prefix 'app/\xff')" = 1 ]
+}
+
 @test "a user without rights can only ask how the cluster is" {
     start_single --enable-faults
     allow $deploy read

@@ -85,9 +85,7 @@ long_put() {
 @test "keys and requests beyond the limits are refused, and so are keys of other modes" {
     start_single
     start_gateway
-    fails kv/put "{\"key\":\"$(b64 'a\xff')\"}" 400 3 'distdb: key is not UTF-8 *'
-    fails kv/put "{\"key\":\"$(b64 'a\tb')\"}" 400 3 'distdb: key contains the control character *'
-    fails kv/put "{\"key\":\"$(b64 "$(printf %01025d 0)")\"}" 400 3 'distdb: key is 1025 bytes long*'
+    fails kv/put "{\"key\":\"$(b64 "$(printf %016385d 0)")\"}" 400 3 'distdb: key is 16385 bytes long*'
     long_put 1572800
     answers_with '{"header":*' post kv/put @long
     long_put 1572864

@@ -25,10 +25,11 @@ etcd=$BATS_TEST_DIRNAME/etcd
     start_single
     expect 0 ctl import "$etcd/none.json"
     [[ $stderr == *'no keys'* ]]
-    expect 65 ctl import "$etcd/unfit.json"
-    [[ $stderr == *'not UTF-8; keys stored before: 0'*--partial* ]]
+    jq '.kvs[1].key = ("k" * 16385 | @base64)' "$etcd/binary.json" >unfit.json
+    expect 65 ctl import unfit.json
+    [[ $stderr == *'the limit is 16,384; keys stored before: 0'*--partial* ]]
     [ "$(ctl list --count)" = 0 ]
-    expect 0 ctl import "$etcd/unfit.json" --partial
+    expect 0 ctl import unfit.json --partial
     [[ $stderr == *'left out 1 key'* && $(ctl list --count) = 1 ]]
     expect 65 ctl import "$etcd/limit.json" --from etcd
     [[ $stderr == *'etcd has more keys'*--partial* ]]

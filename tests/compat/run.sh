@@ -33,7 +33,7 @@ step_api() {
 }
 
 step_rolling() {
-    for_each_release beside rolling.bats
+    for_each_release beside rolling.bats binary.bats
 }
 
 step_jobs() {
@@ -71,7 +71,8 @@ for_each_release() {
 }
 
 beside() {
-    DISTDB_RELEASED_BIN=$cache/$commit/bin DISTDB_OLDEST_BIN=$cache/${releases[0]}/bin bats "$compat/$1"
+    DISTDB_RELEASED_BIN=$cache/$commit/bin DISTDB_OLDEST_BIN=$cache/${releases[0]}/bin \
+        bats "${@/#/$compat/}"
 }
 
 released_tests() {

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs a set of programs into the user's cache, unless it is there, and prints their directory.
-#   tests/etcd-clients/install.sh etcd|kubernetes|traefik|patroni|libraries|consul
+#   tests/etcd-clients/install.sh etcd|kubernetes|traefik|patroni|libraries|consul|seaweedfs
 # It needs no root, and uses the registries that apt, pip and micromamba are configured for.
 set -euo pipefail
 
@@ -19,6 +19,7 @@ declare -A PACKAGES=(
     [kubernetes]='kubernetes-server=1.34 kubernetes-client=1.34'
     [traefik]='traefik=3'
     [consul]='consul'
+    [seaweedfs]='seaweedfs=4'
     [patroni]='patroni[etcd3,psycopg2-binary]==4.*'
     [libraries]='aetcd==1.0.0 etcd3gw==2.8.0'
 )
@@ -108,7 +109,7 @@ if [ "$(cat "$prefix/installed" 2>/dev/null)" != "${PACKAGES[$name]}" ]; then
     rm -rf "$prefix"
     umask 022
     case $name in
-        kubernetes | traefik | consul) from_conda_forge "${packages[@]}" ;;
+        kubernetes | traefik | consul | seaweedfs) from_conda_forge "${packages[@]}" ;;
         *) "install_$name" "${packages[@]}" ;;
     esac >&2 </dev/null
     echo "${PACKAGES[$name]}" >"$prefix/installed"

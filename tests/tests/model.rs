@@ -29,7 +29,7 @@ use tests::model::{Model, Told, in_order};
 
 const NOW: Stamp = Stamp { log_ms: 1_000, unix_ms: 1_700_000_000_000 };
 
-const KEYS: [&str; 5] = ["a", "ab", "b", "c/x", "c/y"];
+const KEYS: [&[u8]; 8] = [b"a", b"ab", b"b", b"c/x", b"c/y", b"a\0", b"c/\xfe", b"c/\xff"];
 const NAMES: [&str; 2] = ["a", "l"];
 
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ enum Action {
 }
 
 fn any_key() -> impl Strategy<Value = Key> {
-    select(&KEYS).prop_map(|text| Key::try_from(text).expect("a key"))
+    select(&KEYS).prop_map(|bytes| Key::from_bytes(bytes).expect("a key"))
 }
 
 fn any_name() -> impl Strategy<Value = Key> {
@@ -263,11 +263,11 @@ fn compare(state: &State, model: &Model) {
     let keys = store.iter().map(|(key, item)| (key.clone(), item.clone())).collect();
     assert_eq!((state.revision, history.floor()), (model.revision(), model.floor));
     assert_eq!(model.keys, keys);
-    let bytes = keys.iter().map(|(key, item)| key.as_str().len() + item.bytes().len());
+    let bytes = keys.iter().map(|(key, item)| key.as_bytes().len() + item.bytes().len());
     assert_eq!(store.bytes(), bytes.sum::<usize>() as u64);
     assert!(state.modes == model.modes && state.once.len() == model.once.len());
-    for text in KEYS {
-        let key = Key::try_from(text).expect("a key");
+    for bytes in KEYS {
+        let key = Key::from_bytes(bytes).expect("a key");
         let from_floor = (1..).zip(&model.states).filter(|(revision, _)| *revision >= model.floor);
         for (revision, keys) in from_floor {
             assert_eq!(history.at(store, &key, revision), keys.get(&key), "{key} at {revision}");

@@ -1,19 +1,50 @@
-//! Keys. A key is one line of text, so it fits into one cell of a table or one line of a list.
+//! Keys. A *text key* is one line of text, so it fits into one cell of a table or one line of a
+//! list. Any other key is a *binary key*, as etcd's clients store them.
+//!
+//! Binary keys exist only in raft mode, from cluster version 3 on. Released clients can't parse
+//! them, so an answer has one only if its request names it, or gives a range in bytes.
+
+mod encoding;
+
+pub(crate) use encoding::Encoded;
 
 use std::borrow::Borrow;
-use std::fmt;
+use std::cmp::Ordering;
+use std::fmt::{self, Write};
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::sizes::KEY_BYTES_MAX;
+use crate::sizes::{BINARY_KEY_BYTES_MAX, KEY_BYTES_MAX};
 
-/// The name of a value: UTF-8, 1 to 1,024 bytes, no control characters. Ordered by its bytes.
+/// What `hello` lists among the features if the daemon knows binary keys.
+#[doc(hidden)]
+pub const FEATURE: &str = "binary_keys";
+
+/// The name of a value: UTF-8, 1 to 1,024 bytes, no control characters; or else a binary key, from
+/// [`Key::from_bytes`]. Ordered by its bytes.
 ///
-/// Invariant: it keeps to that. A short text is stored in place; clones share a long one.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "SmolStr")]
-pub struct Key(SmolStr);
+/// Invariant: bytes that can be a text key are one. A short text is stored in place; clones share
+/// all other keys.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Key(Form);
+
+#[derive(Clone, PartialEq, Eq)]
+enum Form {
+    Text(SmolStr),
+    Binary(Arc<Binary>),
+}
+
+// A store has millions.
+const _: () = assert!(size_of::<Key>() == size_of::<SmolStr>());
+
+#[derive(PartialEq, Eq)]
+struct Binary {
+    text: Box<str>,
+    /// `None` if they are UTF-8, and so those of `text`.
+    bytes: Option<Box<[u8]>>,
+}
 
 /// An invalid key or prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -26,12 +57,64 @@ pub enum KeyError {
     /// A tab or a newline, for example: it would break a line of `list` in two.
     #[error("key contains the control character {0:?}")]
     Control(char),
+    /// Longer than [`BINARY_KEY_BYTES_MAX`].
+    #[error("key is {0} bytes long; the limit is 16,384")]
+    BinaryTooLong(usize),
 }
 
 impl Key {
-    /// The key as text.
+    /// A text key if the bytes can be one, or else a binary key.
+    ///
+    /// # Errors
+    ///
+    /// There are no bytes, or more than [`BINARY_KEY_BYTES_MAX`].
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
+        let binary = match str::from_utf8(bytes) {
+            Ok("") => return Err(KeyError::Empty),
+            Ok(text) if check_prefix(text).is_ok() => return Ok(Self(Form::Text(text.into()))),
+            _ if bytes.len() > BINARY_KEY_BYTES_MAX => {
+                return Err(KeyError::BinaryTooLong(bytes.len()));
+            }
+            Ok(text) => Binary { text: text.into(), bytes: None },
+            Err(_) => Binary {
+                text: [text_prefix(bytes), "\x1a"].concat().into(),
+                bytes: Some(bytes.into()),
+            },
+        };
+        Ok(Self(Form::Binary(Arc::new(binary))))
+    }
+
+    /// The key's bytes.
+    #[inline]
+    pub fn as_bytes(&self) -> &[u8] {
+        match &self.0 {
+            Form::Text(text) => text.as_bytes(),
+            Form::Binary(binary) => binary.as_bytes(),
+        }
+    }
+
+    /// The key as text. A binary key that is not UTF-8 is cut, and ends in a control character. So
+    /// the text has the same valid prefixes as the key, which decide its mode and its permissions,
+    /// and equals no text key. To compare or to sort, use [`Self::as_bytes`].
+    #[inline]
     pub fn as_str(&self) -> &str {
-        &self.0
+        match &self.0 {
+            Form::Text(text) => text,
+            Form::Binary(binary) => &binary.text,
+        }
+    }
+
+    /// Whether it is not UTF-8, has control characters, or is longer than [`KEY_BYTES_MAX`].
+    #[inline]
+    pub fn is_binary(&self) -> bool {
+        matches!(self.0, Form::Binary(_))
+    }
+}
+
+impl Binary {
+    #[cold] // It stays out of the loops that compare keys.
+    fn as_bytes(&self) -> &[u8] {
+        self.bytes.as_deref().unwrap_or(self.text.as_bytes())
     }
 }
 
@@ -43,7 +126,7 @@ impl TryFrom<SmolStr> for Key {
             return Err(KeyError::Empty);
         }
         check_prefix(&text)?;
-        Ok(Self(text))
+        Ok(Self(Form::Text(text)))
     }
 }
 
@@ -73,27 +156,109 @@ pub fn check_prefix(text: &str) -> Result<(), KeyError> {
     }
 }
 
-impl Borrow<str> for Key {
-    fn borrow(&self) -> &str {
-        &self.0
+/// The longest valid prefix with which these bytes begin.
+#[doc(hidden)]
+pub fn text_prefix(bytes: &[u8]) -> &str {
+    let mut chunks = bytes[..bytes.len().min(KEY_BYTES_MAX)].utf8_chunks();
+    let text = chunks.next().map_or("", |chunk| chunk.valid());
+    text.split_once(char::is_control).map_or(text, |(before, _)| before)
+}
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
     }
 }
 
+impl PartialOrd for Key {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_str().hash(state);
+        if let Form::Binary(binary) = &self.0 {
+            binary.bytes.iter().for_each(|bytes| bytes.hash(state));
+        }
+    }
+}
+
+/// Only for collections in which all keys are UTF-8.
+impl Borrow<str> for Key {
+    fn borrow(&self) -> &str {
+        self.as_str()
+    }
+}
+
+/// A binary key is one line, too: it has escapes such as `\x00`, `\n` and `\\`.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        if !self.is_binary() {
+            return f.write_str(self.as_str());
+        }
+        for chunk in self.as_bytes().utf8_chunks() {
+            for letter in chunk.valid().chars() {
+                if letter.is_control() || letter == '\\' {
+                    write!(f, "{}", letter.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii())?;
+                } else {
+                    f.write_char(letter)?;
+                }
+            }
+            write!(f, "{}", chunk.invalid().escape_ascii())?;
+        }
+        Ok(())
     }
 }
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.0, f)
+        match &self.0 {
+            Form::Text(text) => fmt::Debug::fmt(text, f),
+            Form::Binary(binary) => write!(f, "\"{}\"", binary.as_bytes().escape_ascii()),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    fn any_bytes() -> impl Strategy<Value = Vec<u8>> {
+        prop::collection::vec(prop::sample::select(&b"\0\x1aa\x85\xbf\xc2\xff"[..]), 1..5)
+    }
+
+    proptest! {
+        #[test]
+        fn any_key_keeps_its_bytes_and_their_order(one in any_bytes(), other in any_bytes()) {
+            let [key, other_key] = [&one, &other].map(|it| Key::from_bytes(it).unwrap());
+            prop_assert_eq!((key.cmp(&other_key), key == other_key), (one.cmp(&other), one == other));
+            let (json, log) = (serde_json::to_vec(&key).unwrap(), postcard::to_stdvec(&key).unwrap());
+            prop_assert_eq!(&serde_json::from_slice::<Key>(&json).unwrap(), &key);
+            prop_assert_eq!(&postcard::from_bytes::<Key>(&log).unwrap(), &key);
+            prop_assert_eq!(key.as_bytes(), one);
+        }
+
+        /// Modes, access rules and watches look at the text.
+        #[test]
+        fn the_text_of_any_key_has_its_prefixes(bytes in any_bytes(), prefix in "[a¿]{0,2}") {
+            let key = Key::from_bytes(&bytes).unwrap();
+            prop_assert_eq!(key.as_str().starts_with(&prefix), bytes.starts_with(prefix.as_bytes()));
+            prop_assert_eq!(Key::try_from(key.as_str()).is_err(), key.is_binary());
+        }
+    }
+
+    #[test]
+    fn a_long_key_is_binary() {
+        let is_binary = |length| Key::from_bytes(&vec![b'k'; length]).map(|key| key.is_binary());
+        assert_eq!([1_024, 1_025, 16_384].map(is_binary), [Ok(false), Ok(true), Ok(true)]);
+        assert_eq!(is_binary(16_385), Err(KeyError::BinaryTooLong(16_385)));
+    }
 
     #[test]
     fn a_key_is_one_line_of_text() {

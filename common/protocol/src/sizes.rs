@@ -10,8 +10,18 @@
 //! exceed its limit travels in pieces. Other data is refused on arrival (`too_large`), before it
 //! has changed anything.
 
-/// The longest key.
+/// The longest text key.
 pub const KEY_BYTES_MAX: usize = 1_024;
+
+/// The longest binary key: see [`crate::key`].
+pub const BINARY_KEY_BYTES_MAX: usize = 16 * 1024;
+
+/// What a binary key takes in a line beyond its base64 and the quotes: `{"b64":}`.
+pub(crate) const BINARY_KEY_ENVELOPE_BYTES: usize = 8;
+
+/// Any key in a line.
+#[doc(hidden)]
+pub const KEY_JSON_BYTES_MAX: usize = base64(BINARY_KEY_BYTES_MAX) + BINARY_KEY_ENVELOPE_BYTES;
 
 /// The longest value that every mode and every cluster version accepts.
 pub const VALUE_BYTES_MAX: usize = 1024 * 1024;
@@ -143,7 +153,9 @@ pub const fn base64(bytes: usize) -> usize {
 // A key, whose characters JSON may escape with two bytes, its value and the previous one.
 const _: () = assert!(2 * VALUE_JSON_BYTES_MAX + 2 * KEY_BYTES_MAX + 1_024 < CONTENTS_BYTES_MAX);
 const _: () = assert!(
-    2 * RAFT_VALUE_JSON_BYTES_MAX + 2 * KEY_BYTES_MAX + 2_048
+    2 * RAFT_VALUE_JSON_BYTES_MAX + KEY_JSON_BYTES_MAX + 2_048
         < ANSWER_BYTES_MAX - ANSWER_ENVELOPE_BYTES
 );
-const _: () = assert!(RAFT_VALUE_JSON_BYTES_MAX + VALUE_JSON_BYTES_MAX < CONTENTS_BYTES_MAX);
+const _: () = assert!(
+    RAFT_VALUE_JSON_BYTES_MAX + VALUE_JSON_BYTES_MAX + KEY_JSON_BYTES_MAX < CONTENTS_BYTES_MAX
+);

@@ -308,7 +308,7 @@ fn add_claims(state: &mut State, mut claims: Vec<(u64, Key, Claim)>) -> Result<(
     claims.sort_by_key(|(token, ..)| *token);
     let mut last = 0;
     for (token, name, claim) in claims {
-        if state.modes.mode_of(name.as_str()) != Mode::Raft {
+        if state.modes.mode_of(name.as_str()) != Mode::Raft || name.is_binary() {
             return Err(BuildError::WrongMode(name));
         }
         if !(1..=state.revision).contains(&token) {
@@ -334,7 +334,10 @@ fn add_causal(
 ) -> Result<(), BuildError> {
     let Entry { key, value, create_revision, mod_revision, version, lease, .. } = entry;
     let causal::snapshot::Snapshot { clock, lamport, time, store, .. } = &mut contents.causal;
-    if contents.state.modes.mode_of(key.as_str()) != Mode::Causal || lease.is_some() {
+    if contents.state.modes.mode_of(key.as_str()) != Mode::Causal
+        || lease.is_some()
+        || key.is_binary()
+    {
         return Err(BuildError::WrongMode(key));
     }
     if siblings.is_empty() {
@@ -362,7 +365,7 @@ fn add_causal(
 
 fn add_broadcast(store: &mut broadcast::store::Store, entry: Entry) -> Result<(), BuildError> {
     let Entry { key, value, create_revision: created, mod_revision, version: writes, .. } = entry;
-    if entry.lease.is_some() {
+    if entry.lease.is_some() || key.is_binary() {
         return Err(BuildError::WrongMode(key));
     }
     if !(1..=CLOCK_PEER_MAX).contains(&mod_revision) || created.max(writes) > CLOCK_PEER_MAX {

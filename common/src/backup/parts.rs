@@ -168,10 +168,11 @@ impl Parts {
             Item::Change(change) => self.change(change),
             Item::Unset(key) => drop(self.causal.load(key, Vec::new())),
             Item::Version(key, version) => {
-                self.is_sound &= version.is_plausible();
+                self.is_sound &= version.is_plausible() && !key.is_binary();
                 let versions = self.causal.get(&key).iter().cloned().chain([version]).collect();
                 self.causal.load(key, versions);
             }
+            Item::Broadcast(write) if write.key.is_binary() => self.is_sound = false,
             Item::Broadcast(write) => drop(self.broadcast.merge(write)),
         }
     }

@@ -35,7 +35,7 @@ pub enum Doubt {
     #[error(
         "the backup lacks the TTL of {0} of the keys, such as {key:?}; they expire in an hour \
          unless you put them again",
-        key = .1.as_str()
+        key = .1
     )]
     Leases(usize, Key),
     /// The revision of the earlier reading.

@@ -120,5 +120,7 @@ impl Message {
 }
 
 fn is_plausible(write: &Write) -> bool {
-    write.entry.version.clock < CLOCK_PEER_MAX && write.entry.writes < CLOCK_PEER_MAX
+    write.entry.version.clock < CLOCK_PEER_MAX
+        && write.entry.writes < CLOCK_PEER_MAX
+        && !write.key.is_binary()
 }

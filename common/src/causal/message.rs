@@ -143,7 +143,8 @@ impl Message {
             Self::SyncChunk(chunk) => {
                 let cursor = |(key, version): &'_ (Key, Version)| Cursor::of(key, version);
                 let are_sorted = chunk.entries.is_sorted_by(|one, next| cursor(one) < cursor(next));
-                are_sorted && chunk.entries.iter().all(|(_, version)| version.is_plausible())
+                are_sorted
+                    && chunk.entries.iter().all(|(key, it)| !key.is_binary() && it.is_plausible())
             }
             Self::Behind | Self::SyncAsk { .. } | Self::SyncRefused { .. } => true,
         }

@@ -76,6 +76,7 @@ impl Write {
             && dots.into_iter().all(|dot| dot.counter < COUNTER_MAX)
             && self.actor.as_ref().is_none_or(|actor| actor.bytes() <= Actor::BYTES_MAX)
             && self.time.is_plausible()
+            && !self.key.is_binary()
             && self.past.len() <= NODES_MAX
             && self.replaces.len() <= REPLACES_MAX
             && self.past.iter().all(|dot| dot.node != self.dot.node)

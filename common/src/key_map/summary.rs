@@ -11,6 +11,8 @@ use crate::key::Key;
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Summary {
     pub(crate) len: usize,
+    /// How many of them have a binary key.
+    pub(crate) binary: usize,
     pub(crate) bytes: u64,
     /// None was changed after this revision. A removal does not lower it.
     pub(crate) modified: u64,
@@ -29,16 +31,28 @@ pub(crate) trait Summarized: Clone {
 /// The keys from `start` up to, and without, `end`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds<'a> {
-    pub(crate) start: Option<&'a str>,
-    pub(crate) end: Option<&'a str>,
+    pub(crate) start: Option<&'a [u8]>,
+    pub(crate) end: Option<&'a [u8]>,
+    /// Whether binary keys are left out.
+    pub(crate) is_text_only: bool,
 }
 
 impl Summary {
-    pub(crate) const ONE: Self = Self { len: 1, bytes: 0, modified: 0, created: 0 };
+    pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
+
+    /// That of one row. Only a binary key can be so long that its bytes matter.
+    pub(super) fn of(key: &Key, value: &impl Summarized) -> Self {
+        let its = value.summary();
+        if !key.is_binary() {
+            return its;
+        }
+        Self { binary: 1, bytes: its.bytes + key.as_bytes().len() as u64, ..its }
+    }
 
     pub(super) fn with(self, other: Self) -> Self {
         Self {
             len: self.len + other.len,
+            binary: self.binary + other.binary,
             bytes: self.bytes + other.bytes,
             modified: self.modified.max(other.modified),
             created: self.created.max(other.created),
@@ -46,7 +60,12 @@ impl Summary {
     }
 
     pub(super) fn without(self, part: Self) -> Self {
-        Self { len: self.len - part.len, bytes: self.bytes - part.bytes, ..self }
+        Self {
+            len: self.len - part.len,
+            binary: self.binary - part.binary,
+            bytes: self.bytes - part.bytes,
+            ..self
+        }
     }
 }
 
@@ -57,8 +76,14 @@ impl Sum for Summary {
 }
 
 impl<V: Summarized> KeyMap<V> {
+    /// If binary keys are left out, its `bytes` and its revisions are only upper limits.
     pub(crate) fn summary(&self, bounds: Bounds<'_>) -> Summary {
-        self.root.summary_of(bounds)
+        let all = self.root.summary_of(bounds);
+        if bounds.is_text_only {
+            Summary { len: all.len - all.binary, binary: 0, ..all }
+        } else {
+            all
+        }
     }
 
     /// The rows within the bounds, in either direction.
@@ -77,6 +102,8 @@ impl<V: Summarized> KeyMap<V> {
         descending: bool,
         is_wanted: impl Fn(Summary) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = (&'a Key, &'a V)> {
+        let is_wanted =
+            move |it: Summary| is_wanted(it) && !(bounds.is_text_only && it.binary == it.len);
         let mut stack = vec![(&*self.root, bounds)];
         let leaves = std::iter::from_fn(move || {
             loop {
@@ -92,7 +119,8 @@ impl<V: Summarized> KeyMap<V> {
         let rows = leaves.flat_map(move |mut rows| {
             std::iter::from_fn(move || if descending { rows.next_back() } else { rows.next() })
         });
-        rows.filter(move |(_, value)| is_wanted(value.summary())).map(|(key, value)| (key, value))
+        rows.filter(move |(key, value)| is_wanted(Summary::of(key, value)))
+            .map(|(key, value)| (key, value))
     }
 }
 
@@ -100,7 +128,9 @@ impl<V: Summarized> Node<V> {
     fn summary_of(&self, bounds: Bounds<'_>) -> Summary {
         match &self.rows {
             _ if bounds.start.or(bounds.end).is_none() => self.summary,
-            Rows::Leaf(rows) => bounds.rows(rows).iter().map(|(_, it)| it.summary()).sum(),
+            Rows::Leaf(rows) => {
+                bounds.rows(rows).iter().map(|(key, it)| Summary::of(key, it)).sum()
+            }
             Rows::Branch(rows) => bounds.children(rows).map(|(it, its)| it.summary_of(its)).sum(),
         }
     }
@@ -127,7 +157,7 @@ impl Bounds<'_> {
             crate::effort::add(1);
             let (start, end) =
                 (self.start.filter(|_| at == first), self.end.filter(|_| at == last));
-            (&*rows[at].1, Self { start, end })
+            (&*rows[at].1, Self { start, end, ..self })
         })
     }
 }

@@ -135,7 +135,7 @@ impl History {
             Some(item) => item.mod_revision,
             None => self.set_deleted(&key, None).unwrap_or(0),
         };
-        self.digest = xxh3_64_with_seed(key.as_str().as_bytes(), self.digest ^ revision);
+        self.digest = xxh3_64_with_seed(key.as_bytes(), self.digest ^ revision);
         if previous == revision {
             return self.amend(&key, kind, revision, after);
         }
@@ -203,7 +203,7 @@ impl History {
         if floor > self.floor {
             self.floor = floor;
             let its = self.since(floor).take_while(|event| event.revision == floor);
-            self.unsaved_bytes = its.map(|event| event.weight() - CHANGE_BYTES).sum();
+            self.unsaved_bytes = its.map(|event| event.weight() - event.base_weight()).sum();
         }
     }
 
@@ -441,9 +441,16 @@ impl Event {
         }
     }
 
+    /// Members of all versions must agree on it, so it counts only binary keys, which may be long.
+    fn base_weight(&self) -> u64 {
+        CHANGE_BYTES + if self.key.is_binary() { self.key.as_bytes().len() as u64 } else { 0 }
+    }
+
     fn weight(&self) -> u64 {
         let actor = self.author.actor.as_ref().map_or(0, Actor::bytes) as u64;
-        CHANGE_BYTES + actor + self.before.as_ref().map_or(0, |item| item.bytes().len() as u64)
+        self.base_weight()
+            + actor
+            + self.before.as_ref().map_or(0, |item| item.bytes().len() as u64)
     }
 }
 

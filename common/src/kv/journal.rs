@@ -237,7 +237,9 @@ impl Backlog {
 }
 
 fn weight(change: &Event) -> usize {
-    BASE_BYTES + change.key.as_str().len() + change.after.as_ref().map_or(0, |it| it.bytes().len())
+    BASE_BYTES
+        + change.key.as_bytes().len()
+        + change.after.as_ref().map_or(0, |it| it.bytes().len())
 }
 
 /// The bytes of a row.

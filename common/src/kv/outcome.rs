@@ -303,7 +303,7 @@ impl OpOutcome {
     pub fn line_bytes(&self) -> u64 {
         const BASE: u64 = ITEM_LINE_BYTES as u64;
         let value = |bytes: &[u8]| bytes::line_bytes(bytes) as u64;
-        let key = |key: &Key| bytes::line_bytes(key.as_str().as_bytes()) as u64;
+        let key = |key: &Key| bytes::key_line_bytes(key) as u64;
         let item = |name: &Key, item: &Item| BASE + key(name) + value(item.bytes());
         BASE + match self {
             Self::Put { previous } | Self::Delete { previous, .. } => {

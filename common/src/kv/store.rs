@@ -168,7 +168,7 @@ impl Item {
 impl Summarized for Item {
     fn summary(&self) -> Summary {
         let (modified, created) = (self.mod_revision, self.create_revision);
-        Summary { len: 1, bytes: self.bytes().len() as u64, modified, created }
+        Summary { bytes: self.bytes().len() as u64, modified, created, ..Summary::ONE }
     }
 }
 
@@ -203,11 +203,11 @@ impl<'de> Deserialize<'de> for Item {
 }
 
 fn weight(key: &Key, item: &Item) -> u64 {
-    (key.as_str().len() + item.bytes().len()) as u64
+    (key.as_bytes().len() + item.bytes().len()) as u64
 }
 
 fn hash(key: &Key, item: &Item) -> u64 {
-    let key_hash = xxh3_64_with_seed(key.as_str().as_bytes(), item.mod_revision);
+    let key_hash = xxh3_64_with_seed(key.as_bytes(), item.mod_revision);
     let history = key_hash ^ item.create_revision.rotate_left(32) ^ item.version.rotate_left(16);
     let lease = item.lease.map_or(0, |lease| lease.0.rotate_left(8));
     xxh3_64_with_seed(item.bytes(), history ^ lease)

@@ -1,5 +1,7 @@
 //! Requests that a key's mode does not support, and their failures.
 
+use std::fmt::Debug;
+
 use crate::causal::Causal;
 use crate::key::Key;
 use crate::modes::Mode;
@@ -137,9 +139,9 @@ impl Node {
             {
                 continue;
             }
-            let (mode, what) = match &selection {
-                Selection::Key(key) => (self.mode_of(key.as_str())?, key.as_str()),
-                Selection::Prefix(prefix) => (self.mode_of_all(prefix)?, prefix.as_str()),
+            let (mode, what): (_, &dyn Debug) = match &selection {
+                Selection::Key(key) => (self.mode_of(key.as_str())?, key),
+                Selection::Prefix(prefix) => (self.mode_of_all(prefix)?, prefix),
             };
             if mode != Mode::Raft {
                 return Err(needs_raft(what, mode));
@@ -209,7 +211,14 @@ pub(super) fn check_short(request: &Request) -> Result<(), Failure> {
     Err(Failure::new(ErrorCode::TooLarge, message))
 }
 
-fn needs_raft(what: &str, mode: Mode) -> Failure {
+/// Checks the key of such a request.
+pub(super) fn check_text(request: &Request, mode: Mode) -> Result<(), Failure> {
+    let Some(key) = request.key().filter(|key| key.is_binary()) else { return Ok(()) };
+    let message = format!("a binary key needs raft mode, not {} mode: {key:?}", mode.as_str());
+    Err(Failure::new(ErrorCode::ModeMismatch, message))
+}
+
+fn needs_raft(what: &dyn Debug, mode: Mode) -> Failure {
     let mode = mode.as_str();
     let message = format!("this operation needs keys in raft mode; {what:?} is in {mode} mode");
     Failure::new(ErrorCode::ModeMismatch, message)

@@ -4,7 +4,7 @@ use crate::causal::Causal;
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::host::HostFacts;
-use crate::node::mismatch::{check_once, check_short};
+use crate::node::mismatch::{check_once, check_short, check_text};
 use crate::ops::admin::Cancel;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Element, Range, Resolve, Selection};
@@ -108,7 +108,10 @@ impl Node {
         // Raft mode checks the version itself, since its leader knows it best.
         let target = target.and_then(|mode| match mode {
             Mode::Raft => Ok(mode),
-            Mode::Broadcast | Mode::Causal => self.check_version(&call.request).map(|()| mode),
+            Mode::Broadcast | Mode::Causal => {
+                check_text(&call.request, mode)?;
+                self.check_version(&call.request).map(|()| mode)
+            }
         });
         match target {
             Ok(Mode::Broadcast) => self.step_broadcast(now, Input::Request { id, call }, effects),

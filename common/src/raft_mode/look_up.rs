@@ -32,6 +32,9 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
     Ok(match QueryOp::of(request).ok_or_else(|| unknown(request.name()))? {
         QueryOp::Get(asked) => Reply::Get(Box::new(get(state, asked)?)),
         QueryOp::List(range) => Reply::List(list(state, range)?),
+        QueryOp::Scan(scan) if scan.at_ms.is_some() => {
+            Reply::Page(state.scan(&dated(state, scan)).map_err(refused)?)
+        }
         QueryOp::Scan(scan) => Reply::Page(state.scan(scan).map_err(refused)?),
         QueryOp::Transact(_) | QueryOp::TransactFenced(_) => {
             let outcome = state.evaluate(request).map_err(refused)?;
@@ -45,9 +48,9 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
             let to = check_revision(state, to)?;
             Reply::Diff(diff(state, asked, from, to))
         }
-        QueryOp::LeaseShow(LeaseShow { lease: id, start }) => {
+        QueryOp::LeaseShow(asked @ LeaseShow { lease: id, .. }) => {
             let lease = state.leases.get(*id).ok_or_else(no_lease)?;
-            let (keys, next) = keys_of(lease, start.as_deref());
+            let (keys, next) = keys_of(lease, asked);
             let (keys, more) = (Some(keys), next.is_some());
             Reply::Lease(Lease { keys, more, next, ..told(stamp, *id, lease) })
         }
@@ -117,10 +120,17 @@ pub(super) fn as_scan(state: &State, request: &Request) -> Option<Scan> {
             (it.limit.unwrap_or(0), Some(it.from.min(it.to.unwrap_or(u64::MAX))));
         Some(scan)
     } else if let Request::Scan(scan) = request {
-        Some(scan.clone())
+        Some(dated(state, scan))
     } else {
         None
     }
+}
+
+/// The scan with the revision of its time, if it has one.
+fn dated(state: &State, scan: &Scan) -> Scan {
+    let mut dated = scan.clone();
+    dated.revision = scan.at_ms.map(|ms| revision_of(state, Moment::UnixMs(ms))).or(scan.revision);
+    dated
 }
 
 /// The revision at a point in history, if its state is still known.
@@ -235,14 +245,17 @@ fn told(stamp: Stamp, id: LeaseId, lease: &lease::Lease) -> Lease {
 }
 
 /// A page of a lease's keys, and the start of the next page.
-fn keys_of(lease: &lease::Lease, start: Option<&str>) -> (Vec<Key>, Option<Key>) {
+fn keys_of(lease: &lease::Lease, asked: &LeaseShow) -> (Vec<Key>, Option<Key>) {
     let (mut keys, mut bytes) = (Vec::new(), 0);
-    let from = (Bound::Included(start.unwrap_or_default()), Bound::Unbounded);
-    for key in lease.keys.range::<_, str>(from) {
+    let binary = asked.start_bytes();
+    let start = binary.as_deref().or(asked.start.as_deref().map(str::as_bytes)).unwrap_or_default();
+    let from = Key::from_bytes(start).map_or(Bound::Unbounded, Bound::Included);
+    let is_shown = |key: &&Key| key.as_bytes() >= start && (binary.is_some() || !key.is_binary());
+    for key in lease.keys.range((from, Bound::Unbounded)).filter(is_shown) {
         if bytes >= PAGE_BYTES_MAX {
             return (keys, Some(key.clone()));
         }
-        bytes += key.as_str().len();
+        bytes += key.as_bytes().len();
         keys.push(key.clone());
     }
     (keys, None)

@@ -36,7 +36,12 @@ impl Watch {
 
     /// The keys in raft mode from `start` up to, but not including, `end`.
     pub fn between(start: &str, end: &str) -> Self {
-        let span = crate::txn::between(start, end);
+        Self::span(crate::txn::between(start, end))
+    }
+
+    /// The keys of a span in raft mode. Events name binary keys with escapes.
+    #[doc(hidden)]
+    pub fn span(span: Span) -> Self {
         Self(Ok(admin::Watch::new(span.cover())), Some(span))
     }
 

@@ -69,6 +69,9 @@ pub(super) fn apply(
     }
     let client = &mut Client::new(globals)?;
     let now = Keys::read(client, &prefix, None)?;
+    if asked.prune && now.omits_any(client)? {
+        output.note("binary keys stay as they are; list --binary shows them");
+    }
     let mut wanted = if asked.prune { BTreeMap::new() } else { now.settings.clone() };
     for (key, value) in values {
         let lease = now.settings.get(&key).and_then(|it| it.lease);

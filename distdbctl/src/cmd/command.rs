@@ -209,6 +209,21 @@ pub(crate) struct Batch {
 }
 
 impl Command {
+    /// Whether it has `--binary`.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no such flag")]
+    pub(crate) fn is_binary(&self) -> bool {
+        match self {
+            Self::Put(it) => it.binary.is_on,
+            Self::Get(it) => it.binary.is_on,
+            Self::Delete(it) => it.binary.is_on,
+            Self::List(it) => it.binary.is_on,
+            Self::Watch(it) => it.binary.is_on,
+            Self::History(it) => it.binary.is_on,
+            Self::Lease(Lease::Show { binary, .. }) => binary.is_on,
+            _ => false,
+        }
+    }
+
     /// What it asks, if one request is all that it takes.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others take more, or ask no node")]
     pub(crate) fn into_ask(self) -> Result<Ask, Problem> {
@@ -216,19 +231,21 @@ impl Command {
             Self::Put(put) => kv::put(put),
             Self::Get(get) => kv::get(get),
             Self::Delete(delete) => kv::delete(delete),
-            Self::List(list) => kv::list(list),
+            Self::List(list) => kv::list(&list),
             Self::Incr(incr) => merging::incr(incr),
             Self::Add(add) => merging::only(merging::add(&add)?),
             Self::Remove(remove) => merging::only(merging::remove(&remove)?),
             Self::Conflicts(Conflicts::List { prefix }) => conflicts::list(prefix.as_deref()),
             Self::Conflicts(Conflicts::Show { key }) => conflicts::show(&key),
             Self::Conflicts(Conflicts::Resolve(it)) if it.take.is_none() => conflicts::resolve(it),
-            Self::History(History { key: Some(key), limit: None, .. }) => history::history(&key),
+            Self::History(History { key: Some(key), limit: None, binary, .. }) => {
+                Ok(history::history(binary.key(&key)?))
+            }
             Self::Diff(diff) => history::diff(&diff),
             Self::Compact(compact) => history::compact(&compact),
             Self::Txn(txn) => txn::txn(txn),
             Self::Lease(Lease::Grant { ttl, id, once }) => Ok(lease::grant(ttl, id).once(once)),
-            Self::Lease(Lease::Show { id }) => Ok(lease::show(id)),
+            Self::Lease(Lease::Show { id, binary }) => Ok(lease::show(id, binary)),
             Self::Lease(Lease::List) => Ok(lease::list()),
             Self::Lease(Lease::Renew { id }) => Ok(lease::renew(id)),
             Self::Lease(Lease::Revoke { id, once, if_exists }) => {

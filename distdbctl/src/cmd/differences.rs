@@ -18,6 +18,6 @@ fn difference(item: &Difference) -> Result<Vec<Vec<u8>>, Problem> {
         (_, None) => "-",
         (Some(_), Some(_)) => "~",
     };
-    let name = [mark, item.key.as_str()].map(|cell| cell.as_bytes().to_vec());
+    let name = [mark.as_bytes(), item.key.as_bytes()].map(<[u8]>::to_vec);
     Ok(name.into_iter().chain(before).chain(after).collect())
 }

@@ -32,6 +32,21 @@ pub(super) fn unescape<'a>(text: &'a [u8], word: &mut Vec<u8>) -> &'a [u8] {
     rest
 }
 
+/// Replaces all escapes. Fails with the offset of a backslash that begins none.
+pub(super) fn unescape_all(text: &[u8]) -> Result<Vec<u8>, usize> {
+    let (mut bytes, mut rest) = (Vec::new(), text);
+    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
+        let after = &rest[at + 1..];
+        bytes.extend(&rest[..at]);
+        rest = unescape(after, &mut bytes);
+        if rest.len() == after.len() {
+            return Err(text.len() - after.len() - 1);
+        }
+    }
+    bytes.extend(rest);
+    Ok(bytes)
+}
+
 /// The number at the start of `text`, and the rest.
 fn number(text: &[u8], radix: u32, digits_max: usize) -> (u32, &[u8]) {
     let digits = text.iter().take(digits_max).map_while(|byte| char::from(*byte).to_digit(radix));

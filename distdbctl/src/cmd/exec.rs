@@ -48,7 +48,9 @@ pub(super) fn exec(globals: &Globals, asked: &Exec, output: &Output) -> Result<E
     if asked.restart {
         child::close_inherited();
     }
-    let values = updates::read(Client::new(globals)?, &prefix)?;
+    let mut snapshot = updates::read(Client::new(globals)?, &prefix)?;
+    snapshot.note_omitted(output);
+    let values = snapshot.into_values();
     let variables = asked.naming.variables(&prefix, &values, output)?;
     if !asked.restart {
         globals.logins.give_up();

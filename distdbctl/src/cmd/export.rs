@@ -12,15 +12,16 @@ use common::modes::{Mode, ModeTable, Resolver};
 use common::ops::bytes::{self, Base64Bytes, TextBytes};
 use common::ops::conflict::Conflicts;
 use common::ops::failure::ErrorCode;
-use common::ops::keys::{self, Range, Read};
+use common::ops::keys::{self, Moment, Range, Read};
 use common::ops::locks::LeaseList;
 use common::ops::reply::{Get, Item, Leases, List};
 use common::ops::request::Request;
+use common::ops::span::Span;
 use common::value::Value;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::cmd::environment::{self, Naming};
-use crate::cmd::kv;
+use crate::cmd::{binary, kv};
 use crate::term::answer;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
@@ -56,6 +57,7 @@ const TTL_MS_MIN: u64 = 1_000;
 /// A key with its value in one of two ways; or one element of a set.
 #[derive(Debug, Serialize)]
 pub(super) struct Line {
+    #[serde(flatten, serialize_with = "key_field")]
     key: Key,
     /// Only `export` writes it, so it tells `import` that there must be a last line.
     mode: Mode,
@@ -86,6 +88,14 @@ impl Line {
     }
 }
 
+/// Scripts take `key` for a string, so a binary key has a field of its own.
+fn key_field<S: Serializer>(key: &Key, to: S) -> Result<S::Ok, S::Error> {
+    if key.is_binary() {
+        return to.collect_map([("key_b64", Base64Bytes::from(key.as_bytes().to_vec()))]);
+    }
+    to.collect_map([("key", key)])
+}
+
 /// The last line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -110,11 +120,10 @@ pub(crate) fn export(
         return Err(Problem::usage("--upper and --allow need --format env"));
     }
     let mut lookup = Lookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
-    let (mut lines, mut without_ttl, mut is_torn, mut is_causal) = (0, 0_u64, false, false);
-    client.pages(Request::List(range), |header, page: List| {
-        is_torn |= page.more && header.mode != Some(Mode::Raft);
-        lookup.find_ttls(&page.items)?;
-        for item in page.items {
+    let (mut lines, mut without_ttl, mut is_causal) = (0, 0_u64, false);
+    let torn = read_all(client, range, |items| {
+        lookup.find_ttls(&items)?;
+        for item in items {
             for line in lookup.lines(item)? {
                 without_ttl += u64::from(line.lease.is_some() && line.ttl_ms.is_none());
                 is_causal |= line.mode == Mode::Causal;
@@ -125,10 +134,8 @@ pub(crate) fn export(
         Ok(())
     })?;
     output.json(&Trailer { end: true, lines })?;
-    if is_torn {
-        output.note(
-            "the export is not a point-in-time snapshot: some keys are in causal or broadcast mode",
-        );
+    if let Some(why) = torn {
+        output.note(&format!("the export is not a point-in-time snapshot: {why}"));
     }
     if without_ttl > 0 {
         output.note(&format!(
@@ -147,6 +154,32 @@ pub(crate) fn export(
     Ok(Exit::DONE)
 }
 
+/// Reads the text keys, and then the binary ones. Returns why they may be of several moments.
+fn read_all(
+    client: &mut Client,
+    range: Range,
+    mut take: impl FnMut(Vec<Item>) -> Result<(), Problem>,
+) -> Result<Option<&'static str>, Problem> {
+    let (prefix, mut is_torn, mut revision) = (range.prefix.clone(), false, None);
+    client.pages(Request::List(range), |header, page: List| {
+        is_torn |= page.more && header.mode != Some(Mode::Raft);
+        revision = revision.or(header.term.and(header.revision));
+        take(page.items)
+    })?;
+    let torn = is_torn.then_some("some keys are in causal or broadcast mode");
+    let Some(at) = revision.map(Moment::Revision) else { return Ok(torn) };
+    let (has_binary, at) = match binary::has_any(client, &prefix, Some(at)) {
+        // Only a list that is under way outlasts a compaction.
+        Err(Problem { floor: Some(_), .. }) => (binary::has_any(client, &prefix, None)?, None),
+        outcome => (outcome?, Some(at)),
+    };
+    if !has_binary {
+        return Ok(torn);
+    }
+    binary::pages(client, &prefix, at, take)?;
+    Ok(torn.or(at.is_none().then_some("history was compacted, so its binary keys are newer")))
+}
+
 /// Nothing marks such a file as complete, so it is printed only when all is read.
 fn export_variables(
     client: &mut Client,
@@ -161,6 +194,7 @@ fn export_variables(
         }
         Ok(())
     })?;
+    binary::note_omitted(client, &Span::prefix(&prefix), &[None], output);
     let text = environment::to_file(&naming.variables(&prefix, &values, output)?)?;
     output.bytes(text.as_bytes()).map(|()| Exit::DONE)
 }

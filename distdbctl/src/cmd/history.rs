@@ -2,24 +2,28 @@
 
 pub(super) mod log;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args as ClapArgs;
+use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Moment};
 use common::ops::reply::{self, Compacted, Version};
 use common::ops::request::Request;
+use common::ops::span::Span;
 use common::time::millis;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::binary::{self, Binary};
 use crate::cmd::flags::Point;
 use crate::cmd::plan::{self, Keys};
 use crate::cmd::{differences, kv};
 use crate::term::answer::{self, Said, Text, or_dash};
-use crate::term::arguments::{self, duration};
+use crate::term::arguments::duration;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
+use crate::term::flags::Globals;
 use crate::term::output::Output;
 use crate::term::problem::Problem;
 
@@ -29,11 +33,13 @@ pub(crate) struct History {
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     pub(crate) key: Option<OsString>,
     /// All keys with this prefix, including deleted ones
-    #[arg(long)]
+    #[arg(long, conflicts_with = "binary")]
     pub(crate) prefix: Option<OsString>,
     /// Print only this many of the latest changes
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -51,7 +57,7 @@ pub(crate) struct Diff {
 
 impl Diff {
     /// `None` if it has a time.
-    pub(super) fn revisions(&self) -> Option<(u64, Option<u64>)> {
+    fn revisions(&self) -> Option<(u64, Option<u64>)> {
         match (self.from.moment, self.to.as_ref().map(|to| to.moment)) {
             (Moment::Revision(from), None) => Some((from, None)),
             (Moment::Revision(from), Some(Moment::Revision(to))) => Some((from, Some(to))),
@@ -71,12 +77,12 @@ pub(crate) struct Compact {
 }
 
 /// For a batch, which has only one request for it.
-pub(super) fn history(key: &OsStr) -> Result<Ask, Problem> {
-    let request = Request::History(keys::History::new(arguments::key(key)?));
-    Ok(Ask::trying(request, |reply: reply::History| {
+pub(super) fn history(key: Key) -> Ask {
+    let request = Request::History(keys::History::new(key));
+    Ask::trying(request, |reply: reply::History| {
         let lines = reply.versions.iter().map(cells).collect::<Result<_, _>>()?;
         Ok(Said::each(Text::Cells(lines), reply.versions).with_warning(log::cut_at(reply.floor)))
-    }))
+    })
 }
 
 fn cells(version: &Version) -> Result<Vec<Vec<u8>>, Problem> {
@@ -103,12 +109,25 @@ pub(super) fn diff(diff: &Diff) -> Result<Ask, Problem> {
     }))
 }
 
-/// A node compares only revisions, so both states are read.
-pub(super) fn diff_times(
-    client: &mut Client,
+/// Outside a batch, it also takes times, and says what it leaves out.
+pub(super) fn diff_any(
+    globals: &Globals,
     diff: &Diff,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
+    let span = Span::prefix(&kv::prefix(diff.prefix.as_deref())?);
+    let client = &mut Client::new(globals)?;
+    let exit = match diff.revisions() {
+        Some(_) => self::diff(diff)?.run(client, output)?,
+        None => diff_times(client, diff, output)?,
+    };
+    let moments = [Some(diff.from.moment), diff.to.as_ref().map(|to| to.moment)];
+    binary::note_omitted(client, &span, &moments, output);
+    Ok(exit)
+}
+
+/// A node compares only revisions, so both states are read.
+fn diff_times(client: &mut Client, diff: &Diff, output: &mut Output) -> Result<Exit, Problem> {
     let prefix = kv::prefix(diff.prefix.as_deref())?;
     let before = Keys::read(client, &prefix, Some(diff.from.warned(output)))?;
     let after = Keys::read(client, &prefix, diff.to.as_ref().map(|to| to.warned(output)))?;

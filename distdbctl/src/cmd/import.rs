@@ -73,8 +73,9 @@ pub(crate) fn import(
 ) -> Result<Exit, Problem> {
     let (file, on_conflict) = (import.file.as_deref(), import.on_conflict);
     let prefix = kv::prefix(import.prefix.as_deref())?;
-    let entries = Entries::new(prefix.clone(), import.partial);
+    let mut entries = Entries::new(prefix.clone(), import.partial);
     let target = Target::new(Client::new(globals)?, on_conflict, prefix)?;
+    entries.takes_binary = target.takes_binary;
     let documents = Documents::new(pipeline::open(file)?, import.from == Some(Origin::Env));
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress(bytes, output);

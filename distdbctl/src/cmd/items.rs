@@ -20,5 +20,5 @@ pub(super) fn listed(items: Vec<reply::Item>, values: bool) -> Result<Said<reply
 /// A key, and its value if that was asked for.
 pub(super) fn cells(item: &reply::Item) -> Result<Vec<Vec<u8>>, Problem> {
     let value = answer::value(&item.value, &item.value_b64)?;
-    Ok([item.key.as_str().into()].into_iter().chain(value).collect())
+    Ok([item.key.as_bytes().into()].into_iter().chain(value).collect())
 }

@@ -13,7 +13,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Range, Selection};
 use common::ops::reply;
 use common::ops::request::Request;
-use common::ops::scan::Sort;
+use common::ops::scan::{DeleteRange, Page, RangeDeleted, Sort};
 use common::ops::span::Span;
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use common::time::millis;
@@ -21,6 +21,7 @@ use common::value::Value;
 use serde::Serialize;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::binary::{self, Binary};
 use crate::cmd::flags::{Guard, PutGuard, Source, When, Writing};
 use crate::cmd::items::{listed, written};
 use crate::cmd::ranges::{self, Bounds, SortBy};
@@ -29,7 +30,7 @@ use crate::term::answer::{self, Answer, Said, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
 use crate::term::exit::Exit;
-use crate::term::flags::Freshness;
+use crate::term::flags::{Freshness, Globals};
 use crate::term::output::Output;
 use crate::term::problem::{Code, OwnCode, Problem};
 
@@ -45,14 +46,16 @@ pub(crate) struct Put {
     pub(crate) put_guard: PutGuard,
     #[command(flatten)]
     pub(crate) writing: Writing,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
 }
 
 impl Put {
     /// One without a flag.
     pub(crate) fn plain(key: &OsStr, value: &OsStr) -> Self {
         let source = Source { value: Some(value.into()), is_literal: false };
-        let (guard, put_guard, writing) = Default::default();
-        Self { key: key.into(), source, guard, put_guard, writing }
+        let (guard, put_guard, writing, binary) = Default::default();
+        Self { key: key.into(), source, guard, put_guard, writing, binary }
     }
 }
 
@@ -70,6 +73,8 @@ pub(crate) struct Get {
     pub(crate) when: When,
     #[command(flatten)]
     pub(crate) freshness: Freshness,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
 }
 
 /// The flags of `delete` that stand for its key.
@@ -92,6 +97,8 @@ pub(crate) struct Delete {
     pub(crate) guard: Guard,
     #[command(flatten)]
     pub(crate) writing: Writing,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
 }
 
 #[derive(Debug, ClapArgs)]
@@ -126,6 +133,14 @@ pub(crate) struct List {
     pub(crate) when: When,
     #[command(flatten)]
     pub(crate) freshness: Freshness,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
+}
+
+impl List {
+    fn span(&self) -> Result<Span, Problem> {
+        self.binary.span(self.prefix.as_deref(), self.start.as_deref(), self.end.as_deref())
+    }
 }
 
 /// The value is read last, after all arguments have been checked.
@@ -145,7 +160,7 @@ pub(super) fn put(put: Put) -> Result<Ask, Problem> {
         lease: guard.lease,
         ttl_ms: guard.ttl.map(millis),
         previous,
-        ..keys::Put::new(arguments::key(&put.key)?, Value::default())
+        ..keys::Put::new(put.binary.key(&put.key)?, Value::default())
     };
     let keeps = guard.keep_value || guard.keep_lease;
     check_acks(asked.takes_consensus() || keeps, asked.acks)?;
@@ -223,7 +238,7 @@ pub(super) fn get(get: Get) -> Result<Ask, Problem> {
         read: get.freshness.read(),
         context: get.context,
         at: get.when.moment(),
-        ..keys::Get::new(arguments::key(&get.key)?)
+        ..keys::Get::new(get.binary.key(&get.key)?)
     });
     Ok(if get.siblings {
         Ask::trying(request, siblings::shown)
@@ -263,25 +278,24 @@ impl Answer for reply::Get {
 }
 
 pub(super) fn delete(delete: Delete) -> Result<Ask, Problem> {
-    let selection = match (&delete.key, &delete.prefix) {
-        (Some(key), _) => Selection::Key(arguments::key(key)?),
-        (None, Some(prefix)) if prefix.is_empty() => {
-            return Err(Problem::usage("an empty --prefix would delete every key")
-                .with_hint("use --all if that is what you want"));
-        }
-        (None, Some(prefix)) => Selection::Prefix(arguments::prefix(prefix)?),
-        (None, None) => Selection::Prefix(String::new()),
-    };
-    if let Selection::Prefix(prefix) = &selection
-        && let Some(span) =
-            delete.bounds.span(prefix)?.or(delete.guard.previous.then(|| Span::prefix(prefix)))
+    let (binary, named) = (delete.binary, delete.prefix.as_deref());
+    if named.is_some_and(OsStr::is_empty) {
+        return Err(Problem::usage("an empty --prefix would delete every key")
+            .with_hint("use --all if that is what you want"));
+    }
+    if delete.key.is_none() && (delete.bounds.are_given() || delete.guard.previous || binary.is_on)
     {
+        let span = delete.bounds.span(named, binary)?;
         if !conditions(&delete.guard).is_empty() {
             return Err(Problem::usage("--if-revision and --fence don't work with a range"));
         }
         check_acks(true, delete.writing.acks())?;
         return Ok(ranges::delete(span, delete.guard.previous).once(delete.writing.once));
     }
+    let selection = match &delete.key {
+        Some(key) => Selection::Key(binary.key(key)?),
+        None => Selection::Prefix(prefix(named)?),
+    };
     let asked = keys::Delete {
         acks: delete.writing.acks(),
         context: delete.writing.context,
@@ -352,6 +366,11 @@ fn delete_of_modes(
         }
         Ok(())
     })?;
+    if binary::has_any(client, prefix, None)? {
+        let rest = Request::DeleteRange(DeleteRange::new(Span::prefix(prefix)));
+        let RangeDeleted { deleted, revision, .. } = client.ask(&rest)?;
+        (all.deleted, all.written.revision) = (all.deleted + deleted, revision);
+    }
     Ok(all)
 }
 
@@ -363,7 +382,19 @@ struct Count {
 
 /// However long the list, the memory it takes is a page's. In raft mode all pages are as of the
 /// revision of the first.
-pub(super) fn list(list: List) -> Result<Ask, Problem> {
+pub(super) fn list(list: &List) -> Result<Ask, Problem> {
+    let (sort, values) = (list.sort_by.map_or(Sort::Key, Sort::from), list.values);
+    if sort != Sort::Key || list.reverse || list.binary.is_on {
+        let mut scan = binary::scan(list.span()?, list.when.moment());
+        (scan.sort, scan.descending, scan.limit) = (sort, list.reverse, list.limit.unwrap_or(0));
+        (scan.keys_only, scan.count_only, scan.read) =
+            (list.keys, list.count, list.freshness.read());
+        return Ok(if list.count {
+            Ask::new(Request::Scan(scan), |page: Page| counted(page.count.unwrap_or(0)))
+        } else {
+            Ask::trying(Request::Scan(scan), move |page: Page| listed(page.items, values))
+        });
+    }
     let range = Range {
         prefix: prefix(list.prefix.as_deref())?,
         start: list.start.as_deref().map(arguments::prefix).transpose()?,
@@ -376,18 +407,29 @@ pub(super) fn list(list: List) -> Result<Ask, Problem> {
         at: list.when.moment(),
         ..Range::new()
     };
-    let sort = list.sort_by.map_or(Sort::Key, Sort::from);
-    if sort != Sort::Key || list.reverse {
-        return Ok(ranges::sorted(&range, sort, list.reverse, list.values));
-    }
     let request = Request::List(range);
     Ok(if list.count {
-        Ask::new(request, |reply: reply::List| {
-            Said::new(Text::plain(reply.count), Count { count: reply.count })
-        })
+        Ask::new(request, |reply: reply::List| counted(reply.count))
     } else {
-        Ask::trying(request, move |reply: reply::List| listed(reply.items, list.values))
+        Ask::trying(request, move |reply: reply::List| listed(reply.items, values))
     })
+}
+
+fn counted(count: u64) -> Said<Count> {
+    Said::new(Text::plain(count), Count { count })
+}
+
+/// Outside a batch, it also says what it leaves out.
+pub(super) fn list_any(
+    globals: &Globals,
+    list: &List,
+    output: &mut Output,
+) -> Result<Exit, Problem> {
+    let (ask, client) = (self::list(list)?, &mut Client::new(globals)?);
+    let exit = ask.run(client, output)?;
+    output.flush()?;
+    binary::note_omitted(client, &list.span()?, &[list.when.moment()], output);
+    Ok(exit)
 }
 
 /// Without one, all keys are meant.

@@ -12,6 +12,7 @@ use common::ops::status::Hello;
 use common::time::millis;
 
 use crate::cmd::ask::Ask;
+use crate::cmd::binary::Binary;
 use crate::cmd::changed::IfExists;
 use crate::cmd::flags::Once;
 use crate::term::answer::{Said, Text};
@@ -41,6 +42,8 @@ pub(crate) enum Lease {
     Show {
         /// Its id
         id: LeaseId,
+        #[command(flatten)]
+        binary: Binary,
     },
     /// List all leases
     #[command(visible_alias = "ls")]
@@ -82,13 +85,14 @@ pub(super) fn revoke(lease: LeaseId) -> Ask {
     Ask::new(Request::LeaseRevoke(NamedLease { lease }), see)
 }
 
-pub(super) fn show(lease: LeaseId) -> Ask {
-    Ask::new(Request::LeaseShow(LeaseShow::new(lease)), shown)
+pub(super) fn show(lease: LeaseId, binary: Binary) -> Ask {
+    let show = if binary.is_on { LeaseShow::from_bytes(lease, b"") } else { LeaseShow::new(lease) };
+    Ask::new(Request::LeaseShow(show), shown)
 }
 
 /// How long it lasts, and the keys, a line each.
 fn shown(lease: reply::Lease) -> Said<reply::Lease> {
-    let keys = lease.keys.iter().flatten().map(|key| vec![key.as_str().into()]);
+    let keys = lease.keys.iter().flatten().map(|key| vec![key.as_bytes().into()]);
     let row = row(&lease).into_iter().map(String::into_bytes).collect();
     let lines = [row].into_iter().chain(keys).collect();
     Said::new(Text::Cells(lines), lease)
@@ -98,17 +102,22 @@ fn shown(lease: reply::Lease) -> Said<reply::Lease> {
 pub(super) fn show_all(
     client: &mut Client,
     lease: LeaseId,
+    binary: Binary,
     output: &mut Output,
 ) -> Result<Exit, Problem> {
     let mut all: Option<reply::Lease> = None;
-    client.pages(show(lease).request, |_, page: reply::Lease| {
+    client.pages(show(lease, binary).request, |_, page: reply::Lease| {
         match &mut all {
             Some(all) => all.keys.get_or_insert_default().extend(page.keys.into_iter().flatten()),
             None => all = Some(reply::Lease { more: false, next: None, ..page }),
         }
         Ok(())
     })?;
-    output.answer(&shown(all.expect("there is one page at least")))
+    let all = all.expect("there is one page at least");
+    if !binary.is_on && all.keys.as_ref().is_some_and(|it| (it.len() as u64) < all.keys_count) {
+        output.note("not all of its keys are listed; --binary includes binary keys");
+    }
+    output.answer(&shown(all))
 }
 
 pub(super) fn list() -> Ask {

@@ -19,7 +19,7 @@ use common::ops::transaction::{Assign, Comparison, STEPS_MAX, Step, Transacted, 
 use common::sizes::LINE_BYTES_MAX;
 use common::value::Value;
 
-use crate::cmd::{differences, export, kv};
+use crate::cmd::{binary, differences, export, kv};
 use crate::term::answer;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
@@ -46,6 +46,9 @@ impl Setting {
 pub(super) struct Keys {
     prefix: String,
     modes: ModeTable,
+    at: Moment,
+    /// Whether binary keys were read, too.
+    has_binary: bool,
     /// That of the latest write to any of them. All later writes have a higher one.
     revision: u64,
     pub(super) settings: BTreeMap<Key, Setting>,
@@ -67,7 +70,24 @@ impl Keys {
             revision = revision.max(item.mod_revision);
             settings.insert(item.key.clone(), Setting::of(&item)?);
         }
-        Ok(Self { prefix: prefix.to_owned(), modes, revision, settings })
+        Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
+    }
+
+    /// Whether there were binary keys with the prefix.
+    pub(super) fn omits_any(&self, client: &mut Client) -> Result<bool, Problem> {
+        binary::has_any(client, &self.prefix, Some(self.at))
+    }
+
+    /// Reads these, too.
+    pub(super) fn add_binary(&mut self, client: &mut Client) -> Result<(), Problem> {
+        self.has_binary = true;
+        binary::pages(client, &self.prefix, Some(self.at), |items| {
+            for item in items {
+                self.revision = self.revision.max(item.mod_revision);
+                self.settings.insert(item.key.clone(), Setting::of(&item)?);
+            }
+            Ok(())
+        })
     }
 
     /// Writes what differs, unless these keys have changed since they were read, and prints it.
@@ -158,6 +178,7 @@ impl Keys {
     /// needs cluster version 3, so the keys are named instead if they are few.
     fn unless_changed(&self, mut transaction: Transaction) -> Request {
         let all = Span::prefix(&self.prefix);
+        let all = if self.has_binary { all.with_binary() } else { all };
         let no_put = Comparison::new(all.clone(), Relation::Less, Target::Mod(self.revision + 1));
         transaction.compares.push(no_put);
         if self.settings.len() > NAMED_MAX {

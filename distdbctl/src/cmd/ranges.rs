@@ -1,6 +1,6 @@
 //! What `put`, `delete` and `list` do with ranges and general transactions, in raft mode.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
 use common::ops::compare::{Relation, Target};
@@ -8,15 +8,15 @@ use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::keys;
 use common::ops::reply::{Item, Written};
 use common::ops::request::Request;
-use common::ops::scan::{DeleteRange, Page, RangeDeleted, Scan, Sort};
+use common::ops::scan::{DeleteRange, RangeDeleted, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 
 use crate::cmd::ask::Ask;
+use crate::cmd::binary::Binary;
 use crate::cmd::cut;
 use crate::cmd::items::{self, cells};
 use crate::term::answer::{self, Said, Text};
-use crate::term::arguments;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::flags::words;
@@ -35,17 +35,19 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// The keys with `prefix` within the bounds; `None` if there are no bounds.
-    pub(crate) fn span(&self, prefix: &str) -> Result<Option<Span>, Problem> {
-        let read = |it: &Option<OsString>| it.as_deref().map(arguments::prefix).transpose();
-        let (start, end) = (read(&self.start)?, read(&self.end)?);
+    pub(crate) fn are_given(&self) -> bool {
+        self.start.is_some() || self.end.is_some()
+    }
+
+    /// The keys with `prefix` within the bounds.
+    pub(crate) fn span(&self, prefix: Option<&OsStr>, binary: Binary) -> Result<Span, Problem> {
+        let (start, end) = (self.start.as_deref(), self.end.as_deref());
         // It is usually an empty variable.
-        if [&start, &end].into_iter().flatten().any(String::is_empty) {
+        if [start, end].into_iter().flatten().any(OsStr::is_empty) {
             return Err(Problem::usage("--start and --end must not be empty")
                 .with_hint("omit the flag for a range that is open at that end"));
         }
-        let is_range = start.is_some() || end.is_some();
-        Ok(is_range.then(|| Span::bounded(prefix, start.as_deref(), end.as_deref())))
+        binary.span(prefix, start, end)
     }
 }
 
@@ -63,16 +65,6 @@ words! {
         /// The value's bytes
         Value,
     }
-}
-
-/// A list in another order than that of the keys.
-pub(super) fn sorted(range: &keys::Range, sort: Sort, descending: bool, values: bool) -> Ask {
-    let keys::Range { prefix, start, end, limit, keys_only, read, at, .. } = range;
-    let mut scan = Scan::new(Span::bounded(prefix, start.as_deref(), end.as_deref()));
-    (scan.sort, scan.descending, scan.limit) = (sort, descending, limit.unwrap_or(0));
-    (scan.keys_only, scan.read) = (*keys_only, *read);
-    scan.revision = if let Some(keys::Moment::Revision(it)) = at { Some(*it) } else { None };
-    Ask::trying(Request::Scan(scan), move |page: Page| items::listed(page.items, values))
 }
 
 /// A put that keeps the value or the lease of its key.
@@ -142,9 +134,16 @@ fn deleted(done: RangeDeleted) -> Result<Said<RangeDeleted>, Problem> {
         Some(page) => (Text::Cells(rows(&page.items)?), cut::in_page(page)),
         None => (Text::plain(done.deleted), None),
     };
+    let unlisted = done.previous.as_ref().and_then(|page| done.deleted.checked_sub(page.count?));
+    let note = unlisted.filter(|count| *count > 0).map(|count| {
+        let before = done.revision - 1;
+        format!(
+            "binary keys that were also deleted: {count}; list --binary --rev {before} shows them"
+        )
+    });
     let has_deleted = done.deleted > 0;
     let said = Said::new(text, done).or(has_deleted, Exit::NO);
-    Ok(said.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning))
+    Ok(said.or(warning.is_none(), Exit::BAD_DATA).with_warning(warning.or(note)))
 }
 
 /// The key and the value of each item.

@@ -75,7 +75,7 @@ struct Keeper<'a> {
 
 impl Keeper<'_> {
     fn once(&mut self, output: &mut Output) -> Result<Exit, Problem> {
-        let text = self.fill().map_err(Unfilled::into_problem)?;
+        let text = self.fill(output).map_err(Unfilled::into_problem)?;
         Ok(match self.target.update(text, self.source.mode(), &self.runner, output)? {
             Outcome::Done => Exit::DONE,
             Outcome::ReloadFailed(exit) => exit,
@@ -129,7 +129,7 @@ impl Keeper<'_> {
     fn pass(&mut self, output: &mut Output) -> Result<(), Problem> {
         let pause = self.retry.take().map_or(RETRY_PAUSES.0, |(_, it)| RETRY_PAUSES.1.min(it * 2));
         let file = self.target.name();
-        let (trouble, needs_retry) = match self.fill() {
+        let (trouble, needs_retry) = match self.fill(output) {
             Ok(text) => {
                 let trouble = self.deliver(text, output)?;
                 let has_failed = trouble.is_some();
@@ -152,14 +152,17 @@ impl Keeper<'_> {
     }
 
     /// Reads the keys and fills the template. From then on, the keys that it has read are watched.
-    fn fill(&mut self) -> Result<Vec<u8>, Unfilled> {
+    fn fill(&mut self, output: &Output) -> Result<Vec<u8>, Unfilled> {
         let mut client = self.changes.client.another();
         let hello = match self.hello.take() {
             Some(hello) => hello,
             None => client.ask(&Request::Hello).map_err(Unfilled::Read)?,
         };
         let hello = self.hello.insert(hello);
-        let (filled, snapshot) = self.source.fill(Snapshot::new(client, hello), &hello.node);
+        let (filled, mut snapshot) = self.source.fill(Snapshot::new(client, hello), &hello.node);
+        if self.is_first && filled.is_ok() {
+            snapshot.note_omitted(output);
+        }
         let needed = snapshot.to_watch();
         if !matches!(filled, Err(Unfilled::Read(_))) && needed != self.watched {
             // Their beginning counts as a change, so nothing is missed since the read.

@@ -73,7 +73,14 @@ fn all(
         let problem = Problem::usage("an empty --prefix would revert every key");
         return Err(problem.with_hint("name a prefix, such as app/"));
     }
-    let (then, now) = (Keys::read(client, prefix, Some(at))?, Keys::read(client, prefix, None)?);
+    let (mut then, mut now) =
+        (Keys::read(client, prefix, Some(at))?, Keys::read(client, prefix, None)?);
+    // It must undo the deletion of a prefix, which includes binary keys.
+    if then.omits_any(client)? || now.omits_any(client)? {
+        then.add_binary(client)?;
+        now.add_binary(client)?;
+        output.escape_controls();
+    }
     if then.settings.is_empty() && now.settings.is_empty() {
         let message = format!("no key has the prefix {prefix:?}, and none had it then");
         return Err(Failure::new(ErrorCode::NotFound, message).into());

@@ -12,9 +12,11 @@ use common::ops::request::Request;
 use common::ops::status::Hello;
 use serde::de::IgnoredAny;
 
+use crate::cmd::binary;
 use crate::cmd::changes::SELECTIONS_MAX;
 use crate::term::answer;
 use crate::term::client::Client;
+use crate::term::output::Output;
 use crate::term::problem::{Code, Problem};
 
 /// Keys and their values, read on demand.
@@ -40,6 +42,11 @@ impl Snapshot {
     /// All that was read.
     pub(super) fn values(&self) -> &BTreeMap<Key, Vec<u8>> {
         &self.values
+    }
+
+    /// The same. It closes the connection.
+    pub(super) fn into_values(self) -> BTreeMap<Key, Vec<u8>> {
+        self.values
     }
 
     /// Those of them with a prefix, and what follows the prefix.
@@ -88,6 +95,13 @@ impl Snapshot {
         let probes = self.read.iter().filter(|_| self.is_limited).filter_map(probe);
         let probes = probes.map(Selection::Key).filter(|it| !self.read.contains(it));
         self.read.iter().cloned().chain(probes).take(SELECTIONS_MAX).collect()
+    }
+
+    /// Says if the prefixes that were read also have binary keys.
+    pub(super) fn note_omitted(&mut self, output: &Output) {
+        for selection in self.read.iter().filter(|_| self.revision.is_some()) {
+            binary::note_omitted(&mut self.client, &selection.clone().into(), &[None], output);
+        }
     }
 
     /// A list silently leaves out the keys that we may not read.

@@ -22,6 +22,7 @@ use common::ops::watching::EventKind;
 use nix::sys::signal::Signal;
 use serde::de::IgnoredAny;
 
+use crate::cmd::binary;
 use crate::cmd::watch::cursor::Cursor;
 use crate::cmd::watch::flags::{Deliver, Watch};
 use crate::cmd::watch::handing::{Batch, Hand};
@@ -44,7 +45,7 @@ pub(crate) fn watch(
     if !watch.command.is_empty() {
         child::close_inherited();
     }
-    let (selection, span) = (selection(watch)?, watch.bounds.span("")?);
+    let (selection, span) = watched(watch)?;
     let mut client = Client::lasting(globals)?;
     let mut cursor = match &watch.cursor {
         Some(path) => Some(Cursor::open(path, &mut client)?),
@@ -55,6 +56,7 @@ pub(crate) fn watch(
         Some(handled) => Some(handled + 1),
         None => watch.from,
     };
+    let range = span.clone().unwrap_or_else(|| selection.clone().into());
     let wish = Wish::new(selection, span, watch);
     if let Some(handled) = cursor.as_ref().and_then(Cursor::position) {
         let deadline = client.deadline();
@@ -70,6 +72,8 @@ pub(crate) fn watch(
         }
         hand.is_whole = false;
     }
+    // With --host, another connection would be another login.
+    let other = globals.host.is_none().then(|| client.another());
     let (mut stream, begun) = Stream::begin(client, wish, from)
         .map_err(|it| if is_initial { after_initial(it) } else { it })?;
     if let Some(cursor) = &mut cursor {
@@ -77,6 +81,9 @@ pub(crate) fn watch(
         stream.pass_over(last.clone());
         // Whatever comes next must be told after a restart, even if nothing was before.
         cursor.advance(stream.told(), last)?;
+    }
+    if let Some(mut other) = other.filter(|_| begun.mode.is_none()) {
+        binary::note_omitted(&mut other, &range, &[None], output);
     }
     if let Some(how) = stream::as_it_is(&begun.state).filter(|_| !watch.initial) {
         output.note(&format!("starting {how}"));
@@ -117,12 +124,17 @@ fn check_reached(
     }
 }
 
-fn selection(watch: &Watch) -> Result<Selection, Problem> {
-    Ok(match &watch.key {
-        None => Selection::Prefix(String::new()),
-        Some(key) if watch.prefix => Selection::Prefix(arguments::prefix(key)?),
-        Some(key) => Selection::Key(arguments::key(key)?),
-    })
+/// The keys, and their span if it takes a `watch_range`.
+fn watched(watch: &Watch) -> Result<(Selection, Option<Span>), Problem> {
+    let Watch { key, bounds, binary, .. } = watch;
+    let span = match key.as_deref() {
+        Some(key) if !watch.prefix => Span::Key(binary.key(key)?),
+        prefix if binary.is_on || bounds.are_given() => bounds.span(prefix, *binary)?,
+        prefix => {
+            return Ok((Selection::Prefix(arguments::prefix(prefix.unwrap_or_default())?), None));
+        }
+    };
+    Ok((span.cover(), (binary.is_on || bounds.are_given()).then_some(span)))
 }
 
 /// The watch to request, from any node.
@@ -145,7 +157,7 @@ impl Wish {
             |path| format!("remove {} and start again with --initial", path.display()),
         );
         Self {
-            selection: span.as_ref().map_or(selection, Span::cover),
+            selection,
             span,
             previous: watch.previous,
             only: (!only.is_empty()).then_some(only),

@@ -36,9 +36,11 @@ pub(crate) fn utf8(text: &OsStr) -> Result<&str, Problem> {
     text.to_str().ok_or_else(wrong)
 }
 
-fn key_failure(error: &KeyError) -> Failure {
+pub(crate) fn key_failure(error: &KeyError) -> Failure {
     match error {
-        KeyError::TooLong(_) => Failure::new(ErrorCode::TooLarge, error.to_string()),
+        KeyError::TooLong(_) | KeyError::BinaryTooLong(_) => {
+            Failure::new(ErrorCode::TooLarge, error.to_string())
+        }
         KeyError::Empty | KeyError::Control(_) => Failure::bad_request(error.to_string()),
     }
 }

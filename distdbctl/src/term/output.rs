@@ -26,6 +26,7 @@ pub(crate) struct Output {
     is_quiet: bool,
     is_verbose: bool,
     is_terminal: bool,
+    escapes_controls: bool,
     stdout: BufWriter<Stdout>,
 }
 
@@ -53,8 +54,14 @@ impl Output {
             is_quiet: globals.quiet,
             is_verbose: globals.verbose,
             is_terminal: io::stdout().is_terminal(),
+            escapes_controls: false,
             stdout: BufWriter::with_capacity(WRITE_BYTES, io::stdout()),
         }
+    }
+
+    /// From now on, cells have no control characters even in a pipe: a shell drops zero bytes.
+    pub(crate) fn escape_controls(&mut self) {
+        self.escapes_controls = true;
     }
 
     pub(crate) fn format(&self) -> Format {
@@ -119,6 +126,9 @@ impl Output {
                 Format::Raw => line.extend_from_slice(cell),
                 Format::Text | Format::Json => escape(cell, &mut line),
             }
+        }
+        if self.escapes_controls && self.format != Format::Raw {
+            return self.line(visible(&line).as_bytes());
         }
         self.line(&line)
     }

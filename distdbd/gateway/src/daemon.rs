@@ -56,6 +56,7 @@ pub(crate) struct Daemon {
     is_stopping: bool,
     /// Whether it accepts frames. One that does not also counts each watch as an open request.
     pub(crate) has_frames: bool,
+    pub(crate) has_binary_keys: bool,
     /// Since when it has been catching up with a leader that it has met again.
     returned_at: Option<Instant>,
 }
@@ -64,8 +65,14 @@ impl Daemon {
     /// Makes one attempt to connect to a daemon that is ready, and so has a leader.
     pub(crate) async fn connect(config: &Config) -> Result<(Self, Status), Error> {
         let (lines, writer) = Lines::open(config, &mut 0)?;
-        let mut daemon =
-            Self { lines, writer, is_stopping: false, has_frames: false, returned_at: None };
+        let mut daemon = Self {
+            lines,
+            writer,
+            is_stopping: false,
+            has_frames: false,
+            has_binary_keys: false,
+            returned_at: None,
+        };
         let wait = Call::new(Request::Wait(Condition::Stopping));
         daemon.send(&Call { id: Some(Id::Unsigned(STOP_NOTICE)), ..wait }).await;
         let mut status = if_ready(daemon.ask(Request::Status).await?)?;
@@ -75,6 +82,7 @@ impl Daemon {
         }
         let hello: Hello = daemon.ask(Request::Hello).await?;
         daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
+        daemon.has_binary_keys = hello.features.iter().any(|it| it == common::key::FEATURE);
         Ok((daemon, status))
     }
 

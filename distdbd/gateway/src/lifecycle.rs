@@ -230,6 +230,7 @@ fn settings(
         config: if daemon.has_frames { config.frames() } else { config },
         client_urls,
         may_continue: daemon.has_frames,
+        has_binary_keys: daemon.has_binary_keys,
         watches_max: limit(daemon.is_trusting() || daemon.has_frames),
         waiters_max: limit(daemon.is_trusting()),
         progress_interval: args.progress_interval,

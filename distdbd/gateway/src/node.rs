@@ -3,17 +3,19 @@
 pub(crate) mod batching;
 pub(crate) mod feed;
 pub(crate) mod inbox;
+mod text_only;
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use common::client::Error;
-use common::ops::failure::{ErrorCode, Failure};
+use common::ops::failure::{Applied, ErrorCode, Failure};
 use common::ops::put_many::PlainPut;
 use common::ops::reply::Served;
 use common::ops::request::{Call, Request};
 use common::ops::scan::Scan;
+use common::ops::span::Span;
 use common::ops::status::{RaftStatus, Status as NodeStatus};
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use distdb_client::Config;
@@ -44,6 +46,8 @@ pub(crate) struct Settings {
     pub(crate) progress_interval: Duration,
     /// Whether the daemon lets a paused watch continue after a compaction.
     pub(crate) may_continue: bool,
+    /// Whether the daemon accepts binary keys and ranges in bytes.
+    pub(crate) has_binary_keys: bool,
 }
 
 /// Invariant: term and revision only grow. They are the latest that any answer has shown.
@@ -131,6 +135,11 @@ impl Node {
         request.version() <= self.cluster_version()
     }
 
+    /// The span for a watch, in a form that the daemon accepts.
+    pub(crate) fn to_watch(&self, span: Span) -> Span {
+        if self.settings.has_binary_keys { span } else { text_only::span(&span) }
+    }
+
     /// The header of an answer at this revision.
     pub(crate) fn header(&self, revision: u64) -> Option<ResponseHeader> {
         Some(ResponseHeader {
@@ -202,6 +211,31 @@ impl Context {
         &self,
         request: Request,
     ) -> Result<(R, u64), Error> {
+        if self.node.cluster_version.load(Ordering::Relaxed) <= text_only::VERSION_MAX {
+            return Box::pin(self.ask_old_cluster(request)).await;
+        }
+        self.send(request).await
+    }
+
+    /// Only the leader knows whether the cluster still has no binary keys, so it is asked first.
+    async fn ask_old_cluster<R: DeserializeOwned>(
+        &self,
+        request: Request,
+    ) -> Result<(R, u64), Error> {
+        if self.node.settings.has_binary_keys {
+            if !request.is_binary() {
+                return self.send(request).await;
+            }
+            match self.send(request.clone()).await {
+                Err(it) if it.code() == Some(ErrorCode::Version) && it.applied() == Applied::No => {
+                }
+                outcome => return outcome,
+            }
+        }
+        self.send(text_only::request(request)?).await
+    }
+
+    async fn send<R: DeserializeOwned>(&self, request: Request) -> Result<(R, u64), Error> {
         let is_late = self.node.writes_until.get().is_some_and(|until| *until <= Instant::now());
         if is_late && request.may_change() {
             return Err(stopping());

@@ -32,7 +32,7 @@ pub(super) fn bytes_of_reply(outcome: &Result<Reply, Failure>) -> usize {
         return done.previous.as_ref().map_or(0, bytes_of_page);
     }
     let Reply::Get(get) = reply else { return SHORT_BYTES_MAX + 1 };
-    get.item.as_ref().map_or(0, bytes_of_value) + get.siblings.len() * SHORT_BYTES_MAX
+    get.item.as_ref().map_or(0, bytes_of_item) + get.siblings.len() * SHORT_BYTES_MAX
 }
 
 fn bytes_of_step(step: &StepDone) -> usize {
@@ -48,12 +48,12 @@ fn bytes_of_step(step: &StepDone) -> usize {
 }
 
 fn bytes_of_page(page: &Page) -> usize {
-    page.items.iter().map(|item| LINE_BYTES + item.key.as_str().len() + bytes_of_value(item)).sum()
+    page.items.iter().map(|item| LINE_BYTES + bytes_of_item(item)).sum()
 }
 
-fn bytes_of_value(item: &Item) -> usize {
+fn bytes_of_item(item: &Item) -> usize {
     let text = item.value.as_ref().map_or(0, TextBytes::byte_count);
-    text + item.value_b64.as_ref().map_or(0, Base64Bytes::byte_count)
+    item.key.as_bytes().len() + text + item.value_b64.as_ref().map_or(0, Base64Bytes::byte_count)
 }
 
 /// The approximate size of keys and values in a line.
@@ -64,7 +64,7 @@ pub(super) fn bytes_of_line(line: &WatchLine) -> usize {
         let bytes = [&event.value_b64, &event.previous_b64].into_iter().flatten();
         let texts = texts.map(TextBytes::byte_count);
         let bytes = bytes.map(Base64Bytes::byte_count);
-        event.key.as_str().len() + texts.chain(bytes).sum::<usize>()
+        event.key.as_bytes().len() + texts.chain(bytes).sum::<usize>()
     };
     events.iter().map(of_event).sum::<usize>() + LINE_BYTES
 }

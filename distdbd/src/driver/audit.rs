@@ -35,7 +35,7 @@ fn details(request: &Request) -> String {
         let mut shown = keys
             .iter()
             .map(|selection| match selection {
-                Selection::Key(key) => format!("{:?}", key.as_str()),
+                Selection::Key(key) => format!("{key:?}"),
                 Selection::Prefix(prefix) => format!("{prefix:?}*"),
             })
             .collect::<Vec<_>>()

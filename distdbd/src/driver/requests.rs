@@ -59,7 +59,7 @@ impl Driver {
             DaemonOp::Hello => {
                 let peer = self.clients.credentials(id.connection);
                 let mut hello = self.node.greet(self.faults.are_enabled(), peer);
-                hello.features.push(frame::FEATURE.to_owned());
+                hello.features.extend([frame::FEATURE, common::key::FEATURE].map(str::to_owned));
                 Reply::Hello(Box::new(hello))
             }
             DaemonOp::Status => {

@@ -13,9 +13,6 @@ EXCLUDED=(
     test_maintenance.py::test_disarm_alarm                 # It raises the alarm that it clears.
     test_kv.py::test_get_key_with_serializable             # It signals processes by their names.
 )
-[ "$store" = etcd ] || EXCLUDED+=(
-    test_kv.py::test_delete_range_keys # Its keys have control characters.
-)
 
 OPTIONS=(--with-cluster -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function)
 # On rare occasions, the HTTP/2 handshake with etcd stalls. A gateway gets no second try.

@@ -37,15 +37,16 @@ stop KILL apiserver
 
 if [ "$store" = distdb ]; then
     step 'keys that distdb cannot hold stop the migration'
-    for key in $'bad/\xff' $'bad/\n'; do
-        ETCDCTL_ENDPOINTS=$source_url expect OK etcdctl put "$key" v
-    done
-    refused '"bad/\xff": key is not UTF-8' "$bin/distdb-etcd" migrate --from "$source_url" backup
+    ETCDCTL_ENDPOINTS=$source_url expect OK etcdctl put "bad/$(printf %016381d 0)" v
+    refused '00"...: key is 16385 bytes long' "$bin/distdb-etcd" migrate --from "$source_url" backup
     not test -e backup
-    ETCDCTL_ENDPOINTS=$source_url expect 2 etcdctl del bad/ --prefix
+    ETCDCTL_ENDPOINTS=$source_url expect 1 etcdctl del bad/ --prefix
 fi
 
 step 'the migration keeps every pair'
+for key in $'odd/\xff' $'odd/\n' "odd/$(printf %016380d 0)"; do
+    ETCDCTL_ENDPOINTS=$source_url expect OK etcdctl put "$key" v
+done
 ETCDCTL_ENDPOINTS=$source_url dump_pairs >pairs.before
 save_for_migration "$source_url" "$dir/backup"
 stop KILL source

@@ -148,7 +148,11 @@ impl Model {
     }
 
     fn with_prefix(&self, prefix: &str) -> Vec<Key> {
-        self.keys.keys().filter(|key| key.as_str().starts_with(prefix)).cloned().collect()
+        self.keys
+            .keys()
+            .filter(|key| key.as_bytes().starts_with(prefix.as_bytes()))
+            .cloned()
+            .collect()
     }
 
     pub(super) fn add(&mut self, key: &Key, delta: i64) -> Result<i64, Refused> {
@@ -221,7 +225,7 @@ impl Model {
             }
             Request::List(Range { prefix, limit, .. }) => {
                 let keys = self.with_prefix(prefix);
-                let mut keys = keys.iter();
+                let mut keys = keys.iter().filter(|key| !key.is_binary());
                 let limit = limit.filter(|limit| *limit > 0).unwrap_or(u64::MAX);
                 let first = (0..limit).map_while(|_| keys.next());
                 let items = first.map(|key| (key.clone(), self.keys[key].clone())).collect();

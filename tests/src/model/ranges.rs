@@ -105,7 +105,7 @@ impl Model {
     fn remove_span(&mut self, delete: &DeleteRange) -> Result<(u64, Option<Rows>), Refused> {
         delete.span.key().map_or(Ok(()), |key| self.check_mode(key))?;
         let previous = self.previous(delete.previous, delete.span.clone());
-        let all = within(&self.keys, &delete.span);
+        let all = within(&self.keys, &delete.span.with_binary());
         Ok((all.iter().filter_map(|(key, _)| self.remove(key)).count() as u64, previous))
     }
 
@@ -153,7 +153,7 @@ impl Model {
 
 fn rank(sort: Sort, (key, item): &(Key, Item)) -> (u64, Vec<u8>) {
     match sort {
-        Sort::Key => (0, key.as_str().into()),
+        Sort::Key => (0, key.as_bytes().into()),
         Sort::Version => (item.version, Vec::new()),
         Sort::Create => (item.create_revision, Vec::new()),
         Sort::Mod => (item.mod_revision, Vec::new()),
@@ -162,6 +162,6 @@ fn rank(sort: Sort, (key, item): &(Key, Item)) -> (u64, Vec<u8>) {
 }
 
 fn within(keys: &Keys, span: &Span) -> Vec<(Key, Item)> {
-    let its = keys.iter().filter(|(key, _)| span.contains(key.as_str()));
+    let its = keys.iter().filter(|(key, _)| span.has(key));
     its.map(|(key, item)| (key.clone(), item.clone())).collect()
 }

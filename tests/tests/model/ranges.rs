@@ -34,10 +34,17 @@ fn any_plain_put() -> impl Strategy<Value = PlainPut> {
 
 fn any_span() -> impl Strategy<Value = Span> {
     let bound = || select(&["", "a", "a\0", "b", "c/", "c/y", "z"]).prop_map(str::to_owned);
+    let bytes = || {
+        prop_oneof![
+            bound().prop_map(String::into_bytes),
+            any_key().prop_map(|it| it.as_bytes().to_vec())
+        ]
+    };
     prop_oneof![
         any_key().prop_map(Span::Key),
         any_prefix().prop_map(|prefix| Span::prefix(&prefix)),
         (bound(), option::of(bound())).prop_map(|(start, end)| Span::Range { start, end }),
+        (bytes(), option::of(bytes())).prop_map(|(start, end)| Span::Bytes { start, end }),
     ]
 }
 

@@ -6,7 +6,7 @@ use crate::client::decode;
 use crate::client::error::Error;
 use crate::modes::Mode;
 use crate::ops::keys::Moment;
-use crate::ops::reply::ReplyLine;
+use crate::ops::reply::{Lease, ReplyLine};
 use crate::ops::request::Request;
 
 /// What a reply says about the next page.
@@ -36,6 +36,10 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
     if let Request::Scan(scan) = request {
         return Ok(scan.rest(&decode::result(line)?).map(|rest| *scan = rest).is_some());
     }
+    if let Request::LeaseShow(show) = request {
+        let Lease { next, .. } = decode::result(line)?;
+        return Ok(next.map(|next| *show = show.rest(&next)).is_some());
+    }
     let reply: ReplyLine<Page> = decode::reply(line)?;
     let Page { next, count, to } = reply.result.expect("a success has a result");
     let (start, revision) = match next {
@@ -57,7 +61,6 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
         Request::Conflicts(conflicts) => conflicts.start = start,
         Request::Diff(diff) => (diff.start, diff.to) = (start, to),
         Request::History(history) => history.from = revision,
-        Request::LeaseShow(show) => show.start = start,
         Request::LeaseList(list) => list.start = start.and_then(|start| start.parse().ok()),
         _ => return Ok(false),
     }

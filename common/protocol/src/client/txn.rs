@@ -75,17 +75,18 @@ fn narrowed(Transaction { compares, then, otherwise }: &Transaction) -> Option<T
 
 fn op_of(step: &Step) -> Option<Request> {
     let selection = |span| match span {
-        Span::Key(key) => Selection::Key(key),
-        Span::Range { start, .. } => Selection::Prefix(start),
+        Span::Key(key) => Some(Selection::Key(key)),
+        Span::Range { start, .. } => Some(Selection::Prefix(start)),
+        Span::Bytes { .. } => None,
     };
     let op = match step.clone() {
         Step::Put(Assign { key, value, lease, previous, .. }) => {
             Request::Put(Put { lease, previous, ..Put::new(key, value?) })
         }
         Step::DeleteRange(DeleteRange { span, previous }) => {
-            Request::Delete(Delete { previous, ..Delete::new(selection(span)) })
+            Request::Delete(Delete { previous, ..Delete::new(selection(span)?) })
         }
-        Step::Scan(Scan { span, .. }) => match selection(span) {
+        Step::Scan(Scan { span, .. }) => match selection(span)? {
             Selection::Key(key) => Request::get(key, None),
             Selection::Prefix(prefix) => Request::List(Range { prefix, ..Range::new() }),
         },

@@ -19,7 +19,7 @@ use serde::Deserialize;
 
 use crate::client::watch::position::Position;
 use crate::client::{Error, Machine, Output, Patience, Policy, decode};
-use crate::key::Key;
+use crate::key::{Key, text_prefix};
 use crate::ops::Id;
 use crate::ops::admin::{Cancel, FilteredWatch};
 use crate::ops::failure::{ErrorCode, Failure};
@@ -395,7 +395,7 @@ fn start_of(request: &mut Request) -> Option<&mut Option<u64>> {
 /// means that the node is behind or cut off, which a watch waits for.
 pub fn has_reached(selection: &Selection, revision: u64) -> Request {
     let prefix = match selection {
-        Selection::Key(key) => key.to_string(),
+        Selection::Key(key) => text_prefix(key.as_bytes()).to_owned(),
         Selection::Prefix(prefix) => prefix.clone(),
     };
     let (limit, read, min_revision) = (Some(1), Some(Read::Seen), Some(revision));

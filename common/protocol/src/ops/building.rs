@@ -25,7 +25,8 @@ from_fields! {
     KeyMeta(create_revision: u64, mod_revision: u64, version: u64, lease: Option<LeaseId>);
     ListedMember(member: MemberStatus, client_urls: Vec<String>, one_way: bool);
     MemberList(members: Vec<ListedMember>);
-    Page(items: Vec<Item>, count: Option<u64>, more: bool, cut: bool, revision: Option<u64>);
+    Page(items: Vec<Item>, count: Option<u64>, more: bool, cut: bool, revision: Option<u64>,
+        omitted: Option<u64>);
     Progressed(revision: u64, latest: u64, fresh: bool);
     RangeDeleted(deleted: u64, previous: Option<Page>, revision: u64, duplicate: bool);
     Transacted(succeeded: bool, results: Vec<StepDone>, revision: u64, duplicate: bool);

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::de::{Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::key::Key;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::frame;
 use crate::sizes::{self, VALUE_JSON_BYTES_MAX};
@@ -129,6 +130,15 @@ fn is_text(bytes: &[u8]) -> bool {
 #[doc(hidden)]
 pub fn line_bytes(value: &[u8]) -> usize {
     if is_told_as_text(value) { escaped_bytes(value) } else { sizes::base64(value.len()) }
+}
+
+/// The same for a key.
+#[doc(hidden)]
+pub fn key_line_bytes(key: &Key) -> usize {
+    if key.is_binary() {
+        return sizes::base64(key.as_bytes().len()) + sizes::BINARY_KEY_ENVELOPE_BYTES;
+    }
+    escaped_bytes(key.as_bytes())
 }
 
 /// The value in the two members, if there is one.

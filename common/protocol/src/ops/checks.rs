@@ -12,7 +12,7 @@ use crate::ops::locks::{Sharing, check_ttl};
 use crate::ops::members::key_failure;
 use crate::ops::range_watch::WatchRange;
 use crate::ops::request::Request;
-use crate::ops::touch::Keys;
+use crate::ops::touch::{Action, Keys};
 
 /// With a shorter interval, a quiet watch would cause constant traffic.
 const PROGRESS_MIN: Duration = Duration::from_millis(10);
@@ -23,9 +23,11 @@ impl Request {
     pub(super) fn check(&self) -> Result<(), Failure> {
         use Request as R;
         self.view().try_each(|touch| check_keys(touch.keys))?;
+        self.check_binary()?;
         match self {
             R::Put(put) => put.check(),
             R::Delete(delete) => delete.check(),
+            R::Scan(it) if it.revision.and(it.at_ms).is_some() => Err(one_of("revision", "at_ms")),
             R::Txn(txn) => txn.check(),
             R::Transact(it) => it.check(),
             R::TransactFenced(it) => it.check(),
@@ -55,6 +57,16 @@ impl Request {
             | R::Modes | R::Live | R::Ready | R::Health | R::Explain(_) | R::Sync(_)
             | R::Fault(_) | R::Trace(_) | R::Inspect(_) => Ok(()),
         }
+    }
+
+    /// The name of a lock is a text, and `watch` reports only text keys.
+    fn check_binary(&self) -> Result<(), Failure> {
+        let Some(touch) = self.view().only() else { return Ok(()) };
+        let is_binary = matches!(touch.keys, Keys::One(key) if key.is_binary());
+        if is_binary && (touch.action == Action::Name || self.is_watch()) {
+            return Err(Failure::bad_request(format!("{} accepts no binary key", self.name())));
+        }
+        Ok(())
     }
 }
 

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::identity::LeaseId;
-use crate::key::Key;
+use crate::key::{Encoded, Key};
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Read, one_of};
-use crate::ops::members::{Member, Members, Object, members};
+use crate::ops::members::{Group, Member, Members, Object, members};
 use crate::value::Value;
 
 /// A shorter lease would end before its holder could renew it.
@@ -28,11 +28,62 @@ members! {
     NamedLease(lease: LeaseId) {}
 }
 
-members! {
-    /// Reads how long a lease still lasts, and which keys it has.
-    LeaseShow(lease: LeaseId) {
-        /// The first key of the page.
-        start: Option<String> = None,
+/// Reads how long a lease still lasts, and which keys it has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseShow {
+    pub lease: LeaseId,
+    /// The first key of the page.
+    pub start: Option<String>,
+}
+
+/// Begins a `start` that is given in bytes; their base64 follows. Programs build [`LeaseShow`]
+/// themselves, so it can't have another field. No text key begins like this.
+const BYTES_MARK: &str = "\0b64:";
+
+impl LeaseShow {
+    /// The request for the first page of its text keys.
+    pub fn new(lease: LeaseId) -> Self {
+        Self { lease, start: None }
+    }
+
+    /// The request for its keys from these bytes on, including binary keys.
+    pub fn from_bytes(lease: LeaseId, start: &[u8]) -> Self {
+        Self { lease, start: Some(format!("{BYTES_MARK}{}", Encoded::of(start).b64)) }
+    }
+
+    /// Its start, if that is given in bytes.
+    #[doc(hidden)]
+    pub fn start_bytes(&self) -> Option<Vec<u8>> {
+        Encoded { b64: self.start.as_ref()?.strip_prefix(BYTES_MARK)?.to_owned() }.decode().ok()
+    }
+
+    /// The request for the page that begins with `next`.
+    #[doc(hidden)]
+    pub fn rest(&self, next: &Key) -> Self {
+        match self.start_bytes() {
+            Some(_) => Self::from_bytes(self.lease, next.as_bytes()),
+            None => Self { lease: self.lease, start: Some(next.to_string()) },
+        }
+    }
+}
+
+/// - `lease` (string): Required.
+/// - `start` (string): The first key of the page.
+impl Group for LeaseShow {
+    fn read(from: &mut Members<'_>) -> Result<Self, Failure> {
+        let lease = from.require("lease")?;
+        Ok(match from.read_encoded("start")? {
+            Some(start) => Self::from_bytes(lease, &start),
+            None => Self { lease, start: from.take("start")? },
+        })
+    }
+
+    fn write(&self, to: &mut Object) {
+        self.lease.put("lease", to);
+        match self.start_bytes() {
+            Some(start) => to.json("start", "", &Encoded::of(&start)),
+            None => self.start.put("start", to),
+        }
     }
 }
 

@@ -11,10 +11,11 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use crate::key::Encoded;
 use crate::ops::bytes::{Base64Bytes, TextBytes, needs_escape};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::members::json::Json;
-use crate::sizes::FIELD_BYTES_MAX;
+use crate::sizes::{FIELD_BYTES_MAX, KEY_JSON_BYTES_MAX};
 
 /// A type that fills one or more members of a JSON object.
 pub(crate) trait Member: Sized {
@@ -182,6 +183,18 @@ impl<'a> Members<'a> {
                 .map(Some)
                 .map_err(|error| self.wrong(name, &error.to_string())),
         }
+    }
+
+    /// Takes a key, a prefix or a bound, if it is given in bytes: `{"b64":"..."}`.
+    pub(crate) fn read_encoded(&mut self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
+        let found = self.left.iter().find(|it| matches!(it, (its, Json::Object(_)) if its == name));
+        let Some((_, json)) = found else { return Ok(None) };
+        if json.text_bytes() > KEY_JSON_BYTES_MAX {
+            let failure = self.wrong(name, "too long; the limit is 16,384 bytes");
+            return Err(Failure { code: ErrorCode::TooLarge, ..failure });
+        }
+        let bytes = self.read_long::<Encoded>(name, "")?.map(|it| it.decode()).transpose();
+        bytes.map_err(|error| self.wrong(name, &format!("invalid base64: {error}")))
     }
 
     /// Takes a list of objects.

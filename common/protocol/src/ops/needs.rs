@@ -78,14 +78,17 @@ impl Limited<'_> {
 
     fn require(self, right: Right, keys: Keys<'_>) -> Result<(), Failure> {
         let selection = keys.cover();
-        let (kind, keys) = match &selection {
-            Selection::Key(key) => ("", key.as_str()),
-            Selection::Prefix(prefix) => ("the prefix ", prefix.as_str()),
+        let text = match &selection {
+            Selection::Key(key) => key.as_str(),
+            Selection::Prefix(prefix) => prefix,
         };
-        if self.rules.give(self.user, right, keys) {
+        if self.rules.give(self.user, right, text) {
             return Ok(());
         }
-        Err(self.lacks(&format!("{right} for {kind}{keys:?}")))
+        Err(self.lacks(&match selection {
+            Selection::Key(key) => format!("{right} for {key:?}"),
+            Selection::Prefix(prefix) => format!("{right} for the prefix {prefix:?}"),
+        }))
     }
 
     /// The failure for a missing permission.

@@ -132,6 +132,12 @@ impl Request {
         self.view().any(|it| it.value.is_some_and(is_long) || it.expected.is_some_and(is_long))
     }
 
+    /// Whether it names a binary key, or a range in bytes.
+    #[doc(hidden)]
+    pub fn is_binary(&self) -> bool {
+        self.view().any(|touch| touch.is_binary())
+    }
+
     /// The value that it writes.
     pub fn value(&self) -> Option<&Value> {
         self.view().only().filter(Touch::writes)?.value

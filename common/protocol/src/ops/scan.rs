@@ -33,6 +33,9 @@ members! {
         max_mod_revision: u64 = 0,
         /// Reads the state after this revision.
         revision: Option<u64> = None,
+        /// Reads the state at this time, in Unix milliseconds; not in a transaction.
+        #[serde(skip)]
+        at_ms: Option<u64> = None,
         /// Continues after this key, the last one of the previous page.
         after: Option<Key> = None,
         /// Not in a transaction.
@@ -70,6 +73,7 @@ impl Scan {
         page.cut.then(|| Self {
             limit: self.limit.saturating_sub(page.items.len() as u64),
             revision: page.revision,
+            at_ms: None,
             after: page.items.last().map(|item| &item.key).or(self.after.as_ref()).cloned(),
             ..self.clone()
         })
@@ -94,6 +98,10 @@ pub struct Page {
     /// The revision that was read. In a transaction it is there only with `cut`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
+    /// With `count_only`, outside a transaction: the number of binary keys that a range of texts
+    /// leaves out, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omitted: Option<u64>,
 }
 
 impl Page {

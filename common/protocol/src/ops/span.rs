@@ -2,22 +2,28 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::key::{Key, check_prefix};
+use crate::key::{Encoded, Key, check_prefix, text_prefix};
 use crate::modes::end_of;
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Selection, one_of};
 use crate::ops::members::{Member, Members, Object, key_failure};
-use crate::sizes::KEY_BYTES_MAX;
 
 /// One key, or a range of keys in the order of their bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Span {
     Key(Key),
     /// The keys from `start` up to, and without, `end`. The bounds are any texts, not only keys.
+    /// Reads, conditions and watches see only its text keys. A deletion removes binary keys, too.
     Range {
         start: String,
         /// `None` if the range has no end.
         end: Option<String>,
+    },
+    /// The same with bounds of any bytes, and with [binary keys](crate::key). In a write, it needs
+    /// cluster version 3.
+    Bytes {
+        start: Vec<u8>,
+        end: Option<Vec<u8>>,
     },
 }
 
@@ -33,55 +39,95 @@ impl Span {
         Self::Range { start: start.unwrap_or_default().max(prefix).to_owned(), end }
     }
 
+    /// The same as [`Self::bounded`], including binary keys.
+    pub fn bytes(prefix: &[u8], start: Option<&[u8]>, end: Option<&[u8]>) -> Self {
+        let end = end.map(<[u8]>::to_vec).into_iter().chain(end_of_bytes(prefix)).min();
+        Self::Bytes { start: start.unwrap_or_default().max(prefix).to_vec(), end }
+    }
+
+    /// The same range with its binary keys.
+    #[doc(hidden)]
+    pub fn with_binary(&self) -> Self {
+        let Self::Range { start, end } = self else { return self.clone() };
+        // Between a prefix and the next text there may be bytes that don't have the prefix.
+        let prefix = if *end == end_of(start) { start } else { self.shared_prefix() };
+        Self::bytes(prefix.as_bytes(), Some(start.as_bytes()), end.as_deref().map(str::as_bytes))
+    }
+
     /// The key, if it is only one.
     pub fn key(&self) -> Option<&Key> {
+        self.bounds().err()
+    }
+
+    /// The start and the end of a range, or else the only key.
+    #[doc(hidden)]
+    #[inline]
+    pub fn bounds(&self) -> Result<(&[u8], Option<&[u8]>), &Key> {
         match self {
-            Self::Key(key) => Some(key),
-            Self::Range { .. } => None,
+            Self::Key(key) => Err(key),
+            Self::Range { start, end } => Ok((start.as_bytes(), end.as_deref().map(str::as_bytes))),
+            Self::Bytes { start, end } => Ok((start, end.as_deref())),
         }
+    }
+
+    /// Whether it leaves out the binary keys between its bounds.
+    #[doc(hidden)]
+    pub fn is_text_only(&self) -> bool {
+        matches!(self, Self::Range { .. })
     }
 
     /// Whether `key` belongs to it.
     pub fn contains(&self, key: &str) -> bool {
-        match self {
-            Self::Key(one) => one.as_str() == key,
-            Self::Range { start, end } => {
-                start.as_str() <= key && end.as_deref().is_none_or(|end| key < end)
-            }
-        }
+        self.encloses(key.as_bytes())
+    }
+
+    /// The same for a key that may be binary.
+    pub fn has(&self, key: &Key) -> bool {
+        self.encloses(key.as_bytes()) && !(key.is_binary() && self.is_text_only())
     }
 
     /// Whether a key may belong to both.
     pub fn overlaps(&self, other: &Self) -> bool {
         let first = self.start().max(other.start());
-        self.contains(first) && other.contains(first)
+        self.encloses(first) && other.encloses(first)
     }
 
     /// The key, or the longest prefix that all keys of the range have. Access rules go by that.
     pub fn cover(&self) -> Selection {
-        let (start, end) = match self {
-            Self::Key(key) => return Selection::Key(key.clone()),
-            Self::Range { end: None, .. } => return Selection::Prefix(String::new()),
-            Self::Range { start, end: Some(end) } => (start, end),
-        };
-        let mut length = 0;
-        for (at, letter) in start.char_indices() {
-            let longer = &start[..at + letter.len_utf8()];
-            let covers = end.starts_with(longer) || end_of(longer).is_none_or(|it| *end <= it);
-            if !covers || letter.is_control() || longer.len() > KEY_BYTES_MAX {
-                break;
-            }
-            length = longer.len();
-        }
-        Selection::Prefix(start[..length].to_owned())
+        let prefix = || Selection::Prefix(self.shared_prefix().to_owned());
+        self.key().cloned().map_or_else(prefix, Selection::Key)
     }
 
-    fn start(&self) -> &str {
-        match self {
-            Self::Key(key) => key.as_str(),
-            Self::Range { start, .. } => start,
+    fn shared_prefix(&self) -> &str {
+        let Ok((start, Some(end))) = self.bounds() else { return "" };
+        let after = |prefix: &str| match self.is_text_only() {
+            true => end_of(prefix).map(String::into_bytes),
+            false => end_of_bytes(prefix.as_bytes()),
+        };
+        let covers = |prefix: &&str| {
+            end.starts_with(prefix.as_bytes()) || after(prefix).is_none_or(|it| *end <= *it)
+        };
+        let text = text_prefix(start);
+        let prefixes = text.char_indices().map(|(at, letter)| &text[..at + letter.len_utf8()]);
+        prefixes.take_while(covers).last().unwrap_or_default()
+    }
+
+    fn encloses(&self, bytes: &[u8]) -> bool {
+        match self.bounds() {
+            Ok((start, end)) => start <= bytes && end.is_none_or(|end| bytes < end),
+            Err(key) => key.as_bytes() == bytes,
         }
     }
+
+    fn start(&self) -> &[u8] {
+        self.bounds().map_or_else(Key::as_bytes, |(start, _)| start)
+    }
+}
+
+/// The first bytes after all that begin with `prefix`.
+fn end_of_bytes(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat())
 }
 
 impl From<Key> for Span {
@@ -106,20 +152,26 @@ impl From<Selection> for Span {
 impl Member for Span {
     fn take(from: &mut Members<'_>, _: &str) -> Result<Option<Self>, Failure> {
         let key: Option<Key> = from.take("key")?;
-        let prefix: Option<String> = from.take("prefix")?;
-        let start: Option<String> = from.take("start")?;
-        let end: Option<String> = from.take("end")?;
+        let prefix: Option<Bound> = from.take("prefix")?;
+        let start: Option<Bound> = from.take("start")?;
+        let end: Option<Bound> = from.take("end")?;
         let given = [("prefix", &prefix), ("start", &start), ("end", &end)];
+        let is_binary = given.iter().any(|(_, it)| matches!(it, Some(Bound::Bytes(_))));
         match (key, given.into_iter().find(|(_, it)| it.is_some())) {
             (Some(key), None) => Ok(Some(Self::Key(key))),
             (Some(_), Some((other, _))) => Err(one_of("key", other)),
             (None, None) => Err(from.missing("key`, `prefix`, `start` or `end")),
+            (None, Some(_)) if is_binary => {
+                let [prefix, start, end] = given.map(|(_, it)| it.as_ref().map(Bound::bytes));
+                Ok(Some(Self::bytes(prefix.unwrap_or_default(), start, end)))
+            }
             (None, Some(_)) => {
-                let prefix = prefix.as_deref().unwrap_or_default();
+                let [prefix, start, end] = given.map(|(_, it)| it.as_ref().and_then(Bound::text));
+                let prefix = prefix.unwrap_or_default();
                 check_prefix(prefix).map_err(|error| {
                     key_failure(from.wrong("prefix", &error.to_string()), error)
                 })?;
-                Ok(Some(Self::bounded(prefix, start.as_deref(), end.as_deref())))
+                Ok(Some(Self::bounded(prefix, start, end)))
             }
         }
     }
@@ -131,6 +183,45 @@ impl Member for Span {
                 start.put("start", to);
                 end.put("end", to);
             }
+            Self::Bytes { start, end } => {
+                Bound::Bytes(start.clone()).put("start", to);
+                end.clone().map(Bound::Bytes).put("end", to);
+            }
+        }
+    }
+}
+
+/// A prefix, a start or an end, as a line has it.
+enum Bound {
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+impl Bound {
+    fn text(&self) -> Option<&str> {
+        if let Self::Text(text) = self { Some(text) } else { None }
+    }
+
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Text(text) => text.as_bytes(),
+            Self::Bytes(bytes) => bytes,
+        }
+    }
+}
+
+impl Member for Bound {
+    fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
+        Ok(match from.read_encoded(name)? {
+            Some(bytes) => Some(Self::Bytes(bytes)),
+            None => from.take(name)?.map(Self::Text),
+        })
+    }
+
+    fn put(&self, name: &str, to: &mut Object) {
+        match self {
+            Self::Text(text) => text.put(name, to),
+            Self::Bytes(bytes) => to.json(name, "", &Encoded::of(bytes)),
         }
     }
 }
@@ -156,6 +247,27 @@ mod tests {
         #[test]
         fn a_prefix_has_the_keys_that_begin_with_it(prefix in TEXT, key in TEXT) {
             prop_assert_eq!(Span::prefix(&prefix).contains(&key), key.starts_with(&prefix));
+        }
+    }
+
+    /// After `¿` and after the last character come bytes that are no UTF-8.
+    #[test]
+    fn no_binary_key_escapes_a_prefix_or_a_cover() {
+        let texts = ["", "a", "a\0", "a¿", "a¿z", "aÀ", "a\u{10ffff}", "b", "\u{10ffff}"];
+        let tails: [&[u8]; 4] = [b"\0", b"\xc2\xc0", b"\xc3", b"\xff"];
+        let keys = texts.map(|text| tails.map(|tail| [text.as_bytes(), tail].concat())).concat();
+        for key in keys.iter().map(|bytes| Key::from_bytes(bytes).expect("a key")) {
+            for start in texts {
+                let has_it = key.as_bytes().starts_with(start.as_bytes());
+                assert_eq!(Span::prefix(start).with_binary().has(&key), has_it, "{start} {key}");
+                for end in texts {
+                    let text = Span::bounded("", Some(start), Some(end));
+                    let bytes = Span::bytes(b"", Some(start.as_bytes()), Some(end.as_bytes()));
+                    assert!(!text.has(&key));
+                    assert!(!text.with_binary().has(&key) || text.cover().contains(&key));
+                    assert!(!bytes.has(&key) || bytes.cover().contains(&key));
+                }
+            }
         }
     }
 

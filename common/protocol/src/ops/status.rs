@@ -18,7 +18,8 @@ pub struct Hello {
     pub node: NodeName,
     /// The cluster id, once the node has one.
     pub cluster: Option<ClusterId>,
-    /// The replication modes, `faults` if these are enabled, and `frames` if these are accepted.
+    /// The replication modes, `faults` if these are enabled, and `frames` and `binary_keys` if these
+    /// are accepted.
     pub features: Vec<String>,
     pub limits: Limits,
     /// The credentials of the client that asks, as reported by the kernel.

@@ -118,6 +118,13 @@ impl<'a> Touch<'a> {
         self.action == Action::Store && self.value.is_none() && !self.is_numeric
     }
 
+    /// Whether it names a binary key, or a range in bytes.
+    pub(super) fn is_binary(&self) -> bool {
+        matches!(self.keys, Keys::Span(Span::Bytes { .. }))
+            || self.keys.key().is_some_and(Key::is_binary)
+            || self.scan.is_some_and(|scan| scan.after.as_ref().is_some_and(Key::is_binary))
+    }
+
     /// Whether it may change the keys.
     pub fn writes(&self) -> bool {
         match self.action {

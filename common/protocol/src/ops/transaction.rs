@@ -241,6 +241,9 @@ impl Step {
             Self::Scan(scan) if scan.read.is_some() || scan.min_revision.is_some() => Err(
                 Failure::bad_request("in a transaction, scan accepts no `read` or `min_revision`"),
             ),
+            Self::Scan(scan) if scan.at_ms.is_some() => {
+                Err(Failure::bad_request("in a transaction, scan accepts no `at_ms`"))
+            }
             Self::Incr(it) if *it != (Incr { delta: it.delta, ..Incr::new(it.key.clone()) }) => {
                 Err(Failure::bad_request("in a transaction, incr accepts only `key` and `delta`"))
             }

@@ -32,6 +32,7 @@ const FEATURES: &[Feature] = &[
         name: "a fenced transaction",
         is_used_by: |it| matches!(it, Request::TransactFenced(_)) && it.is_write(),
     },
+    Feature { version: 3, name: "a binary key", is_used_by: |it| it.is_binary() && it.is_write() },
     Feature {
         version: 2,
         name: "a general transaction",

@@ -68,7 +68,11 @@ impl State {
 
     /// The cost of one page.
     pub(crate) fn cost_of_scan(&self, scan: &Scan) -> u64 {
-        let Ok(bounds) = bounds_of(&scan.span) else { return scan.revision.map_or(0, |_| PAST) };
+        let Ok(mut bounds) = bounds_of(&scan.span) else {
+            return scan.revision.map_or(0, |_| PAST);
+        };
+        // A count also tells how many binary keys it leaves out.
+        bounds.is_text_only &= !scan.count_only;
         let Summary { len, bytes, .. } = self.store.items().summary(bounds);
         let changed = scan.revision.map_or(0, |revision| {
             self.history.len_after(revision).min(len + self.history.deletions().summary(bounds).len)
@@ -101,6 +105,7 @@ impl State {
             Keys::Span(span) => span,
             Keys::One(_) | Keys::Prefix(_) => &Span::from(touch.keys.cover()),
         };
+        let span = if touch.writes() { &span.with_binary() } else { span };
         let (keys, bytes) = match bounds_of(span).map(|it| self.store.items().summary(it)) {
             Ok(Summary { len, bytes, .. }) => (len as u64, bytes),
             Err(key) => (1, self.store.get(key).map_or(0, |item| item.bytes().len() as u64)),

@@ -3,6 +3,7 @@
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::state::{Execution, State};
 use crate::modes::{MODES_MAX, Mode, Rule};
+use crate::ops::span::Span;
 
 impl State {
     /// Checks that a key is in raft mode: its mode may have changed since the request.
@@ -48,8 +49,16 @@ impl State {
         if after.len() > MODES_MAX {
             return Err(Refused::TooManyModes);
         }
-        let next = |from: &str| self.store.range(prefix, Some(from)).next().map(|(key, _)| key);
-        let moves = !Rule::Raft.may_become(rule) && after.has_key_in_row(prefix, next);
+        let moves = !Rule::Raft.may_become(rule) && self.has_keys_of_row(prefix);
         if moves { Err(Refused::HasKeys) } else { Ok(()) }
+    }
+
+    /// Whether a key has this prefix, but no longer one of the mode table.
+    fn has_keys_of_row(&self, prefix: &str) -> bool {
+        let count = |prefix: &str| self.count(&Span::bytes(prefix.as_bytes(), None, None), None);
+        let is_longer = |row: &&String| row.starts_with(prefix) && *row != prefix;
+        let mut longer: Vec<_> = self.modes.rows().keys().filter(is_longer).collect();
+        longer.dedup_by(|inner, outer| inner.starts_with(outer.as_str()));
+        count(prefix) > longer.iter().map(|row| count(row)).sum()
     }
 }

@@ -23,7 +23,7 @@ impl State {
         &'a self,
         span: &'a Span,
         revision: Option<u64>,
-        from: Option<&'a str>,
+        from: Option<&'a [u8]>,
         descending: bool,
     ) -> Box<dyn Iterator<Item = Row<'a>> + 'a> {
         let then = move |key: &'a Key| Some((key, self.held_at(key, revision)?));
@@ -75,6 +75,13 @@ impl State {
         Box::new(merge(there, gone.map(|(key, _)| key), false).map(|(key, _)| key))
     }
 
+    /// Whether a span leaves out binary keys, now or at any kept revision.
+    pub(super) fn may_omit(&self, span: &Span) -> bool {
+        let Some(texts) = bounds_of(span).ok().filter(|it| it.is_text_only) else { return false };
+        let all = Bounds { is_text_only: false, ..texts };
+        self.store.items().summary(all).binary + self.history.deletions().summary(all).binary > 0
+    }
+
     pub(super) fn held_at(&self, key: &Key, revision: Option<u64>) -> Option<&Item> {
         match revision {
             Some(revision) => self.history.at(&self.store, key, revision),
@@ -85,10 +92,11 @@ impl State {
 
 /// The bounds of a range, or else the only key.
 pub(super) fn bounds_of(span: &Span) -> Result<Bounds<'_>, &Key> {
-    match span {
-        Span::Key(key) => Err(key),
-        Span::Range { start, end } => Ok(Bounds { start: Some(start), end: end.as_deref() }),
-    }
+    span.bounds().map(|(start, end)| Bounds {
+        start: Some(start),
+        end,
+        is_text_only: span.is_text_only(),
+    })
 }
 
 /// Existing and deleted keys, in their common order.

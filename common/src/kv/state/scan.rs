@@ -8,13 +8,13 @@ use crate::kv::page::{ITEM_LINE_BYTES, PAGE_ITEMS_MAX};
 use crate::kv::state::State;
 use crate::kv::state::range::Row;
 use crate::kv::store::Item;
-use crate::ops::bytes::line_bytes;
+use crate::ops::bytes::{key_line_bytes, line_bytes};
 use crate::ops::keys::at_most;
 use crate::ops::scan::{Page, Scan, Sort};
-use crate::sizes::{KEY_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
+use crate::sizes::{KEY_JSON_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 
 /// What a page takes in its line: the longest item fits.
-const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + 2 * KEY_BYTES_MAX + RAFT_VALUE_JSON_BYTES_MAX;
+const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + KEY_JSON_BYTES_MAX + RAFT_VALUE_JSON_BYTES_MAX;
 
 /// All rows of a sorted scan, so that its later pages need no sorting.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Budget {
     /// Takes the bytes for a row, if there are enough.
     fn take(&mut self, (key, item): Row<'_>, keys_only: bool) -> bool {
         let value = if keys_only { 0 } else { line_bytes(item.bytes()) };
-        let bytes = ITEM_LINE_BYTES + line_bytes(key.as_str().as_bytes()) + value;
+        let bytes = ITEM_LINE_BYTES + key_line_bytes(key) + value;
         self.bytes.checked_sub(bytes).map(|left| self.bytes = left).is_some()
     }
 }
@@ -83,7 +83,13 @@ impl State {
     /// The first page of a scan.
     pub(crate) fn scan(&self, scan: &Scan) -> Result<Page, Refused> {
         let rows = self.rows(scan, &mut Budget::of(PAGE_LINE_BYTES))?;
-        Ok(Rows { revision: scan.revision.or(Some(self.revision)), ..rows }.into_page())
+        let mut page = Rows { revision: scan.revision.or(Some(self.revision)), ..rows }.into_page();
+        if let Some(texts) = page.count.filter(|_| scan.count_only && self.may_omit(&scan.span)) {
+            let mut all = scan.clone();
+            all.span = scan.span.with_binary();
+            page.omitted = Some(self.count_visible(&all) - texts).filter(|count| *count > 0);
+        }
+        Ok(page)
     }
 
     /// Sorts the rows of all pages of a scan.
@@ -135,10 +141,7 @@ impl State {
     pub(super) fn rows(&self, scan: &Scan, budget: &mut Budget) -> Result<Rows, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
         let last = self.last_told(scan)?;
-        let count = (budget.counts && scan.after.is_none()).then(|| match scan.visible.first() {
-            None => self.count(&scan.span, scan.revision),
-            Some(_) => self.visible(scan).count() as u64,
-        });
+        let count = (budget.counts && scan.after.is_none()).then(|| self.count_visible(scan));
         if budget.looks.is_some() {
             budget.look_at(count.unwrap_or_else(|| self.looks_of_rest(scan)))?;
         }
@@ -152,10 +155,17 @@ impl State {
         Ok(Rows { count, ..rows })
     }
 
+    fn count_visible(&self, scan: &Scan) -> u64 {
+        match scan.visible.first() {
+            None => self.count(&scan.span, scan.revision),
+            Some(_) => self.visible(scan).count() as u64,
+        }
+    }
+
     /// The rows that the user may see. If they are sorted by key, they begin at the scan's position.
     fn visible<'a>(&'a self, scan: &'a Scan) -> impl Iterator<Item = Row<'a>> {
         let is_by_key = scan.sort == Sort::Key;
-        let from = scan.after.as_ref().filter(|_| is_by_key).map(Key::as_str);
+        let from = scan.after.as_ref().filter(|_| is_by_key).map(Key::as_bytes);
         let descending = is_by_key && scan.descending;
         self.walk(&scan.span, scan.revision, from, descending)
             .take_while(move |(key, _)| descending || scan.visible.reaches(key.as_str()))
@@ -182,7 +192,7 @@ impl State {
         let Some(key) = scan.after.as_ref().filter(|_| scan.sort != Sort::Key) else {
             return Ok(None);
         };
-        let is_its = scan.span.contains(key.as_str()) && scan.visible.shows(key.as_str());
+        let is_its = scan.span.has(key) && scan.visible.shows(key.as_str());
         let item = self.held_at(key, scan.revision).filter(|_| is_its);
         item.map(|item| Some((key, item))).ok_or(Refused::NoKey)
     }

@@ -232,7 +232,7 @@ impl State {
             Chosen::Step(Step::DeleteRange(DeleteRange { span, previous, .. })) => {
                 self.check_span(span)?;
                 let previous = self.previous(*previous, || span.clone(), run)?;
-                let keys = self.keys_to_delete(span, &mut run.budget)?;
+                let keys = self.keys_to_delete(&span.with_binary(), &mut run.budget)?;
                 let deleted = keys.len() as u64;
                 for key in keys {
                     self.remove_at(key, EventKind::Delete, revision, run.author);

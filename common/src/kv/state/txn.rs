@@ -50,7 +50,7 @@ impl State {
                     self.check_raft(key.as_str())?;
                     OpOutcome::Get { key: key.clone(), item: items.pop().map(|(_, item)| item) }
                 }
-                Span::Range { .. } => {
+                Span::Range { .. } | Span::Bytes { .. } => {
                     let goes_on = items.len() as u64 == scan.limit;
                     let next = items.pop_if(|_| goes_on).map(|(key, _)| key);
                     OpOutcome::List { items, next }

@@ -137,7 +137,7 @@ impl State {
 
     /// The keys with a prefix that are in raft mode.
     pub(super) fn raft_keys(&self, prefix: &str) -> Vec<Key> {
-        let span = Span::prefix(prefix);
+        let span = Span::bytes(prefix.as_bytes(), None, None);
         let keys = self.within(&span, None).map(|(key, _)| key);
         keys.filter(|key| self.check_raft(key.as_str()).is_ok()).cloned().collect()
     }

@@ -77,7 +77,7 @@ struct Told<'a> {
 impl Shape {
     /// Whether it gets this change of a key in its selection.
     pub(super) fn wants(&self, kind: EventKind, key: &Key) -> bool {
-        self.kinds.contains(kind) && self.span.as_ref().is_none_or(|it| it.contains(key.as_str()))
+        self.kinds.contains(kind) && self.span.as_ref().map_or(!key.is_binary(), |it| it.has(key))
     }
 
     /// Adds a change to a line. Returns whether it fits.

@@ -40,7 +40,7 @@ pub(super) fn export(
         broadcast.range(prefix, None).map(|(key, _, it)| (key, Mode::Broadcast, None, it.clone())),
     );
     rows.retain(|(key, mode, ..)| state.modes.mode_of(key.as_str()) == *mode);
-    rows.sort_by_key(|(key, ..)| *key);
+    rows.sort_by_key(|(key, ..)| (key.is_binary(), *key));
     let lines = rows.len() as u64;
     for (key, mode, ttl_ms, value) in rows {
         let is_element = state.modes.resolver_of(key.as_str()) == Some(Resolver::Set);

@@ -25,11 +25,11 @@ const SETTLE: Duration = Duration::from_millis(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// All keys with the prefix; those in raft mode at one revision.
-pub(super) fn read(mut client: Client, prefix: &str) -> Result<BTreeMap<Key, Vec<u8>>, Problem> {
+pub(super) fn read(mut client: Client, prefix: &str) -> Result<Snapshot, Problem> {
     let hello = client.ask(&Request::Hello)?;
     let mut snapshot = Snapshot::new(client, &hello);
     snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
-    Ok(snapshot.values().clone())
+    Ok(snapshot)
 }
 
 pub(super) struct Updates(Arc<Shared>);
@@ -57,7 +57,7 @@ impl Updates {
             loop {
                 let values = changes.wait_silently().and_then(|()| {
                     thread::sleep(SETTLE);
-                    read(changes.client.another(), &prefix)
+                    read(changes.client.another(), &prefix).map(Snapshot::into_values)
                 });
                 let is_news = std::mem::replace(&mut was_readable, values.is_ok());
                 match values {

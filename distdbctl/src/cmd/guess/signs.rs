@@ -46,6 +46,8 @@ impl Setting {
                 let message = "--rev 0 is not the latest revision, as it is in etcdctl".to_owned();
                 vec![Guess::new(Moment::Start, message).meaning(|line| line.without_flag("--rev"))]
             }
+            // A probe would not understand the escapes.
+            _ if command.is_binary() => Vec::new(),
             // A probe would see the present.
             Command::Get(Get { when, .. }) | Command::List(List { when, .. })
                 if when.rev.is_some() || when.at.is_some() =>

@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 18] = files![
+const TOPICS: [&str; 19] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -27,6 +27,7 @@ const TOPICS: [&str; 18] = files![
     "recover",
     "upgrading",
     "limits",
+    "binary",
     "glossary",
     "jinja",
     "protocol",

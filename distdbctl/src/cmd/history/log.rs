@@ -17,9 +17,8 @@ use distdb_client::raw::Clock;
 use serde::Serialize;
 
 use crate::cmd::history::{History, cells};
-use crate::cmd::{export, kv, plan};
+use crate::cmd::{binary, export, kv, plan};
 use crate::term::answer::{Said, Text};
-use crate::term::arguments;
 use crate::term::client::{Client, decode};
 use crate::term::exit::Exit;
 use crate::term::output::Output;
@@ -50,8 +49,18 @@ pub(in crate::cmd) fn print(
 ) -> Result<Exit, Problem> {
     let limit = asked.limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
     let (floor, rows) = match &asked.key {
-        Some(key) => of_key(client, &arguments::key(key)?, limit)?,
-        None => of_prefix(client, &kv::prefix(asked.prefix.as_deref())?, limit)?,
+        Some(key) => of_key(client, &asked.binary.key(key)?, limit)?,
+        None => {
+            let prefix = kv::prefix(asked.prefix.as_deref())?;
+            let (floor, rows) = of_prefix(client, &prefix, limit)?;
+            binary::note_omitted(
+                client,
+                &Span::prefix(&prefix),
+                &[Some(Moment::Revision(floor)), None],
+                output,
+            );
+            (floor, rows)
+        }
     };
     let shown = &rows[rows.len().saturating_sub(limit)..];
     if shown.len() < limit || shown.first().is_some_and(|row| row.version.revision < floor) {

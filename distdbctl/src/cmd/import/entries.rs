@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use common::key::Key;
+use common::key::{Key, KeyError};
 use common::modes::Mode;
 use common::ops::failure::{ErrorCode, Failure};
 use common::value::Value;
@@ -28,6 +28,8 @@ pub(crate) struct Entries {
     prefix: String,
     /// Whether what another store holds, and distdb can't, is left out.
     is_partial: bool,
+    /// Whether the cluster can store binary keys.
+    pub(super) takes_binary: bool,
     waiting: VecDeque<Entry>,
     has_had_any: bool,
     pub(super) remarks: Remarks,
@@ -36,7 +38,7 @@ pub(crate) struct Entries {
 impl Entries {
     pub(crate) fn new(prefix: String, is_partial: bool) -> Self {
         let (waiting, remarks) = Default::default();
-        Self { prefix, is_partial, waiting, has_had_any: false, remarks }
+        Self { prefix, is_partial, takes_binary: false, waiting, has_had_any: false, remarks }
     }
 
     pub(crate) fn add(
@@ -45,17 +47,43 @@ impl Entries {
         key: &str,
         value: Vec<u8>,
     ) -> Result<&mut Entry, Problem> {
-        let wrong = |code, why: String| {
-            Problem::from(Failure::new(code, format!("line {line}, key {}: {why}", shown(key))))
-        };
-        let value =
-            Value::try_from(value).map_err(|it| wrong(ErrorCode::TooLarge, it.to_string()))?;
         let whole = if self.prefix.is_empty() || key.is_empty() {
             Key::try_from(key)
         } else {
             Key::try_from(format!("{}{key}", self.prefix).as_str())
         };
+        self.push(line, key, whole, value)
+    }
+
+    /// The same for a key that was encoded, and so may be binary.
+    pub(super) fn add_bytes(
+        &mut self,
+        line: u64,
+        key: &[u8],
+        value: Vec<u8>,
+    ) -> Result<&mut Entry, Problem> {
+        let prefix = if key.is_empty() { "" } else { &self.prefix };
+        let whole = Key::from_bytes(&[prefix.as_bytes(), key].concat());
+        self.push(line, &String::from_utf8_lossy(key), whole, value)
+    }
+
+    fn push(
+        &mut self,
+        line: u64,
+        key: &str,
+        whole: Result<Key, KeyError>,
+        value: Vec<u8>,
+    ) -> Result<&mut Entry, Problem> {
+        let wrong = |code, why: String| {
+            Problem::from(Failure::new(code, format!("line {line}, key {}: {why}", shown(key))))
+        };
+        let value =
+            Value::try_from(value).map_err(|it| wrong(ErrorCode::TooLarge, it.to_string()))?;
         let whole = whole.map_err(|it| wrong(ErrorCode::BadRequest, it.to_string()))?;
+        if whole.is_binary() && !self.takes_binary {
+            let why = "a binary key needs raft mode and cluster version 3 (upgrade finalize)";
+            return Err(wrong(ErrorCode::Version, why.to_owned()));
+        }
         let is_glued = |it: fn(char) -> bool| self.prefix.ends_with(it) && key.starts_with(it);
         if is_glued(char::is_alphanumeric) || is_glued(|it| it == '/') {
             self.remarks.add(Remark::Glued, whole.as_str());
@@ -73,10 +101,7 @@ impl Entries {
         key: &[u8],
         value: Vec<u8>,
     ) -> Result<(), Problem> {
-        let added = match str::from_utf8(key) {
-            Ok(key) => self.add(line, key, value).map(drop),
-            Err(_) => Err(wrong(line, &format!("the key {} is not UTF-8", key.escape_ascii()))),
-        };
+        let added = self.add_bytes(line, key, value).map(drop);
         if added.is_err() && self.is_partial {
             self.remarks.add(Remark::Unfit, &String::from_utf8_lossy(key));
             return Ok(());

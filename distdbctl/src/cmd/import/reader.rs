@@ -112,7 +112,7 @@ impl Reader {
 
     fn object(&mut self, text: &str, object: Object, lines: &mut Lines) -> Result<(), Problem> {
         let (has_key, has_value) =
-            (object.has_any(&["key"]), object.has_any(&["value", "value_b64"]));
+            (object.has_any(&["key", "key_b64"]), object.has_any(&["value", "value_b64"]));
         let (line, from) = (lines.line, self.from);
         match from {
             Some(Origin::Flat) => self.flat(&object, lines),

@@ -9,6 +9,7 @@
 //! list     {"key":"a","value":"1","create_revision":2,"mod_revision":2,"version":1}
 //! ```
 
+use common::key::Key;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
@@ -18,7 +19,8 @@ use crate::cmd::import::remarks::{Remark, shown};
 use crate::term::problem::Problem;
 
 /// The fields that are read.
-const OWN_FIELDS: [&str; 7] = ["key", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];
+const OWN_FIELDS: [&str; 8] =
+    ["key", "key_b64", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];
 
 /// What `list`, `get` and etcd tell besides.
 const HISTORY_FIELDS: [&str; 4] = ["create_revision", "mod_revision", "version", "found"];
@@ -102,14 +104,15 @@ impl<'a> Record<'a> {
 
     /// Adds its entry, and returns its key.
     pub(super) fn read(&self, dialect: Dialect, entries: &mut Entries) -> Result<String, Problem> {
-        let Some(key) = self.object.get("key") else {
+        let encoded = self.object.get("key_b64").filter(|_| dialect == Dialect::Plain);
+        let Some(key) = self.object.get("key").or(encoded) else {
             return Err(wrong(self.line, "expected an object with `key` and `value`"));
         };
         if let Some(name) = OWN_FIELDS.iter().find(|name| self.count(name) > 1) {
             return Err(wrong(self.line, &format!("the field `{name}` occurs twice")));
         }
         let key = match dialect {
-            Dialect::Plain => self.plain(self.key(key)?, entries)?,
+            Dialect::Plain => self.plain(key, entries)?,
             Dialect::Consul => self.consul(self.key(key)?, entries)?,
             Dialect::Etcd => self.etcd(entries)?,
         };
@@ -141,7 +144,12 @@ impl<'a> Record<'a> {
         self.object.get("value").is_some()
     }
 
-    fn plain(&self, key: String, entries: &mut Entries) -> Result<String, Problem> {
+    fn plain(&self, key: &RawValue, entries: &mut Entries) -> Result<String, Problem> {
+        let binary = self.binary_key()?;
+        let key = match &binary {
+            Some(bytes) => bytes.escape_ascii().to_string(),
+            None => self.key(key)?,
+        };
         let wrong = |why: &str| wrong(self.line, &format!("key {} {why}", shown(&key)));
         let value = match (self.object.get("value"), self.object.get("value_b64")) {
             (Some(_), Some(_)) => return Err(wrong("has both `value` and `value_b64`")),
@@ -158,7 +166,10 @@ impl<'a> Record<'a> {
         };
         let (mode, ttl_ms) = (self.field("mode")?, self.ttl_ms()?);
         let element = self.field("element")?.unwrap_or(false);
-        let entry = entries.add(self.line, &key, value)?;
+        let entry = match binary {
+            Some(bytes) => entries.add_bytes(self.line, &bytes, value)?,
+            None => entries.add(self.line, &key, value)?,
+        };
         (entry.mode, entry.element, entry.ttl_ms) = (mode, element, ttl_ms);
         Ok(key)
     }
@@ -187,6 +198,22 @@ impl<'a> Record<'a> {
 
     fn key(&self, key: &RawValue) -> Result<String, Problem> {
         object::text(key).map_err(|why| wrong(self.line, &format!("the key {why}")))
+    }
+
+    /// `export` writes it as `key_b64`, and `list --binary` as an object.
+    fn binary_key(&self) -> Result<Option<Vec<u8>>, Problem> {
+        let wrong = |why| wrong(self.line, why);
+        match (self.object.get("key"), self.object.get("key_b64")) {
+            (Some(_), Some(_)) => Err(wrong("the entry has both `key` and `key_b64`")),
+            (None, Some(key)) => {
+                decoded(key).map(Some).ok_or_else(|| wrong("`key_b64` is not base64"))
+            }
+            (key, None) => {
+                let key = key.filter(|key| object::is_nested(key));
+                let key = key.and_then(|key| serde_json::from_str::<Key>(key.get()).ok());
+                Ok(key.map(|key| key.as_bytes().to_vec()))
+            }
+        }
     }
 
     /// etcd leaves out an empty value, and Consul's HTTP API writes null.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use common::client::pipeline::Asked;
-use common::client::retry::Awaits;
+use common::client::retry::{Awaits, modes_of};
 use common::key::Key;
 use common::modes::{Mode, ModeTable, Resolver};
 use common::ops::compare::Conditions;
@@ -11,13 +11,13 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{self, Element, Range};
 use common::ops::reply;
 use common::ops::request::{Call, Request};
+use common::ops::status::Status;
 use common::value::Value;
 
-use crate::cmd::export::modes;
 use crate::cmd::import::entries::Entry;
 use crate::cmd::import::existing::Existing;
 use crate::cmd::import::flags::OnConflict;
-use crate::term::client::Client;
+use crate::term::client::{Client, decode};
 use crate::term::problem::{Code, Problem};
 
 /// The cluster that takes the keys.
@@ -29,6 +29,7 @@ pub(super) struct Target {
     there: BTreeSet<Key>,
     existing: Existing,
     skipped: u64,
+    pub(super) takes_binary: bool,
 }
 
 /// What a request is about.
@@ -46,7 +47,10 @@ impl Target {
         prefix: String,
     ) -> Result<Self, Problem> {
         client.connect(Awaits::Known, client.deadline())?;
-        let (modes, mut there) = (modes(&mut client)?, BTreeSet::new());
+        let status: Status = client.ask(&Request::Status)?;
+        let (modes, mut there) =
+            (modes_of(&status).ok_or_else(decode::contradictory)?, BTreeSet::new());
+        let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
         let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
         for (prefix, _) in rows.filter(|_| on_conflict != OnConflict::Overwrite) {
             let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
@@ -58,7 +62,15 @@ impl Target {
                 if it.code == Code::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
             })?;
         }
-        Ok(Self { client, on_conflict, modes, there, existing: Existing::new(prefix), skipped: 0 })
+        Ok(Self {
+            client,
+            on_conflict,
+            modes,
+            there,
+            existing: Existing::new(prefix),
+            skipped: 0,
+            takes_binary,
+        })
     }
 
     /// The number of entries that took no request.

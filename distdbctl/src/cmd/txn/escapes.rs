@@ -1,7 +1,5 @@
 //! Backslashes in quoted words.
 
-use super::dollar_quote;
-
 /// The text between double quotes. `\n`, `\t`, `\\`, `\"` and `\'` are escapes; any other backslash
 /// stays, as regular expressions need it. Also returns a warning if more or less was probably meant.
 pub(super) fn double_quoted(body: &str) -> (String, Option<String>) {
@@ -54,20 +52,4 @@ fn is_escape_elsewhere(after: &str) -> bool {
         || after.starts_with("e[")
         || (after.starts_with('x') && is_hex(2))
         || (after.starts_with('u') && is_hex(4))
-}
-
-/// The bytes of a text with the escapes of C, as in a shell's `$'...'` and in Go's strings. Fails
-/// with the offset of a backslash that begins none.
-pub(super) fn c_style(body: &str) -> Result<Vec<u8>, usize> {
-    let (mut bytes, mut rest) = (Vec::new(), body.as_bytes());
-    while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
-        let after = &rest[at + 1..];
-        bytes.extend(&rest[..at]);
-        rest = dollar_quote::unescape(after, &mut bytes);
-        if rest.len() == after.len() {
-            return Err(body.len() - after.len() - 1);
-        }
-    }
-    bytes.extend(rest);
-    Ok(bytes)
 }

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use super::escapes;
+use super::{dollar_quote, escapes};
 
 /// An error or a warning, and the position in the text that it is about. Both numbers begin at 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -263,8 +263,8 @@ impl<'a> Words<'a> {
                 warning.into_iter().for_each(|what| self.warn(start, what));
                 text.into_bytes()
             }
-            (_, _) => escapes::c_style(&lines).map_err(|_| {
-                let offset = escapes::c_style(body).err().unwrap_or(0);
+            (_, _) => dollar_quote::unescape_all(lines.as_bytes()).map_err(|_| {
+                let offset = dollar_quote::unescape_all(body.as_bytes()).err().unwrap_or(0);
                 let what = "unknown escape; write \\\\ for a backslash";
                 self.remark(start + opening.len() + offset, what)
             })?,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use clap::{Args as ClapArgs, ValueEnum};
 use common::ops::watching::EventKind;
 
+use crate::cmd::binary::Binary;
 use crate::cmd::ranges::Bounds;
 use crate::term::flags::words;
 
@@ -19,6 +20,8 @@ pub(crate) struct Watch {
     pub(crate) prefix: bool,
     #[command(flatten)]
     pub(crate) bounds: Bounds,
+    #[command(flatten)]
+    pub(crate) binary: Binary,
     /// Begin at this revision
     #[arg(long, value_name = "N", conflicts_with = "initial")]
     pub(crate) from: Option<u64>,
@@ -35,7 +38,7 @@ pub(crate) struct Watch {
     #[arg(long)]
     pub(crate) initial: bool,
     /// Store the position in FILE, and continue from there next time
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "binary")]
     pub(crate) cursor: Option<PathBuf>,
     /// Stop with exit code 69 if the node loses contact with the majority
     #[arg(long)]
@@ -50,7 +53,7 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "WHAT", value_enum, default_value_t, requires = "command")]
     pub(crate) deliver: Deliver,
     /// The command to run for changes
-    #[arg(last = true, value_name = "CMD")]
+    #[arg(last = true, value_name = "CMD", conflicts_with = "binary")]
     pub(crate) command: Vec<OsString>,
 }
 

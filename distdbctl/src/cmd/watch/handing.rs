@@ -255,7 +255,7 @@ impl Answer for WatchEvent {
     fn text(&self) -> Result<Text, Problem> {
         let value = answer::value(&self.value, &self.value_b64)?;
         let previous = answer::value(&self.previous, &self.previous_b64)?;
-        let name = [self.kind.as_str(), self.key.as_str()].map(|cell| cell.as_bytes().to_vec());
+        let name = [self.kind.as_str().as_bytes(), self.key.as_bytes()].map(<[u8]>::to_vec);
         // The value before stands in the fourth cell, whatever the third is.
         let value = value.or(previous.as_ref().map(|_| Vec::new()));
         Ok(Text::Cells(vec![name.into_iter().chain(value).chain(previous).collect()]))

@@ -6,10 +6,23 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 /// etcd's sort keeps the order of equal items only for up to twelve.
-const KEYS: [&str; 11] = ["/", "a", "a/", "a/1", "a/2", "a0", "b", "b/x y", "c", "é", "\u{10ffff}"];
+const KEYS: [&[u8]; 12] = [
+    b"\0",
+    b"a",
+    b"a\0",
+    b"a/",
+    b"a/1",
+    b"a/\n",
+    b"a\xff",
+    b"b/x y",
+    &[b'c'; 1_025],
+    "é".as_bytes(),
+    "\u{10ffff}".as_bytes(),
+    b"\xff\xff",
+];
 
-/// Bounds that are no keys.
-const BOUNDS: [&[u8]; 7] = [b"\0", b"\0", b"a\0", b"a\xff", b"\xc3", b"\xff", b"b0"];
+/// Further bounds.
+const BOUNDS: [&[u8]; 7] = [b"\0", b"\0", b"a0", b"a\xff\0", b"\xc3", b"\xff", b"b0"];
 
 const VALUES: [&[u8]; 5] = [b"", b"1", b"10", b"\"text\"\n", b"\xff\0"];
 

@@ -1,6 +1,6 @@
 //! etcd's Election service.
 
-use distdb_client::Watch;
+use common::ops::span::Span;
 
 use crate::api::queue::{Claim, first_of, next_change, without_code};
 use crate::api::{keys, kv};
@@ -63,16 +63,16 @@ pub(crate) async fn observe(
             Err(status) if status == Status::COMPACTED => continue,
             found => found?,
         };
-        let watch = match &found.kv {
+        let span = match &found.kv {
             Some(pair) => {
                 if told.replace(pair.clone()).as_ref() != Some(pair) {
                     sink.send(&found).await;
                 }
-                Watch::key(&String::from_utf8_lossy(&pair.key))
+                keys::key(&pair.key)?.into()
             }
-            None => Watch::prefix(prefix.as_str()),
+            None => Span::bytes(prefix.as_bytes(), None, None),
         };
-        revision = next_change(&context, watch, &found.header).await?;
+        revision = next_change(&context, span, &found.header).await?;
     }
 }
 

@@ -109,8 +109,8 @@ pub(crate) async fn time_to_live(
 ) -> Result<LeaseTimeToLiveResponse, Status> {
     let gone = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
     let mut response = gone.clone();
-    let start = (!request.keys).then(|| char::MAX.to_string());
-    let mut next = keys::lease(request.id).map(|lease| LeaseShow { lease, start });
+    let start = if request.keys { "" } else { "\u{10ffff}" }.as_bytes();
+    let mut next = keys::lease(request.id).map(|lease| LeaseShow::from_bytes(lease, start));
     while let Some(show) = next {
         let Some(lease) = if_alive::<Lease>(context.ask(Request::LeaseShow(show)).await)? else {
             response = gone;
@@ -121,8 +121,8 @@ pub(crate) async fn time_to_live(
         response.granted_ttl = granted(&lease);
         let attached = lease.keys.iter().flatten().filter(|_| request.keys);
         response.keys.extend(attached.map(keys::key_bytes));
-        let start = lease.next.filter(|_| request.keys).map(|key| key.to_string());
-        next = start.map(|start| LeaseShow { lease: lease.lease, start: Some(start) });
+        let start = lease.next.filter(|_| request.keys);
+        next = start.map(|start| LeaseShow::from_bytes(lease.lease, start.as_bytes()));
     }
     Ok(LeaseTimeToLiveResponse { header: context.node.latest_header(), ..response })
 }

@@ -6,6 +6,7 @@
 //! deleted.
 
 use bytes::Bytes;
+use common::ops::span::Span;
 use distdb_client::Watch;
 
 use crate::api::{keys, kv, lease, txn};
@@ -86,8 +87,7 @@ impl Claim {
                 return Ok(header.filter(|_| kvs.iter().any(is_own)));
             };
             waiting.0.get_or_insert_with(arm);
-            next_change(context, Watch::key(&String::from_utf8_lossy(&before.key)), &header)
-                .await?;
+            next_change(context, keys::key(&before.key)?.into(), &header).await?;
         }
     }
 
@@ -163,11 +163,12 @@ pub(super) fn first_of(name: &[u8]) -> RangeRequest {
 /// Waits for the first change after a read, and returns its revision; 0 if it was compacted.
 pub(super) async fn next_change(
     context: &Context,
-    watch: Watch,
+    span: Span,
     read: &Option<ResponseHeader>,
 ) -> Result<i64, Status> {
     let _counted = context.node.admit_waiter()?;
-    let watch = watch.from(revision_of(read).cast_unsigned() + 1);
+    let watch =
+        Watch::span(context.node.to_watch(span)).from(revision_of(read).cast_unsigned() + 1);
     let waited = async {
         let mut watcher = context.node.client().watch(watch).await?;
         while let Some(changes) = watcher.next().await {

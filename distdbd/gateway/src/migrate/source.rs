@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use common::access::Actor;
 use common::backup::builder::{Builder, Entry, Item, Source};
@@ -35,6 +35,9 @@ const TTL_MAX: i64 = 366 * 24 * 3_600;
 /// The most keys or leases that are named if they can't be copied as they are.
 const NAMED_MAX: usize = 1_000;
 
+/// A longer key is named by its beginning.
+const SHOWN_BYTES_MAX: usize = 256;
+
 /// What etcd has at one revision.
 pub(super) struct Copy {
     pub(super) builder: Builder,
@@ -59,7 +62,9 @@ impl Refused {
     fn add(&mut self, key: &[u8], why: &anyhow::Error) {
         self.count += 1;
         if self.lines.len() < NAMED_MAX {
-            self.lines.push(format!("\"{}\": {why}", key.escape_ascii()));
+            let (shown, rest) = key.split_at(key.len().min(SHOWN_BYTES_MAX));
+            let dots = if rest.is_empty() { "" } else { "..." };
+            self.lines.push(format!("\"{}\"{dots}: {why}", shown.escape_ascii()));
         }
     }
 
@@ -160,9 +165,8 @@ impl Copy {
 }
 
 fn entry(kv: &KeyValue) -> Result<Entry> {
-    let Ok(key) = std::str::from_utf8(&kv.key) else { bail!("key is not UTF-8") };
     let value = Value::try_from(kv.value.clone())?;
-    let mut entry = Entry::new(Key::try_from(key)?, value, kv.mod_revision.try_into()?);
+    let mut entry = Entry::new(Key::from_bytes(&kv.key)?, value, kv.mod_revision.try_into()?);
     (entry.create_revision, entry.version) =
         (kv.create_revision.try_into()?, kv.version.try_into()?);
     entry.lease = LeaseId(kv.lease.cast_unsigned()).or_none();

@@ -134,8 +134,8 @@ impl<P: Part> Batch<P> {
 
 /// Whether no part would fare better alone, or must not be sent again.
 fn concerns_all(error: &Error) -> bool {
-    use ErrorCode::{Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp};
-    let of_a_part = [Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp];
+    use ErrorCode::{Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version};
+    let of_a_part = [Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version];
     error.applied() != Applied::No || !error.code().is_some_and(|code| of_a_part.contains(&code))
 }
 
@@ -176,7 +176,7 @@ impl Part for Scan {
 mod tests {
     use common::key::Key;
     use common::ops::request::Call;
-    use common::sizes::{KEY_BYTES_MAX, LINE_BYTES_MAX};
+    use common::sizes::{BINARY_KEY_BYTES_MAX, LINE_BYTES_MAX};
     use common::value::Value;
 
     use super::*;
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_full_batch_fits_into_a_line() {
-        let key = Key::try_from("\"".repeat(KEY_BYTES_MAX).as_str()).expect("it is a key");
+        let key = Key::from_bytes(&[0; BINARY_KEY_BYTES_MAX]).expect("it is a key");
         let value = Value::try_from(vec![1; VALUE_BYTES_MAX]).expect("it is short");
         let request = Request::PutMany(PutMany::new(vec![PlainPut::new(key, value); CALLS_MAX]));
         let line = Call::new(request.clone()).to_line();

@@ -117,21 +117,22 @@ impl Member for Duration {
 
 impl Member for Key {
     fn take(from: &mut Members<'_>, name: &str) -> Result<Option<Self>, Failure> {
-        let Some(text) = from.read_text(name)? else { return Ok(None) };
-        Self::try_from(&*text)
-            .map(Some)
-            .map_err(|error| key_failure(from.wrong(name, &error.to_string()), error))
+        let key = match from.read_encoded(name)? {
+            Some(bytes) => Some(Self::from_bytes(&bytes)),
+            None => from.read_text(name)?.map(|text| Self::try_from(&*text)),
+        };
+        key.transpose().map_err(|error| key_failure(from.wrong(name, &error.to_string()), error))
     }
 
     fn put(&self, name: &str, to: &mut Object) {
-        to.json(name, "", self.as_str());
+        to.json(name, "", self);
     }
 }
 
 /// The failure for an invalid key or prefix.
 pub(in crate::ops) fn key_failure(failure: Failure, error: KeyError) -> Failure {
     let code = match error {
-        KeyError::TooLong(_) => ErrorCode::TooLarge,
+        KeyError::TooLong(_) | KeyError::BinaryTooLong(_) => ErrorCode::TooLarge,
         KeyError::Empty | KeyError::Control(_) => ErrorCode::BadRequest,
     };
     Failure { code, ..failure }

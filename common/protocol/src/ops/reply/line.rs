@@ -48,19 +48,24 @@ impl List {
 
 impl Page {
     fn write(&self, to: &mut Object) {
-        let Self { items, count, more, cut, revision } = self;
+        let Self { items, count, more, cut, revision, omitted } = self;
         to.objects("items", items, Item::write);
         to.some("count", count.as_ref());
         to.some("more", more.then_some(more));
         to.some("cut", cut.then_some(cut));
         to.some("revision", revision.as_ref());
+        to.some("omitted", omitted.as_ref());
     }
 }
 
 impl Item {
     fn write(&self, to: &mut Object) {
         let Self { key, value, value_b64, create_revision, mod_revision, version, lease } = self;
-        to.text("key", key.as_str().as_bytes());
+        if key.is_binary() {
+            key.put("key", to);
+        } else {
+            to.text("key", key.as_bytes());
+        }
         value.iter().for_each(|value| to.text_value("value", value));
         value_b64.iter().for_each(|value| to.base64_value("value", value));
         to.json("create_revision", "", create_revision);
@@ -84,16 +89,16 @@ mod tests {
     proptest! {
         #[test]
         fn a_line_is_what_serde_would_write(
-            key in "[ -~ä]{1,30}",
+            key in "[\0 -~ä]{1,30}",
             value in prop::option::of(prop::collection::vec(0x1d..0x82_u8, 0..40)),
             (number, flag, context) in any::<(Option<u64>, bool, Option<String>)>(),
         ) {
-            let key = Key::try_from(key.as_str()).expect("a key");
+            let key = Key::from_bytes(key.as_bytes()).expect("a key");
             let value = value.map(|bytes| bytes.try_into().expect("short"));
             let item = Item { lease: number.map(LeaseId), ..Item::new(key.clone(), value, 1, 2, 3) };
             let items = vec![item; usize::from(flag) * 2];
             let get = Get { conflict: flag, context: context.clone(), ..Get::of(items.first().cloned()) };
-            let page = Page { items: items.clone(), count: number, more: flag, cut: !flag, revision: number };
+            let page = Page { items: items.clone(), count: number, more: flag, cut: !flag, revision: number, omitted: number };
             let list = List { items, count: 2, more: flag, next: flag.then_some(key), context };
             for outcome in [Ok(Reply::Get(get.into())), Ok(Reply::List(list)), Ok(Reply::Page(page)), Err(Failure::bad_request("no"))] {
                 let header = Header::of("n1".parse().expect("a name"));

@@ -13,8 +13,10 @@ fn any_revision() -> impl Strategy<Value = Vec<Run>> {
     prop::collection::vec((0..20_usize, count, prop::bool::weighted(0.85)), 1..4)
 }
 
+/// Some are binary: single ones, and enough in a row to fill nodes of the tree.
 fn key(number: usize) -> Key {
-    Key::try_from(format!("{number:03}").as_str()).expect("a key")
+    let tail = (number.is_multiple_of(7) || (40..120).contains(&number)).then_some(0xff);
+    Key::from_bytes(&Vec::from_iter(format!("{number:03}").bytes().chain(tail))).expect("a key")
 }
 
 fn write(state: &mut State, runs: &[Run]) {
@@ -32,14 +34,15 @@ fn write(state: &mut State, runs: &[Run]) {
 
 fn assert_finds(state: &State, revision: u64, then: &Store) {
     let (span, at) = (Span::bounded("", Some("005"), Some("170")), Some(revision));
-    let expected: Vec<_> = then.iter().filter(|(key, _)| span.contains(key.as_str())).collect();
+    let span = if revision.is_multiple_of(2) { span.with_binary() } else { span };
+    let expected: Vec<_> = then.iter().filter(|(key, _)| span.has(key)).collect();
     assert!(state.walk(&span, at, None, true).eq(expected.iter().rev().copied()));
     assert_eq!(state.count(&span, at), expected.len() as u64);
     let changed: Vec<_> = state.changed_after(&span, revision).collect();
     for key in [7, 19, 150].map(key) {
         let its = || state.history.since(revision + 1).filter(|event| event.key == key);
         assert!(state.history.of_since(&state.store, &key, revision + 1).eq(its()));
-        assert_eq!(changed.contains(&&key), its().next().is_some());
+        assert_eq!(changed.contains(&&key), span.has(&key) && its().next().is_some());
     }
 }
 

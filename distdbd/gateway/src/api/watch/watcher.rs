@@ -50,7 +50,8 @@ impl Watcher {
         if !end.is_empty() && end != ZERO && key >= end {
             return Err("mvcc: watcher range is empty".to_owned());
         }
-        let mut request = WatchRange::new(keys::span(key, end).map_err(|it| reason(&it))?);
+        let span = keys::span(key, end).map_err(|it| reason(&it))?;
+        let mut request = WatchRange::new(node.to_watch(span));
         (request.from, request.previous) = (Some(start).filter(|start| *start > 0), asked.prev_kv);
         let is_wanted = |kind: &EventKind| {
             let filter =

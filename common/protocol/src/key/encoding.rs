@@ -1,0 +1,74 @@
+//! In JSON, a text key is a string, and a binary key is `{"b64":"..."}`. Logs, snapshots and
+//! backups have the bytes of both, since postcard writes a text like its bytes.
+
+use std::fmt;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Key;
+
+/// A key, a prefix or a bound of any bytes, in JSON.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Encoded {
+    pub(crate) b64: String,
+}
+
+impl Encoded {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        Self { b64: STANDARD.encode(bytes) }
+    }
+
+    pub(crate) fn decode(&self) -> Result<Vec<u8>, base64::DecodeError> {
+        STANDARD.decode(&self.b64)
+    }
+}
+
+impl Serialize for Key {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if !self.is_binary() {
+            to.serialize_str(self.as_str())
+        } else if to.is_human_readable() {
+            Encoded::of(self.as_bytes()).serialize(to)
+        } else {
+            to.serialize_bytes(self.as_bytes())
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Key {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        if from.is_human_readable() {
+            from.deserialize_any(KeyVisitor)
+        } else {
+            from.deserialize_bytes(KeyVisitor)
+        }
+    }
+}
+
+struct KeyVisitor;
+
+impl<'de> Visitor<'de> for KeyVisitor {
+    type Value = Key;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<Key, E> {
+        Key::try_from(text).map_err(E::custom)
+    }
+
+    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Key, E> {
+        Key::from_bytes(bytes).map_err(E::custom)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Key, A::Error> {
+        let encoded = Encoded::deserialize(MapAccessDeserializer::new(map))?;
+        self.visit_bytes(&encoded.decode().map_err(A::Error::custom)?)
+    }
+}

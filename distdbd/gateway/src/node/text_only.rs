@@ -1,0 +1,110 @@
+//! Rewrites requests for a cluster before version 3. It has no binary keys, so ranges of texts find
+//! the same there.
+
+use common::modes::end_of;
+use common::ops::failure::Failure;
+use common::ops::request::Request;
+use common::ops::span::Span;
+use common::ops::transaction::{Step, Transaction};
+use common::sizes::KEY_BYTES_MAX;
+
+/// The last cluster version without binary keys.
+pub(super) const VERSION_MAX: u32 = 2;
+
+/// Fails if the request stores a binary key.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others have no ranges")]
+pub(super) fn request(mut request: Request) -> Result<Request, Failure> {
+    match &mut request {
+        Request::Scan(it) => it.span = span(&it.span),
+        Request::DeleteRange(it) => it.span = span(&it.span),
+        Request::Transact(it) => transaction(it),
+        Request::LeaseShow(it) => {
+            it.start_bytes().into_iter().for_each(|start| it.start = text_from(&start));
+        }
+        _ => {}
+    }
+    if request.is_binary() {
+        request.check_version(VERSION_MAX)?;
+    }
+    Ok(request)
+}
+
+fn transaction(all: &mut Transaction) {
+    all.compares.iter_mut().for_each(|it| it.span = span(&it.span));
+    for step in all.then.iter_mut().chain(&mut all.otherwise) {
+        match step {
+            Step::Scan(it) => it.span = span(&it.span),
+            Step::DeleteRange(it) => it.span = span(&it.span),
+            Step::Transact(inner) => transaction(inner),
+            Step::Put(_) | Step::Incr(_) => {}
+        }
+    }
+}
+
+/// A span with the same text keys.
+pub(super) fn span(span: &Span) -> Span {
+    let (start, end) = match span.bounds() {
+        Ok(bounds) => bounds,
+        Err(key) if key.is_binary() => (key.as_bytes(), Some(key.as_bytes())),
+        Err(_) => return span.clone(),
+    };
+    match text_from(start) {
+        Some(start) => Span::Range { start, end: end.and_then(text_from) },
+        None => Span::bounded("", None, Some("")),
+    }
+}
+
+/// A text that divides the possible keys as `bound` does; `None` if all are below it.
+fn text_from(bound: &[u8]) -> Option<String> {
+    // No key is long enough to tell the rest apart.
+    let bound = &bound[..bound.len().min(KEY_BYTES_MAX + 1)];
+    let valid = bound.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    match &bound[valid.len()..] {
+        [] => Some(valid.to_owned()),
+        rest => match first_letter_above(rest) {
+            Some(letter) => Some(format!("{valid}{letter}")),
+            None => end_of(valid),
+        },
+    }
+}
+
+/// A binary search: UTF-8 keeps the order of characters.
+fn first_letter_above(bytes: &[u8]) -> Option<char> {
+    // The numbers of surrogates stand for the first character after them.
+    let letter = |number| char::from_u32(number).unwrap_or('\u{e000}');
+    let (mut low, mut high) = (0, u32::from(char::MAX) + 1);
+    while low < high {
+        let middle = low.midpoint(high);
+        match letter(middle).encode_utf8(&mut [0; 4]).as_bytes() > bytes {
+            true => high = middle,
+            false => low = middle + 1,
+        }
+    }
+    (low <= u32::from(char::MAX)).then(|| letter(low))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_has_the_keys_that_are_between_its_bytes() {
+        let letters = ["", "a", "b", "\u{80}", "é", "\u{d7ff}", "\u{e000}", "\u{10ffff}"];
+        let keys: Vec<_> =
+            letters.iter().flat_map(|a| letters.map(|b| format!("{a}{b}"))).collect();
+        let bytes = [b'a', 0x80, 0x8f, 0xa0, 0xbf, 0xc0, 0xc3, 0xed, 0xf4, 0xff];
+        let pairs = bytes.iter().flat_map(|a| bytes.map(|b| [*a, b]));
+        for whole in pairs.flat_map(|[a, b]| bytes.map(|c| [a, b, c])) {
+            for bound in [&whole[..1], &whole[..2], &whole] {
+                let (below, from) =
+                    (Span::bytes(b"", None, Some(bound)), Span::bytes(b"", Some(bound), None));
+                let (below, from) = (span(&below), span(&from));
+                for key in &keys[1..] {
+                    let is_below = key.as_bytes() < bound;
+                    let found = (below.contains(key), from.contains(key));
+                    assert_eq!(found, (is_below, !is_below), "{key:?} and {bound:x?}");
+                }
+            }
+        }
+    }
+}
