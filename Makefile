@@ -74,7 +74,7 @@ STATIC := -C target-feature=+crt-static -C strip=symbols --cfg getrandom_backend
     -C link-arg=$(CURDIR)/distdbd/src/static_nss.c -C link-arg=-l:libc.a
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx haproxy bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-members measure install deb deb-check rehearsal static manual clean help
+    check-all compat soak upgrade nginx haproxy bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static manual clean help
 
 ##@ Everyday
 
@@ -306,6 +306,10 @@ bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 work
 bench-dns: $(if $(DISTDB_BIN),,build) ## measure the CPU time of a DNS query, compared with Consul; 1 minute
 	@.ci/tools dig dnsperf ip
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/dns.sh
+
+bench-agents: $(if $(DISTDB_BIN),,build) ## measure AGENTS=300 agents, and kill their leader; 2 minutes
+	@.ci/tools jq
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/agents.sh
 
 bench-members: $(if $(DISTDB_BIN),,build) ## measure the CPU time among 5 and 40 members, compared with the binaries in BASE=DIR, and run 100; 4 minutes; ONLY=cost|crowd
 	@.ci/tools jq

@@ -10,6 +10,7 @@
 //! it alone decides who is a member; nodes that it removed are forgotten here as well.
 
 mod advice;
+mod agents;
 mod backup;
 mod delegation;
 mod explain;

@@ -1,6 +1,7 @@
 //! The commands, a file for each group of them.
 
 mod access;
+mod agents;
 mod apply;
 pub(crate) mod args;
 mod ask;
@@ -130,6 +131,7 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Member(Member::RotateKey { member, all }) => {
             trust::rotate_keys(&mut client()?, member, all, output)
         }
+        Command::Member(Member::Agents) => agents::list(&mut client()?, output),
         Command::Debug(Debugging::Bundle { file, keys }) => {
             bundle::bundle(globals, &file, keys, output)
         }
@@ -145,11 +147,11 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Version => help::version(output),
         Command::Help(topic) => help::help(&topic, output),
         Command::Man { directory } => help::man(&directory),
-        command => {
-            let ask = command.into_ask()?;
-            let client = &mut client()?;
-            cluster::catch_up(client, &ask.request)?;
-            ask.run(client, output)
+        Command::Wait(wait) => {
+            let (ask, mut client) = (cluster::wait(&wait)?, client()?);
+            cluster::catch_up(&mut client, &ask.request)?;
+            agents::wait(globals, client, &ask, output)
         }
+        command => command.into_ask()?.run(&mut client()?, output),
     }
 }

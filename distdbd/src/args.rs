@@ -90,6 +90,15 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_JOIN_FILE", value_name = "FILE")]
     pub(crate) join_file: Option<PathBuf>,
 
+    /// Store no data, and relay clients to the members, with the permissions of a role. It needs no
+    /// --listen; 'distdbctl member invite --agent ROLE' prints the token for --join
+    #[arg(long, env = "DISTDB_AGENT", value_parser = switch)]
+    pub(crate) agent: bool,
+
+    /// The cluster forgets this agent after it has been away for so long; at most 30d
+    #[arg(long, env = "DISTDB_FORGET_AFTER", value_name = "DURATION", value_parser = age)]
+    pub(crate) forget_after: Option<Duration>,
+
     /// Create a new cluster from a backup, if the data directory is empty. PATH is a file, or a
     /// directory written by 'distdbctl backup --follow'
     #[arg(long, env = "DISTDB_RESTORE", value_name = "PATH")]
@@ -254,7 +263,7 @@ pub(crate) enum Fsync {
 }
 
 /// Parses the value of a variable for a flag that takes no value.
-fn switch(text: &str) -> Result<bool, String> {
+pub(crate) fn switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
@@ -372,6 +381,9 @@ impl Args {
             self.initial_members.is_none() || self.secret_file.is_some(),
             "--initial-members needs --secret-file FILE"
         );
+        if self.agent {
+            return Ok(());
+        }
         // An address that can't be resolved yet may be when it is needed.
         let bound: Vec<_> = self.listen.to_socket_addrs().into_iter().flatten().collect();
         let is_every = bound.iter().any(|it| it.ip().is_unspecified());

@@ -7,12 +7,13 @@
 
 pub(crate) mod budget;
 pub(crate) mod clients;
-mod connection;
+pub(crate) mod connection;
 mod crowd;
 mod flow;
-mod incoming;
+pub(crate) mod incoming;
 mod length;
 mod outlet;
+pub(crate) mod relayed;
 pub(crate) mod scrapes;
 mod share;
 pub(crate) mod socket;
@@ -43,7 +44,7 @@ use crate::control::users::Peer;
 pub(crate) const INPUTS_MAX: usize = 1_024;
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Inputs from clients.
 #[derive(Debug)]
@@ -107,10 +108,7 @@ impl Control {
     fn admit(&self, stream: UnixStream, connection: u64) -> io::Result<()> {
         let peer = Peer::of(&stream)?;
         let Some(flow) = Flow::new(&self.budget, peer.credentials.uid) else {
-            self.budget.refused.fetch_add(1, Ordering::Relaxed);
-            let message = "too many clients are connected, in total or for this user";
-            let failure = Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100);
-            return stream.into_std()?.write_all(&refusal(self.node.clone(), failure));
+            return stream.into_std()?.write_all(&too_many(&self.budget, self.node.clone()));
         };
         let (node, inputs) = (self.node.clone(), self.inputs.clone());
         tokio::spawn(connection::serve(
@@ -126,8 +124,11 @@ impl Control {
     }
 }
 
-/// The last line for a client whose requests are no longer read.
-fn refusal(node: NodeName, failure: Failure) -> Vec<u8> {
+/// Counts a client that has found no permit, and returns its only line.
+pub(crate) fn too_many(budget: &Budget, node: NodeName) -> Vec<u8> {
+    budget.refused.fetch_add(1, Ordering::Relaxed);
+    let message = "too many clients are connected, in total or for this user";
+    let failure = Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100);
     let header = Header::of(node);
     let line = ReplyLine::<Reply>::new(None, header, Err(failure));
     let mut bytes = serde_json::to_vec(&line).expect("strings and numbers serialize");

@@ -6,6 +6,7 @@
 mod ballast;
 mod copied;
 mod direct;
+pub(crate) mod enrolment;
 pub(crate) mod former;
 pub(crate) mod in_place;
 pub(crate) mod keyring;

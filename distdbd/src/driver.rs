@@ -49,6 +49,7 @@ use crate::driver::explaining::Explaining;
 use crate::driver::waiting::{Waiting, Wake};
 use crate::event_sink::EventSink;
 use crate::fault::Faults;
+use crate::peers::agents::Registry;
 use crate::peers::forming::seeker::InitRequest;
 use crate::peers::{Newcomer, PeerInput, Peers, View};
 use crate::process::Supervisor;
@@ -117,6 +118,7 @@ pub(crate) struct Driver {
     pub(crate) view: watch::Sender<View>,
     /// Whether the view has an older hello than the node, whose own is not durable yet.
     pub(crate) is_view_behind: bool,
+    pub(crate) registry: watch::Sender<Registry>,
     pub(crate) faults: Faults,
     pub(crate) socket: Socket,
     pub(crate) client_writers: TaskTracker,
@@ -196,6 +198,8 @@ impl Driver {
             if self.commit(effects)? || self.chores.is_report_due(Instant::now()) {
                 self.report();
                 self.socket.restore_if_deleted();
+            } else if self.ending.is_some() || self.registry.borrow().is_behind(&self.node) {
+                self.tell_agents();
             }
             if self.may_end() {
                 return self.end(signals).await;
@@ -314,6 +318,7 @@ impl Driver {
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
+            PeerInput::Visit(visit) => self.node.on_visit(*visit, effects),
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);
@@ -361,9 +366,15 @@ impl Driver {
         }
     }
 
+    fn tell_agents(&self) {
+        let is_leaving = self.ending.is_some() || self.loss.has_happened();
+        self.registry.send_if_modified(|it| it.update(&self.node, self.now(), is_leaving));
+    }
+
     /// Tells the tasks of links, and systemd, the new state of the node.
     fn report(&mut self) {
         self.chores.on_reported(Instant::now());
+        self.tell_agents();
         self.is_view_behind = !self.node.is_identity_durable();
         if self.node.cluster().is_some()
             && !self.loss.has_happened()

@@ -8,6 +8,7 @@
 //! - [`start`] decides between resuming, bootstrapping and joining; [`restore`] bootstraps from a
 //!   backup, and [`recover`] continues without the majority; [`preflight`] only checks whether a
 //!   start would work.
+//! - [`agent`] is a daemon without a core, which relays its clients to a member.
 //! - [`disk`] has the files of a node, [`snapshotter`] writes snapshots in the background, and
 //!   [`directories`] finds the directories.
 //! - [`process`] and [`watchdog`] deal with systemd and shells, [`event_sink`] and [`logging`] with
@@ -18,6 +19,7 @@
 //! alive. Only work that may block runs on other threads, such as syncs, snapshots, backups, the
 //! log and name look-ups.
 
+mod agent;
 mod args;
 mod control;
 mod descriptors;
@@ -64,6 +66,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::args::{Args, Fsync, Settings};
 use crate::control::clients::Clients;
+use crate::control::relayed::Relayed;
 use crate::control::socket::{self, Access, Listener, Socket};
 use crate::control::{ClientInput, Control};
 use crate::descriptors::Descriptors;
@@ -78,6 +81,7 @@ use crate::event_sink::EventSink;
 use crate::fault::Faults;
 use crate::meter::Meter;
 use crate::peers::accept::rebind::Rebinder;
+use crate::peers::agents::Host;
 use crate::peers::dial::Dialler;
 use crate::peers::forming::{Formation, seeker};
 use crate::peers::join::Seeds;
@@ -92,6 +96,7 @@ use crate::start::Start;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    agent::avoid_huge_pages();
     server::run(run_command)
 }
 
@@ -101,10 +106,7 @@ fn run_command() -> ExitCode {
     let at = words.windows(2).position(|pair| pair[0] != "--node" && pair[1] == "recover");
     if let Some(at) = at.filter(|at| *at == 0 || has_step) {
         words.remove(at + 1);
-        let command = Recover::command().mut_arg("listen", |it| {
-            let any = clap::value_parser!(String);
-            it.required(false).default_value("").value_parser(any).hide(true)
-        });
+        let command = Recover::command().mut_arg("listen", unused);
         return conclude(args::read(command, &words), |it: &Recover| &it.args, Recover::run);
     }
     let mut command = Args::command();
@@ -112,7 +114,15 @@ fn run_command() -> ExitCode {
         // Nothing listens, so any text will do.
         command = command.mut_arg("listen", |it| it.value_parser(clap::value_parser!(String)));
     }
+    if agent::is_asked_for() {
+        command = command.mut_arg("listen", unused);
+    }
     conclude(args::read(command, &words), |args| args, run)
+}
+
+/// Makes a flag optional, with any text.
+fn unused(flag: clap::Arg) -> clap::Arg {
+    flag.required(false).default_value("").value_parser(clap::value_parser!(String)).hide(true)
 }
 
 /// Runs what the command line asks for, and says why it has failed.
@@ -170,6 +180,9 @@ fn run(args: &Args) -> Result<(), Failure> {
     let access = Access::new(args.socket_mode, args.socket_group.as_deref());
     let access = access.map_err(Failure::Configuration)?;
     let descriptors = Descriptors::take().map_err(Failure::Configuration)?;
+    if args.agent {
+        return agent::run(args, &data_dir, (&socket_dir, access), descriptors);
+    }
     let seeds = start::seeds(args, &data_dir).map_err(Failure::Configuration)?;
     if args.check_config {
         return preflight::check(args, &data_dir, (&socket_path, &access), &seeds);
@@ -324,12 +337,13 @@ async fn serve(
     let formation = Formation::new(seeds.secret.as_ref(), args.initial_members.clone());
     let (shared, peer_inputs, dial_events) =
         Shared::new(view_receiver, faults.clone(), files, descriptors.probes, formation);
-    tokio::spawn(accept::accept(peer_port.listening, shared.clone(), descriptors.handshakes));
     let seeker = seeker::start(&seeds, &shared);
     let dialler = Dialler::new(shared.clone(), seeds, dial_events);
     let (inputs, client_inputs) = mpsc::channel(control::INPUTS_MAX);
     tokio::spawn(control::scrapes::serve(scrapes, inputs.downgrade(), descriptors.scrapes));
-    let (clients, client_writers) = serve_clients(args, listener, &inputs, descriptors.clients);
+    let (clients, relayed) = serve_clients(args, listener, &inputs, descriptors.clients);
+    let (host, registry) = Host::new(relayed.clone(), shared.clone());
+    tokio::spawn(accept::accept(peer_port.listening, host, descriptors.handshakes));
     let driver = Driver {
         node,
         storage,
@@ -361,7 +375,8 @@ async fn serve(
         is_view_behind: false,
         faults,
         socket,
-        client_writers,
+        registry,
+        client_writers: relayed.writers,
         supervisor: Supervisor::default(),
         event_sink,
         settings: report::settings(args),
@@ -379,13 +394,13 @@ fn open_event_sink(args: &Args, node: &mut Node) -> Result<EventSink, Failure> {
     Ok(event_sink)
 }
 
-/// Starts to accept clients. Returns the driver's view of them, and the tasks that write to them.
+/// Starts to accept clients. Returns the driver's view of them, and the way in for those of agents.
 fn serve_clients(
     args: &Args,
     listener: Listener,
     inputs: &mpsc::Sender<ClientInput>,
     clients_max: usize,
-) -> (Clients, TaskTracker) {
+) -> (Clients, Relayed) {
     let writers = TaskTracker::new();
     let budget = control::budget::Budget::with_user_limit(clients_max, args.user_limit);
     let budget = Arc::new(budget);
@@ -397,7 +412,8 @@ fn serve_clients(
         writers: writers.clone(),
     };
     tokio::spawn(control.accept());
-    (Clients::new(budget, Meter::new(args.slow_request)), writers)
+    let clients = Clients::new(Arc::clone(&budget), Meter::new(args.slow_request));
+    (clients, Relayed { node: args.node.clone(), inputs: inputs.clone(), budget, writers })
 }
 
 /// Runs until the node stops, or its invitation is denied.

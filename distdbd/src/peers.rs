@@ -11,6 +11,7 @@
 
 pub(crate) mod accept;
 pub(crate) mod address;
+pub(crate) mod agents;
 mod arrival;
 pub(crate) mod backlog;
 mod busy;
@@ -41,6 +42,7 @@ use common::cluster::joining::Reception;
 use common::cluster::members::Member;
 use common::identity::{NodeId, NodeName, PublicKey};
 use common::invitation::{Invitations, Ticket};
+use common::kv::agents::Visit;
 use common::node::{Message, Node};
 use common::ops::backup::LastBackup;
 use common::ops::cluster::Report;
@@ -109,6 +111,8 @@ pub(crate) enum PeerInput {
     Asked(oneshot::Sender<Report>),
     /// The members were asked for an `explain`.
     Surveyed(Box<Surveyed>),
+    /// An agent should be enrolled, or its enrolment renewed.
+    Visit(Box<Visit>),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
     /// Whether a node can be reached at its address; if not, why.
@@ -149,6 +153,7 @@ impl PeerInput {
             | Self::Surveyed(_)
             | Self::Inspected(..)
             | Self::KeyMade(_)
+            | Self::Visit(_)
             | Self::Verified { .. }
             | Self::SnapshotSent { .. }
             | Self::SnapshotReceived { .. } => 0,

@@ -25,8 +25,13 @@ pub(crate) fn of_member(known: &Verifier, theirs: &Block, binding: &Block) -> Op
     bool::from(shown.0.ct_eq(&known.0)).then(|| sign(known, "member", binding))
 }
 
+/// The same from a member that has the secret itself.
+pub(crate) fn of_holder(secret: &Block, binding: &Block) -> Block {
+    sign(&verifier(secret), "member", binding)
+}
+
 pub(crate) fn is_of_member(secret: &Block, theirs: &Block, binding: &Block) -> bool {
-    theirs.ct_eq(&sign(&verifier(secret), "member", binding)).into()
+    theirs.ct_eq(&of_holder(secret, binding)).into()
 }
 
 fn mask(block: &Block, verifier: &Verifier, binding: &Block) -> Block {

@@ -29,6 +29,11 @@ pub(crate) struct Start {
 
 /// Reads `--join`, `--join-file` and `--secret-file`. A node with data starts whatever they say.
 pub(crate) fn seeds(args: &Args, data_dir: &Path) -> anyhow::Result<Seeds> {
+    ensure!(
+        !disk::enrolment::exists(data_dir),
+        "{} belongs to an agent; add --agent, or empty the directory",
+        data_dir.display()
+    );
     if data_dir.join(RECORD).exists() {
         let seeds = read_seeds(args).inspect_err(|error| tracing::info!("ignored: {error:#}"));
         let secret = read_secret(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
@@ -88,7 +93,7 @@ fn join_words(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.is_empty())
 }
 
-fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
+pub(crate) fn read_seeds(args: &Args) -> anyhow::Result<Seeds> {
     let mut text = args.join.join(",");
     if let Some(path) = &args.join_file {
         let file = File::open(path).and_then(|file| text::read(file, JOIN_FILE_BYTES_MAX));

@@ -35,6 +35,7 @@ setup() {
     declare -gA pids=()
     declare -ga helpers=()
     cd "$dir" || return
+    [[ ${BATS_TEST_FILENAME##*/} != relayed_* ]] || load relayed
     prepare
 }
 

@@ -11,13 +11,14 @@ mod ranges;
 use std::time::Duration;
 
 use common::access::{Right, WHO_BYTES_MAX};
-use common::identity::InvitationId;
 use common::identity::NodeId;
+use common::identity::{InvitationId, NAME_BYTES_MAX, NodeName};
 use common::key::Key;
 use common::modes::{Resolver, Rule};
 use common::ops::Id;
 use common::ops::access::{Allow, Disallow, Inquiry};
 use common::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, TransferLeader, Watch};
+use common::ops::agents::{AgentInvite, AgentRevoke};
 use common::ops::condition::Condition;
 use common::ops::keys::{Read, Selection};
 use common::ops::request::{Call, OPERATION_NAMES, OnceId, Request, RequestTag};
@@ -97,6 +98,9 @@ impl Bounds<'_> {
 
     fn of_cluster(&mut self, op: &str) -> Request {
         match op {
+            "agent_invite" => Request::AgentInvite(AgentInvite::new(longest_name())),
+            "agent_revoke" => Request::AgentRevoke(AgentRevoke::new(longest_name())),
+            "agents" => Request::Agents(Default::default()),
             // Members stay: the others would be a minority one day.
             "member_remove" => Request::MemberRemove(self.member()),
             "member_promote" => Request::MemberPromote(self.member()),
@@ -187,4 +191,8 @@ impl Bounds<'_> {
         let byte = self.dice.pick(b"v\xff\n");
         Value::try_from(vec![byte; bytes]).expect("at most the largest")
     }
+}
+
+fn longest_name() -> NodeName {
+    "n".repeat(NAME_BYTES_MAX).parse().expect("a name")
 }

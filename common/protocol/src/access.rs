@@ -2,6 +2,9 @@
 //!
 //! Rules can only grant permissions. They name a machine's local users and groups, so only the node
 //! that owns the socket can evaluate them. Without any rule, every user may do everything.
+//!
+//! A rule may also name the role of agents. A role has only what its rules grant, and these mean
+//! nothing for local users.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,6 +23,10 @@ pub const WHO_BYTES_MAX: usize = 128;
 pub const RULES_MAX: usize = 1_024;
 
 const _: () = assert!(RULES_MAX * 2 * (WHO_BYTES_MAX + KEY_BYTES_MAX + 64) < CONTENTS_BYTES_MAX);
+
+/// What a rule has before the name of a role. No Unix user has a colon.
+#[doc(hidden)]
+pub const ROLE: &str = "role:";
 
 /// Whether it can name a user, or with `@` a group.
 pub fn is_who(text: &str) -> bool {
@@ -85,10 +92,18 @@ pub struct User {
     pub is_privileged: bool,
 }
 
+impl User {
+    /// Whether it is a client of an agent.
+    #[doc(hidden)]
+    pub fn is_role(&self) -> bool {
+        self.names.first().is_some_and(|name| name.starts_with(ROLE))
+    }
+}
+
 /// The rights of a user or group for the keys with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessRule {
-    /// A user's name or uid, or `@` and a group's name or gid.
+    /// A user's name or uid, `@` and a group's name or gid, or `role:` and a role of agents.
     pub who: String,
     pub rights: Vec<Right>,
     /// Empty for all keys.
@@ -103,6 +118,14 @@ impl Rules {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether any is for local users or groups.
+    #[doc(hidden)]
+    pub fn has_local(&self) -> bool {
+        // Those for roles are adjacent.
+        let ends = [self.0.first_key_value(), self.0.last_key_value()];
+        ends.into_iter().flatten().any(|(who, _)| !who.starts_with(ROLE))
     }
 
     /// Equal for equal rules, on all members.
@@ -165,7 +188,9 @@ impl Rules {
 
     /// Whether there is anything that this user may not do.
     pub fn limit(&self, user: &User) -> bool {
-        !user.is_privileged && !self.is_empty() && self.giving(user, Right::Admin).next().is_none()
+        !user.is_privileged
+            && (self.has_local() || user.is_role())
+            && self.giving(user, Right::Admin).next().is_none()
     }
 
     /// Whether a rule gives a user this right for a key, or for all keys with a prefix.

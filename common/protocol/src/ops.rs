@@ -28,6 +28,7 @@
 pub mod access;
 pub mod acks;
 pub mod admin;
+pub mod agents;
 pub mod backup;
 mod building;
 pub mod bytes;

@@ -12,6 +12,7 @@ use crate::access::Actor;
 use crate::identity::{InvitationId, LeaseId, NodeId, PublicKey};
 use crate::invitation::Verifier;
 use crate::key::Key;
+use crate::kv::agents::Visit;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
 /// A change of the state.
@@ -53,6 +54,9 @@ pub enum Command {
     LogLeases,
     /// Makes a member's secret that of the cluster, if it has none. From version 3 on.
     AdoptSecret(Verifier),
+    /// Enrols an agent, or renews its enrolment. From version 3 on.
+    #[doc(hidden)]
+    Visit(Visit),
 }
 
 /// A client's number for one of its writes, by which a retry is recognised.

@@ -14,6 +14,7 @@ use crate::key::Key;
 use crate::kv::page::ITEM_LINE_BYTES;
 use crate::kv::store::Item;
 use crate::modes::Mode;
+use crate::ops::agents::AgentRevoked;
 use crate::ops::backup::BackedUp;
 use crate::ops::bytes;
 use crate::ops::forming::SecretList;
@@ -137,6 +138,8 @@ pub enum Outcome {
     UrlsSet(bool),
     /// The secrets that the cluster accepts, and whether they have changed.
     Secrets(Vec<InvitationId>, bool),
+    /// Whether there was such an agent, and its invitation if that is still open.
+    AgentRevoked(bool, Option<InvitationId>),
 }
 
 /// The outcome of an operation in a transaction.
@@ -215,6 +218,9 @@ impl Outcome {
             }),
             Self::Revoked { deleted, revision } => {
                 Reply::Revoked(Revoked { deleted, revision, duplicate })
+            }
+            Self::AgentRevoked(changed, open) => {
+                Reply::AgentRevoked(AgentRevoked::from_fields(changed, open))
             }
             Self::Withdrawn(invitation) => Reply::Withdrawn(Withdrawn { invitation }),
             Self::BackedUp(unix_ms) => Reply::BackedUp(BackedUp { unix_ms }),

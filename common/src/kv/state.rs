@@ -31,6 +31,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::access::Rules;
 use crate::identity::NodeId;
 use crate::invitation::Invitations;
+use crate::kv::agents::Agents;
 use crate::kv::command::{Command, Proposal, Tag};
 use crate::kv::history::{Author, History};
 use crate::kv::lease::Leases;
@@ -69,6 +70,9 @@ pub struct State {
     pub modes: ModeTable,
     pub rules: Arc<Rules>,
     pub invitations: Invitations,
+    /// Like the members, they are not in backups.
+    #[doc(hidden)]
+    pub agents: Arc<Agents>,
     /// The latest revision. A new cluster begins at 1, so that 0 always means none.
     pub revision: u64,
     /// The log's clock: see the module's description.
@@ -109,6 +113,7 @@ impl State {
             once: Once::default(),
             sessions: Sessions::default(),
             modes: ModeTable::new(mode),
+            agents: Arc::default(),
             invitations: Invitations::default(),
             rules: Arc::default(),
             revision: 1,
@@ -285,6 +290,11 @@ impl State {
                 Ok(Outcome::Ticked)
             }
             Command::AdoptSecret(secret) => self.adopt_secret(*secret, step),
+            Command::Visit(visit) => {
+                let now = self.stamp(step);
+                Arc::make_mut(&mut self.agents).on_visit(visit, step.index, now);
+                Ok(Outcome::Ticked)
+            }
             Command::Agreed { change } => {
                 self.revision += u64::from(self.modes.finish(*change));
                 Ok(Outcome::Ticked)
@@ -320,6 +330,8 @@ impl State {
                 Ok(self.unlock(name, *by, step))
             }
             LogOp::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule, step),
+            LogOp::AgentInvite(invite) => self.invite_agents(invite, step),
+            LogOp::AgentRevoke(it) => Ok(self.revoke_agent(&it.name, step)),
             LogOp::MemberInvite(invite) => self.invite(invite, step),
             LogOp::Secrets(it) => self.change_secrets(it, step),
             LogOp::MemberWithdraw(it) => self.close_invitation(it.invitation),
@@ -380,7 +392,7 @@ impl State {
             self.leases.len() as u64,
             self.locks.claims(),
             self.once.len() as u64,
-            self.invitations.iter().len() as u64,
+            (self.invitations.iter().len() + self.agents.bytes()) as u64,
             self.rules.len() as u64,
             self.log_ms,
         ];

@@ -1,6 +1,7 @@
 //! Provides a node's contents for a backup, and builds the surviving state after a majority is
 //! lost.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backup::{Contents, REVISION_GAP, Source};
@@ -79,6 +80,7 @@ impl Node {
         state.history.compact(state.revision);
         // The others may have used or withdrawn them.
         state.invitations.keep_only_removed_secrets();
+        Arc::make_mut(&mut state.agents).forget_invitations();
         Some(Snapshot { last, configuration, state })
     }
 

@@ -31,7 +31,11 @@ impl Node {
         if let Request::List(range) = request {
             return !request.takes_consensus() && self.may_span_modes(range);
         }
-        self.delegates && matches!(request, Request::MemberInvite(_) | Request::Backup(_))
+        self.delegates
+            && matches!(
+                request,
+                Request::MemberInvite(_) | Request::AgentInvite(_) | Request::Backup(_)
+            )
     }
 
     pub(super) fn on_contribution(

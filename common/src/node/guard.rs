@@ -78,6 +78,9 @@ impl Node {
             let message = "only root and the daemon's user can create a cluster";
             return Err(Failure::new(ErrorCode::Denied, message));
         }
+        if user.is_role() && call.request.need() == Need::Urls {
+            return Err(Failure::new(ErrorCode::Denied, "only members have client URLs"));
+        }
         let known = self.check_joined().and_then(|()| self.mode_of(""));
         // A wait is judged when it is answered.
         if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {
@@ -103,17 +106,18 @@ impl Node {
                 }
             }
         }
-        self.check_rules_are_current(&call.request)
+        self.check_rules_are_current(&call.request, user)
     }
 
     /// A node that can't apply entries may have missed the revocation of a permission. Without a
     /// leader every node may have, and the other modes must stay writable all the same.
-    fn check_rules_are_current(&self, request: &Request) -> Result<(), Failure> {
+    fn check_rules_are_current(&self, request: &Request, user: &User) -> Result<(), Failure> {
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
         let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
         // Only a node's own clients can free its disk of causal keys.
-        let frees_space =
-            matches!(request, Request::Delete(_)) && raft_mode.state().rules.is_empty();
+        let frees_space = matches!(request, Request::Delete(_))
+            && !raft_mode.state().rules.has_local()
+            && !user.is_role();
         let is_local = raft_mode.raft().leader().is_none() || frees_space;
         let is_refused =
             request.may_change() && (!is_local || self.mode_of_write(request) == Mode::Raft);
@@ -188,7 +192,10 @@ impl Node {
                     .to_owned()
             }
             None if user.is_privileged => format!("allowed: {who} is always an administrator"),
-            None if rules.is_empty() => "allowed: there are no rules".to_owned(),
+            None if !rules.limit(user) && !rules.is_empty() => {
+                "allowed: there are only rules for roles".to_owned()
+            }
+            None if !rules.limit(user) => "allowed: there are no rules".to_owned(),
             None => format!("denied: no rule gives {who} the right {right} for {key:?}"),
         };
         Ok(Reply::Verdict(Verdict { allowed: rule.is_some() || !rules.limit(user), rule, reason }))

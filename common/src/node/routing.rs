@@ -1,10 +1,12 @@
 //! Routes each request to its mode, and answers the requests that need no mode.
 
+use crate::access::ROLE;
 use crate::causal::Causal;
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::host::HostFacts;
 use crate::node::mismatch::{check_once, check_short, check_text};
+use crate::ops::access::{Allow, Disallow};
 use crate::ops::admin::Cancel;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Element, Range, Resolve, Selection};
@@ -32,6 +34,11 @@ impl Node {
         if let Request::MemberUrls(it) = &mut call.request {
             it.member = Some(self.config.node);
         }
+        if let Request::AccessAllow(Allow { who, yes, .. })
+        | Request::AccessRemove(Disallow { who, yes, .. }) = &mut call.request
+        {
+            *yes |= who.starts_with(ROLE);
+        }
         if let Some(target) = self.route(&call.request) {
             return self.pass_on(now, id, call, target, effects);
         }
@@ -57,6 +64,7 @@ impl Node {
             R::LeaseGrantUnlogged(_) | R::LeaseKeepAliveUnlogged(_) => by_consensus(self),
             R::LeaseShow(_) | R::LeaseList(_) | R::Leader(_) => by_consensus(self),
             R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_) => by_consensus(self),
+            R::AgentInvite(_) | R::AgentRevoke(_) | R::Agents(_) => by_consensus(self),
             R::Put(put) => self.mode_to_put(&put.key, put.acks),
             R::Get(get) => self.mode_to_read(get.key.as_str(), get.read),
             R::Delete(delete) => self.mode_to_delete(&delete.selection, delete.acks),

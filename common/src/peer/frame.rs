@@ -37,6 +37,8 @@ pub enum Kind {
     Report = 7,
     /// A part of a long frame; see [`crate::peer::fragment`].
     Fragment = 8,
+    /// The first frame of an agent, or the answer to it, in JSON.
+    Agent = 9,
 }
 
 /// An invalid frame. The connection can't be used any more.
@@ -168,6 +170,7 @@ pub fn decode(buffer: &[u8], bytes_max: usize) -> Result<Option<Frame<'_>>, Fram
         6 => Kind::Application,
         7 => Kind::Report,
         8 => Kind::Fragment,
+        9 => Kind::Agent,
         other => return Err(FrameError::Kind(*other)),
     };
     Ok(Some(Frame { kind, payload, length: LENGTH_BYTES + length }))

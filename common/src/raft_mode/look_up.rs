@@ -74,8 +74,13 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
         }
         QueryOp::Invitations => {
             let now = Stamp { log_ms: state.log_ms, ..stamp };
-            Reply::Invitations(OpenInvitations::of(&state.invitations, now, true))
+            let mut open = OpenInvitations::of(&state.invitations, now, true);
+            let of_agents = OpenInvitations::of(state.agents.invitations(), now, true);
+            open.invitations.extend(of_agents.invitations);
+            open.invitations.sort_by_key(|it| it.expires_ms);
+            Reply::Invitations(open)
         }
+        QueryOp::Agents(list) => Reply::Agents(state.agents.page(list.start.as_ref(), stamp)),
         QueryOp::AccessList => {
             Reply::AccessRules(AccessRules { rules: state.rules.rows().collect() })
         }

@@ -162,8 +162,9 @@ impl Replica {
         if last.0 > self.raft.applied_index() { bytes } else { 0 }
     }
 
+    /// Changes with the access rules, and when an agent is revoked.
     pub(super) fn rules_digest(&self) -> u64 {
-        self.rules.1
+        self.rules.1 ^ self.state.agents.revocations()
     }
 
     /// For tests that let a state diverge.

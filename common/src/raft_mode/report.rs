@@ -11,6 +11,7 @@ use crate::raft::message::Obstacle;
 use crate::raft::{Applying, Standing};
 use crate::raft_mode::RaftMode;
 use crate::storage::FreeSpace;
+use crate::term::Stamp;
 use crate::time::{Time, millis};
 
 impl RaftMode {
@@ -91,6 +92,11 @@ impl RaftMode {
                 peer.lag = lag;
             }
         }
+    }
+
+    /// A time that the log's clock has reached.
+    pub(crate) fn read_stamp(&self) -> Stamp {
+        self.replica.read_stamp()
     }
 
     /// The hash of the state.

@@ -18,7 +18,7 @@ use crate::term::problem::Problem;
 pub(crate) enum Access {
     /// Grant permissions to a user or a group, and print the rules
     Allow {
-        /// A user's name or uid, or @ and a group's name or gid
+        /// A user's name or uid, @ and a group's name or gid, or role:ROLE for agents
         who: String,
         /// The permissions, separated by commas
         #[arg(value_enum, value_delimiter = ',', num_args = 1, required = true, action = clap::ArgAction::Set)]
@@ -50,7 +50,7 @@ pub(crate) enum Access {
     },
     /// Print the rule that grants a permission on this node; exit 77 if none does
     Check {
-        /// A user or @group
+        /// A user, @group or role:ROLE
         who: String,
         /// The permission to check
         #[arg(value_enum)]

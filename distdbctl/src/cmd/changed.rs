@@ -41,7 +41,9 @@ pub(super) type Judge = Box<dyn Fn(&[u8]) -> Option<bool>>;
 #[expect(clippy::wildcard_enum_match_arm, reason = "the answers of the others say what happened")]
 pub(super) fn judge(client: &mut Client, request: &Request) -> Option<Judge> {
     Some(match request {
-        Request::MemberInvite(_) | Request::AccessRemove(_) => Box::new(|_| Some(true)),
+        Request::MemberInvite(_) | Request::AgentInvite(_) | Request::AccessRemove(_) => {
+            Box::new(|_| Some(true))
+        }
         Request::LeaseRevoke(_) => by(|after: Revoked| !after.duplicate),
         Request::AccessAllow(allow) => {
             let AccessRules { rules } = read(client, &Request::AccessList)?;

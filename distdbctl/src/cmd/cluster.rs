@@ -8,6 +8,7 @@ use std::time::Duration;
 use common::identity::NodeName;
 use common::modes::{Resolver, Rule};
 use common::ops::admin::{self, ModeSet, OfMember, Seats, TransferLeader};
+use common::ops::agents::AgentInvite;
 use common::ops::cluster::{self, MemberChanged, Modes, Settings, Transferred};
 use common::ops::condition::Condition;
 use common::ops::failure::ErrorCode;
@@ -19,7 +20,7 @@ use common::time::millis;
 
 use crate::cmd::ask::Ask;
 use crate::cmd::cluster::flags::{Change, Explain, Member, Mode, Sync, Wait};
-use crate::cmd::{status, trust};
+use crate::cmd::{agents, status, trust};
 use crate::term::answer::{Answer, Said, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
@@ -35,9 +36,17 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
         .if_exists(if_exists)
     };
     Ok(match member {
-        Member::Invite { name, uses, ttl, observer } => {
-            trust::invite(Invite { name, uses, ttl_ms: millis(ttl), observer, ..Invite::new() })
+        Member::Invite { name, uses, ttl, observer, agent: None } => {
+            let invite = Invite { name, uses, ttl_ms: millis(ttl), observer, ..Invite::new() };
+            trust::invite(Request::MemberInvite(invite))
         }
+        Member::Invite { name, uses, ttl, agent: Some(role), .. } => {
+            let mut invite = AgentInvite::new(role);
+            (invite.name, invite.uses, invite.ttl_ms) = (name, uses, millis(ttl));
+            trust::invite(Request::AgentInvite(invite))
+        }
+        Member::Agents => return Err(Problem::usage("agents is not allowed in a batch")),
+        Member::Revoke { name, if_exists } => agents::revoke(name).if_exists(if_exists),
         Member::Seats { seats } => {
             let see = |reply: Settings| Said::new(Text::plain(reply.seats), reply);
             Ask::new(Request::MemberSeats(Seats { seats: seats.map(Into::into) }), see)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use common::identity::NodeName;
+use common::ops::agents::AGENT;
 use common::ops::request::Request;
 use common::ops::status::{
     MemberProgress, MemberStatus, PeerState, PeerStatus, RaftStatus, Status, Suspicion,
@@ -83,7 +84,8 @@ pub(super) fn status_of_one(globals: &Globals, output: &mut Output) -> Result<Ex
     }
     let mut client = Client::new(globals)?;
     let found: Status = decode::result(&status().ask(&mut client)?)?;
-    if !output.is_for_people() {
+    // An agent without a member can't list the members.
+    if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
         return show(vec![found], &[], output);
     }
     let MemberList { members, .. } = client.ask(&Request::Members)?;

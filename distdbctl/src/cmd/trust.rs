@@ -6,9 +6,7 @@ use common::identity::InvitationId;
 use common::invitation::token::Token;
 use common::ops::request::Request;
 use common::ops::status::{MemberStatus, Members, PeerState};
-use common::ops::trust::{
-    Invite, Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn,
-};
+use common::ops::trust::{Invited, OpenInvitations, RotateKey, Rotating, Withdraw, Withdrawn};
 
 use crate::cmd::ask::Ask;
 use crate::cmd::changed::Changed;
@@ -22,8 +20,7 @@ use crate::term::problem::{OwnCode, Problem};
 /// How often to look whether the keys have changed: that takes two heartbeats.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-pub(super) fn invite(invite: Invite) -> Ask {
-    let request = Request::MemberInvite(invite);
+pub(super) fn invite(request: Request) -> Ask {
     Ask::new(request, |reply: Invited| Said::new(Text::plain(&reply.token), reply))
 }
 

@@ -68,8 +68,15 @@ pub(crate) struct Budget {
     long_lines: Pool,
     lists: Pool,
     watches: Pool,
-    shares: Mutex<HashMap<u32, Arc<Share>>>,
+    shares: Mutex<HashMap<u64, Arc<Share>>>,
     crowd: Arc<Crowd>,
+}
+
+/// The permit of a connection. It keeps its user's share from being forgotten.
+#[derive(Debug)]
+pub(crate) struct Slot {
+    _permit: Permit,
+    pub(super) share: Arc<Share>,
 }
 
 /// The budget that a request takes until it is answered.
@@ -133,7 +140,14 @@ impl Budget {
         }
     }
 
-    pub(super) fn share(&self, uid: u32) -> Arc<Share> {
+    /// A permit for one more connection of a user.
+    pub(crate) fn connection(&self, uid: u64) -> Option<Slot> {
+        let share = self.share(uid);
+        Some(Slot { _permit: share.connections.try_take()?, share })
+    }
+
+    /// Numbers beyond those of uids stand for agents.
+    pub(super) fn share(&self, uid: u64) -> Arc<Share> {
         let mut shares = self.shares.lock().expect("no holder panics");
         if let Some(share) = shares.get(&uid) {
             return Arc::clone(share);
@@ -141,7 +155,7 @@ impl Budget {
         if shares.len() > USERS_KEPT {
             shares.retain(|_, share| Arc::strong_count(share) > 1);
         }
-        let is_privileged = is_privileged(uid);
+        let is_privileged = u32::try_from(uid).is_ok_and(is_privileged);
         let share = Share {
             is_privileged,
             names: Names::default(),

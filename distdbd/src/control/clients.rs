@@ -209,10 +209,11 @@ impl Clients {
     /// Adds an answer; [`Self::flush`] sends it. Returns the request if it was a watch that had to
     /// end because its client reads too slowly.
     #[must_use]
-    pub(crate) fn answer(&mut self, request: RequestId, answer: Answer) -> Option<RequestId> {
+    pub(crate) fn answer(&mut self, request: RequestId, mut answer: Answer) -> Option<RequestId> {
         // A client that has disconnected needs no answer.
         let client = self.clients.get_mut(&request.connection)?;
         let waiting = client.waiting.get_mut(&request.sequence)?;
+        client.flow.agent.iter().for_each(|agent| agent.adapt(&mut answer));
         if client.lines.is_empty() {
             self.written_to.push(request.connection);
         }

@@ -14,7 +14,7 @@ use common::ops::reply::Header;
 use common::ops::request::{Call, Request};
 use common::ops::{Id, OUTSTANDING_MAX, frame};
 use common::protocol::RequestId;
-use tokio::io::{AsyncReadExt, Interest, Ready};
+use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedReadHalf;
 use tokio::sync::mpsc;
@@ -28,13 +28,11 @@ use crate::control::flow::Flow;
 use crate::control::incoming::{Incoming, first_message};
 use crate::control::outlet::Outlet;
 use crate::control::share::Permit;
+use crate::control::socket::{HANGUP_POLL, hangup};
 use crate::control::users::Peer;
 
 /// How long a request without a timeout waits for space.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// How often to check whether a client that has finished sending still reads.
-const HANGUP_POLL: Duration = Duration::from_secs(1);
 
 /// After a connection was closed for reading: how long the client has to read its answers.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -55,7 +53,10 @@ pub(super) fn serve(
     let (outlet, writer) = Outlet::new(write_half, Arc::clone(&flow));
     let tasks = tasks.clone();
     async move {
-        let user = flow.share.names.of_client(peer, node.clone()).await;
+        let user = match &flow.agent {
+            Some(agent) => agent.user(peer.credentials.uid),
+            None => flow.share.names.of_client(peer, node.clone()).await,
+        };
         let client = Client::new(outlet.clone(), Arc::clone(&flow), credentials);
         if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
             return; // The process ends.
@@ -309,14 +310,10 @@ impl Reader {
 
     /// Returns when the client has closed both directions.
     async fn hangup(&self) {
-        // Unlike `READABLE`, this waits for the end of the input even if lines are still unread.
+        // Its last requests get some time.
         let _ = self.stream.ready(Interest::PRIORITY).await;
-        loop {
-            tokio::time::sleep(HANGUP_POLL).await;
-            if self.stream.ready(Interest::WRITABLE).await.is_ok_and(Ready::is_write_closed) {
-                return;
-            }
-        }
+        tokio::time::sleep(HANGUP_POLL).await;
+        hangup(self.stream.as_ref()).await;
     }
 
     fn refuse(&self, failure: Failure) {
@@ -345,7 +342,7 @@ impl Reader {
     }
 }
 
-fn parse(message: &[u8]) -> Result<Box<Call>, Box<LineError>> {
+pub(crate) fn parse(message: &[u8]) -> Result<Box<Call>, Box<LineError>> {
     frame::read(message, |json| Call::parse(json).map(Box::new)).unwrap_or_else(|error| {
         let failure = Failure::bad_request(error.to_string());
         Err(Box::new(LineError { id: None, failure, close: true }))

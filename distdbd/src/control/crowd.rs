@@ -76,14 +76,14 @@ pub(super) struct Crowd {
     /// Each [`InFlight`] has a clone.
     in_flight: Arc<()>,
     /// The last user that has sent a request, and when that last changed.
-    latest: Mutex<(Option<u32>, Option<Instant>)>,
+    latest: Mutex<(Option<u64>, Option<Instant>)>,
 }
 
 /// The time slice and the windows of one uid.
 #[derive(Debug)]
 pub(super) struct Throttle {
     crowd: Arc<Crowd>,
-    uid: u32,
+    uid: u64,
     is_privileged: bool,
     /// Each [`InFlight`] of this user has a clone.
     in_flight: Arc<()>,
@@ -102,7 +102,7 @@ pub(super) struct InFlight {
 }
 
 impl Throttle {
-    pub(super) fn new(crowd: &Arc<Crowd>, uid: u32, is_privileged: bool) -> Self {
+    pub(super) fn new(crowd: &Arc<Crowd>, uid: u64, is_privileged: bool) -> Self {
         let permits = |count: u32| Arc::new(Semaphore::new(count as usize));
         Self {
             crowd: Arc::clone(crowd),

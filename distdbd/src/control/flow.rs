@@ -7,9 +7,10 @@ use common::sizes::ANSWER_BYTES_MAX;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::control::budget::{Budget, Part};
+use crate::control::budget::{Budget, Part, Slot};
 use crate::control::outlet::Lines;
-use crate::control::share::{Permit, Share};
+use crate::control::relayed::Agent;
+use crate::control::share::Share;
 
 /// If a client has this much to read, now or soon, no more long answers are made for it.
 const TOLD_BYTES_MAX: usize = ANSWER_BYTES_MAX;
@@ -24,6 +25,8 @@ const ANSWER_BYTES_MIN: usize = 64 * 1024;
 #[derive(Debug)]
 pub(crate) struct Flow {
     pub(super) share: Arc<Share>,
+    /// The agent that relays the connection.
+    pub(super) agent: Option<Arc<Agent>>,
     /// The size of unanswered requests.
     pub(super) asked: Part,
     /// The size of the queue.
@@ -52,17 +55,28 @@ pub(crate) struct Flow {
     /// Whether the client has sent a frame, and so accepts them.
     pub(super) reads_frames: AtomicBool,
     /// The connection's slot. It is held as long as any end of the socket.
-    _slot: Permit,
+    _slot: Slot,
 }
 
 impl Flow {
     /// `None` if the user may not have another connection.
     pub(super) fn new(budget: &Arc<Budget>, uid: u32) -> Option<Arc<Self>> {
-        let share = budget.share(uid);
-        let slot = share.connections.try_take()?;
+        Self::of(budget, uid.into()).map(Arc::new)
+    }
+
+    /// The same for a client of an agent.
+    pub(super) fn of_agent(budget: &Budget, agent: &Arc<Agent>) -> Option<Arc<Self>> {
+        let (flow, broken) = (Self::of(budget, agent.account())?, agent.gone.child_token());
+        Some(Arc::new(Self { agent: Some(Arc::clone(agent)), broken, ..flow }))
+    }
+
+    fn of(budget: &Budget, uid: u64) -> Option<Self> {
+        let slot = budget.connection(uid)?;
+        let share = Arc::clone(&slot.share);
         let (asked, unread) = budget.parts(&share);
-        Some(Arc::new(Self {
+        Some(Self {
             share,
+            agent: None,
             asked,
             unread,
             read_at: AtomicU64::default(),
@@ -77,7 +91,7 @@ impl Flow {
             is_input_closed: AtomicBool::default(),
             reads_frames: AtomicBool::default(),
             _slot: slot,
-        }))
+        })
     }
 
     /// Counts a request that may have a long answer.

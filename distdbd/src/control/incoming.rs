@@ -62,7 +62,7 @@ impl Incoming {
 
 /// The line or frame at the start of `bytes`, if it is complete. None ends before `searched`. The
 /// error says why the connection can't go on.
-pub(super) fn first_message(bytes: &[u8], searched: usize) -> Result<Option<&[u8]>, &'static str> {
+pub(crate) fn first_message(bytes: &[u8], searched: usize) -> Result<Option<&[u8]>, &'static str> {
     if !frame::is_frame(bytes) {
         let end = memchr::memchr(b'\n', &bytes[searched..]).map(|at| searched + at);
         if end.unwrap_or(bytes.len()) > LINE_BYTES_MAX {

@@ -12,6 +12,7 @@ use anyhow::{Context, bail, ensure};
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::{Gid, Group, getegid, geteuid, getgroups};
 use socket2::{Domain, SockAddr, Type};
+use tokio::io::{Interest, Ready};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
 
@@ -44,7 +45,7 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(super) async fn accept(&mut self) -> io::Result<tokio::net::UnixStream> {
+    pub(crate) async fn accept(&mut self) -> io::Result<tokio::net::UnixStream> {
         loop {
             tokio::select! {
                 biased;
@@ -52,6 +53,18 @@ impl Listener {
                 Some(next) = self.successors.recv() => self.current = next,
             }
         }
+    }
+}
+
+/// How often to check whether a client that has finished sending still reads.
+pub(super) const HANGUP_POLL: Duration = Duration::from_secs(1);
+
+/// Returns when the other end has closed both directions.
+pub(crate) async fn hangup(stream: &tokio::net::UnixStream) {
+    // Unlike `READABLE`, this waits for the end of the input even if lines are still unread.
+    let _ = stream.ready(Interest::PRIORITY).await;
+    while !stream.ready(Interest::WRITABLE).await.is_ok_and(Ready::is_write_closed) {
+        tokio::time::sleep(HANGUP_POLL).await;
     }
 }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::access::{Actor, User, is_who};
+use common::access::{Actor, ROLE, User, is_who};
 use common::identity::NodeName;
 use common::ops::status::PeerCredentials;
 use nix::unistd::{self, Gid, Group, Uid};
@@ -28,6 +28,11 @@ pub(super) struct Peer {
 }
 
 impl Peer {
+    /// A client on another machine, with the uid that its agent reports.
+    pub(super) fn claimed(uid: u32) -> Self {
+        Self { credentials: PeerCredentials { uid, gid: u32::MAX, pid: 0 }, groups: Vec::new() }
+    }
+
     pub(super) fn of(stream: &UnixStream) -> io::Result<Self> {
         let peer = stream.peer_cred()?;
         let (uid, gid, pid) = (peer.uid(), peer.gid(), peer.pid().unwrap_or(0));
@@ -87,9 +92,12 @@ fn group_names(gid: u32) -> impl Iterator<Item = String> {
     name.filter(|it| is_name(it)).into_iter().chain([gid.to_string()]).map(|it| format!("@{it}"))
 }
 
-/// A name that looks like a number or a group would get the rights of another.
+/// A name that looks like a number, a group or a role would get the rights of another.
 fn is_name(name: &str) -> bool {
-    is_who(name) && !name.starts_with('@') && name.parse::<u32>().is_err()
+    is_who(name)
+        && !name.starts_with('@')
+        && !name.starts_with(ROLE)
+        && name.parse::<u32>().is_err()
 }
 
 /// A name that this machine does not know still has the rules that name it.

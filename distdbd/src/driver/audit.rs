@@ -2,9 +2,11 @@
 //! logged; denied ones and other writes only at debug level. Values are never logged.
 
 use common::node::Node;
+use common::ops::agents::AgentInvite;
 use common::ops::keys::Selection;
 use common::ops::needs::Need;
 use common::ops::request::{Call, Request};
+use common::ops::trust::Invite;
 use tracing::Level;
 
 /// So that no writer can fill the log with a few requests.
@@ -53,8 +55,10 @@ fn details(request: &Request) -> String {
     }
     let line = Call::new(request.clone()).to_line();
     let line = String::from_utf8_lossy(line.trim_ascii_end());
-    if let Request::MemberInvite(invite) = request {
-        return format!("{line} as {}", invite.verifier.id());
+    if let Request::MemberInvite(Invite { verifier, .. })
+    | Request::AgentInvite(AgentInvite { verifier, .. }) = request
+    {
+        return format!("{line} as {}", verifier.id());
     }
     line.into_owned()
 }

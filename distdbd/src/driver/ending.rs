@@ -210,6 +210,7 @@ impl Driver {
         drop(self.storage);
         let header = self.node.header();
         tokio::join!(self.peers.finish(), dismiss(self.clients, self.client_inputs, header));
+        drop(self.registry); // The links to agents are among the writers.
         self.client_writers.close();
         self.client_writers.wait().await;
         // The channel ends with the log writer.

@@ -14,11 +14,16 @@ use crate::proof;
 const ADDRESSES_MAX: usize = 5;
 
 /// If the call is for an invitation: draws its secret, and gives the call the hash.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others are no invitations")]
 pub(super) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
-    let Request::MemberInvite(invite) = &mut call.request else { return None };
+    let verifier = match &mut call.request {
+        Request::MemberInvite(invite) => &mut invite.verifier,
+        Request::AgentInvite(invite) => &mut invite.verifier,
+        _ => return None,
+    };
     let mut secret = [0; 32];
     SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
-    invite.verifier = proof::verifier(&secret);
+    *verifier = proof::verifier(&secret);
     // A repetition can't get the first answer: that secret is gone.
     (call.tag, call.once) = (None, None);
     Some(secret)

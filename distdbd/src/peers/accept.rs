@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use common::cluster::hello::{Hello, HelloError, Purpose};
-use common::cluster::joining::Application;
+use common::cluster::joining::{Application, Decision, Reception, Refusal};
 use common::peer::frame::{Frame, FrameError, Kind};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -15,10 +15,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::peers::accept::rebind::Rebinder;
+use crate::peers::agents::Host;
 use crate::peers::dial::DialEvent;
 use crate::peers::forming::Question;
 use crate::peers::handshake::{Channel, HandshakeError};
-use crate::peers::{Shared, join, link, member_of, report, snapshot, twin};
+use crate::peers::{Shared, agents, join, link, member_of, report, snapshot, twin};
 
 /// The pause after a connection could not be accepted: most likely there is no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -35,12 +36,12 @@ const DENIALS_LOGGED_MAX: u32 = 16;
 /// Accepts until the process ends.
 pub(crate) async fn accept(
     (mut listener, rebinder): (TcpListener, Option<Rebinder>),
-    shared: Shared,
+    host: Host,
     handshakes_max: usize,
 ) {
     let (sender, mut listeners) = mpsc::channel(1);
     if let Some(rebinder) = rebinder {
-        tokio::spawn(rebinder.run(shared.views(), sender));
+        tokio::spawn(rebinder.run(host.shared.views(), sender));
     }
     let mut handshakes: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
     let refusals = Arc::new(Mutex::new(Refusals::default()));
@@ -66,9 +67,9 @@ pub(crate) async fn accept(
             oldest.abort();
             let _ = oldest.await; // Its descriptor is free then.
         }
-        let (shared, refusals) = (shared.clone(), Arc::clone(&refusals));
+        let (host, refusals) = (host.clone(), Arc::clone(&refusals));
         let handshake = tokio::spawn(async move {
-            if let Err(error) = receive(stream, &shared).await {
+            if let Err(error) = receive(stream, host).await {
                 refusals.lock().expect("no holder panics").log(from, &error);
             }
         });
@@ -94,10 +95,14 @@ fn one_too_many<T>(open: &[(IpAddr, T)], source: IpAddr, open_max: usize) -> Opt
 enum Opening {
     Node(Box<join::Request>),
     Question(Question),
+    Agent(agents::handshake::Application),
 }
 
 impl Opening {
     fn read(frame: &Frame<'_>) -> Result<Self, FrameError> {
+        if frame.kind == Kind::Agent {
+            return frame.json().map(Self::Agent);
+        }
         if let Some(question) = Question::of(frame) {
             return Ok(Self::Question(question));
         }
@@ -108,9 +113,19 @@ impl Opening {
     }
 }
 
-async fn receive(stream: TcpStream, shared: &Shared) -> Result<(), HandshakeError> {
+async fn receive(stream: TcpStream, host: Host) -> Result<(), HandshakeError> {
+    let shared = &host.shared;
+    let is_for_agent = |join::Request { hello, claim }: &join::Request| {
+        hello.hello.cluster.is_none() && claim.iter().any(|it| host.has_invitation(it.invitation))
+    };
     let mut channel = Channel::open(stream, shared.key().accept()?).await?;
     match channel.hear(Opening::read).await {
+        Ok(Opening::Agent(application)) => host.receive(channel, application).await,
+        Ok(Opening::Node(request)) if is_for_agent(&request) => {
+            let reason = "the token is for an agent; add --agent".to_owned();
+            let reception = Reception::Refused(Refusal { reason, is_final: true });
+            channel.say(Kind::Decision, &Decision { reception, proof: None }).await
+        }
         Ok(Opening::Node(request)) => receive_node(channel, *request, shared).await,
         Ok(Opening::Question(question)) => question.answer(channel, shared).await,
         Err(HandshakeError::Ended) => Ok(()), // It only wanted to see this node's key.

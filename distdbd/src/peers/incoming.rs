@@ -71,6 +71,7 @@ impl Incoming {
             | Kind::Received
             | Kind::Decision
             | Kind::Application
+            | Kind::Agent
             | Kind::Report
             | Kind::Fragment => return Err(FrameError::Kind(frame.kind as u8)),
         }

@@ -38,6 +38,7 @@ fn stream(mut bytes: &[u8], bytes_max: usize) {
             Kind::Application => json::<Application>(&frame, budget),
             Kind::Clock => drop(allocation::within(budget, || frame.stamp())),
             Kind::Report => drop(frame.json::<common::ops::cluster::Report>()),
+            Kind::Agent => {} // Its types are the daemon's.
             Kind::Fragment => drop(reassembly.add(frame.payload)),
         }
         bytes = rest;

@@ -33,7 +33,9 @@ impl Model {
                 Ok(Outcome::Ticked)
             }
             Command::AdoptSecret(_) => unreachable!("no modelled node has a secret"),
-            Command::ForgetValues(_) | Command::Redeem { .. } => Ok(Outcome::Ticked),
+            Command::ForgetValues(_) | Command::Visit(_) | Command::Redeem { .. } => {
+                Ok(Outcome::Ticked)
+            }
             Command::Agreed { change } => {
                 if self.modes.finish(*change) {
                     self.keep();

@@ -4,6 +4,7 @@
 //! sent again with the same request id, so that the node executes it once (Raft §8). Raft mode
 //! guarantees that on every node, causal mode only on the node that got the write. In broadcast
 //! mode a repeated write could undo a later one. Without that guarantee, the outcome stays unknown.
+//! An agent counts as several nodes, since it may have moved to another member.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::client::decode;
 use crate::client::error::{Error, ErrorKind};
 use crate::client::policy::{Patience, Policy};
 use crate::modes::{Mode, ModeTable};
+use crate::ops::agents::AGENT;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::Selection;
 use crate::ops::reply::ReplyLine;
@@ -113,10 +115,10 @@ impl Attempts {
     ) -> Self {
         let request = &call.request;
         let tag = request.is_write().then(|| ids.next());
-        let is_for_all_modes = matches!(request, Request::Put(_) | Request::Delete(_));
+        let is_for_all_modes = is_for_all_modes(request);
         let may_be_causal =
             is_for_all_modes || !request.takes_consensus() && request.key().is_some();
-        let depends_on_mode = if changes_node(policy) { may_be_causal } else { is_for_all_modes };
+        let depends_on_mode = if policy.is_lasting { is_for_all_modes } else { may_be_causal };
         // Nodes remember an id no longer. To claim a lock, or its lease, again does no harm.
         let is_remembered = tag.is_some() && !request.is_long() && !policy.is_lasting;
         Self {
@@ -195,12 +197,18 @@ impl Attempts {
 
     /// Learns whether all keys of the write are in modes that will recognize its request id.
     fn on_status(&mut self, status: &Status) -> Result<(), Error> {
+        // Whether a write that must not be repeated may go on at another node.
+        let moves = (self.policy.has_others || status.role == AGENT) && !self.policy.is_lasting;
+        if !moves && !is_for_all_modes(&self.call.request) {
+            self.is_once = Some(true);
+            return Ok(());
+        }
         if !status.ready {
             // Nor does it know for sure which modes there are.
             return Err(Failure::new(ErrorCode::NotReady, status.reason.clone()).into());
         }
         let forgetful = [Mode::Broadcast, Mode::Causal];
-        let forgetful = &forgetful[..if changes_node(self.policy) { 2 } else { 1 }];
+        let forgetful = &forgetful[..if moves { 2 } else { 1 }];
         let remembers = |modes: ModeTable| {
             self.call.request.selections().iter().all(|selection| match selection {
                 Selection::Key(key) => !forgetful.contains(&modes.mode_of(key.as_str())),
@@ -256,9 +264,8 @@ impl Attempts {
     }
 }
 
-/// Whether a write that must not be repeated may go on at another node.
-fn changes_node(policy: Policy) -> bool {
-    policy.has_others && !policy.is_lasting
+fn is_for_all_modes(request: &Request) -> bool {
+    matches!(request, Request::Put(_) | Request::Delete(_))
 }
 
 fn patience(request: &Request) -> Patience {

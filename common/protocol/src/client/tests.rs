@@ -26,7 +26,7 @@ fn an_unknown_outcome_keeps_its_request_id_and_a_refusal_does_not() {
     let mut attempts = Attempts::new(at(0), incr(), at(5_000), policy, &mut ids);
     let mut seqs = Vec::new();
     for applied in [Applied::No, Applied::Unknown, Applied::No, Applied::No] {
-        seqs.push(attempts.next_call(at(0), None).0.tag.as_ref().unwrap().seq);
+        seqs.push(attempts.call().tag.as_ref().unwrap().seq);
         let step = attempts.on_error::<Count>(at(0), closed().with_applied(applied), &mut ids);
         assert!(matches!(step, Step::Retry(_)), "{step:?}");
     }
@@ -40,13 +40,19 @@ fn an_unknown_outcome_keeps_its_request_id_and_a_refusal_does_not() {
 /// Only the node that got a causal write knows its request id.
 #[test]
 fn a_causal_write_is_not_repeated_at_another_node() {
-    for (mode, is_repeated) in [("raft", true), ("causal", false)] {
+    for (mode, role, has_others, is_repeated) in [
+        ("raft", "follower", true, true),
+        ("causal", "follower", true, false),
+        ("causal", "follower", false, true),
+        ("raft", "agent", false, true),
+        ("causal", "agent", false, false),
+    ] {
         let mut ids = RequestIds::new(1);
-        let mut attempts = Attempts::new(at(0), incr(), at(5_000), policy(true), &mut ids);
+        let mut attempts = Attempts::new(at(0), incr(), at(5_000), policy(has_others), &mut ids);
         attempts.on_error::<Count>(at(0), closed().with_applied(Applied::Unknown), &mut ids);
         assert_eq!(attempts.next_call(at(50), None).0.request, Request::Status);
         let status = json!({ "node": "n", "id": "00000000000000000000000000000001", "address": "a", "incarnation": 1,
-            "role": "follower", "term": 1, "commit_index": 1, "applied_index": 1, "revision": 1,
+            "role": role, "term": 1, "commit_index": 1, "applied_index": 1, "revision": 1,
             "state_hash": "0", "ready": true, "reason": "r", "peers": [], "keys": 0,
             "tombstones": 0, "stored_bytes": 0, "modes": [{ "prefix": "", "mode": mode }] });
         let line = json!({ "ok": true, "header": { "node": "n" }, "result": status }).to_string();

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::access::{AccessRule, Actor, Right, User, WHO_BYTES_MAX, is_who};
+use crate::access::{AccessRule, Actor, ROLE, Right, User, WHO_BYTES_MAX, is_who};
+use crate::identity::NodeName;
 use crate::ops::failure::Failure;
 use crate::ops::members::members;
 
@@ -33,6 +34,10 @@ impl Allow {
 }
 
 pub(super) fn check_who(who: &str) -> Result<(), Failure> {
+    if who.strip_prefix(ROLE).is_some_and(|role| role.parse::<NodeName>().is_err()) {
+        let message = "field `who`: a role has 1 to 63 letters, digits, '.', '_' or '-'";
+        return Err(Failure::bad_request(message));
+    }
     let message = format!("field `who`: expected a user or @group of up to {WHO_BYTES_MAX} bytes");
     if is_who(who) { Ok(()) } else { Err(Failure::bad_request(message)) }
 }

@@ -1,6 +1,7 @@
 //! Lets the server build the answers that may gain fields, which no other crate can do by itself.
 
-use crate::identity::LeaseId;
+use crate::identity::{InvitationId, LeaseId, NodeName};
+use crate::ops::agents::{AgentPage, AgentRevoked, ListedAgent};
 use crate::ops::item::Item;
 use crate::ops::range_watch::{KeyMeta, Progressed};
 use crate::ops::scan::{Page, RangeDeleted};
@@ -22,6 +23,9 @@ macro_rules! from_fields {
 }
 
 from_fields! {
+    AgentPage(agents: Vec<ListedAgent>, next: Option<NodeName>);
+    AgentRevoked(changed: bool, open_invitation: Option<InvitationId>);
+    ListedAgent(name: NodeName, role: NodeName, key: String, seen_ms: u64, expires_ms: u64);
     KeyMeta(create_revision: u64, mod_revision: u64, version: u64, lease: Option<LeaseId>);
     ListedMember(member: MemberStatus, client_urls: Vec<String>, one_way: bool);
     MemberList(members: Vec<ListedMember>);

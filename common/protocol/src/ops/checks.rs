@@ -35,6 +35,8 @@ impl Request {
             R::PutMany(it) => it.check(),
             R::Secrets(it) => it.check(),
             R::AccessAllow(allow) => allow.check(),
+            R::AgentInvite(invite) => invite.terms().check(),
+            R::AgentRevoke(_) | R::Agents(_) => Ok(()),
             R::AccessCheck(inquiry) => check_who(&inquiry.who),
             R::MemberInvite(invite) => invite.check(),
             R::LeaseGrant(grant) | R::LeaseGrantUnlogged(grant) => check_ttl(grant.ttl_ms),

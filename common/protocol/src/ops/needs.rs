@@ -94,7 +94,8 @@ impl Limited<'_> {
     /// The failure for a missing permission.
     #[doc(hidden)]
     pub fn lacks(self, right: &str) -> Failure {
-        let message = format!("user {} lacks the right {right}", self.user.actor.user());
+        let kind = if self.user.is_role() { "this agent's" } else { "user" };
+        let message = format!("{kind} {} lacks the right {right}", self.user.actor.user());
         Failure::new(ErrorCode::Denied, message)
             .with_hint("an administrator can grant it with distdbctl access allow")
     }

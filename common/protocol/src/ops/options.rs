@@ -68,6 +68,7 @@ macro_rules! options {
                     | R::MemberWithdraw(_) | R::MemberSeats(_) | R::MemberUrls(_)
                     | R::MemberRotateKey(_) | R::Invitations | R::UpgradeFinalize
                     | R::AccessAllow(_) | R::AccessRemove(_) | R::AccessList | R::AccessCheck(_)
+                    | R::AgentInvite(_) | R::AgentRevoke(_) | R::Agents(_)
                     | R::BackupDone | R::BackupMore(_) | R::Watch(_) | R::FilteredWatch(_)
                     | R::WatchRange(_) | R::Progress(_) | R::Cancel(_) | R::Wait(_) | R::Hello
                     | R::Status | R::Metrics | R::Members | R::Modes | R::Live | R::Ready

@@ -18,6 +18,7 @@ use crate::ops::watching::WatchLine;
 const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-0.1.ndjson"),
     include_str!("../../tests/golden/answers-0.2.ndjson"),
+    include_str!("../../tests/golden/answers-agents.ndjson"),
     include_str!("../../tests/golden/answers-ranges.ndjson"),
     include_str!("../../tests/golden/answers-put-many.ndjson"),
     include_str!("../../tests/golden/answers-forming.ndjson"),

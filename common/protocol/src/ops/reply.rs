@@ -15,6 +15,7 @@ use crate::key::Key;
 use crate::modes::Mode;
 use crate::ops::Id;
 use crate::ops::access::{AccessRules, Verdict};
+use crate::ops::agents::{AgentPage, AgentRevoked};
 use crate::ops::backup::{BackedUp, BackupPiece};
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::cluster::{Explain, MemberChanged, Modes, Report, Settings, Transferred};
@@ -190,6 +191,8 @@ pub enum Reply {
     UrlsSet(UrlsSet),
     /// For `members`, if a member has client URLs.
     MemberList(MemberList),
+    AgentRevoked(AgentRevoked),
+    Agents(AgentPage),
 }
 
 impl Reply {

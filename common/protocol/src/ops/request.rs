@@ -15,6 +15,7 @@ use crate::ops::admin::{
     Cancel, Explain, FilteredWatch, Inspect, ModeSet, OfMember, Recent, Seats, Sync,
     TransferLeader, Watch,
 };
+use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -93,7 +94,7 @@ macro_rules! operations {
         }
 
         const _: () = {
-            use crate::ops::{access, backup, cluster, conflict, fault, metrics, reply};
+            use crate::ops::{access, agents, backup, cluster, conflict, fault, metrics, reply};
             use crate::ops::{range_watch, scan, status, trace, transaction, trust, urls, watching};
             $(impl Operation for op::$variant {
                 type Arguments = arguments!($($type)?);
@@ -159,7 +160,7 @@ macro_rules! operations {
         /// Reads the result of an operation as its type, and writes it again.
         #[cfg(test)]
         pub(super) fn reread(name: &str, result: &str) -> serde_json::Result<serde_json::Value> {
-            use crate::ops::{access, backup, cluster, conflict, fault, metrics, reply};
+            use crate::ops::{access, agents, backup, cluster, conflict, fault, metrics, reply};
             use crate::ops::{range_watch, scan, status, trace, transaction, trust, urls, watching};
             match name {
                 $($name => serde_json::to_value(serde_json::from_str::<$answer>(result)?),)*
@@ -298,6 +299,12 @@ operations! {
     /// Lists the cluster's secrets, or adds or removes one.
     /// `{"op":"secrets"}`
     "secrets" Secrets(Secrets) -> forming::SecretList: Write needs Admin,
+    /// Creates a token for agents of a role. A repeated request creates another one.
+    /// `{"op":"agent_invite","role":"web","uses":10}`
+    "agent_invite" AgentInvite(AgentInvite) -> trust::Invited: Write needs Admin,
+    /// Revokes an agent, and ends its connections.
+    /// `{"op":"agent_revoke","name":"web1"}`
+    "agent_revoke" AgentRevoke(AgentRevoke) -> agents::AgentRevoked: Write needs Admin,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`
@@ -319,6 +326,10 @@ operations! {
     /// `{"op":"invitations"}`
     #[serde(skip)]
     "invitations" Invitations -> trust::OpenInvitations: Read needs Admin,
+    /// Lists the agents.
+    /// `{"op":"agents"}`
+    #[serde(skip)]
+    "agents" Agents(AgentList) -> agents::AgentPage: Read needs Admin,
     /// Rotates a member's key.
     /// `{"op":"member_rotate_key","member":"node2"}`
     #[serde(skip)]

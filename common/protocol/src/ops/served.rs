@@ -9,6 +9,7 @@ use crate::ops::admin::{
     Cancel, Explain, FilteredWatch, Inspect, ModeSet, OfMember, Recent, Seats, Sync,
     TransferLeader, Watch,
 };
+use crate::ops::agents::{AgentInvite, AgentList, AgentRevoke};
 use crate::ops::backup::{Backup, BackupMore};
 use crate::ops::condition::Condition;
 use crate::ops::fault::Fault;
@@ -95,6 +96,8 @@ served! {
         Unlock(&'a Unlock),
         Resign(&'a Unlock),
         ModeSet(&'a ModeSet),
+        AgentInvite(&'a AgentInvite),
+        AgentRevoke(&'a AgentRevoke),
         MemberInvite(&'a Invite),
         MemberWithdraw(&'a Withdraw),
         Secrets(&'a Secrets),
@@ -118,6 +121,7 @@ served! {
         ModeSet(&'a ModeSet),
         Modes,
         Secrets(&'a Secrets),
+        Agents(&'a AgentList),
         Invitations,
         AccessList,
         Backup(&'a Backup),

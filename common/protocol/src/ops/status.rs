@@ -60,8 +60,8 @@ pub struct Status {
     pub address: String,
     /// How often it has started with its data directory.
     pub incarnation: u64,
-    /// `leader`, `follower`, `candidate`, `learner` or `observer`; `none` in a broadcast cluster,
-    /// which has no roles.
+    /// `leader`, `follower`, `candidate`, `learner`, `observer` or `agent`; `none` in a broadcast
+    /// cluster, which has no roles.
     pub role: String,
     /// The leader, as far as this node knows; `None` after an election timeout without a message
     /// from it.

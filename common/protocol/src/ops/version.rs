@@ -1,5 +1,6 @@
 //! The only table of which requests need which cluster version.
 
+use crate::access::ROLE;
 use crate::ops::compare::{Compare, Relation, Target};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::Request;
@@ -26,6 +27,14 @@ const FEATURES: &[Feature] = &[
         version: 3,
         name: "a cluster secret",
         is_used_by: |it| matches!(it, Request::Secrets(it) if it.is_change()),
+    },
+    Feature {
+        version: 3,
+        name: "an agent or its role",
+        is_used_by: |it| {
+            matches!(it, Request::AgentInvite(_) | Request::AgentRevoke(_))
+                || matches!(it, Request::AccessAllow(it) if it.who.starts_with(ROLE))
+        },
     },
     Feature {
         version: 3,

@@ -129,6 +129,8 @@ impl Request {
             Self::LeaseList(_) => asks(List).in_raft(),
             Self::Lock(it) | Self::Elect(it) => View::lock(it),
             Self::Unlock(it) | Self::Resign(it) => View::unlock(it),
+            Self::AgentInvite(_) | Self::AgentRevoke(_) => changes(Short).in_raft(),
+            Self::Agents(_) => asks(List).in_raft(),
             Self::Leader(it) => View::leader(it),
             Self::Compact(_) | Self::MemberUrls(_) => changes(Short).in_raft(),
             Self::ModeSet(it) if it.dry_run => asks(List).on(Name, Prefix(&it.prefix)),

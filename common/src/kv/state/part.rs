@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::kv::history::{History, Kept};
 use crate::kv::state::State;
 use crate::kv::store::{Item, Store};
-use crate::kv::{lease, lock, once, session};
+use crate::kv::{agents, lease, lock, once, session};
 use crate::modes::change::ModeChange;
 use crate::modes::{Mode, ModeTable, Rule};
 use crate::ops::request::OnceId;
@@ -50,6 +50,9 @@ pub enum Part {
     BackedUp(u64),
     /// The client URLs of a member; from cluster version 2 on.
     ClientUrls(NodeId, Vec<String>),
+    /// From cluster version 3 on.
+    #[doc(hidden)]
+    Agent(agents::Row),
 }
 
 /// A state that is being restored from its items.
@@ -93,6 +96,7 @@ impl State {
             .chain(self.rules.rows().map(Part::Access))
             .chain(self.backup_ms.map(Part::BackedUp))
             .chain(self.client_urls.iter().map(|(id, urls)| Part::ClientUrls(*id, urls.clone())))
+            .chain(self.agents.rows().map(Part::Agent))
     }
 
     /// The pieces beside keys and history that belong into a backup.
@@ -126,6 +130,7 @@ impl Assembly {
                 self.changes.push(change);
                 true
             }
+            Part::Agent(row) => Arc::make_mut(&mut state.agents).load(row),
             Part::Once(id, done) => state.once.load(id, done),
             Part::Session(row) => state.sessions.load(row),
             Part::ModeChange(change) => self.mode_change.replace(change).is_none(),

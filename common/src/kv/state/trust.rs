@@ -1,14 +1,15 @@
-//! Commands about invitations, access rules and the URLs of members.
+//! Commands about invitations, agents, access rules and the URLs of members.
 
 use std::sync::Arc;
 
 use crate::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
-use crate::identity::{InvitationId, LeaseId};
+use crate::identity::{InvitationId, LeaseId, NodeName};
 use crate::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::secrets;
 use crate::kv::state::{Execution, State};
 use crate::ops::access::{Allow, Disallow};
+use crate::ops::agents::AgentInvite;
 use crate::ops::forming::Secrets;
 use crate::ops::request::Request;
 use crate::ops::trust::Invite;
@@ -23,7 +24,7 @@ impl State {
         invite: &Invite,
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
-        let now = Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms };
+        let now = self.stamp(step);
         if !self.invitations.free_slot(now) {
             return Err(Refused::Trust(Distrust::TooManyInvitations));
         }
@@ -54,7 +55,7 @@ impl State {
         change: Option<Invitation>,
         step: &Execution<'_>,
     ) -> Result<Outcome, Refused> {
-        let now = Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms };
+        let now = self.stamp(step);
         if change.as_ref().is_some_and(|it| !it.is_withdrawn) && !self.invitations.free_slot(now) {
             return Err(Refused::Trust(Distrust::TooManyInvitations));
         }
@@ -64,9 +65,27 @@ impl State {
 
     pub(super) fn close_invitation(&mut self, id: InvitationId) -> Result<Outcome, Refused> {
         let is_token = self.invitations.get(id).is_some_and(|it| !it.is_secret());
-        (is_token && self.invitations.withdraw(id))
+        (is_token && self.invitations.withdraw(id) || Arc::make_mut(&mut self.agents).withdraw(id))
             .then_some(Outcome::Withdrawn(id))
             .ok_or(Refused::Trust(Distrust::NoInvitation))
+    }
+
+    pub(super) fn invite_agents(
+        &mut self,
+        invite: &AgentInvite,
+        step: &Execution<'_>,
+    ) -> Result<Outcome, Refused> {
+        let now = self.stamp(step);
+        Arc::make_mut(&mut self.agents).invite(invite, step.index, now)
+    }
+
+    pub(super) fn revoke_agent(&mut self, name: &NodeName, step: &Execution<'_>) -> Outcome {
+        let now = self.stamp(step);
+        Arc::make_mut(&mut self.agents).revoke(name, now)
+    }
+
+    pub(super) fn stamp(&self, step: &Execution<'_>) -> Stamp {
+        Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms }
     }
 
     pub(super) fn set_urls(&mut self, it: &MemberUrls) -> Result<Outcome, Refused> {
@@ -95,10 +114,16 @@ impl State {
     }
 
     fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
-        match (self.rules.len(), rules.len()) {
-            (0, _) if !is_confirmed => return Err(Refused::Trust(Distrust::FirstRule)),
-            (_, 0) if !is_confirmed => return Err(Refused::Trust(Distrust::LastRule)),
-            (_, count) if count > RULES_MAX => return Err(Refused::Trust(Distrust::TooManyRules)),
+        // Earlier releases know no roles, and their entries must keep their outcomes. So the node
+        // that accepts a rule for a role confirms it.
+        let is_first = self.rules.is_empty() || !self.rules.has_local() && rules.has_local();
+        let is_last = rules.is_empty() || self.rules.has_local() && !rules.has_local();
+        match (is_first, is_last) {
+            (true, _) if !is_confirmed => return Err(Refused::Trust(Distrust::FirstRule)),
+            (_, true) if !is_confirmed => return Err(Refused::Trust(Distrust::LastRule)),
+            (_, _) if rules.len() > RULES_MAX => {
+                return Err(Refused::Trust(Distrust::TooManyRules));
+            }
             (_, _) => self.rules = Arc::new(rules),
         }
         Ok(Outcome::RulesSet)
@@ -120,9 +145,10 @@ impl State {
         lease.is_none_or(|it| it.owner.as_ref().map(Actor::user) == actor.map(Actor::user))
     }
 
-    /// The approximate size of invitations and rules, in bytes.
+    /// The approximate size of invitations, agents and rules, in bytes.
     pub(super) fn trust_bytes(&self) -> u64 {
         (self.invitations.iter().len() * INVITATION_BYTES_MAX
+            + self.agents.bytes()
             + self.rules.len() * (WHO_BYTES_MAX + KEY_BYTES_MAX)) as u64
     }
 }

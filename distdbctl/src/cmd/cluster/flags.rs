@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{Args as ClapArgs, Subcommand};
+use common::access::ROLE;
 use common::identity::NodeName;
 use common::modes;
 use common::ops::admin::Purpose;
@@ -33,6 +34,18 @@ pub(crate) enum Member {
         /// The node joins as an observer, and is never promoted
         #[arg(long)]
         observer: bool,
+        /// The token is for agents, which store no data, and have the permissions of role:ROLE
+        #[arg(long, value_name = "ROLE", conflicts_with = "observer", value_parser = role)]
+        agent: Option<NodeName>,
+    },
+    /// List the agents
+    Agents,
+    /// Revoke an agent, and end its connections; exit 1 if there is none of this name
+    Revoke {
+        /// The agent's name
+        name: NodeName,
+        #[command(flatten)]
+        if_exists: IfExists,
     },
     /// List the open invitations
     Invitations,
@@ -69,6 +82,11 @@ pub(crate) enum Member {
         /// The next leader, by name or id; default: the most up-to-date voter
         member: Option<String>,
     },
+}
+
+fn role(text: &str) -> Result<NodeName, &'static str> {
+    let role = text.strip_prefix(ROLE).unwrap_or(text).parse();
+    role.map_err(|_| "expected a letter or digit, then up to 62 letters, digits, '.', '_' or '-'")
 }
 
 #[derive(Debug, ClapArgs)]

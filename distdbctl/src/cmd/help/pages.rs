@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 19] = files![
+const TOPICS: [&str; 20] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -22,6 +22,7 @@ const TOPICS: [&str; 19] = files![
     "configuration",
     "scripts",
     "security",
+    "agents",
     "trouble",
     "restore",
     "recover",

@@ -40,6 +40,9 @@ const TRIAL: Duration = Duration::from_secs(2);
 
 const TAKEN: Code = Code::Node(ErrorCode::ConditionFailed);
 
+const COLLISION: &str = "another process has registered it (machines that share a node, as with \
+    --host, each need their own --instance NAME, or an agent; see distdbctl help agents)";
+
 /// The refusals of an unlogged lease by a cluster that is not finalized, and by an older daemon.
 const TOO_NEW: [Code; 2] = [Code::Node(ErrorCode::Version), Code::Node(ErrorCode::UnknownOp)];
 
@@ -192,7 +195,7 @@ impl Entry {
         let put =
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
         self.ask::<IgnoredAny>(&Request::Put(put)).map_err(|problem| match problem.code {
-            TAKEN => Problem { message: "another process has registered it".to_owned(), ..problem },
+            TAKEN => Problem { message: COLLISION.to_owned(), ..problem },
             Code::Node(_) | Code::Own(_) => problem,
         })?;
         self.was_put = true;

@@ -102,7 +102,7 @@ fn a_write_whose_answer_was_lost_is_asked_again_under_its_tag() {
 #[test]
 fn a_count_whose_answer_was_lost_is_asked_again_under_its_tag() {
     let count = r#"{"ok":true,"header":{"node":"n"},"result":{"value":1,"revision":7}}"#;
-    let script = vec![Act::Hang, Act::Answer(count.to_owned())];
+    let script = vec![Act::Hang, status("causal", false), Act::Answer(count.to_owned())];
     let (_dir, path, daemon) = daemon(script);
     let incr = Request::Incr(Incr::new(Key::try_from("k").unwrap()));
     let counted: reply::Count =

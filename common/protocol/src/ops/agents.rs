@@ -1,0 +1,87 @@
+//! Operations on agents, with their answers.
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::{InvitationId, NodeName};
+use crate::invitation::Verifier;
+use crate::ops::members::members;
+use crate::ops::trust::Invite;
+
+/// At an agent, this is the `role` of `status`, and one of the `features` of `hello`.
+pub const AGENT: &str = "agent";
+
+members! {
+    /// Makes an invitation for agents.
+    #[non_exhaustive]
+    AgentInvite(role: NodeName) {
+        /// Only an agent of this name may enrol. It replaces the agent of this name.
+        name: Option<NodeName> = None,
+        /// How many agents may enrol.
+        uses: u32 = 1,
+        /// How long it is valid.
+        ttl_ms: u64 = 3600000,
+        #[doc(hidden)]
+        verifier: Verifier = Verifier::default(),
+    }
+}
+
+impl AgentInvite {
+    /// All but the role.
+    #[doc(hidden)]
+    pub fn terms(&self) -> Invite {
+        let Self { role: _, name, uses, ttl_ms, verifier } = self.clone();
+        Invite { name, uses, ttl_ms, verifier, observer: false }
+    }
+}
+
+members! {
+    /// Revokes an agent.
+    #[non_exhaustive]
+    AgentRevoke(name: NodeName) {}
+}
+
+members! {
+    /// Lists a page of agents.
+    #[derive(Default)]
+    #[non_exhaustive]
+    AgentList() {
+        /// The first name of the page.
+        start: Option<NodeName> = None,
+    }
+}
+
+/// The cluster has no agent of this name any more.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AgentRevoked {
+    /// Whether there was such an agent.
+    pub changed: bool,
+    /// The invitation that it enrolled with, if that still admits agents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_invitation: Option<InvitationId>,
+}
+
+/// A page of agents.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AgentPage {
+    /// In the order of their names.
+    pub agents: Vec<ListedAgent>,
+    /// The `start` of the next page, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<NodeName>,
+}
+
+/// An enrolled agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ListedAgent {
+    pub name: NodeName,
+    pub role: NodeName,
+    /// Its public key.
+    pub key: String,
+    /// When it was last recorded as connected, in Unix milliseconds. That happens at least hourly.
+    pub seen_ms: u64,
+    /// When it expires if it stays away, in Unix milliseconds.
+    pub expires_ms: u64,
+}

@@ -1,0 +1,317 @@
+//! The enrolled agents, and their invitations. Both are apart from those of members, so neither an
+//! agent's key nor its token can pass as a member's.
+//!
+//! An enrolment expires by the log's clock, unless the agent's member renews it. So neither an
+//! outage of the cluster nor a jump of a wall clock locks a fleet out.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
+use crate::invitation::{Denial, INVITATION_BYTES_MAX, Invitation, Invitations};
+use crate::kv::outcome::{Distrust, Outcome, Refused};
+use crate::ops::agents::{AgentInvite, AgentPage, ListedAgent};
+use crate::term::Stamp;
+
+/// So many take about 20 MB.
+const AGENTS_MAX: usize = 65_536;
+
+/// The most bytes of an agent in a snapshot, with its use of an invitation.
+const AGENT_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * 32 + 7 * 10;
+
+/// Expired agents are dropped when the table's size is a multiple of this.
+const SWEEP_EVERY: usize = 256;
+
+const _: () = assert!(AGENTS_MAX.is_multiple_of(SWEEP_EVERY));
+
+/// A page of so many is far below the limit of an answer.
+const PAGE_AGENTS_MAX: usize = 1_000;
+
+/// The longest time that an agent may stay away: 30 days.
+pub const ABSENCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
+
+/// The bounds of the interval between renewals, each of which is a log entry.
+const RENEWAL_MS_MIN: u64 = 1_000;
+const RENEWAL_MS_MAX: u64 = 3_600_000;
+
+/// Shared by one agent and the members. A member whose key the agent doesn't know proves with it
+/// that it is one. Each renewal replaces it, because removed members know it, too.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret(pub [u8; 32]);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+/// What the cluster knows of an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Enrolment {
+    pub role: NodeName,
+    pub key: PublicKey,
+    /// The log entry that made it.
+    pub index: u64,
+    /// The newest first. The agent may have missed that one.
+    pub secrets: [Secret; 2],
+    invitation: InvitationId,
+    renewed: Stamp,
+    absence_ms: u64,
+}
+
+impl Enrolment {
+    /// Whether it should be renewed, for an agent that wants to be kept for `absence_ms`.
+    pub fn is_due(&self, now: Stamp, absence_ms: u64) -> bool {
+        let is_same = self.absence_ms == absence_ms.min(ABSENCE_MS_MAX);
+        let interval_ms = if is_same { self.renewal_ms() } else { RENEWAL_MS_MIN };
+        now.log_ms >= self.renewed.log_ms.saturating_add(interval_ms)
+    }
+
+    fn renewal_ms(&self) -> u64 {
+        (self.absence_ms / 8).clamp(RENEWAL_MS_MIN, RENEWAL_MS_MAX)
+    }
+
+    /// The agent may have left just before a renewal, and members look only once a second.
+    fn remaining_ms(&self, now: Stamp) -> u64 {
+        let lasts = self.absence_ms + self.renewal_ms() + 3 * RENEWAL_MS_MIN;
+        self.renewed.log_ms.saturating_add(lasts).saturating_sub(now.log_ms)
+    }
+}
+
+/// A member's report that an agent is connected. It renews the enrolment, or makes one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Visit {
+    pub name: NodeName,
+    pub key: PublicKey,
+    /// For a new agent: the invitation whose secret it has proven.
+    pub invitation: Option<InvitationId>,
+    pub secret: Secret,
+    pub absence_ms: u64,
+}
+
+/// Why an agent is not enrolled.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Rejection {
+    #[error(
+        "this agent was revoked, was replaced, or has expired; restart it with a new token from \
+         distdbctl member invite --agent ROLE"
+    )]
+    Revoked,
+    #[error("{}", .0.to_string().replace("member invite", "member invite --agent ROLE"))]
+    Invitation(#[from] Denial),
+    #[error(
+        "an agent is already named {0}; to replace it, get a token with distdbctl member invite \
+         --agent ROLE --name {0}"
+    )]
+    Name(NodeName),
+    #[error("the cluster has {AGENTS_MAX} agents; remove some with distdbctl member revoke")]
+    Full,
+}
+
+/// An item of a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Row {
+    Invitation(Invitation, NodeName),
+    Agent(NodeName, Box<Enrolment>),
+    Revocations(u64),
+}
+
+/// All agents, by name. Invariant: `roles` has exactly the ids of `invitations`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Agents {
+    enrolled: OrdMap<NodeName, Enrolment>,
+    invitations: Invitations,
+    roles: BTreeMap<InvitationId, NodeName>,
+    revocations: u64,
+}
+
+impl Agents {
+    /// The enrolment of the agent with this name and key, unless it has expired.
+    pub fn get(&self, name: &NodeName, key: PublicKey, now: Stamp) -> Option<&Enrolment> {
+        self.named(name, now).filter(|it| it.key == key)
+    }
+
+    fn named(&self, name: &NodeName, now: Stamp) -> Option<&Enrolment> {
+        self.enrolled.get(name).filter(|it| it.remaining_ms(now) > 0)
+    }
+
+    /// The invitations for agents.
+    pub fn invitations(&self) -> &Invitations {
+        &self.invitations
+    }
+
+    /// How many agents were ever revoked or replaced.
+    pub fn revocations(&self) -> u64 {
+        self.revocations
+    }
+
+    /// Checks that a visit would enrol a new agent. Returns its invitation.
+    pub fn check(&self, visit: &Visit, now: Stamp) -> Result<InvitationId, Rejection> {
+        let Visit { name, key, invitation, .. } = visit;
+        let id = invitation.ok_or(Rejection::Revoked)?;
+        let invitation = self.invitations.get(id).ok_or(Denial::Unknown)?;
+        // The token is still in the settings of a revoked agent.
+        if invitation.used_by.contains(&user_of(*key)) {
+            return Err(Rejection::Revoked);
+        }
+        invitation.check(now, user_of(*key), name, false)?;
+        let is_full = || {
+            self.enrolled.len() >= AGENTS_MAX
+                && self.enrolled.values().all(|it| it.remaining_ms(now) > 0)
+        };
+        match self.named(name, now) {
+            Some(_) if invitation.name.is_none() => Err(Rejection::Name(name.clone())),
+            None if is_full() => Err(Rejection::Full),
+            Some(_) | None => Ok(id),
+        }
+    }
+
+    /// Applies the entry at `index`. Several members may report the same visit.
+    pub(super) fn on_visit(&mut self, visit: &Visit, index: u64, now: Stamp) {
+        let (&Visit { ref name, key, secret, absence_ms, .. }, renewed) = (visit, now);
+        let absence_ms = absence_ms.min(ABSENCE_MS_MAX);
+        if let Some(known) = self.get(name, key, now) {
+            if known.is_due(now, absence_ms) {
+                let secrets = [secret, known.secrets[0]];
+                let next = Enrolment { secrets, renewed, absence_ms, ..known.clone() };
+                self.enrolled.insert(name.clone(), next);
+            }
+        } else if let Ok(invitation) = self.check(visit, now) {
+            if self.enrolled.len().is_multiple_of(SWEEP_EVERY) {
+                self.drop_expired(now);
+            }
+            self.invitations.redeem(invitation, user_of(key));
+            let (role, secrets) = (self.roles[&invitation].clone(), [secret; 2]);
+            let new = Enrolment { role, key, index, secrets, invitation, renewed, absence_ms };
+            self.revocations += u64::from(self.enrolled.insert(name.clone(), new).is_some());
+        }
+    }
+
+    fn drop_expired(&mut self, now: Stamp) {
+        let expired = self.enrolled.iter().filter(|(_, it)| it.remaining_ms(now) == 0);
+        for name in expired.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.enrolled.remove(&name);
+        }
+    }
+
+    pub(super) fn invite(
+        &mut self,
+        invite: &AgentInvite,
+        index: u64,
+        now: Stamp,
+    ) -> Result<Outcome, Refused> {
+        if !self.invitations.free_slot(now) {
+            return Err(Refused::Trust(Distrust::TooManyInvitations));
+        }
+        self.roles.retain(|id, _| self.invitations.get(*id).is_some());
+        self.load(Row::Invitation(invite.terms().made(index, now), invite.role.clone()));
+        Ok(Outcome::Invited(invite.verifier.id(), index))
+    }
+
+    pub(super) fn withdraw(&mut self, invitation: InvitationId) -> bool {
+        self.invitations.withdraw(invitation)
+    }
+
+    pub(crate) fn forget_invitations(&mut self) {
+        (self.invitations, self.roles) = Default::default();
+    }
+
+    pub(super) fn revoke(&mut self, name: &NodeName, now: Stamp) -> Outcome {
+        let revoked = self.enrolled.remove(name).filter(|it| it.remaining_ms(now) > 0);
+        self.revocations += u64::from(revoked.is_some());
+        let invitation = revoked.as_ref().and_then(|it| self.invitations.get(it.invitation));
+        let open = invitation.filter(|it| it.closed(now, None).is_none());
+        Outcome::AgentRevoked(revoked.is_some(), open.map(|it| it.verifier.id()))
+    }
+
+    pub(crate) fn page(&self, start: Option<&NodeName>, now: Stamp) -> AgentPage {
+        let start = start.or(self.enrolled.keys().next());
+        let rest = start.into_iter().flat_map(|start| self.enrolled.range(start.clone()..));
+        let mut rest = rest.filter(|(_, it)| it.remaining_ms(now) > 0);
+        let page = rest.by_ref().take(PAGE_AGENTS_MAX).map(|(name, it)| {
+            let (role, key) = (it.role.clone(), it.key.to_string());
+            let expires_ms = now.unix_ms.saturating_add(it.remaining_ms(now));
+            ListedAgent::from_fields(name.clone(), role, key, it.renewed.unix_ms, expires_ms)
+        });
+        AgentPage::from_fields(page.collect(), rest.next().map(|(name, _)| name.clone()))
+    }
+
+    /// The approximate size; 0 if there never were agents.
+    pub(super) fn bytes(&self) -> usize {
+        self.enrolled.len() * AGENT_BYTES_MAX
+            + self.roles.len() * (INVITATION_BYTES_MAX + NAME_BYTES_MAX)
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row> {
+        let invitations = self.invitations.iter().cloned().zip(self.roles.values().cloned());
+        let agents = self.enrolled.iter();
+        (invitations.map(|(invitation, role)| Row::Invitation(invitation, role)))
+            .chain(agents.map(|(name, it)| Row::Agent(name.clone(), Box::new(it.clone()))))
+            .chain((self.revocations > 0).then_some(Row::Revocations(self.revocations)))
+    }
+
+    /// Returns whether the row fits those before it.
+    pub(super) fn load(&mut self, row: Row) -> bool {
+        match row {
+            Row::Invitation(invitation, role) => {
+                self.roles.entry(invitation.verifier.id()).or_insert(role);
+                self.invitations.next_dropped().is_none() && self.invitations.merge(invitation)
+            }
+            Row::Agent(name, it) => {
+                it.absence_ms <= ABSENCE_MS_MAX && self.enrolled.insert(name, *it).is_none()
+            }
+            Row::Revocations(count) => std::mem::replace(&mut self.revocations, count) == 0,
+        }
+    }
+}
+
+/// How an invitation remembers an agent, which has no id.
+fn user_of(key: PublicKey) -> (NodeId, PublicKey) {
+    (NodeId(0), key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_list_each_agent_once_also_after_a_snapshot() {
+        let (agents, mut loaded) = (fleet(1_500), Agents::default());
+        assert!(agents.rows().all(|row| loaded.load(row)));
+        assert_eq!(loaded, agents);
+        let first = loaded.page(None, at(0));
+        let second = loaded.page(first.next.as_ref(), at(0));
+        assert_eq!((first.agents.len(), second.agents.len(), second.next), (1_000, 500, None));
+    }
+
+    #[test]
+    fn a_new_agent_frees_the_space_of_expired_ones() {
+        let mut agents = fleet(256);
+        agents.on_visit(&visit(7), 3, at(50_000));
+        agents.on_visit(&visit(256), 4, at(100_000));
+        let names: Vec<_> = agents.enrolled.keys().map(NodeName::as_str).collect();
+        assert_eq!(names, ["a256", "a7"]);
+    }
+
+    fn fleet(count: u16) -> Agents {
+        let (mut agents, mut invite) = (Agents::default(), AgentInvite::new(visit(0).name));
+        invite.uses = u32::MAX;
+        agents.invite(&invite, 1, at(0)).expect("a free slot");
+        (0..count).for_each(|number| agents.on_visit(&visit(number), 2, at(0)));
+        agents
+    }
+
+    fn visit(number: u16) -> Visit {
+        let name = format!("a{number}").parse().expect("a name");
+        let key = PublicKey(std::array::from_fn(|at| number.to_le_bytes()[at % 2]));
+        let (invitation, secret) = (Some(InvitationId(0)), Secret([0; 32]));
+        Visit { name, key, invitation, secret, absence_ms: 60_000 }
+    }
+
+    fn at(log_ms: u64) -> Stamp {
+        Stamp { log_ms, unix_ms: 0 }
+    }
+}

@@ -1,0 +1,145 @@
+//! Accepts the agent's clients. Each goes to the link as soon as there is one; until then, the agent
+//! answers its requests itself.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use bytes::Buf;
+use common::ops::Id;
+use common::ops::condition::Condition;
+use common::ops::failure::Failure;
+use common::ops::reply::{Header, Reply, ReplyLine};
+use common::ops::request::{Call, Request};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::agent::reports::{Client, State};
+use crate::args::Args;
+use crate::control::budget::Budget;
+use crate::control::connection::parse;
+use crate::control::incoming::first_message;
+use crate::control::socket::{Listener, hangup};
+use crate::control::{ACCEPT_PAUSE, too_many};
+
+/// What a member allows an agent by default. Each local user gets a quarter.
+const CONNECTIONS_MAX: usize = 2_048;
+
+/// For so long after the end of a link, requests wait for the next one.
+const FAILOVER_TIME: Duration = Duration::from_secs(1);
+
+/// Without a link, a longer request is refused unread, and ends its connection.
+const REQUEST_BYTES_MAX: usize = 64 * 1024;
+
+pub(super) struct Clients {
+    budget: Budget,
+    state: watch::Receiver<State>,
+}
+
+impl Clients {
+    pub(super) fn new(args: &Args, descriptors: usize, state: watch::Receiver<State>) -> Self {
+        let budget = Budget::with_user_limit(descriptors.min(CONNECTIONS_MAX), args.user_limit);
+        Self { budget, state }
+    }
+
+    pub(super) async fn accept(self, mut listener: Listener) {
+        loop {
+            match listener.accept().await {
+                Ok(socket) => drop(self.admit(socket)), // If this fails, the client is gone.
+                Err(error) => {
+                    tracing::warn!(%error, "can't accept a client");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn admit(&self, socket: UnixStream) -> io::Result<()> {
+        let uid = socket.peer_cred()?.uid();
+        let Some(permit) = self.budget.connection(uid.into()) else {
+            let name = self.state.borrow().name.clone();
+            return socket.into_std()?.write_all(&too_many(&self.budget, name));
+        };
+        let client = Client { socket, uid, unsent: Default::default(), permit };
+        tokio::spawn(serve(client, self.state.clone()));
+        Ok(())
+    }
+}
+
+async fn serve(mut client: Client, states: watch::Receiver<State>) -> io::Result<()> {
+    let mut changes = states.clone();
+    loop {
+        let linked = async {
+            let is_open = |it: &State| it.link.as_ref().is_some_and(|(_, it)| !it.is_closed());
+            changes.wait_for(is_open).await.ok()?.link.clone()
+        };
+        let own = tokio::select! {
+            biased;
+            Some((_, link)) = linked => match link.reserve().await {
+                Ok(slot) => {
+                    slot.send(client);
+                    return Ok(());
+                }
+                Err(_) => continue,
+            },
+            own = answer(&mut client, &states) => own?,
+        };
+        let (header, mut line) = (Header::of(states.borrow().name.clone()), Vec::new());
+        ReplyLine::new(own.id, header, own.outcome).append_to(&mut line);
+        line.push(b'\n');
+        client.socket.write_all(&line).await?;
+        let Some(length) = own.length else { return Ok(()) };
+        client.unsent.advance(length);
+    }
+}
+
+/// The agent's own answer to a request.
+struct Answer {
+    id: Option<Id>,
+    outcome: Result<Reply, Failure>,
+    /// That of the request; `None` if the connection can't go on.
+    length: Option<usize>,
+}
+
+/// Answers the next request, unless this is cancelled because there is a link.
+async fn answer(client: &mut Client, state: &watch::Receiver<State>) -> io::Result<Answer> {
+    let last = |failure| Ok(Answer { id: None, outcome: Err(failure), length: None });
+    let (call, length) = loop {
+        match first_message(&client.unsent, 0) {
+            Ok(Some(message)) => break (parse(message), Some(message.len() + 1)),
+            Ok(None) if client.unsent.len() <= REQUEST_BYTES_MAX => {}
+            Ok(None) => return last(state.borrow().refusal()),
+            Err(reason) => return last(Failure::bad_request(reason)),
+        }
+        match client.socket.read_buf(&mut client.unsent).await? {
+            // The last line may lack its newline.
+            0 if client.unsent.starts_with(b"{") => client.unsent.extend(b"\n"),
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => {}
+        }
+    };
+    let call = match call {
+        Ok(call) => call,
+        Err(error) => {
+            let length = length.filter(|_| !error.close);
+            return Ok(Answer { id: error.id, outcome: Err(error.failure), length });
+        }
+    };
+    let (patience, mut changes) = (patience(&call, &state.borrow()), state.clone());
+    tokio::select! {
+        () = sleep(patience) => {}
+        _ = changes.wait_for(|it| it.denial().is_some()) => {}
+        () = hangup(&client.socket) => return Err(io::ErrorKind::BrokenPipe.into()),
+    }
+    Ok(Answer { outcome: state.borrow().answer(&call.request), id: call.id, length })
+}
+
+/// How long a request waits for a link.
+fn patience(call: &Call, state: &State) -> Duration {
+    let timeout = call.timeout.unwrap_or(Duration::MAX);
+    if matches!(&call.request, Request::Wait(it) if *it != Condition::Stopping) {
+        return timeout;
+    }
+    (state.since + FAILOVER_TIME).duration_since(Instant::now()).min(timeout / 2)
+}

@@ -1,0 +1,217 @@
+//! Keeps the agent linked to one member.
+//!
+//! It leaves a silent member at once. It leaves one that is not fresh only for one that is, so an
+//! election or a lost majority breaks no connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use common::cluster::members::Member;
+use common::kv::agents::Secret;
+use rand::seq::SliceRandom;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::agent::reports::{Client, State};
+use crate::agent::search::{Link, Refusals, search};
+use crate::disk::enrolment::AgentDir;
+use crate::peers::agents::handshake::{Applicant, Enrolled, Welcome};
+use crate::peers::agents::tunnel::{BEAT_INTERVAL, Notice};
+use crate::process::Failure;
+
+/// The pause between searches grows with the outage, since a whole fleet searches together.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+
+/// The same while no member has a leader. Returning voters need the handshakes more.
+const LINKED_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The pause after a failure of the disk.
+const SAVE_PAUSE: Duration = Duration::from_secs(30);
+
+/// The most new clients that wait for the link's task.
+const CLIENTS_MAX: usize = 64;
+
+pub(super) struct Uplink {
+    applicant: Applicant,
+    /// Those of `--join` and its token.
+    seeds: Vec<String>,
+    election_timeout: Duration,
+    state: watch::Sender<State>,
+    /// What the directory should hold.
+    unsaved: watch::Sender<Option<Enrolled>>,
+}
+
+impl Uplink {
+    pub(super) fn new(
+        applicant: Applicant,
+        seeds: Vec<String>,
+        directory: AgentDir,
+        election_timeout: Duration,
+    ) -> (Self, watch::Receiver<State>) {
+        let (state, states) = watch::channel(State::new(&applicant));
+        let (unsaved, changes) = watch::channel(None);
+        tokio::spawn(save(Arc::new(directory), changes));
+        (Self { applicant, seeds, election_timeout, state, unsaved }, states)
+    }
+
+    /// Returns only if the token of a new agent is denied.
+    pub(super) async fn run(mut self) -> Failure {
+        let mut found = search(self.applicant.clone(), self.addresses(None)).await;
+        loop {
+            let refusals = match found {
+                Ok(link) => {
+                    found = self.follow(link).await;
+                    continue;
+                }
+                Err(refusals) => refusals,
+            };
+            self.report(refusals);
+            let state = self.state.borrow().clone();
+            let pause = match state.denial() {
+                Some(reason) if self.applicant.enrolled.is_none() => {
+                    return Failure::Configuration(anyhow!("can't enrol: {reason}"));
+                }
+                // Asking again could only find a member that has missed the revocation.
+                Some(_) => return std::future::pending().await,
+                None => (state.since.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX),
+            };
+            sleep(jittered(pause)).await;
+            found = search(self.applicant.clone(), self.addresses(None)).await;
+        }
+    }
+
+    /// In random order, which spreads the agents. Seeds may be long gone, so they follow.
+    fn addresses(&self, except: Option<&str>) -> Vec<String> {
+        let members = self.applicant.enrolled.iter().flat_map(|it| it.members.iter());
+        let mut all: Vec<_> = members.map(|member| member.address.clone()).collect();
+        let mut seeds: Vec<_> = self.seeds.iter().filter(|it| !all.contains(it)).cloned().collect();
+        all.shuffle(&mut rand::rng());
+        seeds.shuffle(&mut rand::rng());
+        all.into_iter().chain(seeds).filter(|it| Some(it.as_str()) != except).collect()
+    }
+
+    fn report(&self, refusals: Refusals) {
+        let before = self.state.borrow().summary();
+        self.state.send_modify(|state| state.on_unlinked(refusals));
+        let summary = self.state.borrow().summary();
+        if summary != before {
+            tracing::warn!("{summary}");
+        }
+    }
+
+    /// Uses a link until it ends. Returns the result of the search for the next one.
+    async fn follow(&mut self, link: Link) -> Result<Link, Refusals> {
+        let (member, address) = (link.welcome.member.clone(), link.address.clone());
+        tracing::info!(%member, address, role = %link.welcome.role, "connected to a member");
+        self.on_welcome(&link.welcome);
+        let earliest = Instant::now() + PAUSE_MIN;
+        match self.relay(link).await {
+            Ok(found) => return found,
+            Err(error) => tracing::warn!(%member, %error, "lost the link to a member"),
+        }
+        self.state.send_modify(|state| state.on_unlinked(Refusals::new()));
+        sleep_until(earliest).await;
+        let mut addresses = self.addresses(Some(&address));
+        addresses.push(address);
+        search(self.applicant.clone(), addresses).await
+    }
+
+    /// Succeeds if another member is better, or knows that this agent is revoked.
+    async fn relay(&mut self, link: Link) -> std::io::Result<Result<Link, Refusals>> {
+        let Link { mut tunnel, welcome, address } = link;
+        let (sender, mut clients) = mpsc::channel(CLIENTS_MAX);
+        self.state.send_modify(|state| state.on_linked(&welcome, sender));
+        let silence_max = BEAT_INTERVAL + self.election_timeout * 3 / 2;
+        let (mut stream, mut searches, mut pause) = (0, JoinSet::new(), self.election_timeout);
+        loop {
+            let heard_at = tunnel.heard_at();
+            tokio::select! {
+                biased;
+                Some(Client { socket, uid, unsent, permit }) = clients.recv() => {
+                    stream += 1;
+                    tunnel.tell(Notice::Open { stream, uid });
+                    tunnel.attach(stream, socket, unsent, permit);
+                }
+                Some(Ok(found)) = searches.join_next() => if is_reason_to_leave(&found) {
+                    return Ok(found);
+                },
+                notice = tunnel.next() => match notice? {
+                    Notice::Beat { is_fresh: true } => {
+                        (searches, pause) = (JoinSet::new(), self.election_timeout);
+                    }
+                    Notice::Beat { is_fresh: false } if searches.is_empty() => {
+                        let search = search(self.applicant.clone(), self.addresses(Some(&address)));
+                        let paused = sleep(jittered(pause));
+                        searches.spawn(async {
+                            paused.await;
+                            search.await
+                        });
+                        pause = LINKED_PAUSE_MAX.min(pause * 5 / 4);
+                    }
+                    Notice::Roster(members, secret) => {
+                        self.on_roster(members, secret);
+                        tunnel.tell(Notice::Received(secret));
+                    }
+                    Notice::Beat { .. } | Notice::Open { .. } | Notice::Received(_) => {}
+                },
+                () = sleep_until(heard_at + silence_max) => if tunnel.heard_at() == heard_at {
+                    return Err(std::io::Error::other("it is silent"));
+                },
+            }
+        }
+    }
+
+    fn on_welcome(&mut self, &Welcome { cluster, index, secret, .. }: &Welcome) {
+        let Applicant { name, token, enrolled, .. } = self.applicant.clone();
+        let invitation = token.filter(|it| it.cluster == cluster).map(|it| it.invitation);
+        let enrolled = match enrolled.filter(|it| (it.cluster, it.index) == (cluster, index)) {
+            None => Enrolled { name, cluster, index, invitation, secret, members: Arc::default() },
+            Some(known) => known,
+        };
+        self.remember(Some(enrolled));
+    }
+
+    /// A fresh member confirms the enrolment, so a new token could only undo a later revocation.
+    fn on_roster(&mut self, members: Arc<[Member]>, secret: Secret) {
+        let Some(known) = self.applicant.enrolled.clone() else { return };
+        let token = self.applicant.token.as_ref().filter(|it| it.cluster == known.cluster);
+        let invitation = token.map(|it| it.invitation).or(known.invitation);
+        if invitation != known.invitation {
+            tracing::warn!("this agent is enrolled already, and will never use this token");
+        }
+        self.remember(Some(Enrolled { invitation, members, secret, ..known }));
+    }
+
+    fn remember(&mut self, enrolled: Option<Enrolled>) {
+        if self.applicant.enrolled != enrolled {
+            self.applicant.enrolled.clone_from(&enrolled);
+            self.unsaved.send_replace(enrolled);
+        }
+    }
+}
+
+fn is_reason_to_leave(found: &Result<Link, Refusals>) -> bool {
+    match found {
+        Ok(link) => link.welcome.is_fresh,
+        Err(refusals) => refusals.values().any(|it| it.is_final),
+    }
+}
+
+fn jittered(pause: Duration) -> Duration {
+    pause.mul_f64(rand::random_range(0.5..1.0))
+}
+
+/// No client waits for the agent's disk, and a full one stops nothing.
+async fn save(directory: Arc<AgentDir>, mut changes: watch::Receiver<Option<Enrolled>>) {
+    while changes.changed().await.is_ok() {
+        let (directory, enrolled) = (Arc::clone(&directory), changes.borrow_and_update().clone());
+        if let Ok(Err(error)) = spawn_blocking(move || directory.save(&enrolled)).await {
+            tracing::error!("{error:#}; after a restart, this agent may not find the members");
+            sleep(SAVE_PAUSE).await;
+            changes.mark_changed();
+        }
+    }
+}
