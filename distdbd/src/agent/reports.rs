@@ -122,7 +122,7 @@ impl State {
     }
 
     fn hello(&self) -> Hello {
-        let features = ["broadcast", "causal", "raft", frame::FEATURE, AGENT];
+        let features = ["broadcast", "causal", "raft", frame::FEATURE, common::key::FEATURE, AGENT];
         Hello {
             protocol: ops::PROTOCOL,
             version: env!("CARGO_PKG_VERSION").to_owned(),
