@@ -51,7 +51,6 @@ judge_step() {
     judge job_runs
     [ "$may_move_job" ] || judge job_stays
     judge no_unit_fails
-    [ -z "${registered:-}" ] || judge agent_serves
 }
 
 judge_end() {

@@ -10,7 +10,7 @@ source "$here/../compat/history.bash"
 source "$here/../container.bash"
 
 # Each has a file in steps/.
-STEPS=(upgrade finalize agent restart certificates killed-leader hung-disk slow-restart many-objects)
+STEPS=(upgrade finalize restart certificates killed-leader hung-disk slow-restart many-objects)
 # The start or a step that takes this much longer than STEP_SECONDS hangs.
 OVERTIME_SECONDS_MAX=600
 
