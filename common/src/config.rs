@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::modes::Mode;
 use crate::sizes::LOG_KEPT_BYTES;
@@ -52,6 +54,25 @@ pub struct Seating {
 impl Seating {
     /// Every member votes.
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
+}
+
+/// The settings for zones and for members that leave. Programs build [`Config`] themselves, so it
+/// can't gain fields.
+#[derive(Debug, Clone, Default)]
+#[doc(hidden)]
+pub struct Policy {
+    pub profile: Profile,
+    /// While this node leads, a voter that has stopped cleanly loses its seat after this time.
+    pub seat_after_stop: Option<Duration>,
+}
+
+/// The settings of a member that the cluster records, from version 3 on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Profile {
+    pub zone: Option<String>,
+    /// Unless it votes, it is removed after it has been down for this long.
+    pub forget_after_ms: Option<u64>,
 }
 
 /// How much history is kept, and the quota for all data.

@@ -33,6 +33,7 @@ mod routing;
 mod syncing;
 mod wait;
 mod watching;
+mod zones;
 
 pub use advice::Findings;
 pub use host::HostFacts;
@@ -49,7 +50,7 @@ use crate::causal::{self, Causal};
 use crate::cluster;
 use crate::cluster::members::Member;
 use crate::cluster::membership::{self, Membership};
-use crate::config::Config;
+use crate::config::{Config, Policy};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::kv::watch::Watches;
 use crate::modes::Mode;
@@ -209,6 +210,8 @@ pub struct Node {
     emptied: Option<(u64, u64)>,
     /// The configuration whose members causal mode has.
     members_told: Option<EntryId>,
+    /// It waits here until the node has a log.
+    policy: Option<Policy>,
 }
 
 impl Protocol for Node {
@@ -231,6 +234,9 @@ impl Protocol for Node {
             // The node's identity must precede its log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
             if let Some(raft_mode) = &mut self.raft_mode {
+                if let Some(policy) = self.policy.take() {
+                    raft_mode.set_policy(policy);
+                }
                 raft_mode.release_history(now, &self.watches);
             }
             self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
@@ -364,9 +370,16 @@ impl Node {
             syncing: Syncing::default(),
             emptied: None,
             members_told: None,
+            policy: None,
         };
         node.note_position();
         node
+    }
+
+    /// Adds the settings that [`Config`] lacks. A cluster without a log ignores them.
+    #[doc(hidden)]
+    pub fn set_policy(&mut self, policy: Policy) {
+        self.policy = Some(policy);
     }
 
     /// How this node introduces itself to a peer.

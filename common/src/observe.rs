@@ -220,6 +220,8 @@ pub enum Event {
     SlowDisk { ms: u64, majority_ms: u64 },
     /// Raft: a member lacks entries that it has acknowledged in this term.
     FellBack { member: NodeId, acknowledged: u64 },
+    /// Raft: the leader proposes to remove a non-voter that has been down for too long.
+    Forget { name: NodeName, down_ms: u64 },
     /// The disk is full, or has free space again.
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.

@@ -46,6 +46,8 @@
 //!    stays absent or stalled.
 //! 10. **Health** (`health`). A member works if it stores and applies entries. Only such members
 //!     are promoted, feed others, or count for a change of the voters.
+//! 11. **Placement** (`choice`, `zones`, `absence`). The voters are spread over the zones. Those that
+//!     stop are soon replaced, and absent non-voters can be removed.
 //!
 //! ```text
 //!          leader                       follower
@@ -71,8 +73,10 @@
 //! - Leader leases: each read costs a round. (Thesis §6.4.1; they would depend on clocks.)
 //! - Joint consensus (§6): one voter at a time is enough for a handful of machines.
 
+mod absence;
 mod agreement;
 mod append;
+mod choice;
 mod compaction;
 pub mod configuration;
 mod contact;
@@ -101,6 +105,7 @@ mod thrift;
 mod trace;
 mod transfer;
 mod tree;
+mod zones;
 
 pub use agreement::Machine;
 pub(crate) use health::{Applying, HANG_TIME};
@@ -117,10 +122,11 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 use crate::cluster::hello::Hello;
-use crate::config::Config;
+use crate::config::{Config, Policy};
 use crate::identity::{NodeId, NodeName};
 use crate::protocol::held::Saving;
 use crate::protocol::{Input, Protocol};
+use crate::raft::absence::Absences;
 use crate::raft::agreement::{Checkpoints, Compared};
 use crate::raft::append::Acknowledgement;
 use crate::raft::compaction::Snapshots;
@@ -137,6 +143,7 @@ use crate::raft::record::Record;
 use crate::raft::relay::Relay;
 use crate::raft::saving::{Saved, Syncing, Unsaved};
 use crate::raft::transfer::Transfer;
+use crate::raft::zones::Zones;
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 use crate::term::{Index, Term};
@@ -148,6 +155,7 @@ type Effects = crate::protocol::Effects<Raft>;
 #[derive(Debug)]
 pub struct Raft {
     config: Config,
+    policy: Policy,
     dice: ChaCha8Rng,
     // Persistent state (Raft Figure 2).
     term: Term,
@@ -194,6 +202,8 @@ pub struct Raft {
     feeding: Feeding,
     relay: Relay,
     health: Health,
+    absences: Absences,
+    zones: Zones,
     /// The names of voters that are being replaced, and since when their seats are reserved.
     successors: BTreeMap<NodeName, Time>,
     /// The members that were found to lack entries that they had acknowledged, and when.
@@ -238,6 +248,10 @@ struct Leader {
     had_space: Time,
     disk: OwnDisk,
     feeders: Feeders,
+    /// Whether the zones called for other voters at the last heartbeat.
+    is_unbalanced: bool,
+    /// Until then, it does not try again to hand over for a zone or a swap.
+    stays_until: Time,
 }
 
 /// Whether the node may still serve clients.
@@ -313,6 +327,7 @@ impl Protocol for Raft {
         self.time_feeder(now);
         self.plan_heartbeat(now);
         self.update_links(now, effects);
+        self.report_zone(now, effects);
         self.review_health(now, effects);
     }
 
@@ -374,8 +389,12 @@ impl Raft {
 
     fn on_heartbeat_due(&mut self, now: Time, effects: &mut Effects) {
         self.lead_on(now, effects);
+        self.time_absences(now, effects);
+        self.review_balance(now);
         self.name_feeders(now, effects);
         self.consider_demotion(now, effects);
+        self.record_profiles(now, effects);
+        self.forget_absent(now, effects);
         self.tell_everywhere(effects);
         // The commit index is saved even if nothing else is, so that a restart finds it.
         if self.unsaved.commit_index < self.commit_index {
@@ -388,6 +407,7 @@ impl Raft {
         self.peers.insert(node, hello.patience(self.config.election_timeout));
         self.snapshots.forget(node);
         self.health.on_peer_up(now, hello);
+        self.note_return(node, effects);
         self.feeding.on_new_link();
         if let Role::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&node)
@@ -406,6 +426,8 @@ impl Raft {
         }
         self.feeding.forget(peer);
         self.health.on_peer_down(peer);
+        self.zones.on_peer_down(peer);
+        self.note_departure(now, peer);
         if self.feeder() == Some(peer) {
             self.complain(now, Some(peer), effects);
         }
@@ -441,6 +463,9 @@ impl Raft {
             Message::Health(report) => self.on_health(now, from, report, effects),
             Message::Volunteer => self.on_volunteer(now, from, effects),
             Message::Reaches(members) => self.on_reaches(from, members),
+            Message::Stopping => self.on_stopping(from),
+            Message::Absent(members) => self.on_absent(now, from, members),
+            Message::Profile(profile) => self.on_profile(from, profile),
             Message::Removed => self.on_removed(effects),
             Message::Diverged { index } => self.on_diverged(now, index, effects),
         }

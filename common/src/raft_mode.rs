@@ -63,7 +63,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::cluster::joining::Refusal;
-use crate::config::Config;
+use crate::config::{Config, Policy};
 use crate::identity::NodeId;
 use crate::key::Key;
 use crate::kv::command::{Command, Origin};
@@ -155,13 +155,14 @@ impl Protocol for RaftMode {
                 self.step_raft(now, Input::Durable(group), effects);
             }
             Input::PeerDown(peer) => {
+                self.leadership.forget_peer(peer);
                 self.replica.on_peer_down(peer);
                 self.step_raft(now, Input::PeerDown(peer), effects);
                 self.clients.on_unreachable(peer, &mut Responder::early(&self.replica, effects));
                 self.dispatch(now, effects);
             }
             Input::PeerUp(hello) => {
-                self.leadership.on_peer_up(hello.node);
+                self.leadership.forget_peer(hello.node);
                 self.replica.on_peer_up(hello.node, hello.protocol_max);
                 self.step_raft(now, Input::PeerUp(hello), effects);
             }
@@ -373,6 +374,14 @@ impl RaftMode {
     /// The former members, if there are new ones since the last call.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         self.replica.raft_mut().take_removed()
+    }
+
+    pub(crate) fn set_policy(&mut self, policy: Policy) {
+        self.replica.raft_mut().set_policy(policy);
+    }
+
+    pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
+        self.replica.with_raft(effects, Raft::announce_stop);
     }
 
     /// If this node leads: shuts out a node that the log does not have.

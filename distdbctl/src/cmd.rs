@@ -41,6 +41,7 @@ mod merging;
 mod nesting;
 mod once;
 mod pipeline;
+mod placement;
 mod plan;
 mod queue;
 mod ranges;
@@ -128,6 +129,9 @@ pub(crate) fn run(args: Args, output: &mut Output) -> Result<Exit, Problem> {
         Command::Top(top) => top::top(globals, &top, output),
         Command::Status(StatusFlags { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(globals, output),
+        Command::Member(Member::Swap { voter, observer, dry_run }) => {
+            placement::swap(&mut client()?, (voter, observer), dry_run, output)
+        }
         Command::Member(Member::RotateKey { member, all }) => {
             trust::rotate_keys(&mut client()?, member, all, output)
         }

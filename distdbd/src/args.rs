@@ -12,11 +12,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{FromArgMatches, Parser, ValueEnum};
-use common::config::Keeping;
+use common::config::{Keeping, Policy, Profile, Seating};
 use common::identity::NodeName;
 use common::modes::Mode;
 use common::ops::keys::Moment;
+use common::ops::placement::read_zone;
 use common::sizes::SEGMENT_BYTES_MIN;
+use common::time::millis;
 use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags, size};
@@ -95,10 +97,6 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_AGENT", value_parser = switch)]
     pub(crate) agent: bool,
 
-    /// The cluster forgets this agent after it has been away for so long; at most 30d
-    #[arg(long, env = "DISTDB_FORGET_AFTER", value_name = "DURATION", value_parser = age)]
-    pub(crate) forget_after: Option<Duration>,
-
     /// Create a new cluster from a backup, if the data directory is empty. PATH is a file, or a
     /// directory written by 'distdbctl backup --follow'
     #[arg(long, env = "DISTDB_RESTORE", value_name = "PATH")]
@@ -141,9 +139,19 @@ pub(crate) struct Args {
     #[arg(long, env = "DISTDB_SEATS", value_name = "N", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) seats: u8,
 
-    /// An observer replaces a voter that has been down or stalled for this long. The leader's setting applies
-    #[arg(long, env = "DISTDB_SEAT_AFTER", value_name = "DURATION", default_value = "10m", value_parser = age)]
-    pub(crate) seat_after: Duration,
+    /// An observer replaces a voter that has been down or stalled for this long. The leader's
+    /// setting applies [default: 10m; 5s after a clean stop]
+    #[arg(long, env = "DISTDB_SEAT_AFTER", value_name = "DURATION", value_parser = age)]
+    pub(crate) seat_after: Option<Duration>,
+
+    /// Permanently remove non-voters that have been down for this long. A member's own setting
+    /// applies, or else the leader's [default: never; for an agent 30d, which is also its maximum]
+    #[arg(long, env = "DISTDB_FORGET_AFTER", value_name = "DURATION", value_parser = age)]
+    pub(crate) forget_after: Option<Duration>,
+
+    /// This machine's rack, data centre or availability zone; voters are spread over the zones
+    #[arg(long, env = "DISTDB_ZONE", value_name = "NAME", value_parser = read_zone)]
+    pub(crate) zone: Option<String>,
 
     /// The interval between heartbeats
     #[arg(long, env = "DISTDB_HEARTBEAT_INTERVAL", value_name = "DURATION", default_value = "100ms", value_parser = duration)]
@@ -352,7 +360,21 @@ fn octal(text: &str) -> Result<u32, String> {
     }
 }
 
+/// The defaults of `--seat-after`: enough for a reboot, and for a restart of the daemon.
+const SEAT_AFTER: Duration = Duration::from_secs(600);
+const SEAT_AFTER_STOP: Duration = Duration::from_secs(5);
+
 impl Args {
+    pub(crate) fn seating(&self) -> Seating {
+        Seating { seats: self.seats.into(), seat_after: self.seat_after.unwrap_or(SEAT_AFTER) }
+    }
+
+    pub(crate) fn policy(&self) -> Policy {
+        let profile =
+            Profile { zone: self.zone.clone(), forget_after_ms: self.forget_after.map(millis) };
+        Policy { profile, seat_after_stop: self.seat_after.is_none().then_some(SEAT_AFTER_STOP) }
+    }
+
     /// Raft mode's limits for history, quota and log.
     pub(crate) fn keeping(&self) -> Keeping {
         Keeping {

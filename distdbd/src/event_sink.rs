@@ -24,19 +24,30 @@ pub(crate) struct EventSink {
     names: Names,
 }
 
-/// The names of other nodes, for people.
+/// The names of other nodes, for people, each with the number of its last mention.
 #[derive(Debug, Default)]
-struct Names(BTreeMap<NodeId, NodeName>);
+struct Names {
+    known: BTreeMap<NodeId, (NodeName, u64)>,
+    mentions: u64,
+}
 
 impl Names {
+    /// Far more than a cluster has members. Beyond it, the node mentioned longest ago goes by its id.
+    const MAX: usize = 4_096;
+
     fn learn(&mut self, event: &Event) {
         if let Event::Link { peer: id, name, .. } | Event::Member { id, name, .. } = event {
-            self.0.insert(*id, name.clone());
+            self.mentions += 1;
+            self.known.insert(*id, (name.clone(), self.mentions));
+            if self.known.len() > Self::MAX {
+                let oldest = self.known.values().map(|(_, mention)| *mention).min();
+                self.known.retain(|_, (_, mention)| Some(*mention) != oldest);
+            }
         }
     }
 
     fn of(&self, id: &NodeId) -> String {
-        self.0.get(id).map_or_else(|| id.to_string(), ToString::to_string)
+        self.known.get(id).map_or_else(|| id.to_string(), |(name, _)| name.to_string())
     }
 }
 
@@ -182,6 +193,9 @@ fn log_raft(names: &Names, event: &Event) {
             "a member has lost entries that it had acknowledged; sending them again. Was its data \
              directory restored from a copy?"
         ),
+        Event::Forget { name, down_ms } => {
+            tracing::warn!(%name, down_ms, "removing an absent member because of --forget-after");
+        }
         Event::DiskFull { is_full: true } => {
             tracing::error!("the disk is full; refusing writes until space is freed");
         }

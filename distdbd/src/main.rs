@@ -52,7 +52,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use clap::CommandFactory;
-use common::config::{Config, Seating};
+use common::config::{Config, Profile};
 use common::node::files::{Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::sizes::LOG_KEPT_BYTES;
@@ -289,7 +289,7 @@ fn core(
         heartbeat_interval: args.heartbeat_interval,
         election_timeout: args.election_timeout,
         mode: args.mode.into(),
-        seating: Seating { seats: args.seats.into(), seat_after: args.seat_after },
+        seating: args.seating(),
         snapshot_every: args.snapshot_every,
         log_kept_bytes,
         causal_log_bytes: log_kept_bytes,
@@ -311,6 +311,11 @@ fn core(
         )));
     }
     node.delegate_replies();
+    let policy = args.policy();
+    if node.cluster().is_some() && node.raft().is_none() && policy.profile != Profile::default() {
+        tracing::warn!("--zone and --forget-after have no effect in a broadcast cluster");
+    }
+    node.set_policy(policy);
     Ok(node.replacing_after(args.replace_after))
 }
 

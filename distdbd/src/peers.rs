@@ -185,6 +185,7 @@ pub(crate) struct MemberView {
     pub(crate) address: String,
     /// If it is connected: the address at which it says it can be dialled.
     pub(crate) linked_at: Option<String>,
+    pub(crate) votes: bool,
 }
 
 impl View {
@@ -194,6 +195,7 @@ impl View {
             name: member.name.clone(),
             address: member.address.clone(),
             linked_at: node.address_of(member.id).map(str::to_owned),
+            votes: node.raft().is_some_and(|raft| raft.configuration().is_voter(member.id)),
         };
         let members = node.other_members().map(|member| (member.id, member_view(member)));
         let leader = node.raft().and_then(Raft::leader);
@@ -271,6 +273,10 @@ impl Troubles {
 
     pub(crate) fn clear(&self, member: NodeId) {
         self.lock().remove(&member);
+    }
+
+    fn retain(&self, is_member: impl Fn(&NodeId) -> bool) {
+        self.lock().retain(|node, _| is_member(node));
     }
 
     pub(crate) fn of(&self, member: NodeId) -> Option<String> {

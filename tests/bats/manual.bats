@@ -72,6 +72,7 @@ mode=raft
         [[ $example != *backup_more* ]] || ! grep not_found answers || continue
         # Learners get their vote by themselves, so there is none to promote.
         [[ $example != *member_promote* ]] || ! grep "already a voter" answers || continue
+        [[ $example != *member_swap* ]] || ! grep "already a voter" answers || continue
         is_ok <answers >>answered || { cat answers && false; }
         results+=("$(grep -B 3 -Fx "$written" "$page" | sed -n 's/.*Result: \*\*\(.*\)\*\*.*/\1/p')")
     done

@@ -21,6 +21,7 @@ use common::ops::admin::{Cancel, Explain, ModeSet, OfMember, Recent, Sync, Trans
 use common::ops::agents::{AgentInvite, AgentRevoke};
 use common::ops::condition::Condition;
 use common::ops::keys::{Read, Selection};
+use common::ops::placement::{Prune, Swap};
 use common::ops::request::{Call, OPERATION_NAMES, OnceId, Request, RequestTag};
 use common::ops::trust::{Invite, RotateKey, Withdraw};
 use common::sizes::{KEY_BYTES_MAX, RAFT_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
@@ -101,10 +102,8 @@ impl Bounds<'_> {
             "agent_invite" => Request::AgentInvite(AgentInvite::new(longest_name())),
             "agent_revoke" => Request::AgentRevoke(AgentRevoke::new(longest_name())),
             "agents" => Request::Agents(Default::default()),
-            // Members stay: the others would be a minority one day.
-            "member_remove" => Request::MemberRemove(self.member()),
-            "member_promote" => Request::MemberPromote(self.member()),
-            "transfer_leader" => Request::TransferLeader(TransferLeader::new()),
+            "member_remove" | "member_promote" | "transfer_leader" | "member_prune"
+            | "member_swap" | "leader_zone" | "member_seats" => self.of_voters(op),
             "mode_set" => Request::ModeSet(ModeSet {
                 prefix: self.key().as_str().to_owned(),
                 rule: self.dice.pick(&[Rule::Raft, Rule::Broadcast, Rule::Causal(Resolver::Set)]),
@@ -132,7 +131,6 @@ impl Bounds<'_> {
             "backup" => Request::Backup(Default::default()),
             "backup_more" => Request::BackupMore(Default::default()),
             "backup_done" => Request::BackupDone,
-            "member_seats" => Request::MemberSeats(Default::default()),
             "upgrade_finalize" => Request::UpgradeFinalize,
             "inspect" => Request::Inspect(Default::default()),
             "hello" => Request::Hello,
@@ -148,6 +146,24 @@ impl Bounds<'_> {
             "fault" => Request::Fault(None),
             "trace" => Request::Trace(Recent { last: None, limit: Some(self.dice.below(5_000)) }),
             other => panic!("nobody has said what is to be asked of `{other}`"),
+        }
+    }
+
+    /// Members stay: the others would be a minority one day.
+    fn of_voters(&mut self, op: &str) -> Request {
+        match op {
+            "member_remove" => Request::MemberRemove(self.member()),
+            "member_promote" => Request::MemberPromote(self.member()),
+            "transfer_leader" => Request::TransferLeader(TransferLeader::new()),
+            "member_prune" => {
+                let mut prune = Prune::new();
+                (prune.down_for_ms, prune.dry_run) = (self.number(), true);
+                Request::MemberPrune(prune)
+            }
+            "member_swap" => Request::MemberSwap(Swap::new(self.member().member, "m".into())),
+            "leader_zone" => Request::LeaderZone(Default::default()),
+            "member_seats" => Request::MemberSeats(Default::default()),
+            other => unreachable!("{other} is not about voters"),
         }
     }
 

@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use common::broadcast;
-use common::config::{Config, Keeping, Seating};
+use common::config::{Config, Keeping, Policy, Seating};
 use common::identity::{ClusterId, NodeId, NodeName, PublicKey};
 use common::modes::Mode;
 use common::node::files::Storage;
@@ -179,6 +179,13 @@ impl Host {
         match &self.state {
             State::Up(process) => Some(&process.node),
             State::Down(_) => None,
+        }
+    }
+
+    /// Gives the running node its zone and its times for members that leave.
+    pub fn set_policy(&mut self, policy: Policy) {
+        if let State::Up(process) = &mut self.state {
+            process.node.set_policy(policy);
         }
     }
 

@@ -30,6 +30,7 @@ mod scripts;
 mod sim;
 mod soak;
 mod strangers;
+mod voters;
 mod wire;
 mod wire_causal;
 mod wire_kv;

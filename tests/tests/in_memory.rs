@@ -7,7 +7,7 @@ use std::time::Duration;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::members::Member;
 use common::cluster::survey::{Response, Survey};
-use common::config::Seating;
+use common::config::{Policy, Seating};
 use common::identity::{ClusterId, NodeId};
 use common::invitation::{Ticket, Verifier};
 use common::modes::Mode;
@@ -40,6 +40,8 @@ pub(super) struct Fleet {
     pub(super) retired: BTreeSet<usize>,
     /// The member that `--join` names on a machine that has data.
     pub(super) introduced: BTreeMap<usize, usize>,
+    /// What the nodes on these machines start with.
+    pub(super) policies: BTreeMap<usize, Policy>,
     setup: Setup,
     tickets: BTreeMap<usize, Ticket>,
     /// Both directions of each link.
@@ -74,6 +76,7 @@ impl Fleet {
             retired: BTreeSet::new(),
             introduced: BTreeMap::new(),
             setup,
+            policies: BTreeMap::new(),
             tickets: BTreeMap::new(),
             links: BTreeSet::new(),
             queue: VecDeque::new(),
@@ -122,6 +125,7 @@ impl Fleet {
 
     pub(super) fn start(&mut self, machine: usize) {
         self.open(machine);
+        self.hosts[machine].set_policy(self.policies.get(&machine).cloned().unwrap_or_default());
         self.step(machine, Input::Start);
     }
 
@@ -129,6 +133,17 @@ impl Fleet {
         self.unlink_all(machine);
         self.queue.retain(|(_, to, _)| *to != machine);
         self.hosts[machine].end();
+    }
+
+    /// The first half of a clean stop.
+    pub(super) fn retire(&mut self, machine: usize) {
+        self.step(machine, Input::Retire);
+    }
+
+    /// Puts an empty machine with a new name in the place of one that is off.
+    pub(super) fn exchange(&mut self, machine: usize, name: &str) {
+        let address = format!("{name}:7101");
+        self.hosts[machine] = Host::new(name.parse().expect("a name"), address, self.setup);
     }
 
     pub(super) fn isolate(&mut self, machine: usize) {
@@ -191,6 +206,12 @@ impl Fleet {
                 self.settle();
             }
         }
+    }
+
+    /// Lets the leader begin its next heartbeat, and delivers nothing.
+    pub(super) fn begin_beat(&mut self) {
+        self.now = self.now + BEAT;
+        self.leader().into_iter().for_each(|leader| self.step(leader, Input::Tick));
     }
 
     pub(super) fn settle(&mut self) {

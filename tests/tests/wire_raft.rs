@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use common::cluster::joining::Refusal;
+use common::config::Profile;
 use common::identity::{InvitationId, LeaseId, NodeId, NodeName};
 use common::invitation::Ticket;
 use common::kv::outcome::{Outcome, Refused};
@@ -121,6 +122,13 @@ fn the_tree_of_observers_keeps_its_bytes_of_version_2() {
 fn health_keeps_its_bytes_of_version_3() {
     assert_message(Message::Health(HealthReport::SOUND), "01000e 00 00 00");
     assert_message(Message::Volunteer, "01000f");
+    assert_message(Message::Stopping, "010011");
+    assert_message(
+        Message::Absent(vec![(NodeId(7), Default::default())]),
+        "010012 0107 0000000000",
+    );
+    let profile = Profile { zone: Some("a".to_owned()), forget_after_ms: Some(5) };
+    assert_message(Message::Profile(profile), "010013 010161 0105");
     assert_message(Message::Reaches(vec![NodeId(7)]), "010010 01 07");
     let name = "l".try_into().expect("a key");
     assert_message(ModeMessage::AskClaim { name, token: 7 }, "0105 016c 07");

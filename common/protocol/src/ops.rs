@@ -54,6 +54,7 @@ mod need;
 pub mod needs;
 pub mod number;
 mod options;
+pub mod placement;
 pub mod put_many;
 pub mod range_watch;
 #[cfg(test)]

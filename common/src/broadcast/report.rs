@@ -49,6 +49,8 @@ impl Replica {
             raft: None,
             progress: None,
             stalled: Vec::new(),
+            zone: None,
+            zones: Vec::new(),
         }
     }
 

@@ -4,10 +4,10 @@
 use crate::causal::Causal;
 use crate::cluster::survey::Survey;
 use crate::modes::Mode;
-use crate::node::Node;
 use crate::node::advice::{Advice, Findings};
 use crate::node::host::HostFacts;
 use crate::node::syncing::hang;
+use crate::node::{Node, zones};
 use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
 use crate::ops::status::{MemberProgress, PeerState, PeerStatus, Status, Suspicion};
@@ -187,7 +187,7 @@ fn explain_raft(
     let takes_part = raft_mode.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
     let next = if ok {
-        advice.reconnect().or_else(|| about_lag(status))
+        advice.reconnect().or_else(|| about_lag(status)).or_else(|| zones::advice(status))
     } else {
         next_step(raft_mode, status, advice, has_space)
     };
@@ -204,6 +204,7 @@ fn explain_raft(
             facts.iter().find(|fact| !fact.ok).map(|fact| format!(": {}: {}", fact.what, fact.is));
         format!("{subject} don't work{}", why.unwrap_or_default())
     };
+    facts.extend(zones::fact(status));
     Explain { ok, verdict, facts, next }
 }
 

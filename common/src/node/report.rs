@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::causal::Causal;
 use crate::identity::NodeId;
 use crate::modes::Mode;
-use crate::node::Node;
 use crate::node::host::HostFacts;
 use crate::node::syncing::hang;
+use crate::node::{Node, zones};
 use crate::ops::admin::Explain;
 use crate::ops::failure::Failure;
 use crate::ops::reply::Reply;
@@ -116,7 +116,8 @@ impl Node {
             return status;
         };
         raft_mode.report(now, &mut status);
-        let own = self.config.node;
+        let (own, members) = (self.config.node, raft_mode.raft().configuration());
+        (status.zone, status.zones) = (members.zone_of(own).map(Into::into), zones::list(members));
         status.progress = match self.is_ready() && self.works(own) {
             true => Some(MemberProgress::CaughtUp),
             false => self.progress_of(own),
@@ -162,17 +163,26 @@ impl Node {
         members
     }
 
-    /// The answer to `members`. Without client URLs and one-way links, it keeps the released variant.
+    /// The answer to `members`. It keeps the released variant if that can hold everything.
     pub fn member_list(&self) -> Reply {
         let urls = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().client_urls);
         let listed = self.members().members.into_iter().map(|member| {
             let client_urls = urls.and_then(|it| it.get(&member.id)).cloned().unwrap_or_default();
             let was_deaf = self.causal.as_ref().is_some_and(|causal| causal.was_deaf(member.id));
             let one_way = member.state == PeerState::Down && (was_deaf || self.is_deaf(member.id));
-            ListedMember::from_fields(member, client_urls, one_way)
+            let has_left = self.raft_mode.as_ref().is_some_and(|it| it.has_left(member.id));
+            let stale_urls = has_left && !client_urls.is_empty();
+            let zone = self.raft().and_then(|raft| raft.configuration().zone_of(member.id));
+            ListedMember::from_fields(
+                member,
+                client_urls,
+                one_way,
+                stale_urls,
+                zone.map(Into::into),
+            )
         });
         let members: Vec<ListedMember> = listed.collect();
-        if members.iter().any(|it| it.one_way || !it.client_urls.is_empty()) {
+        if members.iter().any(|it| it.one_way || it.zone.is_some() || !it.client_urls.is_empty()) {
             return Reply::MemberList(MemberList::from_fields(members));
         }
         Reply::Members(Members { members: members.into_iter().map(|it| it.member).collect() })

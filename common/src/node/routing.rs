@@ -88,6 +88,9 @@ impl Node {
             | R::UpgradeFinalize
             | R::MemberPromote(_)
             | R::TransferLeader(_)
+            | R::MemberPrune(_)
+            | R::MemberSwap(_)
+            | R::LeaderZone(_)
             | R::AccessAllow(_)
             | R::AccessRemove(_)
             | R::AccessList

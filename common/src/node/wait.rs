@@ -172,9 +172,11 @@ impl Node {
         None
     }
 
-    /// The driver is about to stop: answers the waits for `stopping`, and returns their connections.
+    /// The driver is about to stop: tells the peers, answers the waits for `stopping`, and returns
+    /// their connections.
     #[doc(hidden)]
     pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
+        self.with_raft_mode(effects, RaftMode::announce_stop);
         let requests = self.waits.waiting.get(&Condition::Stopping).cloned().unwrap_or_default();
         for request in &requests {
             self.waits.forget(*request);

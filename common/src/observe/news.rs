@@ -77,6 +77,7 @@ impl Event {
             | Self::Transfer { .. }
             | Self::SlowDisk { .. }
             | Self::FellBack { .. }
+            | Self::Forget { .. }
             | Self::Raft(_) => false,
         }
     }

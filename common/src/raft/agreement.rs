@@ -78,8 +78,8 @@ impl Raft {
     pub fn on_applied(&mut self, hash: impl FnOnce() -> u64) {
         self.last_applied = self.last_applied.next();
         assert!(self.last_applied <= self.commit_index, "only what is committed is applied");
-        let command = self.log.get(self.last_applied).and_then(|entry| entry.payload.command());
-        self.snapshots.applied_bytes += command.map_or(0, |(_, command)| command.len() as u64);
+        let bytes = self.log.get(self.last_applied).map_or(0, |it| it.bytes() - Entry::OVERHEAD);
+        self.snapshots.applied_bytes += bytes as u64;
         if self.last_applied.0.is_multiple_of(CHECKPOINT_EVERY) {
             self.checkpoints.note(self.last_applied, hash());
         }

@@ -45,7 +45,7 @@ pub(super) struct Snapshots {
     bytes: u64,
     /// Whether to take one before it is due.
     is_wanted: bool,
-    /// The commands applied since the last snapshot, in bytes.
+    /// The commands and configurations applied since the last snapshot, in bytes.
     pub(super) applied_bytes: u64,
     /// The number of snapshots of causal mode written since the last one.
     passed: u32,
@@ -70,6 +70,10 @@ impl Snapshots {
     /// A member has connected again: an earlier transfer to it is most likely lost.
     pub(super) fn forget(&mut self, to: NodeId) {
         self.sending.remove(&to);
+    }
+
+    pub(super) fn forget_all_but(&mut self, members: &Configuration) {
+        self.sending.retain(|node, _| members.get(*node).is_some());
     }
 
     /// Whether the log in memory, which begins after `base`, continues the newest snapshot. If
@@ -175,6 +179,7 @@ impl Raft {
         let index = self.everywhere.min(saved).min(self.saved_commit()).min(self.last_applied);
         let index = index.min(Index(self.log.base().index.0 + TRIMMED_MAX));
         self.log.release(index, self.config.keeping.log_memory_bytes);
+        self.configurations.compact(self.log.base().index);
     }
 
     /// Tells the members which entries all of them have, if the log is long enough to matter.
@@ -182,7 +187,8 @@ impl Raft {
         if let Role::Leader(leader) = &self.role
             && self.log.bytes() > self.config.keeping.log_memory_bytes as u64 / 2
         {
-            let matched = leader.progress.values().map(Progress::match_index);
+            let awaited = leader.progress.iter().filter(|(member, _)| self.keeps_log_for(**member));
+            let matched = awaited.map(|(_, progress)| progress.match_index());
             self.everywhere = matched.fold(self.commit_index, Index::min);
             // Relayed heartbeats tell the others.
             let is_direct = |it: &Progress| it.pace != Pace::Fed || !self.has_relay();

@@ -1,5 +1,7 @@
 //! The members of the cluster, and their majorities.
 
+mod placement;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -7,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::capacity;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::members::REMOVED_MAX;
+use crate::config::Profile;
 use crate::identity::{NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
+use crate::raft::configuration::placement::{PROFILE_BYTES, Placement, Versioned};
 use crate::sizes::ITEM_BYTES_MAX;
 use crate::term::Index;
 
@@ -23,7 +27,10 @@ const ID_BYTES: usize = 10;
 const MEMBER_BYTES: usize = ID_BYTES + NAME_BYTES_MAX + 3 + size_of::<PublicKey>();
 
 // A configuration is an entry of the log, and a part of the first item of a snapshot.
-const _: () = assert!(MEMBERS_MAX * MEMBER_BYTES + REMOVED_MAX * ID_BYTES < ITEM_BYTES_MAX / 2);
+const _: () = assert!(
+    (MEMBERS_MAX + 1) * (MEMBER_BYTES + PROFILE_BYTES) + REMOVED_MAX * ID_BYTES
+        < ITEM_BYTES_MAX / 2
+);
 
 /// A member, as recorded in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +50,7 @@ pub struct Member {
 /// The members of the cluster. Two consecutive configurations differ by at most one voter, so that
 /// their majorities overlap (thesis §4.1).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Stored")]
+#[serde(from = "Stored", into = "Stored")]
 pub struct Configuration {
     members: BTreeMap<NodeId, Member>,
     /// Former members, the latest last. They can never come back: an id belongs to one data
@@ -53,23 +60,32 @@ pub struct Configuration {
     seats: usize,
     /// The version that all members know: nothing of a later one is written or sent.
     version: u32,
+    placement: Placement,
     /// The members that vote. Each step asks for them, and must not look through all observers.
-    #[serde(skip)]
     voters: Vec<NodeId>,
 }
 
 /// The fields of a [`Configuration`] that are encoded.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Stored {
     members: BTreeMap<NodeId, Member>,
     removed: Vec<NodeId>,
     seats: usize,
-    version: u32,
+    version: Versioned,
 }
 
 impl From<Stored> for Configuration {
     fn from(Stored { members, removed, seats, version }: Stored) -> Self {
-        Self { members, removed, seats, version, voters: Vec::new() }.recounted()
+        let Versioned(version, placement) = version;
+        Self { members, removed, seats, version, placement, voters: Vec::new() }.recounted()
+    }
+}
+
+impl From<Configuration> for Stored {
+    fn from(
+        Configuration { members, removed, seats, version, placement, .. }: Configuration,
+    ) -> Self {
+        Self { members, removed, seats, version: Versioned(version, placement) }
     }
 }
 
@@ -95,13 +111,16 @@ impl Configuration {
     pub fn alone(node: NodeId, name: NodeName, key: PublicKey) -> Self {
         let members =
             BTreeMap::from([(node, Member { name, votes: true, is_observer: false, key })]);
-        Stored { members, removed: Vec::new(), seats: SEATS_MAX, version: PROTOCOL }.into()
+        Self { members, seats: SEATS_MAX, version: PROTOCOL, ..Self::default() }.recounted()
     }
 
-    /// The same with `voters` taken from the members.
-    fn recounted(self) -> Self {
+    /// The same with `voters` taken from the members, and without a swap that has ended.
+    fn recounted(mut self) -> Self {
         let voters = self.members().filter(|(_, member)| member.votes).map(|(node, _)| node);
-        Self { voters: voters.collect(), ..self }
+        self.voters = voters.collect();
+        let is_crowded = self.voters.len() > self.seats;
+        self.placement.outgoing.take_if(|node| !is_crowded || !self.voters.contains(node));
+        self
     }
 
     /// The same with so many seats.
@@ -161,7 +180,7 @@ impl Configuration {
 
     /// The most bytes that it takes in a message.
     pub fn bytes(&self) -> usize {
-        MEMBER_BYTES * self.len() + ID_BYTES * (self.removed.len() + 1)
+        MEMBER_BYTES * self.len() + ID_BYTES * (self.removed.len() + 1) + self.placement.bytes()
     }
 
     /// Whether there are no members, as on a node that has not joined yet.
@@ -246,17 +265,76 @@ impl Configuration {
             Change::Demote(node) => next.members.get_mut(node).filter(|it| it.votes)?.votes = false,
             Change::Seats(seats) => next.seats = Some(*seats).filter(|it| *it != self.seats)?,
             Change::Version(to) => next.version = Some(*to).filter(|it| *it > self.version)?,
-            Change::Remove(node) => {
-                if next.members.remove(node).is_none() && self.is_removed(*node) {
-                    return None;
-                }
-                next.removed.push(*node);
-                if next.removed.len() > REMOVED_MAX {
-                    next.removed.remove(0);
-                }
+            Change::Remove(node) if self.get(*node).is_none() && self.is_removed(*node) => {
+                return None;
             }
+            Change::Remove(node) => next.remove(*node),
         }
         Some(next.recounted())
+    }
+
+    /// The same without these members. One entry may remove many, since no majority changes.
+    pub(crate) fn without_non_voters(&self, nodes: &[NodeId]) -> Self {
+        assert!(!nodes.iter().any(|node| self.is_voter(*node)), "voters leave one at a time");
+        let mut next = self.clone();
+        nodes.iter().for_each(|node| next.remove(*node));
+        next
+    }
+
+    fn remove(&mut self, node: NodeId) {
+        self.members.remove(&node);
+        self.placement.profiles.remove(&node);
+        self.removed.push(node);
+        if self.removed.len() > REMOVED_MAX {
+            self.removed.remove(0);
+        }
+    }
+
+    pub(crate) fn profile_of(&self, node: NodeId) -> &Profile {
+        static DEFAULT: Profile = Profile { zone: None, forget_after_ms: None };
+        self.placement.profiles.get(&node).unwrap_or(&DEFAULT)
+    }
+
+    /// The same with other profiles for some of its members.
+    pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
+        let mut next = self.clone();
+        let profiles = &mut next.placement.profiles;
+        profiles.extend(changed);
+        profiles.retain(|node, it| self.get(*node).is_some() && *it != Profile::default());
+        next
+    }
+
+    pub(crate) fn zone_of(&self, node: NodeId) -> Option<&str> {
+        self.profile_of(node).zone.as_deref()
+    }
+
+    pub(crate) fn has_zones(&self) -> bool {
+        self.placement.profiles.values().any(|profile| profile.zone.is_some())
+    }
+
+    /// The zone that is preferred for the leader.
+    pub(crate) fn leader_zone(&self) -> Option<&str> {
+        self.placement.leader_zone.as_deref()
+    }
+
+    pub(crate) fn is_in_leader_zone(&self, node: NodeId) -> bool {
+        self.leader_zone().is_some() && self.leader_zone() == self.zone_of(node)
+    }
+
+    pub(crate) fn with_leader_zone(&self, zone: Option<&str>) -> Self {
+        let mut next = self.clone();
+        next.placement.leader_zone = zone.map(str::to_owned);
+        next
+    }
+
+    /// The voter that a swap demotes next.
+    pub(crate) fn outgoing(&self) -> Option<NodeId> {
+        self.placement.outgoing
+    }
+
+    pub(crate) fn with_outgoing(mut self, voter: NodeId) -> Self {
+        self.placement.outgoing = Some(voter);
+        self.recounted()
     }
 }
 
@@ -311,8 +389,7 @@ impl Configurations {
 
     /// The log was dropped up to `index`.
     pub fn compact(&mut self, index: Index) {
-        let newer = self.all.iter().filter(|(at, _)| *at > index).count();
-        let obsolete = (self.all.len() - newer).saturating_sub(1);
+        let obsolete = self.all.partition_point(|(at, _)| *at <= index).saturating_sub(1);
         self.all.drain(..obsolete);
     }
 }
@@ -368,6 +445,21 @@ mod tests {
         let bytes = postcard::to_stdvec(&all).expect("it has no unsized part");
         let read: Configuration = postcard::from_bytes(&bytes).expect("its own bytes");
         assert!(bytes.len() <= all.bytes() && read == all && read.majority() == 2);
+    }
+
+    #[test]
+    fn a_placement_is_read_back_before_other_data_and_leaves_no_trace() {
+        let (plain, zone) = (of(4).with_seats(3), "z".repeat(NAME_BYTES_MAX));
+        let profile = Profile { zone: Some(zone.clone()), forget_after_ms: Some(u64::MAX) };
+        let placed = plain.with_profiles([(NodeId(2), profile)].into());
+        let placed = placed.with_leader_zone(Some(&zone)).with_outgoing(NodeId(2));
+        for it in [&plain, &placed] {
+            let bytes = postcard::to_stdvec(&(it, 7_u8)).expect("it has no unsized part");
+            assert!(bytes.len() <= it.bytes());
+            assert_eq!(postcard::from_bytes(&bytes), Ok((it.clone(), 7_u8)));
+        }
+        let removal = Change::Remove(NodeId(2));
+        assert_eq!(placed.with_leader_zone(None).after(&removal), plain.after(&removal));
     }
 
     /// A learner does not count, and an id is never used again (M4).

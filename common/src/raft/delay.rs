@@ -25,7 +25,7 @@ const SLOW_FACTOR: u32 = 4;
 const SLOW_TIMEOUTS: u32 = 3;
 
 /// After an attempt that failed, the next one waits this many election timeouts: each stops writes.
-const RETRY_TIMEOUTS: u32 = 10;
+pub(super) const RETRY_TIMEOUTS: u32 = 10;
 
 /// An entry is not overdue before this time, however fast the last one was.
 const OVERDUE_MIN: Duration = Duration::from_secs(1);
@@ -95,6 +95,7 @@ impl Raft {
         if is_due && is_slow(took, others) && now >= disk.not_before && leader.transfer.is_none() {
             (disk.slow, disk.not_before) = (Default::default(), now + timeout * RETRY_TIMEOUTS);
             effects.observe(Event::SlowDisk { ms: millis(took), majority_ms: millis(others) });
+            self.zones.on_slow_disk(now);
             self.begin_transfer(now, Some(fastest), effects);
         }
     }

@@ -259,9 +259,12 @@ impl Raft {
             had_space: now,
             disk: OwnDisk::default(),
             feeders: Feeders::default(),
+            is_unbalanced: false,
+            stays_until: now,
         }));
         self.timers.cancel(Timer::Election);
         self.timers.set(Timer::Heartbeat, now);
+        self.pass_on_absences(now, self.config.node, effects);
         // "... by having each leader commit a blank no-op entry into the log at the start of its
         // term" (§8; R3).
         self.append(Entry { term: self.term, payload: Payload::Noop });
@@ -293,6 +296,7 @@ impl Raft {
         }
         if let Some(leader) = leader.filter(|_| is_news) {
             effects.observe(Event::Follow { term: self.term.0, leader });
+            self.pass_on_absences(now, leader, effects);
         }
     }
 

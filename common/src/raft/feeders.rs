@@ -159,18 +159,18 @@ impl Raft {
     /// The members that may be promoted next. Their speed is measured by their answers.
     fn candidates(&self, now: Time) -> Vec<NodeId> {
         let Role::Leader(leader) = &self.role else { return Vec::new() };
-        if !self.is_seat_open(now) {
+        if !self.is_seat_open() {
             return Vec::new();
         }
         let is_eligible = |(id, it): &(&NodeId, &Progress)| {
             !self.configuration().is_voter(**id)
                 && it.free_space == FreeSpace::Free
                 && self.is_working(now, **id)
-                && self.has_seat_for(now, **id)
         };
         let mut all: Vec<_> = leader.progress.iter().filter(is_eligible).collect();
         all.sort_by_key(|(id, it)| (self.progress_of(**id), it.source.lags(now)));
-        all.into_iter().take(CANDIDATES_MAX).map(|(id, _)| *id).collect()
+        let wanted = all.into_iter().map(|(id, _)| *id).filter(|id| self.has_seat_for(now, *id));
+        wanted.take(CANDIDATES_MAX).collect()
     }
 
     /// Gives each member its feeder in `tree`, or else this leader. Returns whether any is new.

@@ -221,18 +221,25 @@ impl Raft {
         self.consider_promotion(now, from, effects);
         if self.leader() == Some(from)
             && report.obstacle == Some(Obstacle::NoMajority)
-            && self.may_lead()
-            && self.can_store(self.config.node)
-            && self.configuration().is_majority(|voter| self.can_store(voter))
+            && self.could_take_over()
         {
             self.tell(from, Message::Volunteer, Way::Early, effects);
         }
+    }
+
+    /// Whether this node could commit writes as the leader.
+    pub(super) fn could_take_over(&self) -> bool {
+        self.may_lead()
+            && self.can_store(self.config.node)
+            && self.configuration().is_majority(|voter| self.can_store(voter))
     }
 
     pub(super) fn on_volunteer(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
         if self.health.obstacle == Some(Obstacle::NoMajority) && self.configuration().is_voter(from)
         {
             self.begin_transfer(now, Some(from), effects);
+        } else {
+            self.yield_to_zone(now, from, effects);
         }
     }
 

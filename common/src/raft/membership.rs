@@ -50,6 +50,15 @@ impl Raft {
         Ok(())
     }
 
+    /// Whether this node leads, and may make a change that can wait and leaves the voters alone.
+    pub(super) fn may_reconfigure(&self, now: Time) -> bool {
+        self.check_change().is_ok()
+            && !self.is_transferring()
+            && !self.is_stopping(self.config.node)
+            && self.has_quorum(now, self.configuration())
+            && self.check_reserves(now, self.configuration()).is_ok()
+    }
+
     /// Appends the next configuration. The caller has checked that the members may change.
     pub(crate) fn propose_configuration(
         &mut self,
@@ -166,6 +175,7 @@ impl Raft {
         effects: &mut Effects,
     ) {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
+        self.snapshots.forget_all_but(self.configurations.latest());
         // A removed node stops for good when it is told. If this node alone is a majority, it must
         // save the removal first.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {

@@ -1,8 +1,12 @@
 //! The messages of consensus.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
+use crate::config::Profile;
 use crate::identity::NodeId;
+use crate::ops::placement::read_zone;
 use crate::ops::status::MemberProgress;
 use crate::raft::log::Entry;
 use crate::sizes::ENTRY_BYTES_MAX;
@@ -12,8 +16,8 @@ use crate::term::{Ballot, EntryId, Index, Match, Term};
 /// Higher numbers come only from faulty peers: no cluster gets this far (R25).
 pub const NUMBER_MAX: u64 = 1 << 53;
 
-/// The most members in `Reaches`: more than a cluster has.
-const REACHED_MAX: usize = 1_024;
+/// The most members in a message: more than a cluster has.
+const LISTED_MAX: usize = 1_024;
 
 /// A message. Add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,10 +74,29 @@ pub enum Message {
     Unfed(Option<NodeId>),
     /// The sender's progress. This and the next two go only to peers that support version 3.
     Health(HealthReport),
-    /// The sender reaches a majority that can store writes, which its leader does not.
+    /// The sender reaches a majority that can store writes. Its leader does not, or is outside the
+    /// preferred zone.
     Volunteer,
     /// An observer tells the leader that only these members can feed it: it has no other links.
     Reaches(Vec<NodeId>),
+    /// The sender is about to stop. This and the next two are sent from version 3 on.
+    Stopping,
+    /// The members that do not work: from the leader to the voters, or from one to a new leader.
+    Absent(Vec<(NodeId, Absence)>),
+    /// The sender asks the leader to record its settings.
+    Profile(Profile),
+}
+
+/// For how long a member has been absent, by the leader's clock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Absence {
+    /// How long it has been down, silent or stalled.
+    pub(super) idle: Duration,
+    /// How long it has not been connected.
+    pub(super) down: Duration,
+    /// Whether it had announced its stop.
+    pub(super) has_stopped: bool,
 }
 
 /// What a member reports of itself.
@@ -170,6 +193,9 @@ impl Message {
             | Self::Unfed(_)
             | Self::Health(_)
             | Self::Volunteer
+            | Self::Stopping
+            | Self::Absent(_)
+            | Self::Profile(_)
             | Self::Reaches(_)
             | Self::Diverged { .. }
             | Self::Everywhere(_)
@@ -217,10 +243,18 @@ impl Message {
                     && *interval_ms > 0
             }
             Self::Health(report) => report.progress != MemberProgress::Down,
-            Self::Reaches(members) => members.len() <= REACHED_MAX,
-            Self::Removed | Self::FeedFrom(_) | Self::Sated | Self::Unfed(_) | Self::Volunteer => {
-                true
+            Self::Reaches(members) => members.len() <= LISTED_MAX,
+            Self::Absent(members) => {
+                members.len() <= LISTED_MAX
+                    && members.iter().all(|(_, it)| it.idle.max(it.down).as_secs() < NUMBER_MAX)
             }
+            Self::Profile(it) => it.zone.as_ref().is_none_or(|zone| read_zone(zone).is_ok()),
+            Self::Stopping
+            | Self::Removed
+            | Self::FeedFrom(_)
+            | Self::Sated
+            | Self::Unfed(_)
+            | Self::Volunteer => true,
         }
     }
 }

@@ -38,6 +38,8 @@ pub(super) struct Progress {
     pub(super) heard: Option<Time>,
     /// When it last answered without being stalled, or else when this leader first knew of it.
     pub(super) worked: Time,
+    /// When it was last unfit for a vote, or else when this leader first knew of it.
+    pub(super) unfit_at: Time,
     /// When `match_index` last grew.
     pub(super) stored_at: Time,
     /// The highest round of reads that it acknowledged.
@@ -93,6 +95,7 @@ impl Progress {
             snapshot_in: None,
             heard: None,
             worked: now,
+            unfit_at: now,
             stored_at: now,
             round: 0,
             round_sent: 0,

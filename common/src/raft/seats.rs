@@ -4,6 +4,9 @@
 //! many: the first is demoted by a second entry. One entry for both would change two voters, and the
 //! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
 //!
+//! The same two steps move a vote to another zone, but only to a member that has been fit for a
+//! while. `choice` decides both steps.
+//!
 //! A voter whose data was lost is removed before its successor is added. The seat is reserved
 //! meanwhile, or an observer would take it. It is reserved for the name, because the successor may
 //! start over with another id. Every member records the reservation when it applies the removal, so
@@ -13,15 +16,20 @@
 //!
 //! - Snapshots don't hold reservations. A leader that starts from one may give the seat away.
 
-use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
-use crate::raft::configuration::{Change, Member};
+use crate::ops::status::MemberProgress;
+use crate::raft::choice::{Candidate, Fitness, Rank, choose_voters};
+use crate::raft::configuration::{Change, Configuration, Member};
 use crate::raft::{Effects, Raft, Role};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
+
+/// A member is steady once it has been fit for so many election timeouts.
+const STEADY_TIMEOUTS: u32 = 5;
 
 impl Raft {
     /// Whether this leader may give `node` a vote.
@@ -29,17 +37,116 @@ impl Raft {
         let members = self.configuration();
         let (voters, seats) = (members.voters().count(), members.seats());
         let Some(member) = members.get(node) else { return false };
+        if member.is_observer || self.is_stopping(node) || self.zones.is_unrecorded(node) {
+            return false;
+        }
+        if voters < seats && self.has_reservation(now, &member.name) {
+            return true;
+        }
         let reserved = self.successors.keys().filter(|it| self.has_reservation(now, it)).count();
-        let is_free =
-            voters + reserved < seats || voters < seats && self.has_reservation(now, &member.name);
-        !member.is_observer && (is_free || voters == seats && self.is_seat_open(now))
+        if voters + reserved >= seats && !(voters == seats && self.is_seat_open()) {
+            return false;
+        }
+        let is_urgent = self.has_vacancy();
+        let rank_of = |other| match (other == node, is_urgent) {
+            (true, true) => Some(Rank::Applicant),
+            (false, true) => self.is_fit(now, other).then_some(Rank::Observer),
+            (true, false) => self.is_steady(now, other).then_some(Rank::Applicant),
+            (false, false) => self.is_steady(now, other).then_some(Rank::Observer),
+        };
+        self.wanted_voters(members, rank_of).contains(&node)
     }
 
-    /// Whether a seat is free, or its voter has not worked for long.
-    pub(super) fn is_seat_open(&self, now: Time) -> bool {
-        let (members, patience) = (self.configuration(), self.seat_patience());
-        let is_away = |voter| self.last_worked(voter).is_some_and(|at| now.since(at) >= patience);
-        members.voters().count() < members.seats() || members.voters().any(is_away)
+    /// Whether a member should be promoted.
+    pub(super) fn is_seat_open(&self) -> bool {
+        self.has_vacancy() || matches!(&self.role, Role::Leader(leader) if leader.is_unbalanced)
+    }
+
+    /// Whether a seat is free, or its voter is away.
+    fn has_vacancy(&self) -> bool {
+        let members = self.configuration();
+        members.voters().count() < members.seats() || members.voters().any(|it| self.is_away(it))
+    }
+
+    fn is_away(&self, voter: NodeId) -> bool {
+        let absence = self.absence_of(voter);
+        let after_stop = self.policy.seat_after_stop.filter(|_| absence.has_stopped);
+        absence.idle >= self.seat_patience() || after_stop.is_some_and(|it| absence.down >= it)
+    }
+
+    /// Whether a member could take a vote or the leadership now.
+    fn is_fit(&self, now: Time, node: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        self.is_heard(now, node)
+            && self.progress_of(node) == MemberProgress::CaughtUp
+            && self.can_store(node)
+            && !self.is_stopping(node)
+            && leader.progress.get(&node).is_none_or(|it| !it.source.lags(now))
+    }
+
+    pub(super) fn is_steady(&self, now: Time, node: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let fit_for = leader.progress.get(&node).map(|it| now.since(it.unfit_at));
+        fit_for >= Some(self.config.election_timeout * STEADY_TIMEOUTS) && self.is_fit(now, node)
+    }
+
+    /// At each heartbeat, the leader checks whether the zones call for other voters.
+    pub(super) fn review_balance(&mut self, now: Time) {
+        let members = self.configuration();
+        let (mut unfit, mut is_unbalanced) = (Vec::new(), false);
+        if self.leads() && members.has_zones() {
+            unfit.extend(members.members().map(|it| it.0).filter(|it| !self.is_fit(now, *it)));
+            let rank_of = |node| self.is_steady(now, node).then_some(Rank::Observer);
+            is_unbalanced = !self.wanted_voters(members, rank_of).into_iter().eq(members.voters());
+        }
+        let Role::Leader(leader) = &mut self.role else { return };
+        leader.is_unbalanced = is_unbalanced;
+        for node in unfit {
+            leader.progress.entry(node).and_modify(|it| it.unfit_at = now);
+        }
+    }
+
+    /// Whether this leader would promote a member of `zone` if it had these `members`.
+    pub(crate) fn lacks_voter_in(
+        &self,
+        now: Time,
+        members: &Configuration,
+        zone: Option<&str>,
+    ) -> bool {
+        let wanted =
+            self.wanted_voters(members, |it| self.is_working(now, it).then_some(Rank::Observer));
+        wanted.iter().any(|node| !members.is_voter(*node) && members.zone_of(*node) == zone)
+    }
+
+    /// The best voters among the present ones, and the non-voters that have a rank.
+    fn wanted_voters(
+        &self,
+        members: &Configuration,
+        rank_of: impl Fn(NodeId) -> Option<Rank>,
+    ) -> BTreeSet<NodeId> {
+        let others = members.members().filter(|(_, it)| !it.votes && !it.is_observer);
+        let others = others.filter_map(|(node, _)| {
+            let (zone, idle) = (members.zone_of(node), Duration::ZERO);
+            Some(Candidate { node, zone, fitness: Fitness::Fit, rank: rank_of(node)?, idle })
+        });
+        let all = members.voters().map(|voter| self.incumbent(members, voter)).chain(others);
+        choose_voters(members.seats(), members.leader_zone(), all.collect())
+    }
+
+    /// A voter counts as fit until it is away, so that a restart moves no vote.
+    fn incumbent<'a>(&self, members: &'a Configuration, node: NodeId) -> Candidate<'a> {
+        let fitness = match (self.is_away(node), members.outgoing() == Some(node)) {
+            (true, _) => Fitness::Away,
+            (false, true) => Fitness::Outgoing,
+            (false, false) => Fitness::Fit,
+        };
+        let rank = match (node == self.config.node, self.progress_of(node)) {
+            (true, _) => Rank::Leader,
+            (false, MemberProgress::CaughtUp) => Rank::Voter,
+            (false, _) => Rank::LaggingVoter,
+        };
+        let (zone, idle) = (members.zone_of(node), self.absence_of(node).idle);
+        Candidate { node, zone, fitness, rank, idle }
     }
 
     fn seat_patience(&self) -> Duration {
@@ -81,27 +188,31 @@ impl Raft {
         self.successors.extend(replaced.map(|(_, member)| (member.name.clone(), now)));
     }
 
-    /// When another member last worked, or this leadership began.
-    fn last_worked(&self, member: NodeId) -> Option<Time> {
-        let Role::Leader(leader) = &self.role else { return None };
-        leader.progress.get(&member).map(|progress| progress.worked)
+    /// The voter that is missed least. One that fails goes before one that works, in any zone.
+    fn least_wanted(&self, now: Time) -> Option<NodeId> {
+        let members = self.configuration();
+        let voters = members.voters().map(|node| {
+            let it = self.incumbent(members, node);
+            let works = self.is_working(now, node) && !self.is_stopping(node);
+            let fails = !works && it.rank != Rank::Leader;
+            if fails { Candidate { fitness: it.fitness.max(Fitness::Failing), ..it } } else { it }
+        });
+        let voters: Vec<_> = voters.collect();
+        let kept = choose_voters(voters.len() - 1, members.leader_zone(), voters);
+        members.voters().find(|voter| !kept.contains(voter))
     }
 
-    /// If there are too many voters, demotes the one that works least.
+    /// If there are too many voters, demotes one. If that is this leader, its successor does.
     pub(super) fn consider_demotion(&mut self, now: Time, effects: &mut Effects) {
         let members = self.configuration();
         let is_crowded = members.voters().count() > members.seats();
         if !is_crowded || self.check_change().is_err() || self.is_transferring() {
             return;
         }
-        let others = members.voters().filter(|voter| *voter != self.config.node);
-        let least = others.min_by_key(|voter| {
-            (
-                self.is_heard(now, *voter),
-                Reverse(self.progress_of(*voter)),
-                self.last_worked(*voter),
-            )
-        });
+        let least = self.least_wanted(now);
+        if least == Some(self.config.node) {
+            return self.try_transfer(now, None, effects);
+        }
         // The entry that has made them too many shows whose disks work.
         let latest = self.configurations.latest_index();
         if let Some(next) = least.and_then(|voter| members.after(&Change::Demote(voter)))

@@ -3,7 +3,7 @@
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::raft::delay::SLOW_TIME_MIN;
+use crate::raft::delay::{RETRY_TIMEOUTS, SLOW_TIME_MIN};
 use crate::raft::message::Message;
 use crate::raft::progress::Progress;
 use crate::raft::{Effects, Raft, Role, Way};
@@ -49,6 +49,21 @@ impl Raft {
         Some(target)
     }
 
+    /// The same for a transfer that can wait. Attempts are rare, since one that fails stops writes.
+    pub(super) fn try_transfer(
+        &mut self,
+        now: Time,
+        target: Option<NodeId>,
+        effects: &mut Effects,
+    ) {
+        if let Role::Leader(leader) = &mut self.role
+            && now >= leader.stays_until
+        {
+            leader.stays_until = now + self.config.election_timeout * RETRY_TIMEOUTS;
+            self.begin_transfer(now, target, effects);
+        }
+    }
+
     /// Whether leadership is being handed over.
     pub fn is_transferring(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.transfer.is_some())
@@ -62,14 +77,18 @@ impl Raft {
     pub(super) fn best_successor(&self, now: Time) -> Option<NodeId> {
         let Role::Leader(leader) = &self.role else { return None };
         let voters = self.configuration().voters().filter(|voter| *voter != self.config.node);
-        let heard = voters.filter(|voter| self.is_working(now, *voter));
+        let heard =
+            voters.filter(|voter| self.is_working(now, *voter) && !self.is_stopping(*voter));
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
             // Its own vote has to be synced before it can win, and it must catch up first.
             let is_fast = |it: &Progress| {
                 it.delay.at(now) < SLOW_TIME_MIN && it.match_index() >= self.commit_index
             };
-            progress.map(|it| (it.free_space == FreeSpace::Free, is_fast(it), it.match_index()))
+            let is_preferred = self.configuration().is_in_leader_zone(*voter);
+            progress.map(|it| {
+                (it.free_space == FreeSpace::Free, is_fast(it), is_preferred, it.match_index())
+            })
         })
     }
 
@@ -110,6 +129,7 @@ impl Raft {
     /// The node is about to stop: it hands over its leadership, if possible.
     pub(super) fn on_retire(&mut self, now: Time, effects: &mut Effects) {
         self.is_retiring = true;
+        self.announce_stop(effects);
         // Without a successor, the members will notice on their own that this leader is gone.
         self.begin_transfer(now, None, effects);
     }

@@ -302,6 +302,8 @@ impl Clients {
                 self.succeed(id, Reply::Transferred(Transferred { leader }), out);
             }
             Answered::Settings(it) => self.succeed(id, Reply::Settings(it), out),
+            Answered::Pruned(it) => self.succeed(id, Reply::Pruned(it), out),
+            Answered::LeaderZone(it) => self.succeed(id, Reply::PreferredZone(it), out),
             Answered::NotLeader => self.on_passed_back(id, out.replica()),
             Answered::Refused { code, applied, message, hint, retry_after_ms } => {
                 let applied = Some(applied);

@@ -79,7 +79,8 @@ impl Leadership {
         self.admission.on_elected();
     }
 
-    pub(super) fn on_peer_up(&mut self, peer: NodeId) {
+    /// A connection has begun or ended.
+    pub(super) fn forget_peer(&mut self, peer: NodeId) {
         self.asked.remove(&peer);
     }
 

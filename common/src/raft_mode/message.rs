@@ -11,6 +11,7 @@ use crate::key::Key;
 use crate::kv::outcome::Outcome;
 use crate::ops::cluster::{MemberChanged, Settings};
 use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::placement::{PreferredZone, Pruned};
 use crate::ops::request::Request;
 use crate::raft;
 use crate::raft::message::NUMBER_MAX;
@@ -141,6 +142,10 @@ pub enum Answered {
     Settings(Settings),
     /// As `ReadAt`, with the remaining milliseconds of leases, in the order of their ids.
     LeaseTimes(Index, Vec<(LeaseId, u64)>),
+    /// From version 3 on.
+    Pruned(Pruned),
+    /// From version 3 on.
+    LeaderZone(PreferredZone),
 }
 
 impl Answered {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::cluster::hello::PROTOCOL;
+use crate::identity::NodeId;
 use crate::modes::{Mode, ModeRow};
 use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Served};
@@ -97,6 +98,12 @@ impl RaftMode {
     /// A time that the log's clock has reached.
     pub(crate) fn read_stamp(&self) -> Stamp {
         self.replica.read_stamp()
+    }
+
+    /// Whether clients should not try a member. A voter is expected back.
+    pub(crate) fn has_left(&self, member: NodeId) -> bool {
+        let raft = self.raft();
+        !raft.configuration().is_voter(member) && raft.is_gone(self.replica.now(), member)
     }
 
     /// The hash of the state.

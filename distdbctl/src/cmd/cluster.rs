@@ -20,7 +20,7 @@ use common::time::millis;
 
 use crate::cmd::ask::Ask;
 use crate::cmd::cluster::flags::{Change, Explain, Member, Mode, Sync, Wait};
-use crate::cmd::{agents, status, trust};
+use crate::cmd::{agents, placement, status, trust};
 use crate::term::answer::{Answer, Said, Text};
 use crate::term::arguments;
 use crate::term::client::Client;
@@ -61,6 +61,9 @@ pub(super) fn member(member: Member) -> Result<Ask, Problem> {
         Member::List => status::members(),
         Member::Remove(it) => change(Request::MemberRemove, it),
         Member::Promote(it) => change(Request::MemberPromote, it),
+        Member::Prune { down_for, dry_run } => placement::prune(down_for, dry_run),
+        Member::Swap { .. } => return Err(Problem::usage("swap is not allowed in a batch")),
+        Member::LeaderZone { zone, clear } => placement::leader_zone(zone, clear),
         Member::Transfer { member } => {
             let see = |reply: Transferred| Said::new(Text::plain(&reply.leader), reply);
             Ask::new(Request::TransferLeader(TransferLeader { member }), see)

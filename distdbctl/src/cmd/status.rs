@@ -30,7 +30,7 @@ pub(crate) struct StatusFlags {
 }
 
 /// A new column goes at the end: scripts may rely on the positions of these.
-const STATUS_COLUMNS: [&str; 24] = [
+const STATUS_COLUMNS: [&str; 26] = [
     "node",
     "state",
     "role",
@@ -55,10 +55,12 @@ const STATUS_COLUMNS: [&str; 24] = [
     "unacked",
     "cluster_version",
     "held_back_by",
+    "zone",
+    "zone_voters",
 ];
 
 /// The columns that `--all` shows on a terminal without `-v`.
-const BRIEF_COLUMNS: [&str; 6] = ["node", "role", "leader", "revision", "keys", "peers_up"];
+const BRIEF_COLUMNS: [&str; 7] = ["node", "role", "leader", "revision", "keys", "peers_up", "zone"];
 
 const NODE_COLUMNS: [&str; 9] = [
     "name",
@@ -120,7 +122,7 @@ fn show(found: Vec<Status>, troubles: &[String], output: &mut Output) -> Result<
         troubles.iter().for_each(|trouble| output.note(trouble));
     }
     let table = if output.is_for_people() && !output.is_verbose() {
-        Said::each(Text::Table(&BRIEF_COLUMNS, found.iter().map(brief_row).collect()), found)
+        Said::each(table(&BRIEF_COLUMNS, &found), found)
     } else {
         told(found)
     };
@@ -200,14 +202,21 @@ fn upgrade(status: &Status) -> Option<String> {
 
 /// What one node or several know.
 fn told(found: Vec<Status>) -> Said<Status> {
-    let text = Text::Table(&STATUS_COLUMNS, found.iter().map(status_row).collect());
+    let text = table(&STATUS_COLUMNS, &found);
     let is_well = found.iter().all(is_whole);
     Said::each(text, found).if_well(is_well)
 }
 
-fn brief_row(status: &Status) -> Vec<String> {
-    let cells = STATUS_COLUMNS.iter().zip(status_row(status));
-    cells.filter(|(column, _)| BRIEF_COLUMNS.contains(column)).map(|(_, cell)| cell).collect()
+/// Clusters without zones keep the released columns.
+fn table(columns: &'static [&'static str], found: &[Status]) -> Text {
+    let has_zones = found.iter().any(|status| !status.zones.is_empty());
+    let shown = columns.iter().take_while(|column| has_zones || **column != "zone").count();
+    let columns = &columns[..shown];
+    let row = |status: &Status| {
+        let cells = STATUS_COLUMNS.iter().zip(status_row(status));
+        cells.filter(|(column, _)| columns.contains(column)).map(|(_, cell)| cell).collect()
+    };
+    Text::Table(columns, found.iter().map(row).collect())
 }
 
 fn status_row(status: &Status) -> Vec<String> {
@@ -238,6 +247,8 @@ fn status_row(status: &Status) -> Vec<String> {
         each(status.peers.iter().filter_map(unacked)),
         or_dash(status.raft.as_ref().and_then(RaftStatus::known_version)),
         each(status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string)),
+        or_dash(status.zone.as_ref()),
+        each(status.zones.iter().map(|zone| format!("{}={}", zone.name, zone.voters.len()))),
     ]
 }
 
@@ -270,19 +281,22 @@ fn own_lag(status: &Status) -> Option<MemberProgress> {
 pub(super) fn members() -> Ask {
     Ask::new(Request::Members, |MemberList { members, .. }: MemberList| {
         const WITH_URLS: &[&str] =
-            &["name", "id", "address", "role", "state", "client_urls", "link"];
+            &["name", "id", "address", "role", "state", "client_urls", "link", "zone"];
         const WITHOUT_URLS: &[&str] = &["name", "id", "address", "role", "state", "link"];
-        // Clusters without gateways and one-way links keep the released columns.
-        let has_urls = members.iter().any(|it| !it.client_urls.is_empty());
-        let has_one_way = members.iter().any(|it| it.one_way);
+        // Clusters without zones, gateways and one-way links keep the released columns.
+        let has_zones = members.iter().any(|it| it.zone.is_some());
+        let has_urls = has_zones || members.iter().any(|it| !it.client_urls.is_empty());
+        let has_one_way = has_zones || members.iter().any(|it| it.one_way);
         let row = |it: &ListedMember| {
             let urls = Some(it.client_urls.join(",")).filter(|urls| !urls.is_empty());
             let link = has_one_way.then(|| or_dash(it.one_way.then_some("one-way")));
             let row = member_row(&it.member).into_iter();
-            row.chain(has_urls.then(|| or_dash(urls))).chain(link).collect()
+            let zone = has_zones.then(|| or_dash(it.zone.as_ref()));
+            row.chain(has_urls.then(|| or_dash(urls))).chain(link).chain(zone).collect()
         };
         let columns = if has_urls { WITH_URLS } else { WITHOUT_URLS };
-        let columns = &columns[..columns.len() - usize::from(!has_one_way)];
+        let columns = &columns
+            [..5 + [has_urls, has_one_way, has_zones].map(usize::from).iter().sum::<usize>()];
         let is_well = members.iter().all(|it| it.member.state == PeerState::Up);
         Said::each(Text::Table(columns, members.iter().map(row).collect()), members)
             .if_well(is_well)

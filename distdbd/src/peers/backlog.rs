@@ -82,6 +82,9 @@ impl Lane {
                 | Raft::Health(_)
                 | Raft::Volunteer
                 | Raft::Reaches(_)
+                | Raft::Stopping
+                | Raft::Absent(_)
+                | Raft::Profile(_)
                 | Raft::Unfed(_) => Self::Urgent,
                 Raft::Append(_)
                 | Raft::Fed(_)

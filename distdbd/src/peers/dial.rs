@@ -3,6 +3,10 @@
 //!
 //! At the addresses of `--join`, a new node with a token asks to join. A member also tries them, less
 //! often, while another member is missing: all members may have new addresses (M8).
+//!
+//! A member that returns dials by itself. So while there is a leader, absent non-voters are dialled
+//! rarely. The exception is for `distdbd recover`, which listens briefly for members that it does not
+//! know: the leader keeps dialling those that it has never met.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +37,14 @@ const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 /// that joins or starts is dialled by all, and a handshake costs as much as dozens of messages.
 const FEW_MEMBERS: usize = 8;
 const MEMBER_PAUSE: Duration = Duration::from_millis(5);
+
+/// After so many attempts, the pause for an absent non-voter is this long for each absent member. So
+/// all of them together cost ten attempts a second.
+const EAGER_ATTEMPTS: u32 = 10;
+const ABSENT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause for a seed while only non-voters are absent.
+const SEED_PAUSE: Duration = Duration::from_secs(30);
 
 /// Events for the dialler.
 #[derive(Debug)]
@@ -65,6 +77,9 @@ struct State {
     pause: Duration,
     /// How often in a row it has answered without a link being made.
     knocks: u32,
+    was_linked: bool,
+    /// If it may be dialled rarely: the pause for that, and the attempts since it may.
+    rare: Option<(Duration, u32)>,
     /// The last trouble, to log it only once.
     trouble: String,
 }
@@ -186,6 +201,29 @@ impl Dialler {
                 state.hurry();
             }
         }
+        self.slow_down();
+    }
+
+    /// Decides which targets may be dialled rarely.
+    fn slow_down(&mut self) {
+        let view = self.shared.view.borrow();
+        self.shared.troubles.retain(|node| view.members.contains_key(node));
+        let absent = || view.members.values().filter(|member| member.linked_at.is_none());
+        let pause = ABSENT_PAUSE * u32::try_from(absent().count()).unwrap_or(0);
+        let leads = view.leader == Some(view.hello.node);
+        for (target, state) in &mut self.targets {
+            let pause = match target {
+                _ if view.leader.is_none() => None,
+                Target::Seed(_) => absent().all(|member| !member.votes).then_some(SEED_PAUSE),
+                Target::Member(_) if leads && !state.was_linked => None,
+                Target::Member(id) => view.members.get(id).filter(|it| !it.votes).map(|_| pause),
+            };
+            let attempts = state.rare.map_or(0, |(_, attempts)| attempts);
+            state.rare = pause.map(|pause| (pause, attempts));
+            if let (None, Phase::Waiting(due)) = (pause, &mut state.phase) {
+                *due = (Instant::now() + PAUSE_MAX).min(*due);
+            }
+        }
     }
 
     fn on_event(&mut self, event: DialEvent) {
@@ -197,6 +235,7 @@ impl Dialler {
                 if let Some(state) = self.targets.get_mut(&Target::Member(peer)) {
                     state.phase = Phase::Linked(Instant::now());
                     state.knocks = 0;
+                    (state.was_linked, state.rare) = (true, None);
                 }
             }
             DialEvent::Unlinked(peer) => {
@@ -318,6 +357,8 @@ impl State {
             phase,
             pause: PAUSE_MIN,
             knocks: 0,
+            was_linked: matches!(phase, Phase::Linked(_)),
+            rare: None,
             trouble: String::new(),
         }
     }
@@ -377,6 +418,12 @@ impl State {
         self.trouble = trouble;
         if self.phase == Phase::Trying {
             self.wait();
+        }
+        if let Some((pause, attempts)) = self.rare {
+            self.rare = Some((pause, attempts.saturating_add(1)));
+            if attempts >= EAGER_ATTEMPTS {
+                self.wait_at_least(pause);
+            }
         }
     }
 }

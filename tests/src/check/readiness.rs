@@ -65,6 +65,7 @@ fn is_about_keys(answer: &Answer) -> bool {
         Reply::Initialized(_) | Reply::Secrets(_) => false,
         Reply::Invited(_) | Reply::Withdrawn(_) | Reply::Invitations(_) => false,
         Reply::Health(_) | Reply::Backup(_) | Reply::BackedUp(_) => false,
+        Reply::Pruned(_) | Reply::PreferredZone(_) => false,
         Reply::Settings(_) | Reply::Report(_) | Reply::Metrics(_) => false,
         Reply::Rotating(_) | Reply::AccessRules(_) | Reply::Verdict(_) => false,
     }

@@ -160,7 +160,10 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         Raft::Unfed(_) => Raft::Health(common::raft::message::HealthReport::SOUND),
         Raft::Health(_) => Raft::Volunteer,
         Raft::Volunteer => Raft::Reaches(vec![node]),
-        Raft::Reaches(_) => return None,
+        Raft::Reaches(_) => Raft::Stopping,
+        Raft::Stopping => Raft::Absent(vec![(node, Default::default())]),
+        Raft::Absent(_) => Raft::Profile(Default::default()),
+        Raft::Profile(_) => return None,
     })
 }
 

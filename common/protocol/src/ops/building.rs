@@ -3,6 +3,7 @@
 use crate::identity::{InvitationId, LeaseId, NodeName};
 use crate::ops::agents::{AgentPage, AgentRevoked, ListedAgent};
 use crate::ops::item::Item;
+use crate::ops::placement::{PreferredZone, Pruned, ZoneStatus};
 use crate::ops::range_watch::{KeyMeta, Progressed};
 use crate::ops::scan::{Page, RangeDeleted};
 use crate::ops::status::MemberStatus;
@@ -27,12 +28,21 @@ from_fields! {
     AgentRevoked(changed: bool, open_invitation: Option<InvitationId>);
     ListedAgent(name: NodeName, role: NodeName, key: String, seen_ms: u64, expires_ms: u64);
     KeyMeta(create_revision: u64, mod_revision: u64, version: u64, lease: Option<LeaseId>);
-    ListedMember(member: MemberStatus, client_urls: Vec<String>, one_way: bool);
+    ListedMember(
+        member: MemberStatus,
+        client_urls: Vec<String>,
+        one_way: bool,
+        stale_urls: bool,
+        zone: Option<String>
+    );
     MemberList(members: Vec<ListedMember>);
     Page(items: Vec<Item>, count: Option<u64>, more: bool, cut: bool, revision: Option<u64>,
         omitted: Option<u64>);
+    PreferredZone(zone: Option<String>, changed: bool);
     Progressed(revision: u64, latest: u64, fresh: bool);
+    Pruned(members: Vec<NodeName>, changed: bool);
     RangeDeleted(deleted: u64, previous: Option<Page>, revision: u64, duplicate: bool);
     Transacted(succeeded: bool, results: Vec<StepDone>, revision: u64, duplicate: bool);
     UrlsSet(changed: bool);
+    ZoneStatus(name: String, members: Vec<NodeName>, voters: Vec<NodeName>, preferred: bool);
 }

@@ -25,6 +25,7 @@ use crate::ops::fault::Faults;
 use crate::ops::forming::{Initialized, SecretList};
 pub use crate::ops::item::Item;
 use crate::ops::metrics::Metrics;
+use crate::ops::placement::{PreferredZone, Pruned};
 use crate::ops::range_watch::Progressed;
 use crate::ops::scan::{Page, RangeDeleted};
 use crate::ops::status::{Check, Health, Hello, Members, Status};
@@ -193,6 +194,10 @@ pub enum Reply {
     MemberList(MemberList),
     AgentRevoked(AgentRevoked),
     Agents(AgentPage),
+    /// For `member_prune`.
+    Pruned(Pruned),
+    /// For `leader_zone`.
+    PreferredZone(PreferredZone),
 }
 
 impl Reply {

@@ -28,6 +28,7 @@ use crate::ops::keys::{
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
 use crate::ops::members::{Group, Member, Members, Object, as_serde_has_it};
 use crate::ops::need::Need;
+use crate::ops::placement::{self, LeaderZone, Prune, Swap};
 use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 #[doc(hidden)]
@@ -305,6 +306,15 @@ operations! {
     /// Revokes an agent, and ends its connections.
     /// `{"op":"agent_revoke","name":"web1"}`
     "agent_revoke" AgentRevoke(AgentRevoke) -> agents::AgentRevoked: Write needs Admin,
+    /// Removes the members that are down and do not vote.
+    /// `{"op":"member_prune","down_for_ms":3600000}`
+    "member_prune" MemberPrune(Prune) -> placement::Pruned: Lead needs Admin,
+    /// Promotes an observer in place of a voter, which is demoted just after the response.
+    /// `{"op":"member_swap","voter":"node2","observer":"node3"}`
+    "member_swap" MemberSwap(Swap) -> cluster::MemberChanged: Lead needs Admin,
+    /// Sets or reads the zone that is preferred for the leader.
+    /// `{"op":"leader_zone"}`
+    "leader_zone" LeaderZone(LeaderZone) -> placement::PreferredZone: Lead needs Admin,
     // The operations below are never in logs or sent to peers.
     /// Begins a backup, and reads its first chunk.
     /// `{"op":"backup","no_history":true}`

@@ -19,6 +19,7 @@ use crate::ops::keys::{
     Compact, Conflicts, Delete, Diff, Element, Get, History, Incr, Put, Range, Resolve,
 };
 use crate::ops::locks::{Leader, LeaseGrant, LeaseList, LeaseShow, Lock, NamedLease, Unlock};
+use crate::ops::placement::{LeaderZone, Prune, Swap};
 use crate::ops::put_many::PutMany;
 use crate::ops::range_watch::{Progress, WatchRange};
 use crate::ops::request::Request;
@@ -132,6 +133,9 @@ served! {
         MemberRemove(&'a OfMember),
         MemberPromote(&'a OfMember),
         MemberSeats(&'a Seats),
+        MemberPrune(&'a Prune),
+        MemberSwap(&'a Swap),
+        LeaderZone(&'a LeaderZone),
         TransferLeader(&'a TransferLeader),
         UpgradeFinalize,
     }

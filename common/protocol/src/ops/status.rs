@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::modes::ModeRow;
+use crate::ops::placement::ZoneStatus;
 
 /// The node's identity, features and limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,6 +121,12 @@ pub struct Status {
     /// The peers that are stalled. Their state is `syncing`, like that of peers that catch up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<NodeName>,
+    /// This node's zone, once the cluster has recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// All zones, if any member has one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub zones: Vec<ZoneStatus>,
 }
 
 impl Status {

@@ -75,4 +75,10 @@ pub struct ListedMember {
     /// Whether it is down because its link works in one direction only: it does not hear this node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub one_way: bool,
+    /// Whether clients should skip its URLs: it does not vote, and has stopped or is long absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stale_urls: bool,
+    /// Its `--zone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }

@@ -23,6 +23,9 @@ const FEATURES: &[Feature] = &[
             matches!(it, Request::LeaseGrantUnlogged(_) | Request::LeaseKeepAliveUnlogged(_))
         },
     },
+    Feature { version: 3, name: "pruning", is_used_by: |it| matches!(it, Request::MemberPrune(_)) },
+    Feature { version: 3, name: "a swap", is_used_by: |it| matches!(it, Request::MemberSwap(_)) },
+    Feature { version: 3, name: "a zone", is_used_by: |it| matches!(it, Request::LeaderZone(_)) },
     Feature {
         version: 3,
         name: "a cluster secret",

@@ -141,6 +141,9 @@ impl Request {
             Self::MemberSeats(it) => asks(Long).changing(it.seats.is_some()),
             Self::Secrets(it) => asks(Short).changing(it.is_change()),
             Self::Init(_) => changes(Long),
+            Self::MemberPrune(it) => asks(Long).changing(!it.dry_run),
+            Self::MemberSwap(it) => asks(Long).changing(!it.dry_run),
+            Self::LeaderZone(it) => asks(Long).changing(it.zone.is_some()),
             Self::Fault(it) => asks(Long).changing(it.is_some()),
             Self::MemberInvite(_) | Self::MemberWithdraw(_) | Self::BackupDone => changes(Short),
             Self::AccessRemove(_) | Self::TransferLeader(_) | Self::UpgradeFinalize

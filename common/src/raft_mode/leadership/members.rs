@@ -4,6 +4,8 @@
 //! Nodes of two neighbouring versions run side by side. The newer ones do nothing that the older
 //! ones don't know, until an operator raises the cluster's version, which needs all members.
 
+mod placement;
+
 use crate::identity::NodeId;
 use crate::ops::admin::OfMember;
 use crate::ops::cluster::{MemberChanged, Settings};
@@ -43,11 +45,15 @@ pub(super) fn plan(
     request: &Request,
     trial: Option<Index>,
 ) -> Result<Plan, Failure> {
+    request.check_version(replica.raft().configuration().version())?;
     match LeaderOp::of(request).ok_or_else(|| unknown(request.name()))? {
         LeaderOp::MemberRemove(it) => change_member(replica, now, Change::Remove, it, trial),
         LeaderOp::MemberPromote(it) => change_member(replica, now, Change::Promote, it, trial),
         LeaderOp::TransferLeader(it) => transfer(replica, now, it.member.as_deref()),
         LeaderOp::MemberSeats(it) => change_settings(replica, now, &next_seats(replica, it.seats)?),
+        LeaderOp::MemberPrune(it) => placement::prune(replica, now, it),
+        LeaderOp::MemberSwap(it) => placement::swap(replica, now, it, trial),
+        LeaderOp::LeaderZone(it) => placement::prefer(replica, now, it),
         LeaderOp::UpgradeFinalize => {
             change_settings(replica, now, &Change::Version(replica.upgrade().target()?))
         }

@@ -8,6 +8,7 @@ use common::access::ROLE;
 use common::identity::NodeName;
 use common::modes;
 use common::ops::admin::Purpose;
+use common::ops::placement::read_zone;
 
 use crate::cmd::changed::IfExists;
 use crate::term::arguments::duration;
@@ -75,6 +76,34 @@ pub(crate) enum Member {
         /// The number of voters; 3 tolerate one failure, and 5 tolerate two
         #[arg(value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
         seats: Option<u8>,
+    },
+    /// Remove the non-voters that are down, and print their names
+    Prune {
+        /// Only those that have been down for this long
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
+        down_for: Option<Duration>,
+        /// Only print their names
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Give the vote of a voter to an observer
+    Swap {
+        /// The member that becomes an observer, by name or id
+        voter: String,
+        /// The member that becomes a voter
+        observer: String,
+        /// Only print what would happen; exit 7 if writes would stop
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Set or print the zone that is preferred for the leader
+    LeaderZone {
+        /// The --zone of a member
+        #[arg(value_parser = read_zone)]
+        zone: Option<String>,
+        /// Prefer no zone
+        #[arg(long, conflicts_with = "zone")]
+        clear: bool,
     },
     /// Transfer leadership, and print the new leader
     #[command(alias = "move-leader")]

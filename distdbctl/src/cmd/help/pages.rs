@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 20] = files![
+const TOPICS: [&str; 21] = files![
     "distdb",
     "distdbctl",
     "distdbd",
@@ -23,6 +23,7 @@ const TOPICS: [&str; 20] = files![
     "scripts",
     "security",
     "agents",
+    "voters",
     "trouble",
     "restore",
     "recover",
@@ -75,6 +76,7 @@ pub(crate) fn page(word: &str) -> Option<Page> {
         "upgrades" | "downgrade" => "upgrading",
         "config" | "undo" => "configuration",
         "templates" => "jinja",
+        "zones" => "voters",
         "recovery" => "recover",
         "troubleshooting" => "trouble",
         "exit-codes" => "scripts",

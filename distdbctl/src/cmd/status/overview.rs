@@ -2,7 +2,7 @@
 
 use common::ops::status::{MemberProgress, MemberStatus, PeerState, Status};
 
-const HEADER: [&str; 4] = ["MEMBER", "ROLE", "ADDRESS", "STATE"];
+const HEADER: [&str; 5] = ["MEMBER", "ROLE", "ZONE", "ADDRESS", "STATE"];
 
 /// A summary of the node that was asked, and a line for each member.
 pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
@@ -10,9 +10,10 @@ pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
     let rows = members.iter().map(|member| row(status, member));
     let rows: Vec<_> = [header].into_iter().chain(rows).collect();
     let width = |at: usize| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0);
-    let (names, roles, addresses) = (width(0), width(1), width(2));
-    let lines = rows.iter().map(|[name, role, address, state]| {
-        format!("{name:names$}  {role:roles$}  {address:addresses$}  {state}\n")
+    let (names, roles, zones, addresses) = (width(0), width(1), width(2), width(3));
+    let lines = rows.iter().map(|[name, role, zone, address, state]| {
+        let zone = if status.zones.is_empty() { String::new() } else { format!("{zone:zones$}  ") };
+        format!("{name:names$}  {role:roles$}  {zone}{address:addresses$}  {state}\n")
     });
     let Status { node, keys, revision, .. } = status;
     let noun = if *keys == 1 { "key" } else { "keys" };
@@ -20,7 +21,7 @@ pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
     format!("As seen by {node}: {keys} {noun}, revision {revision}\n\n{lines}")
 }
 
-fn row(status: &Status, member: &MemberStatus) -> [String; 4] {
+fn row(status: &Status, member: &MemberStatus) -> [String; 5] {
     let peer = status.peers.iter().find(|peer| peer.name == member.name);
     let is_full = peer.map_or(member.name == status.node && status.disk_full, |it| it.disk_full);
     let detail = match member.state {
@@ -33,5 +34,10 @@ fn row(status: &Status, member: &MemberStatus) -> [String; 4] {
     let state = detail.map_or_else(|| state.to_owned(), |detail| format!("{state} ({detail})"));
     // Clusters in broadcast mode have no roles.
     let role = if member.role == "none" { "-" } else { &member.role };
-    [member.name.to_string(), role.to_owned(), member.address.clone(), state]
+    let zone = match status.zones.iter().find(|zone| zone.members.contains(&member.name)) {
+        Some(zone) if zone.preferred => format!("{} (preferred)", zone.name),
+        Some(zone) if !zone.name.is_empty() => zone.name.clone(),
+        Some(_) | None => "-".to_owned(),
+    };
+    [member.name.to_string(), role.to_owned(), zone, member.address.clone(), state]
 }

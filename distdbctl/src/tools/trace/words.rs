@@ -56,6 +56,7 @@ fn of_raft(name: &str, line: &Value) -> Option<&'static str> {
         "LoseQuorum" => "lost contact with the majority",
         "Follow" => "follows {leader} in term {term}",
         "Transfer" => "hands the leadership to {to}",
+        "Forget" => "removes {name}, which has been down for {down_ms} ms",
         "SlowDisk" => "takes {ms} ms to store an entry, and a majority {majority_ms} ms",
         "FellBack" => "found that {member} has lost entries that it had acknowledged",
         "Propose" => "proposed entry {entry}",

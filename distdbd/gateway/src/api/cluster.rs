@@ -25,13 +25,15 @@ pub(crate) async fn member_list(
         kv::catch_up(&context).await?;
     }
     let node = &context.node;
-    let member = |ListedMember { member, client_urls, .. }| Member {
+    let member = |ListedMember { member, client_urls, stale_urls, .. }| Member {
         id: member.id.0,
         name: member.name.to_string(),
         peer_urls: vec![format!("http://{}", member.address)],
         // Ours may not be published yet.
         client_urls: match member.id.0 == node.id && !node.settings.client_urls.is_empty() {
             true => node.settings.client_urls.clone(),
+            // Patroni tries every listed URL, and demotes its primary if that takes too long.
+            false if stale_urls => Vec::new(),
             false => client_urls,
         },
         is_learner: !votes(&member.role),

@@ -1,0 +1,92 @@
+//! Operations on zones, on the choice of the voters, and on members that have left.
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::NodeName;
+use crate::ops::failure::Failure;
+use crate::ops::members::members;
+
+members! {
+    /// Removes the members that are down and do not vote.
+    #[derive(Default)]
+    #[non_exhaustive]
+    Prune() {
+        /// Only those that have been down for at least this long.
+        down_for_ms: u64 = 0,
+        /// Only reports what would change.
+        dry_run: bool = false,
+    }
+}
+
+members! {
+    /// Gives the vote of one member to another.
+    #[non_exhaustive]
+    Swap(
+        /// The name or id of the member that becomes an observer.
+        voter: String,
+        /// The name or id of the member that becomes a voter.
+        observer: String,
+    ) {
+        /// Only reports what would change.
+        dry_run: bool = false,
+    }
+}
+
+members! {
+    /// Sets the zone that is preferred for the leader.
+    #[derive(Default)]
+    #[non_exhaustive]
+    LeaderZone() {
+        /// An empty string prefers none. Omit it to read the setting.
+        zone: Option<String> = None,
+    }
+}
+
+impl LeaderZone {
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        let Some(zone) = self.zone.as_ref().filter(|zone| !zone.is_empty()) else { return Ok(()) };
+        read_zone(zone)
+            .map(drop)
+            .map_err(|why| Failure::bad_request(format!("field `zone`: {why}")))
+    }
+}
+
+/// Checks the name of a zone, which has the same form as that of a node.
+#[doc(hidden)]
+pub fn read_zone(text: &str) -> Result<String, &'static str> {
+    let expected = "expected a letter or digit, then up to 62 letters, digits, '.', '_' or '-'";
+    text.parse::<NodeName>().map(|_| text.to_owned()).map_err(|_| expected)
+}
+
+/// The answer to `member_prune`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Pruned {
+    /// The members that were removed, or would be in a dry run.
+    pub members: Vec<NodeName>,
+    /// Whether any was removed.
+    pub changed: bool,
+}
+
+/// The answer to `leader_zone`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PreferredZone {
+    /// Null if no zone is preferred.
+    pub zone: Option<String>,
+    /// Whether the setting changed.
+    pub changed: bool,
+}
+
+/// The members in one zone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ZoneStatus {
+    /// Empty for the members without a zone.
+    pub name: String,
+    /// Including its voters.
+    pub members: Vec<NodeName>,
+    pub voters: Vec<NodeName>,
+    /// Whether it is preferred for the leader.
+    pub preferred: bool,
+}

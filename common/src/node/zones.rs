@@ -1,0 +1,68 @@
+//! What `status` and `explain` say about zones.
+
+use std::collections::BTreeMap;
+
+use crate::identity::NodeName;
+use crate::ops::cluster::Fact;
+use crate::ops::placement::ZoneStatus;
+use crate::ops::status::{MemberProgress, Status};
+use crate::raft::configuration::Configuration;
+
+/// The zones in the order of their names; none unless a member has one.
+pub(super) fn list(members: &Configuration) -> Vec<ZoneStatus> {
+    if !members.has_zones() {
+        return Vec::new();
+    }
+    let mut by_name: Vec<_> = members.members().collect();
+    by_name.sort_by_key(|(_, member)| &member.name);
+    let mut zones = BTreeMap::new();
+    for (node, member) in by_name {
+        let (name, preferred) =
+            (members.zone_of(node).unwrap_or_default(), members.is_in_leader_zone(node));
+        let empty = || ZoneStatus::from_fields(name.to_owned(), Vec::new(), Vec::new(), preferred);
+        let zone = zones.entry(name).or_insert_with(empty);
+        zone.members.push(member.name.clone());
+        zone.voters.extend(member.votes.then(|| member.name.clone()));
+    }
+    zones.into_values().collect()
+}
+
+/// Whether the voters that work would keep a majority without any one zone.
+pub(super) fn fact(status: &Status) -> Option<Fact> {
+    let works = |name: &&NodeName| {
+        let peer = status.peers.iter().find(|peer| peer.name == **name);
+        peer.map(|it| status.progress_of(it)).or(status.progress) < Some(MemberProgress::Stalled)
+    };
+    let working = |zone: &ZoneStatus| zone.voters.iter().filter(works).count();
+    let (all, needed) = (status.zones.iter().map(working).sum::<usize>(), voters(status) / 2 + 1);
+    // Without zones, or without a majority, there is nothing to lose.
+    let spare = all.checked_sub(needed)?;
+    let counts = status.zones.iter().map(|it| format!("{} in {}", working(it), name(it)));
+    let counts = counts.collect::<Vec<_>>().join(", ");
+    let critical: Vec<_> = status.zones.iter().filter(|it| working(it) > spare).map(name).collect();
+    let outlook = match critical.as_slice() {
+        [] => "writes go on without any one zone".to_owned(),
+        zones => format!("the loss of zone {} would stop writes", zones.join(" or ")),
+    };
+    let is = format!("working voters: {counts}; {outlook}");
+    Some(Fact { what: "zones".to_owned(), is, ok: critical.is_empty() })
+}
+
+/// What to do if that fact is a warning although all members work.
+pub(super) fn advice(status: &Status) -> Option<String> {
+    fact(status).filter(|fact| !fact.ok)?;
+    let what = match (status.zones.len(), voters(status)) {
+        (..3, _) => "add a member in a third zone, since one or two zones can't be made safe",
+        (_, 1 | 2 | 4) => "use 3 or 5 voters (distdbctl member seats)",
+        (_, _) => "each zone needs enough members that may vote; they are promoted within seconds",
+    };
+    Some(format!("to tolerate the loss of a zone, {what}"))
+}
+
+fn voters(status: &Status) -> usize {
+    status.zones.iter().map(|zone| zone.voters.len()).sum()
+}
+
+fn name(zone: &ZoneStatus) -> &str {
+    if zone.name.is_empty() { "(none)" } else { &zone.name }
+}

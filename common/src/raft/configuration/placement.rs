@@ -1,0 +1,81 @@
+//! What a configuration holds from cluster version 3 on, and how that is encoded.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::{self, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::config::Profile;
+use crate::identity::{NAME_BYTES_MAX, NodeId};
+
+/// The most bytes of a member's id and profile, and of the other fields together.
+pub(super) const PROFILE_BYTES: usize = NAME_BYTES_MAX + 24;
+
+/// The inputs for the choice of voters and leader.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Placement {
+    /// Only those that differ from the default.
+    pub(super) profiles: BTreeMap<NodeId, Profile>,
+    pub(super) leader_zone: Option<String>,
+    /// The voter that a swap demotes next.
+    pub(super) outgoing: Option<NodeId>,
+}
+
+impl Placement {
+    pub(super) fn bytes(&self) -> usize {
+        if *self == Self::default() { 0 } else { PROFILE_BYTES * (self.profiles.len() + 1) }
+    }
+}
+
+/// The last field of an encoded configuration: its version, and the placement unless that is empty.
+///
+/// The encoding is positional, and more data follows a configuration. So a bit of the version says
+/// whether a placement follows. Without one, the bytes are those of the earlier versions.
+pub(super) struct Versioned(pub(super) u32, pub(super) Placement);
+
+const HAS_PLACEMENT: u32 = 1 << 31;
+
+impl Serialize for Versioned {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(version, placement) = self;
+        if *placement == Placement::default() {
+            return version.serialize(serializer);
+        }
+        (version | HAS_PLACEMENT, placement).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Versioned {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            deserializer.deserialize_any(Reader)
+        } else {
+            deserializer.deserialize_tuple(2, Reader)
+        }
+    }
+}
+
+struct Reader;
+
+impl<'de> Visitor<'de> for Reader {
+    type Value = Versioned;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a cluster version, with or without a placement")
+    }
+
+    fn visit_u64<E: de::Error>(self, version: u64) -> Result<Versioned, E> {
+        Ok(Versioned(version.try_into().map_err(E::custom)?, Placement::default()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut fields: A) -> Result<Versioned, A::Error> {
+        let missing = <A::Error as de::Error>::missing_field;
+        let version: u32 = fields.next_element()?.ok_or_else(|| missing("version"))?;
+        if version & HAS_PLACEMENT == 0 {
+            return Ok(Versioned(version, Placement::default()));
+        }
+        let placement = fields.next_element()?.ok_or_else(|| missing("placement"))?;
+        Ok(Versioned(version & !HAS_PLACEMENT, placement))
+    }
+}

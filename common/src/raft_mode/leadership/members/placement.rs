@@ -1,0 +1,127 @@
+//! Validates `member_prune`, `member_swap` and `leader_zone`. Nothing is changed here.
+
+use crate::identity::NodeId;
+use crate::ops::cluster::MemberChanged;
+use crate::ops::failure::{ErrorCode, Failure};
+use crate::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap};
+use crate::raft::configuration::{Change, Configuration};
+use crate::raft_mode::leadership::members::{
+    Plan, check_lag, check_reserves, consequences, member_called,
+};
+use crate::raft_mode::message::Answered;
+use crate::raft_mode::replica::Replica;
+use crate::term::Index;
+use crate::time::{Time, millis};
+
+pub(super) fn prune(replica: &Replica, now: Time, prune: &Prune) -> Result<Plan, Failure> {
+    let (raft, members) = (replica.raft(), replica.raft().configuration());
+    raft.check_change()?;
+    let is_due = |node: &NodeId| millis(raft.down_for(*node)) >= prune.down_for_ms;
+    let due: Vec<_> = raft.absent_non_voters().filter(is_due).collect();
+    if due.iter().any(|node| raft.may_be_arriving(*node)) {
+        return Err(not_ready("some members have had no time yet to connect to the leader"));
+    }
+    let mut names: Vec<_> =
+        due.iter().filter_map(|node| Some(members.get(*node)?.name.clone())).collect();
+    names.sort();
+    if prune.dry_run || due.is_empty() {
+        return Ok(Plan::Answer(Answered::Pruned(Pruned::from_fields(names, false))));
+    }
+    let next = members.without_non_voters(&due);
+    check_reserves(replica, now, &next)?;
+    Ok(Plan::Configure(next, Answered::Pruned(Pruned::from_fields(names, true))))
+}
+
+pub(super) fn prefer(replica: &Replica, now: Time, asked: &LeaderZone) -> Result<Plan, Failure> {
+    replica.raft().check_change()?;
+    let members = replica.raft().configuration();
+    let zone = asked.zone.as_deref().or(members.leader_zone()).filter(|zone| !zone.is_empty());
+    let answer =
+        |changed| Answered::LeaderZone(PreferredZone::from_fields(zone.map(Into::into), changed));
+    if zone == members.leader_zone() {
+        return Ok(Plan::Answer(answer(false)));
+    }
+    let next = members.with_leader_zone(zone);
+    if let Some(zone) = zone
+        && !next.members().any(|(node, it)| !it.is_observer && next.is_in_leader_zone(node))
+    {
+        let message = format!("no member that may vote is in the zone {zone}");
+        return Err(Failure::new(ErrorCode::NotFound, message).with_hint("see distdbctl members"));
+    }
+    check_reserves(replica, now, &next)?;
+    Ok(Plan::Configure(next, answer(true)))
+}
+
+/// One entry promotes the observer and marks the voter, which any leader then demotes.
+pub(super) fn swap(
+    replica: &Replica,
+    now: Time,
+    swap: &Swap,
+    trial: Option<Index>,
+) -> Result<Plan, Failure> {
+    let (raft, members) = (replica.raft(), replica.raft().configuration());
+    let (old, new) =
+        (member_called(replica, &swap.voter)?, member_called(replica, &swap.observer)?);
+    raft.check_change()?;
+    if members.voters().count() > members.seats() {
+        return Err(not_ready("a voter is about to be demoted"));
+    }
+    let Swap { voter, observer, dry_run, .. } = swap;
+    let Some(both) = members.after(&Change::Promote(new)) else {
+        if members.is_voter(old) {
+            return Err(Failure::bad_request(format!("{observer} is already a voter")));
+        }
+        let summary = format!("{observer} already votes, and {voter} does not");
+        let told = MemberChanged { summary, ..consequences(replica, now, new, members, None) };
+        return Ok(Plan::Answer(Answered::Member(told)));
+    };
+    let after = both.after(&Change::Demote(old)).filter(|_| old != new);
+    let after = after.ok_or_else(|| Failure::bad_request(format!("{voter} is not a voter")))?;
+    check_swap(replica, now, swap, (old, new), &after)?;
+    check_reserves(replica, now, &both)?;
+    let Some(entry) = trial else { return Ok(Plan::Try(both)) };
+    let [between, told] =
+        [&both, &after].map(|it| consequences(replica, now, new, it, Some(entry)));
+    let told = if between.safe { told } else { between };
+    if *dry_run {
+        return Ok(Plan::Answer(Answered::Member(told)));
+    }
+    if !told.safe {
+        return Err(Failure::new(ErrorCode::NoQuorum, format!("refused: {}", told.summary)));
+    }
+    let answer = Answered::Member(MemberChanged { changed: true, ..told });
+    Ok(Plan::Configure(both.with_outgoing(old), answer))
+}
+
+/// Fails if the observer can't vote now, or if the leader would undo the swap.
+fn check_swap(
+    replica: &Replica,
+    now: Time,
+    Swap { voter, observer, .. }: &Swap,
+    (old, new): (NodeId, NodeId),
+    after: &Configuration,
+) -> Result<(), Failure> {
+    let raft = replica.raft();
+    let refused = |message: String| Failure::new(ErrorCode::ConditionFailed, message);
+    if after.voters().count() < after.seats() {
+        let message = format!("the cluster lacks voters, so {voter} would be promoted again");
+        return Err(refused(message).with_hint("use distdbctl member promote"));
+    }
+    if !raft.is_connected(new) || raft.is_stopping(new) {
+        return Err(refused(format!("{observer} is down or stopping")));
+    }
+    if raft.is_yet_to_hear(now) || !raft.is_heard(now, new) {
+        return Err(not_ready("the leader has not heard from all of these members yet"));
+    }
+    check_lag(replica, new, observer)?;
+    let zone = after.zone_of(old);
+    if zone != after.zone_of(new) && raft.lacks_voter_in(now, after, zone) {
+        let message = format!("the zone of {voter} would have too few voters, and get one back");
+        return Err(refused(message).with_hint("choose an observer in the same zone"));
+    }
+    Ok(())
+}
+
+fn not_ready(message: &str) -> Failure {
+    Failure::new(ErrorCode::NotReady, message).retry_after_ms(200)
+}
